@@ -1,10 +1,10 @@
-//! What a log does with the bytes of a batch: checks them, and stamps them as a leader.
+//! Validates record batches, and sets the header fields that a leader assigns.
 
 use super::error::StorageError;
 use bytes::Bytes;
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
 
-/// The header of a slice that holds exactly one batch, with its checksum.
+/// Checks that the bytes are exactly one batch with a valid CRC, and returns its header.
 pub fn checked(batch: &Bytes) -> Result<RecordBatchHeader, BatchError> {
     let batch = RecordBatch::parse(batch.clone())?;
     batch.check()?;
@@ -16,8 +16,8 @@ pub fn header_of(batch: &Bytes) -> Result<RecordBatchHeader, StorageError> {
     RecordBatchHeader::parse(batch).map_err(|error| StorageError::corrupt(error.to_string()))
 }
 
-/// The batch as a leader stores it: base offset and leader epoch set, and the time of the append if the topic wants it. In place,
-/// if the bytes are nobody else's.
+/// Sets the base offset, the leader epoch and, under `LogAppendTime`, the timestamp. Copies the
+/// bytes only if they are shared.
 pub fn stamped(
     batch: Bytes,
     base_offset: i64,
@@ -32,7 +32,7 @@ pub fn stamped(
     .into_bytes())
 }
 
-/// Batches for tests of this room.
+/// Record batches for tests.
 #[cfg(test)]
 pub mod testing {
     use bytes::{BufMut, Bytes, BytesMut};
@@ -40,7 +40,7 @@ pub mod testing {
 
     const HEADER_BYTES: usize = 61;
 
-    /// What a test cares about; the rest is a producer's default.
+    /// The batch fields that tests vary. All others have a producer's defaults.
     #[derive(Debug, Clone)]
     pub struct TestBatch {
         pub base_offset: i64,

@@ -1,9 +1,9 @@
-//! Work that may wait for a disk, done where waiting holds up nobody.
+//! Runs disk I/O on tokio's blocking threads, so that it does not stall async tasks.
 
-/// Runs `work` on a thread for such work. `None`: the process is ending and it was not begun.
+/// Runs `work` on a blocking thread. Returns `None` if the runtime shut down before it started.
 ///
 /// # Panics
-/// When `work` does: a bug goes on in whoever asked, where it can be seen.
+/// If `work` panics. The panic resumes in the caller, so that the bug is not hidden.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     #[cfg(test)]
     if inline::is_on() {
@@ -27,7 +27,7 @@ pub(crate) fn start_blocking(work: impl FnOnce() + Send + 'static) {
     tokio::task::spawn_blocking(work);
 }
 
-/// A simulation has one thread and a disk that waits for nobody: there the caller does the work.
+/// Runs blocking work on the calling thread: a simulation has one thread, and no real disk.
 #[cfg(test)]
 pub(crate) mod inline {
     use std::cell::Cell;
@@ -40,7 +40,7 @@ pub(crate) mod inline {
         INLINE.get()
     }
 
-    /// From now on, on this thread.
+    /// Enables inline execution for the current thread.
     pub(crate) fn turn_on() {
         INLINE.set(true);
     }

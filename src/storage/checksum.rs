@@ -1,4 +1,4 @@
-//! What a CRC-32C says about bytes that do not match it.
+//! Locates and corrects single-bit errors with CRC-32C.
 //!
 //! A CRC is linear, so the difference between the expected and the computed value (the syndrome)
 //! depends only on which bits have flipped. Below 256 MiB each single bit has a syndrome of its

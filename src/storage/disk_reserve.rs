@@ -1,27 +1,30 @@
-//! [`DiskReserve`]: space that nobody but a store that has met the end of the disk may use.
+//! [`DiskReserve`]: space that is set aside so that a store can recover from a full disk.
 //!
-//! A store that met the end needs space to open again (it writes out what it replays), and only an open store gives space back
-//! (retention, deletions). The watermarks cannot promise that space: others write to the disk too, and a burst may be over before
-//! it is measured. So it is allocated, as a file in the data directory that is deleted when it is needed.
+//! A store that failed on a full disk needs space to reopen, because it flushes what it replays.
+//! But only an open store can free space through retention and deletions. The disk watermarks
+//! cannot guarantee that space: other processes write to the disk too, and a burst can fill it
+//! between two measurements. So the node allocates a file in the data directory, and deletes it
+//! when a store needs the space.
 //!
 //! | reserve | becomes | when |
 //! |---|---|---|
-//! | held | out | a store met the end of the disk ([`DiskReserve::release`]), or a start finds less than an open needs, or no reserve and no room for it |
-//! | out | held | there is room for it above the soft watermark, and as much again ([`DiskReserve::make`]) |
+//! | held | released | a store fails on a full disk ([`DiskReserve::release`]); or at startup there is too little space to open the stores, or to create a missing reserve |
+//! | released | held | creating it leaves at least the soft watermark and the reserve's own size free ([`DiskReserve::make`]) |
 //!
-//! **It counts as used, in or out**: what is out is owed ([`DiskReserve::owed`]), so that its release is not taken for room, and its
-//! making changes no level.
+//! **The reserve always counts as used space.** Its unallocated part ([`DiskReserve::owed`]) is
+//! subtracted from the free space, so neither releasing nor recreating it changes the headroom.
 //!
-//! **What it must hold**: what the partition store replays and writes out at an open (its memtables are bounded by four fifths of the
-//! reserve: [`DiskReserve::write_buffer_bytes`]), and what the metadata log writes until space has been given back. On a small file system
-//! it is an eighth of it at most. It is a limit as well: whoever else takes its place while it is out, or commits offsets until it
-//! is used up, brings back the case in which somebody has to make room by hand.
+//! **Size.** The reserve must hold what the partition store replays and flushes when it opens, and
+//! what the metadata log writes until space is freed. So memtables are limited to four fifths of it
+//! ([`DiskReserve::write_buffer_bytes`]). It takes at most an eighth of the file system. If other
+//! processes or offset commits use up the released space, an operator has to free some.
 //!
-//! **Crashes** leave a whole file, a part of one, or none. A file of another size, or one that is not really allocated, is removed at
-//! the next start and counts as out; so nothing has to be synced in any order. The same goes for a
-//! file with another hard link, because deleting it would free nothing.
+//! **A crash** leaves a complete file, a partial one or none. Startup removes a file that is sparse
+//! or has the wrong size, so no order of syncs is required. It also removes a file with another
+//! hard link, because deleting that would free nothing.
 //!
-//! One lock, held over the work on the file: a release never meets a half-made file. A release asks the making to end first.
+//! One lock is held during all work on the file, so a release never sees a partial file. A release
+//! first interrupts any creation in progress.
 
 use parking_lot::Mutex;
 use std::fs::{self, File};
@@ -31,9 +34,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 const FILE: &str = "reserve";
-/// Written at once where the file system cannot allocate.
+/// Bytes per write on file systems without a working `fallocate`.
 const PIECE: usize = 1 << 20;
-/// An open may write so much of the reserve beside what it replays.
+/// Besides the replayed bytes, opening the stores may write the reserve's size divided by this.
 const OPENING_PART: u64 = 4;
 
 /// The reserve of one data directory.
@@ -43,14 +46,15 @@ pub struct DiskReserve {
     size_max: u64,
     size: AtomicU64,
     held: AtomicU64,
-    /// It was needed, and has not been made again.
+    /// Whether the reserve was released and has not been recreated.
     released: AtomicBool,
     wanted_back: AtomicBool,
     working: Mutex<()>,
 }
 
 impl DiskReserve {
-    /// The reserve of a directory on a file system of `total` bytes: a file that is there is held, if it is whole. Blocks.
+    /// Opens the reserve of a directory on a file system of `total` bytes. Keeps an existing file
+    /// only if it is complete. Blocks.
     pub fn open(directory: &Path, bytes: u64, total: u64) -> io::Result<Self> {
         let size_max = bytes.min(total / 8);
         let reserve = Self {
@@ -80,22 +84,22 @@ impl DiskReserve {
         Ok(reserve)
     }
 
-    /// How large it is when it is held.
+    /// The full size of the reserve, in bytes.
     pub fn size(&self) -> u64 {
         self.size.load(Ordering::Acquire)
     }
 
-    /// What is missing of it: space that must not be taken for room.
+    /// The bytes of the reserve that are not allocated. They must not count as free space.
     pub fn owed(&self) -> u64 {
         self.size().saturating_sub(self.held.load(Ordering::Acquire))
     }
 
-    /// Whether it was needed and is not back.
+    /// Whether the reserve was released and has not been recreated.
     pub fn is_released(&self) -> bool {
         self.released.load(Ordering::Acquire)
     }
 
-    /// What the partition store may keep in memory, at most `wanted`: the reserve must be able to take it.
+    /// The partition store's memtable limit: `wanted`, reduced so that a flush fits the reserve.
     pub fn write_buffer_bytes(&self, wanted: usize) -> usize {
         match usize::try_from(self.size() / 5 * 4).unwrap_or(usize::MAX) {
             0 => wanted,
@@ -103,12 +107,12 @@ impl DiskReserve {
         }
     }
 
-    /// Whether stores can be opened with so much available, where `replay` bytes are replayed.
+    /// Whether `available` free bytes are enough to open stores that replay `replay` bytes.
     pub fn is_enough_to_open(&self, available: u64, replay: u64) -> bool {
         available >= replay.saturating_add(self.size() / OPENING_PART)
     }
 
-    /// Gives the space free, for a store that needs it. Nothing happens if that was done before. Blocks.
+    /// Deletes the file, so that a store can use its space. Idempotent. Blocks.
     pub fn release(&self) -> io::Result<()> {
         self.wanted_back.store(true, Ordering::Release);
         let _working = self.working.lock();
@@ -131,12 +135,13 @@ impl DiskReserve {
         self.size.store(size, Ordering::Release);
     }
 
-    /// Whether it is out and could be made now: with `headroom` left beside what is owed for it, not below `soft`.
+    /// Whether the reserve is missing and can be created. `headroom` is the free space that would
+    /// remain, and `soft` is the soft watermark.
     pub fn is_due(&self, headroom: u64, soft: u64) -> bool {
         self.owed() > 0 && headroom >= soft.max(self.size())
     }
 
-    /// Allocates it. Blocks, long where the file system cannot allocate without writing.
+    /// Allocates the file. Blocks, and is slow if the file system cannot allocate without writing.
     pub fn make(&self) -> io::Result<()> {
         let _working = self.working.lock();
         if self.owed() == 0 {
@@ -154,7 +159,8 @@ impl DiskReserve {
     }
 
     fn fill(&self, mut file: File, allocate: fn(&File, u64) -> rustix::io::Result<()>) -> io::Result<()> {
-        // From here on it is either in its place or room: counted as owed as well, it would look like a disk that fills up.
+        // Set first. Bytes that counted as both allocated and owed would make the disk look fuller
+        // than it is.
         self.held.store(self.size(), Ordering::Release);
         match allocate(&file, self.size()) {
             Ok(()) => file.sync_all()?,
@@ -171,7 +177,7 @@ impl DiskReserve {
         file.sync_all()
     }
 
-    /// Bytes that no file system stores in less space.
+    /// Fills the file with random bytes, which a file system cannot compress.
     fn write(&self, file: &mut File) -> io::Result<()> {
         // A fixed seed would let the file system deduplicate the reserves of several nodes.
         let mut state = rand::random::<u64>() | 1;

@@ -1,37 +1,42 @@
-//! How much room the data directory has: two watermarks over one figure, with hysteresis.
+//! Classifies the free space of the data directory by two watermarks, with hysteresis.
 //!
-//! The figure is the **headroom**: what the file system has left for us, less what is **owed**: what is in memory only and still has to
-//! be written beside its copy in the journal ([`LogStore::unflushed_bytes`](super::log_store::LogStore::unflushed_bytes)), since a store
-//! that runs out of space while it writes out its memory has failed; and what is missing of the reserve
-//! ([`DiskReserve::owed`](super::disk_reserve::DiskReserve::owed)).
+//! The watermarks apply to the **headroom**: the available bytes minus two amounts that are
+//! **owed** to the disk:
 //!
-//! | level | entered when | left (upwards) when |
+//! - Memtables that are still to be flushed, because a store fails if a flush runs out of space
+//!   ([`LogStore::unflushed_bytes`](super::log_store::LogStore::unflushed_bytes)).
+//! - The unallocated part of the reserve file
+//!   ([`DiskReserve::owed`](super::disk_reserve::DiskReserve::owed)).
+//!
+//! | level | entered when | left for a better level when |
 //! |---|---|---|
 //! | [`DiskSpace::Ample`] | | |
-//! | [`DiskSpace::Low`] | headroom < soft watermark | headroom ≥ soft + a quarter of it |
-//! | [`DiskSpace::Reserve`] | headroom < hard watermark | headroom ≥ hard + a quarter of it |
+//! | [`DiskSpace::Low`] | headroom < soft watermark | headroom ≥ 1.25 × soft watermark |
+//! | [`DiskSpace::Reserve`] | headroom < hard watermark | headroom ≥ 1.25 × hard watermark |
 //!
-//! On a small file system the watermarks are a quarter and an eighth of it at most. A watermark of 0 is never passed. While the reserve is out
-//! both are at least its size: it is not for clients' records.
+//! The soft watermark is at most a quarter of the file system, and the hard one an eighth. 0
+//! disables a watermark. While the reserve is released, both are at least its size, so that
+//! producers cannot use its space.
 //!
-//! This is a policy, not a promise: whoever else writes to the disk can fill it at any moment, and a store that meets the end of it
-//! all the same fails and is opened anew ([`StorageError::DiskFull`](super::StorageError::DiskFull)), with the space of the reserve.
+//! Another process can still fill the disk at any time. The store then fails with
+//! [`StorageError::DiskFull`](super::StorageError::DiskFull), and the node releases the reserve to
+//! reopen it.
 
 use rookery_raft::controller::DiskSpace;
 use std::io;
 use std::path::Path;
 
-/// A file system.
+/// The size and free space of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct FileSystemSpace {
     /// Bytes that this process may still write.
     pub available: u64,
-    /// Bytes there are.
+    /// The capacity in bytes.
     pub total: u64,
 }
 
 impl FileSystemSpace {
-    /// Of the file system that holds this path. May block.
+    /// Measures the file system that holds `path`. May block.
     pub fn of(path: &Path) -> io::Result<Self> {
         let found = rustix::fs::statvfs(path)?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
@@ -39,17 +44,17 @@ impl FileSystemSpace {
     }
 }
 
-/// What is to be kept free, in bytes.
+/// Thresholds of free space, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermarks {
-    /// Below it clients' records are refused.
+    /// Below this, the broker refuses produced records.
     pub soft: u64,
-    /// Below it nothing but the cluster's own small writes is taken.
+    /// Below this, the broker accepts only the cluster's own small writes.
     pub hard: u64,
 }
 
 impl Watermarks {
-    /// As they count on a file system of this size.
+    /// Caps the watermarks for a file system of `total` bytes.
     pub fn within(self, total: u64) -> Self {
         Self { soft: self.soft.min(total / 4), hard: self.hard.min(total / 8) }
     }
@@ -71,7 +76,7 @@ impl SpacePressure {
     }
 }
 
-/// The level now, from one measurement to the next.
+/// Tracks the [`DiskSpace`] level across measurements.
 #[derive(Debug)]
 pub struct SpaceGauge {
     watermarks: Watermarks,
@@ -79,17 +84,17 @@ pub struct SpaceGauge {
 }
 
 impl SpaceGauge {
-    /// Ample until measured.
+    /// Starts at [`DiskSpace::Ample`].
     pub fn new(watermarks: Watermarks) -> Self {
         Self { watermarks, level: DiskSpace::Ample }
     }
 
-    /// Takes in a measurement, in which no watermark counts less than `least`: the level from here on.
+    /// Applies a measurement and returns the new level. Both watermarks count as at least `least`.
     pub fn measure(&mut self, space: FileSystemSpace, owed: u64, least: u64) -> DiskSpace {
         let headroom = space.available.saturating_sub(owed);
         let Watermarks { soft, hard } = self.watermarks.within(space.total);
         let (soft, hard) = (soft.max(least), hard.max(least));
-        // Whoever is below a watermark leaves it only well above it.
+        // Hysteresis: a level ends only a quarter above its watermark.
         let is_below = |watermark: u64, was_below: bool| {
             headroom < if was_below { watermark.saturating_add(watermark / 4) } else { watermark }
         };
@@ -107,18 +112,18 @@ impl SpaceGauge {
 /// The last measurement.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SpaceReading {
-    /// What it means.
+    /// The resulting level.
     pub level: DiskSpace,
-    /// What was measured.
+    /// The size and free space of the file system.
     pub space: FileSystemSpace,
-    /// The reserve was needed and is not back.
+    /// Whether the reserve was released and has not been recreated.
     pub reserve_is_out: bool,
-    /// There is less than stores need to open.
+    /// Whether there is too little free space to open the stores.
     pub is_too_full_to_open: bool,
 }
 
 impl SpaceReading {
-    /// What is wrong, in words.
+    /// Describes the shortage for the operator, if there is one.
     pub fn trouble(&self) -> Option<String> {
         let free = self.space.available >> 20;
         let reserve = if self.reserve_is_out { "; its reserve file is released" } else { "" };

@@ -1,23 +1,25 @@
-//! What can go wrong in this room. Every error can be cloned: one failed commit fails many waiters.
+//! Storage errors. All are `Clone`, because one failed commit is reported to many waiters.
 
 use super::leader_epoch_cache::OffsetAndEpoch;
 use super::log_store::StoreGeneration;
 use rookery_raft::ids::LeaderEpoch;
 use std::sync::Arc;
 
-/// A store or a log that cannot do what was asked.
+/// Why an operation on a store or a log failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// A write or an fsync failed. Final for this generation of the store: nothing is retried on it.
+    /// A write or an fsync failed. Final for this generation of the store: nothing is retried on
+    /// it.
     #[error("the store is offline: {0}")]
     Offline(Arc<str>),
-    /// No space left. Final like [`Offline`](Self::Offline); worth a reopen once there is space.
+    /// The disk is full. Final like [`Offline`](Self::Offline); reopen the store once there is
+    /// space.
     #[error("the store is offline: no space left on the device ({0})")]
     DiskFull(Arc<str>),
-    /// The store was closed in good order.
+    /// The store was closed cleanly.
     #[error("the store is closed")]
     Closed,
-    /// The log belongs to an earlier open of its store.
+    /// The log belongs to an earlier generation of its store.
     #[error("the store was reopened: the log has {held:?}, but the store has {current:?}")]
     StaleGeneration {
         /// The generation the log was loaded under.
@@ -25,7 +27,7 @@ pub enum StorageError {
         /// The store's generation now.
         current: StoreGeneration,
     },
-    /// More is queued than the store's bound: try again once a commit has finished.
+    /// The commit queue is full. Retry after a commit has finished.
     #[error(
         "the disk cannot keep up with writes: {queued_bytes} queued bytes fill the write queue's share of \
          memory.budget"
@@ -37,17 +39,17 @@ pub enum StorageError {
     /// A read outside [log start, log end].
     #[error("offset {offset} is outside the log [{log_start}, {log_end}]")]
     OffsetOutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: i64,
-        /// The first offset held.
+        /// The log start offset.
         log_start: i64,
-        /// The offset after the last one held.
+        /// The log end offset.
         log_end: i64,
     },
-    /// What came from disk is not what was written.
+    /// Data read from disk differs from what was written.
     #[error("corrupt data on disk: {0}")]
     Corrupt(Arc<str>),
-    /// The same, and no replica has a sound copy.
+    /// Like [`Corrupt`](Self::Corrupt), and no replica has an intact copy.
     #[error("corrupt data on disk, and no replica has an intact copy: {0}")]
     NowhereSound(Arc<str>),
     /// The log was truncated below the awaited offset.
@@ -56,12 +58,12 @@ pub enum StorageError {
         /// The log's end after the truncation.
         new_end: i64,
     },
-    /// The log does not end where it did when this was decided. Nothing was changed.
+    /// The log does not end where the caller expected. Nothing was changed.
     #[error("the log end offset changed: expected {expected}, found {end}")]
     EndMoved {
-        /// The end it was decided for.
+        /// The log end that the caller passed.
         expected: OffsetAndEpoch,
-        /// The end now.
+        /// The actual log end.
         end: OffsetAndEpoch,
     },
     /// The partition's log was deleted.
@@ -75,16 +77,18 @@ impl StorageError {
     }
 }
 
-/// An append that was refused. Nothing was queued and no state moved.
+/// Why an append was refused. Nothing was queued, and the log is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// Not a record batch of magic 2, a wrong length, or a CRC that does not match. Kafka: CORRUPT_MESSAGE (2).
+    /// Not a record batch of magic 2, a wrong length, or a CRC that does not match. Kafka:
+    /// CORRUPT_MESSAGE (2).
     #[error("corrupt record batch: {0}")]
     CorruptBatch(Arc<str>),
     /// A batch that is well-formed but not allowed here. Kafka: INVALID_RECORD (87).
     #[error("invalid record batch: {0}")]
     InvalidBatch(Arc<str>),
-    /// The sequence does not follow the producer's last one. Kafka: OUT_OF_ORDER_SEQUENCE_NUMBER (45).
+    /// The sequence does not follow the producer's last one. Kafka: OUT_OF_ORDER_SEQUENCE_NUMBER
+    /// (45).
     #[error("producer {producer_id} sent sequence {first_sequence}, expected {expected}")]
     OutOfOrderSequence {
         /// The producer.
@@ -104,7 +108,8 @@ pub enum AppendError {
         /// The newest epoch seen.
         current: i16,
     },
-    /// A transaction marker from a coordinator that has been replaced. Kafka: TRANSACTION_COORDINATOR_FENCED (52).
+    /// A transaction marker from a coordinator that has been replaced. Kafka:
+    /// TRANSACTION_COORDINATOR_FENCED (52).
     #[error("the transaction marker's coordinator epoch {epoch} is older than {current}")]
     TransactionCoordinatorFenced {
         /// The marker's coordinator epoch.

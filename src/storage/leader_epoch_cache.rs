@@ -1,9 +1,10 @@
-//! Where each leader epoch begins (KIP-101), and where it ends (KIP-279).
+//! The start offset (KIP-101) and end offset (KIP-279) of each leader epoch.
 //!
-//! Invariants: epochs and start offsets both ascend strictly; no entry starts at or after the log's end except the one
-//! of a leader that has not appended yet. The cache belongs to the log's lock. Its entries reach the disk in the same
-//! write as the first batch of the epoch and leave it in the same write as a truncation: a batch whose epoch is not in
-//! the cache does not exist.
+//! Invariants: epochs and start offsets both ascend strictly. Every entry starts below the log end
+//! offset, except that of a leader that has not appended yet.
+//!
+//! The log's lock guards the cache. An entry is stored atomically with the first batch of its
+//! epoch, and removed atomically with a truncation. So the cache has the epoch of every batch.
 
 use rookery_raft::ids::LeaderEpoch;
 use std::fmt;
@@ -17,23 +18,23 @@ pub struct EpochEntry {
     pub start_offset: i64,
 }
 
-/// The answer to "where does this epoch end in your log?".
+/// Where a leader epoch ends, as in an OffsetForLeaderEpoch response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EpochEndOffset {
-    /// The largest epoch at or below the one asked for that the log knows (or the one asked for, if it is below them all).
+    /// The largest known epoch at or below the requested one; the requested one if there is none.
     pub epoch: LeaderEpoch,
     /// The offset after the last record of that epoch.
     pub end_offset: i64,
 }
 
-/// Where a log ends, and the leader epoch of its last record, even if that is deleted (`NONE` if
-/// the log does not know it). The record at an (epoch, offset) is the same in every log, and so is
-/// all that comes before it.
+/// A log end offset and the leader epoch of the last record, even if that record is deleted.
+///
+/// Two replicas that have a record with the same epoch and offset have the same log up to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OffsetAndEpoch {
-    /// The log's end.
+    /// The log end offset.
     pub offset: i64,
-    /// Of the record before it.
+    /// The leader epoch of the record at `offset - 1`, or `NONE` if it is unknown.
     pub epoch: LeaderEpoch,
 }
 
@@ -71,14 +72,14 @@ impl LeaderEpochCache {
         self.latest().is_some_and(|last| last.epoch == epoch && last.start_offset <= offset)
     }
 
-    /// Notes that `epoch` starts at `start_offset`. Entries that contradict it (as new or newer, or starting at or after
-    /// it) go: they had no records. Returns whether anything changed.
+    /// Records that `epoch` starts at `start_offset`. Removes the entries that have a newer epoch
+    /// or start at or after that offset, which had no records. Returns whether anything changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start_offset: i64) -> bool {
         if self.is_continued_by(epoch, start_offset) {
             return false;
         }
-        // An entry of this very epoch stays where it began: what follows it had no records (a term that was led here and
-        // wrote nothing, while another replica went on in the epoch before).
+        // An existing entry for this epoch keeps its start offset. Later entries had no records:
+        // this replica led without appending, and now fetches more records of the earlier epoch.
         let before = self.entries.len();
         let keep = self.entries.partition_point(|e| e.epoch <= epoch && e.start_offset < start_offset);
         self.entries.truncate(keep);
@@ -89,13 +90,13 @@ impl LeaderEpochCache {
         true
     }
 
-    /// The epoch of the record at `offset`, if the log is old enough to tell.
+    /// The epoch of the record at `offset`, or `None` if that is below the first entry.
     pub fn epoch_of(&self, offset: i64) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|e| e.start_offset <= offset);
         after.checked_sub(1).map(|i| self.entries[i].epoch)
     }
 
-    /// Where `epoch` ends. `None` if the log has never heard of an epoch as new as that one (Kafka: undefined).
+    /// Where `epoch` ends. `None` if it is newer than every entry (Kafka: `UNDEFINED_EPOCH`).
     pub fn end_offset_for(&self, epoch: LeaderEpoch, log_end: i64) -> Option<EpochEndOffset> {
         if self.latest()?.epoch == epoch {
             return Some(EpochEndOffset { epoch, end_offset: log_end });
@@ -106,7 +107,8 @@ impl LeaderEpochCache {
         Some(EpochEndOffset { epoch: floor, end_offset })
     }
 
-    /// The log now ends at `end`: drops entries that start there or later. Returns whether anything changed.
+    /// The log now ends at `end`: drops entries that start there or later. Returns whether anything
+    /// changed.
     pub fn truncate_from_end(&mut self, end: i64) -> bool {
         let before = self.entries.len();
         self.entries.retain(|e| e.start_offset < end);

@@ -1,8 +1,9 @@
-//! Which logs share a column family, and a file once their batches are relocated: those whose data dies at about the same time.
+//! Groups logs by retention. Logs of one class share a column family, and their relocated batches
+//! share files.
 //!
-//! Space comes back for nothing when every batch of a file is dead. One log kept for ever among logs kept for a day would be copied
-//! again and again to that end. So logs are grouped by how long they live: duration buckets, each four times the last, so that within one
-//! class the longest-lived is at most four times the shortest-lived.
+//! A file can be freed without copying once all its batches have expired. If a log with unlimited
+//! retention shared files with logs that are kept for a day, it would be copied again and again. So
+//! each class covers a range of retention times, whose limit is four times the previous one.
 
 /// A retention class; each has a column family of its own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -20,7 +21,7 @@ pub enum LogClass {
     Hours256 = 5,
     /// Up to 1,024 hours (42 days).
     Hours1024 = 6,
-    /// Longer, but not for ever.
+    /// Any longer, finite retention time.
     Longer = 7,
     /// Bounded by size alone.
     SizeOnly = 16,
@@ -47,8 +48,8 @@ impl LogClass {
         Self::Compacted,
     ];
 
-    /// The class of a topic's settings: whether `cleanup.policy` is compact alone, `retention.ms`, `retention.bytes` (−1:
-    /// none).
+    /// The class for a topic's configs. `compacted` means that `cleanup.policy` is only `compact`.
+    /// −1 for `retention.ms` or `retention.bytes` means no limit.
     pub fn of(compacted: bool, retention_ms: i64, retention_bytes: i64) -> Self {
         if compacted {
             return Self::Compacted;

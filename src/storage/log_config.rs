@@ -3,12 +3,12 @@
 use super::tail_cache::TailCache;
 use std::sync::Arc;
 
-/// What a node decides for all its logs.
+/// Settings that all logs of a node share.
 #[derive(Clone)]
 pub struct LogConfig {
     /// Shared by all directories of a node.
     pub tail_cache: Arc<TailCache>,
-    /// A producer snapshot is written after this many bytes: what a start has to replay.
+    /// Bytes appended between two producer snapshots. Bounds the replay at startup.
     pub producer_snapshot_bytes: u64,
 }
 

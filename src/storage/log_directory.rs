@@ -1,7 +1,8 @@
-//! Every log of one open of a store.
+//! All logs of one store generation.
 //!
-//! The map changes only through [`LogDirectory::get_or_create`] and [`LogDirectory::delete`]; one lock guards it. When the
-//! store has failed, the owner reopens it and opens a new directory: logs of the old one stay dead.
+//! One lock guards the map, and only [`LogDirectory::get_or_create`] and [`LogDirectory::delete`]
+//! change it. After a store fails, its owner reopens it and loads a new `LogDirectory`. The logs of
+//! the old one stay failed.
 
 use super::error::StorageError;
 use super::log_class::LogClass;
@@ -20,7 +21,7 @@ pub use super::log_config::LogConfig;
 const LOAD_THREADS_MAX: usize = 8;
 const LOGS_PER_THREAD_MIN: usize = 1024;
 
-/// Every log of one open of a store.
+/// All logs of one store generation.
 pub struct LogDirectory {
     store: Arc<dyn LogStore>,
     generation: StoreGeneration,
@@ -52,7 +53,7 @@ impl LogDirectory {
         &self.store
     }
 
-    /// The open it was loaded under.
+    /// The store generation that the logs were loaded under.
     pub fn generation(&self) -> StoreGeneration {
         self.generation
     }
@@ -61,12 +62,12 @@ impl LogDirectory {
         &self.stamp
     }
 
-    /// One log.
+    /// The partition's log, if it exists.
     pub fn get(&self, partition: &TopicIdPartition) -> Option<Arc<PartitionLog>> {
         self.logs.lock().get(partition).cloned()
     }
 
-    /// The log, made with this class if it is not there. Queues; does not block.
+    /// Returns the partition's log, or queues its creation with `class`. Does not block.
     pub fn get_or_create(
         &self,
         partition: TopicIdPartition,
@@ -87,7 +88,7 @@ impl LogDirectory {
         Ok(log)
     }
 
-    /// Deletes a log, if it is there: it refuses everything from now on. Queues; does not block.
+    /// Queues the deletion of a log, if it exists. Later operations on it fail. Does not block.
     pub fn delete(&self, partition: &TopicIdPartition) -> Result<(), StorageError> {
         let mut logs = self.logs.lock();
         if let Some(log) = logs.get(partition) {
@@ -98,8 +99,8 @@ impl LogDirectory {
         Ok(())
     }
 
-    /// The logs that a crash of the machine may have shortened before this open: their appends counted before they were synced, and it is not
-    /// known that nothing was lost.
+    /// The logs that may have lost acknowledged records before this generation: those that used
+    /// [`Durability::Os`], if the store reports any [`Loss`].
     pub fn in_doubt(&self) -> Vec<TopicIdPartition> {
         if self.store.loss() == Loss::Nothing {
             return Vec::new();

@@ -1,17 +1,21 @@
-//! `LogStore`: what a disk must do for partition logs, and what it promises.
+//! [`LogStore`]: the contract between partition logs and the disk.
 //!
-//! **Order.** Writes are committed in the order in which they were submitted; each is atomic; a commit holds one or more
-//! of them. After a crash the store holds a prefix of the submitted writes that includes every one completed under
-//! [`Durability::Fsync`]. It includes those completed under [`Durability::Os`] too, unless [`loss`](LogStore::loss) says otherwise.
+//! **Order.** Writes are atomic, and are committed in the order of their submission. A commit holds
+//! one or more writes. After a crash, the store holds a prefix of the submitted writes, with all
+//! that completed under [`Durability::Fsync`]. The prefix also has those that completed under
+//! [`Durability::Os`], unless [`loss`](LogStore::loss) reports otherwise.
 //!
-//! **Visibility.** A read sees every completed write and may see later ones once they are as durable as they are to be. It never sees a write
-//! that a crash could still take back, but for those under [`Durability::Os`].
+//! **Visibility.** A read sees every completed write, and may see later ones that have reached
+//! their requested durability. Only under [`Durability::Os`] can it see a write that a crash could
+//! still undo.
 //!
-//! **Completion.** Every accepted write is completed exactly once, in order, with no lock of the store held: `Ok` once it is as durable as it
-//! asked to be, `Err` if its commit failed. After the first `Err` of a generation no later write of it gets `Ok`.
+//! **Completion.** The store completes every accepted write exactly once, in order, while holding
+//! none of its locks. The result is `Ok` once the write has its requested durability, or `Err` if
+//! its commit failed. After the first `Err`, no write of that generation gets `Ok`.
 //!
-//! **Generations.** Each open is a new [`StoreGeneration`]. A write names the generation its log was loaded under; after
-//! a reopen the old ones are refused, so that a log that outlived its store can never write to the next one.
+//! **Generations.** Each time a store opens, it begins a new [`StoreGeneration`]. A write carries
+//! the generation that its log was loaded under. The store refuses older generations, so a log from
+//! before a reopen can never write to it.
 
 use super::aborted_index::AbortedTransaction;
 use super::error::StorageError;
@@ -27,7 +31,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A partition's short name inside one store: dense, never used twice.
+/// A partition's id within one store. Ids are sequential and never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LocalPartitionId(pub u32);
 
@@ -38,19 +42,21 @@ pub struct StoreGeneration(pub u64);
 /// When a write counts as done.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum Durability {
-    /// Once its fsync has come back: it outlives a loss of power.
+    /// After its fsync. The write survives a power loss.
     #[default]
     Fsync,
-    /// Once the operating system has it: it outlives the process, not the machine. It is synced soon after.
+    /// Once it is in the page cache. Until the sync that soon follows, the write survives a crash
+    /// of the process, but not of the machine.
     Os,
 }
 
-/// What an open lacks of what was completed before it.
+/// Which completed writes were missing when the store opened.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Loss {
-    /// Nothing.
+    /// No write is missing.
     Nothing,
-    /// Perhaps writes under [`Durability::Os`]: the machine went down, or the disk failed, before they were synced.
+    /// Writes under [`Durability::Os`] may be missing, because the machine crashed or the disk
+    /// failed before they were synced.
     Unsynced,
     /// Synced data is missing or damaged.
     Synced,
@@ -59,15 +65,16 @@ pub enum Loss {
 /// One atomic change of one partition.
 #[derive(Debug, Clone)]
 pub struct StoreWrite {
-    /// Whose.
+    /// The partition to change.
     pub partition: LocalPartitionId,
-    /// When it is completed.
+    /// The durability that the write must reach before it completes.
     pub durability: Durability,
     /// Applied in order.
     pub ops: SmallVec<[StoreOp; 4]>,
 }
 
-/// One operation of a [`StoreWrite`]. Ranges are half-open and count **last** offsets, which are the keys of the log.
+/// One operation of a [`StoreWrite`]. Batches are keyed by their **last** offsets, and ranges are
+/// half-open ranges of those keys.
 #[derive(Debug, Clone)]
 pub enum StoreOp {
     /// Stores a batch under its last offset.
@@ -102,8 +109,8 @@ pub enum StoreOp {
         /// The key it was put under.
         offset: i64,
     },
-    /// Replaces the partition's metadata (log start, end floor, extents, leader epochs, high watermark). The first one of
-    /// a partition creates it.
+    /// Replaces the partition's metadata (log start, end floor, extents, leader epochs, high
+    /// watermark). The first one of a partition creates it.
     PutMeta(Bytes),
     /// Removes everything the store knows of the partition in these classes.
     DeletePartition {
@@ -195,16 +202,16 @@ impl From<StoreWrite> for ExtendedWrite {
     }
 }
 
-/// Told when a write is as durable as it asked to be, or never will be.
+/// Notified when a write has reached its requested durability, or has failed.
 pub trait WriteCompletion: Send + Sync {
     /// Runs on the thread that commits, which may be a follower's. Must be short and not block.
     fn complete(&self, ticket: u64, result: &Result<(), StorageError>);
 }
 
-/// What a partition left in the store.
+/// The stored state from which a partition's log is loaded.
 #[derive(Debug, Clone)]
 pub struct StoredPartition {
-    /// Its short name.
+    /// The partition's id in this store.
     pub id: LocalPartitionId,
     /// The newest [`StoreOp::PutMeta`].
     pub meta: Bytes,
@@ -215,13 +222,13 @@ pub struct StoredPartition {
 /// Whether a store takes writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreHealth {
-    /// It does.
+    /// The store accepts writes.
     Online,
-    /// It does not, until it is reopened.
+    /// The store refuses writes with this error until it is reopened.
     Offline(StorageError),
 }
 
-/// What an open found.
+/// The ids of a store's data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreIdentity {
     /// The directory's own id: a wiped directory gets another.
@@ -259,26 +266,28 @@ pub struct IndexSummary {
 
 /// The disk under partition logs. See the module's contract.
 pub trait LogStore: Send + Sync + 'static {
-    /// The current open.
+    /// The current generation.
     fn generation(&self) -> StoreGeneration;
 
-    /// Who the directory is.
+    /// The directory id and cluster id.
     fn identity(&self) -> StoreIdentity;
 
-    /// What this open lacks of what earlier ones had completed: the broker has to register with it. Stays so over crashes and reopens
-    /// until [`acknowledge_loss`](Self::acknowledge_loss).
+    /// Which writes of earlier generations are missing. The broker must report this when it
+    /// registers. It persists across crashes and reopens until
+    /// [`acknowledge_loss`](Self::acknowledge_loss).
     fn loss(&self) -> Loss;
 
-    /// Whether synced data is missing: no log of the directory is what it was.
+    /// Whether synced data is missing, so that any log in the directory may be incomplete.
     fn log_lost(&self) -> bool {
         self.loss() == Loss::Synced
     }
 
-    /// Clears the [`loss`](Self::loss) of this open, durably: the registration that said so has been committed. Nothing happens if the store has
-    /// been closed since. Blocks.
+    /// Durably clears the [`loss`](Self::loss). Call it once the controller has committed the
+    /// registration that reported the loss. Does nothing if `generation` has been closed. Blocks.
     fn acknowledge_loss(&self, generation: StoreGeneration) -> Result<(), StorageError>;
 
-    /// Queues a write and returns at once. On `Err` nothing was queued and nothing will be completed.
+    /// Queues a write and returns at once. On `Err` nothing was queued and nothing will be
+    /// completed.
     fn submit(
         &self,
         generation: StoreGeneration,
@@ -340,8 +349,8 @@ pub trait LogStore: Send + Sync + 'static {
         None
     }
 
-    /// Batches whose last offset is in the range, ascending: the first in any case, more while the sum stays within
-    /// `max_bytes`. Blocks.
+    /// Batches whose last offset is in the range, ascending. Always returns the first, and more
+    /// while the sum stays within `max_bytes`. Blocks.
     fn read_batches(
         &self,
         partition: LocalPartitionId,
@@ -358,7 +367,8 @@ pub trait LogStore: Send + Sync + 'static {
         last_offsets: Range<i64>,
     ) -> Result<Option<i64>, StorageError>;
 
-    /// Entries of the time index with a last offset in the range, ascending, at most `max_entries`. Blocks.
+    /// Entries of the time index with a last offset in the range, ascending, at most `max_entries`.
+    /// Blocks.
     fn time_entries(
         &self,
         partition: LocalPartitionId,
@@ -373,7 +383,7 @@ pub trait LogStore: Send + Sync + 'static {
         offset: i64,
     ) -> Result<Option<TimeIndexEntry>, StorageError>;
 
-    /// Column families with a damaged table: they are compacted no more.
+    /// The number of column families that RocksDB no longer compacts because of a damaged table.
     fn damaged_tables(&self) -> usize {
         0
     }
@@ -387,17 +397,18 @@ pub trait LogStore: Send + Sync + 'static {
     /// around it. Returns at once.
     fn note_damaged_batch(&self) {}
 
-    /// Whether writes are taken.
+    /// Whether the store accepts writes.
     fn health(&self) -> StoreHealth;
 
-    /// For how long the commit that is under way has not come back: a hanging disk shows here. What waits behind it does not count: a slow
-    /// disk ends one commit after the other, however long the queue.
+    /// How long the current commit has been running, which reveals a hung disk. Writes queued
+    /// behind it do not count: a disk that is merely slow keeps finishing commits.
     fn oldest_unfinished_commit_age(&self) -> Option<Duration>;
 
     /// Bytes that are durable only in the journal and will be written once more. May block.
     fn unflushed_bytes(&self) -> u64;
 
-    /// Gives space of deleted batches back to the file system where that is worth it. Blocks; call after a retention pass.
+    /// Frees the space of deleted batches, if that is worth the I/O. Call it after a retention
+    /// pass. Blocks.
     fn reclaim(&self) -> Result<(), StorageError>;
 
     /// The failure that the last [`reclaim`](Self::reclaim) left for a later one to retry. Blocks.
@@ -421,7 +432,8 @@ pub trait LogStore: Send + Sync + 'static {
     /// Notifies the next [`reclaim`](Self::reclaim) that more logs will probably be deleted soon.
     fn expect_deletions(&self) {}
 
-    /// Whether [`reclaim`](Self::reclaim) has more to do, though nothing more was deleted: it works in portions.
+    /// Whether [`reclaim`](Self::reclaim) should run again even without new deletions. Each call
+    /// does a limited amount of work.
     fn wants_to_reclaim(&self) -> bool {
         false
     }
@@ -429,7 +441,7 @@ pub trait LogStore: Send + Sync + 'static {
     /// Completes what is queued, then closes. Later writes get [`StorageError::Closed`]. Blocks.
     fn close(&self) -> Result<(), StorageError>;
 
-    /// Opens again after a close or a failure, as a new generation. What was queued and not completed has been completed
-    /// with an error before this returns. Blocks.
+    /// Opens again after a close or a failure, as a new generation. What was queued and not
+    /// completed has been completed with an error before this returns. Blocks.
     fn reopen(&self) -> Result<StoreGeneration, StorageError>;
 }

@@ -1,7 +1,7 @@
-//! The store's twin in memory: the same contract, no threads, and faults on request.
+//! An in-memory [`LogStore`] with fault injection and no threads.
 //!
-//! Writes wait in the queue until the test (or the simulation) commits them. What a real disk may do in a crash, this
-//! one does when told to: lose everything that was queued, or keep a prefix of it that nobody was told about.
+//! Writes stay queued until the test or simulation commits them. As on a real disk, a crash can
+//! lose all queued writes, or keep a prefix of them that was never acknowledged.
 
 use super::aborted_index::AbortedTransaction;
 use super::error::StorageError;
@@ -22,10 +22,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What goes wrong with the next commit.
+/// A failure to inject into the next commit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// The fsync fails; the first `kept` writes of the commit reached the disk all the same.
+    /// The fsync fails, but the first `kept` unsynced writes reach the disk.
     FsyncFails {
         /// Writes that a reopen will find.
         kept: usize,
@@ -46,7 +46,7 @@ struct PartitionData {
     time: BTreeMap<i64, TimeIndexEntry>,
     snapshots: BTreeMap<i64, Bytes>,
     aborted: BTreeMap<i64, AbortedTransaction>,
-    /// Batches whose keys are damaged: nobody can read past them.
+    /// Batches with damaged keys. A read cannot get past them.
     lost_keys: BTreeSet<(LogClass, i64)>,
 }
 
@@ -65,17 +65,17 @@ struct Inner {
     durable_next_id: u32,
     /// Always written with a sync.
     stamp: Option<Stamp>,
-    /// What reads see: what is on the disk, and what the operating system has.
+    /// The state that reads see, including unsynced writes.
     data: BTreeMap<LocalPartitionId, PartitionData>,
-    /// What only the operating system has, in order, ...
+    /// Completed writes that are only in the simulated page cache, in order.
     cached: Vec<ExtendedWrite>,
-    /// ... and what is on the disk of the partitions that it changed.
+    /// The synced state of the partitions that `cached` has changed.
     before: BTreeMap<LocalPartitionId, Option<PartitionData>>,
     queue: VecDeque<QueuedWrite>,
     queued_bytes: usize,
     queued_bytes_max: usize,
     fault: Option<Fault>,
-    /// Reads of batches that come back, if they do not all.
+    /// How many more batch reads succeed. `None` means all.
     reads_left: Option<usize>,
     saved_tails: SavedTails,
 }
@@ -116,12 +116,13 @@ impl MemoryStore {
         })
     }
 
-    /// Commits everything queued; how many writes. With a fault set, the commit fails and the store goes offline.
+    /// Commits all queued writes, and returns their number. After [`inject`](Self::inject), the
+    /// commit fails and the store goes offline.
     pub fn commit(&self) -> usize {
         self.commit_some(usize::MAX)
     }
 
-    /// Commits at most `writes` of what is queued, and with it what only the operating system had.
+    /// Commits at most `writes` queued writes, and syncs all earlier ones.
     pub fn commit_some(&self, writes: usize) -> usize {
         let (group, result) = {
             let mut inner = self.inner.lock();
@@ -151,14 +152,14 @@ impl MemoryStore {
                 }
             }
         };
-        // Completions of a group come after all of it is visible, and without our lock.
+        // Completions run after the whole group is visible, and without the store's lock.
         for queued in &group {
             queued.done.complete(queued.ticket, &result);
         }
         group.len()
     }
 
-    /// Hands what is queued to the operating system, and completes it, if nothing of it has to be synced.
+    /// Completes all queued writes without a sync. Does nothing if any of them needs one.
     pub fn write(&self) {
         let written = {
             let mut inner = self.inner.lock();
@@ -188,18 +189,19 @@ impl MemoryStore {
         self.inner.lock().queue.len()
     }
 
-    /// Writes that a loss of power may take.
+    /// The number of writes that a power loss could lose.
     pub fn unsynced(&self) -> usize {
         let inner = self.inner.lock();
         inner.cached.len() + inner.queue.len()
     }
 
-    /// Sets what goes wrong with the next commit.
+    /// Makes the next commit fail.
     pub fn inject(&self, fault: Fault) {
         self.inner.lock().fault = Some(fault);
     }
 
-    /// The next `left` reads of batches come back, and none behind them (EIO); with `None` all do. Writes are taken all the time.
+    /// Lets `left` more batch reads succeed, and fails later ones with an I/O error. `None` removes
+    /// the limit. Writes are not affected.
     pub fn set_reads_left(&self, left: Option<usize>) {
         self.inner.lock().reads_left = left;
     }
@@ -255,8 +257,8 @@ impl MemoryStore {
         self.inner.lock().queued_bytes_max = bytes;
     }
 
-    /// The power goes. The first `kept` of the [unsynced](Self::unsynced) writes reached the disk; nothing is completed.
-    /// [`LogStore::reopen`] follows.
+    /// Simulates a power loss that keeps the first `kept` [unsynced](Self::unsynced) writes.
+    /// Completes none of them. Call [`LogStore::reopen`] next.
     pub fn crash(&self, kept: usize) {
         let mut inner = self.inner.lock();
         inner.lose_unsynced(kept);
@@ -267,7 +269,8 @@ impl MemoryStore {
         inner.health = StoreHealth::Offline(StorageError::Closed);
     }
 
-    /// The disk fails in the middle of things, and has forgotten everything. [`LogStore::reopen`] finds that synced data is missing.
+    /// Simulates a disk failure that loses all data. After [`LogStore::reopen`], the store reports
+    /// [`Loss::Synced`].
     pub fn fail_and_forget(&self) {
         let error = StorageError::Offline("the disk has failed".into());
         let queued = {
@@ -307,14 +310,14 @@ impl MemoryStore {
         }
     }
 
-    /// A batch as it lies on the disk, by its last offset, whatever state it is in.
+    /// The stored bytes of the batch at `last_offset`, even if they are damaged.
     pub fn stored_batch(&self, partition: TopicIdPartition, last_offset: i64) -> Option<Bytes> {
         let inner = self.inner.lock();
         let (id, class) = inner.find(partition, last_offset)?;
         inner.data[&id].batches.get(&(class, last_offset)).cloned()
     }
 
-    /// As [`corrupt_batch`](Self::corrupt_batch), wherever it lies.
+    /// Like [`corrupt_batch`](Self::corrupt_batch), but looks up the local id and the class.
     pub fn rot(&self, partition: TopicIdPartition, last_offset: i64, at: usize) {
         let found = self.inner.lock().find(partition, last_offset);
         if let Some((id, class)) = found {
@@ -360,7 +363,7 @@ impl Inner {
         taken
     }
 
-    /// Only the first `kept` of the unsynced writes are there.
+    /// Discards all but the first `kept` unsynced writes.
     fn lose_unsynced(&mut self, kept: usize) {
         for (id, before) in std::mem::take(&mut self.before) {
             match before {
@@ -627,7 +630,7 @@ impl LogStore for MemoryStore {
             queued.done.complete(queued.ticket, &Err(StorageError::Closed));
         }
         let mut inner = self.inner.lock();
-        // What an open recovers it writes out.
+        // A real store syncs what it recovers.
         inner.cached.clear();
         inner.before.clear();
         inner.generation.0 += 1;

@@ -1,7 +1,7 @@
 //! The log against a model that is a plain vector, under random operations, crashes and reopens.
 //!
-//! The model keeps one copy of itself per write in the store's queue: after a crash that kept n writes the log must equal
-//! the copy made after the n-th.
+//! The model keeps one copy of itself per write in the store's queue: after a crash that kept n
+//! writes the log must equal the copy made after the n-th.
 
 pub mod transactions;
 
@@ -23,11 +23,11 @@ use std::time::Duration;
 /// A disk that the test can commit and crash.
 pub trait TestDisk {
     fn store(&self) -> Arc<dyn LogStore>;
-    /// Commits about this many writes (a real disk: all of them, by waiting); how many are still queued.
+    /// Commits about `writes` writes, and returns how many remain queued. A real disk commits all.
     fn commit(&mut self, log: &Arc<PartitionLog>, writes: usize) -> usize;
     /// Writes that are queued.
     fn queued(&self) -> usize;
-    /// Crashes, keeping so many of the queued writes (a real disk: closes), and opens again.
+    /// Crashes, keeping `kept` queued writes, and reopens. A real disk closes cleanly instead.
     fn crash(&mut self, log: &Arc<PartitionLog>, kept: usize);
     /// A separate disk with what a crash right after the queued writes would leave.
     fn image(&self) -> Option<Arc<dyn LogStore>> {
@@ -146,7 +146,7 @@ struct Run<'a> {
 }
 
 fn config() -> LogConfig {
-    // Small enough that most reads meet the disk, and that snapshots are frequent.
+    // Small enough that most reads go to the disk, and that snapshots are frequent.
     LogConfig { tail_cache: Arc::new(TailCache::new(100_000)), producer_snapshot_bytes: 50_000 }
 }
 
@@ -177,7 +177,7 @@ pub fn run(disk: &mut dyn TestDisk, ops: &[Op]) {
 }
 
 impl Run<'_> {
-    /// The log has taken one write for what the model has just done.
+    /// Runs `op`, which queues the log's write for the model's last change.
     fn wrote(&mut self, op: impl FnOnce(&Arc<PartitionLog>)) {
         let before = self.disk.queued();
         op(&self.log);

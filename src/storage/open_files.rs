@@ -1,9 +1,9 @@
-//! How many files and connections this process may have open: the store has many, and each client takes one.
+//! The process's limit on file descriptors, which the store's files and all connections share.
 
 use rustix::process::{Resource, Rlimit, getrlimit, getuid, setrlimit};
 use std::io;
 
-/// As many as this process can be allowed; `None` without bound.
+/// The hard limit on open files, or `None` if it is unlimited.
 pub fn most() -> Option<u64> {
     getrlimit(Resource::Nofile).maximum
 }

@@ -1,4 +1,4 @@
-//! What the store keeps of a partition besides its batches: one small value, replaced whole.
+//! A partition's stored metadata: one small value that each update replaces.
 
 use super::cleaner_meta::CleanerMeta;
 use super::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
@@ -27,12 +27,13 @@ pub struct Extent {
 pub struct PartitionMeta {
     pub partition: TopicIdPartition,
     pub log_start: i64,
-    /// Byte position of the log's start, in the sense of the time index.
+    /// The byte position of the log start, as the time index counts positions.
     pub start_position: u64,
-    /// The log ends here at least, even if its last batch is gone.
+    /// A lower bound on the log end offset, for when the last batch has been removed.
     pub end_floor: i64,
     pub high_watermark: i64,
-    /// Appends may be acknowledged before they are synced ([`Durability::Os`](super::log_store::Durability::Os)).
+    /// Appends may be acknowledged before they are synced
+    /// ([`Durability::Os`](super::log_store::Durability::Os)).
     pub acks_from_cache: bool,
     /// Ascending, never empty.
     pub extents: Vec<Extent>,

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rookery_raft::history::Stamp;
 use std::sync::Arc;
 
-/// The stamp of one open of a store.
+/// The stamp of one store generation.
 pub(crate) struct StoreStamp {
     store: Arc<dyn LogStore>,
     generation: StoreGeneration,

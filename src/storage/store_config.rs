@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-/// What an operator may tune.
+/// The store's memory limits and intervals.
 #[derive(Clone, Copy, Debug)]
 pub struct RocksDbConfig {
     /// Bytes that may wait for a commit.
     pub queued_bytes_max: usize,
     /// Bytes of all memtables together.
     pub write_buffer_bytes: usize,
-    /// How often the mark file follows the commits.
+    /// How often the last synced commit is recorded in `sync.mark`.
     pub mark_interval: Duration,
 }
 

@@ -1,15 +1,16 @@
 //! Recent batches of every log, under one byte budget.
 //!
-//! Each log has a [`Tail`]: its newest batches without a gap up to the queued end. A batch that is not synced yet is
-//! always there (it is nowhere else to be read). Once it is synced, it depends on who would read it:
+//! Each log has a [`Tail`]: all its batches from some offset up to the log end offset. An unsynced
+//! batch always stays in the tail, because the store may not return it yet. When a synced batch is
+//! evicted depends on how it was appended:
 //!
-//! | appended | bytes | leaves the tail |
+//! | appended | stored as | evicted |
 //! |---|---|---|
-//! | as leader | an exact copy, so that the budget counts what memory holds: a kept slice of a few hundred bytes would pin a frame of megabytes | when the budget of the whole node asks for it, oldest first over all logs |
-//! | as follower | a slice of the leader's answer | at once, with everything before it: consumers read from the leader. Not charged: the commit queue bounds what is not synced |
+//! | as leader | a copy, so that the budget is accurate: a small slice could pin a request of megabytes | when the node exceeds the budget, oldest first across all logs |
+//! | as follower | a slice of the fetch response; not charged, because the commit queue bounds unsynced bytes | at once, with all earlier batches, because consumers read from the leader |
 //!
-//! Locks: a log's tail belongs to the log's own lock. [`TailCache`] has one lock of its own around its queue of
-//! evictions; it is taken with no log's lock held, and takes a log's lock inside. Never the other way round.
+//! Each log's lock guards its tail, and [`TailCache`] has one lock for its eviction queue. The lock
+//! order is the cache, then a log.
 
 use crate::telemetry::cached;
 use bytes::Bytes;
@@ -65,7 +66,8 @@ impl Tail {
         self.start_offset = self.start_offset.min(offset);
     }
 
-    /// Drops batches that end at or before `last_offset` and below `synced_end`; whether all of them could go.
+    /// Drops batches that end at or before `last_offset` and below `synced_end`. Returns `false` if
+    /// an unsynced batch had to stay.
     pub fn evict(&mut self, last_offset: i64, synced_end: i64) -> bool {
         while let Some(first) = self.batches.front() {
             if first.last_offset > last_offset {
@@ -86,7 +88,7 @@ impl Tail {
     }
 }
 
-/// A log that can be asked to let go of old batches.
+/// A log whose cached batches can be evicted.
 pub trait EvictTail: Send + Sync {
     /// Drops what ends at or before `last_offset`; false if some of it is not synced yet.
     fn evict_tail(&self, last_offset: i64) -> bool;
@@ -111,20 +113,20 @@ pub struct TailCache {
 }
 
 impl TailCache {
-    /// A cache that keeps at most `budget_bytes` of synced batches, besides what is not synced yet (which the commit
-    /// queue bounds).
+    /// A cache that keeps at most `budget_bytes` of synced batches, besides what is not synced yet
+    /// (which the commit queue bounds).
     pub fn new(budget_bytes: usize) -> Self {
         Self { budget_bytes, charges: Mutex::default() }
     }
 
-    /// Accounts for batches up to `last_offset` that `log` has just added, and evicts the oldest while over budget. A
-    /// truncated batch stays charged until its turn comes: a little too careful, never too little. Call without the log's
-    /// lock.
+    /// Accounts for batches up to `last_offset` that `log` has just added, and evicts the oldest
+    /// while over budget. A truncated batch stays charged until its turn for eviction, so usage may
+    /// be overestimated, but never underestimated. Call without the log's lock.
     pub fn charge(&self, log: Weak<dyn EvictTail>, last_offset: i64, bytes: usize) {
         let mut charges = self.charges.lock();
         charges.bytes += bytes;
         charges.oldest_first.push_back(Charge { log, last_offset, bytes });
-        // Each charge is looked at once per call, so that a queue of unsynced batches cannot spin here.
+        // Visits each charge at most once, so that unsynced batches cannot make this loop spin.
         for _ in 0..charges.oldest_first.len() {
             if charges.bytes <= self.budget_bytes {
                 break;

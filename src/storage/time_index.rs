@@ -1,10 +1,11 @@
 //! The time index: one entry per chunk of at least 64 KiB of batches.
 //!
-//! An entry says what the chunk that ends at its last offset holds, and three things about everything before: the
-//! largest timestamp so far, its offset, and how many bytes the log had taken. The first answers "where does timestamp t
-//! begin" by binary search (the running maximum ascends); the chunk's **own** maximum decides retention by time, so that
-//! one record from the future delays its own chunk only; the byte position decides retention by size.
-//! Retention reads single batches only in the first chunk of a log.
+//! An entry describes the chunk that ends at its last offset. It also has running values for the
+//! whole log up to there: the largest timestamp, its offset, and the byte position. The running
+//! maximum never decreases, so a lookup by timestamp is a binary search. Retention by time uses the
+//! chunk's **own** maximum, so that a timestamp in the future does not affect the age of later
+//! chunks. Retention by size uses the byte position. Retention reads single batches only in the
+//! first chunk of a log.
 //!
 //! Compaction builds the entries of the cleaned range again, and may end that range with a smaller
 //! chunk. In the entries above it, timestamps are upper bounds, and positions still count the
@@ -90,8 +91,8 @@ impl OpenChunk {
         Self { position, ..Self::after(None) }
     }
 
-    /// Adds a batch; returns the entry if that closed the chunk. A batch without timestamps counts as written at `now_ms`,
-    /// so that retention by time reaches it.
+    /// Adds a batch; returns the entry if that closed the chunk. A batch without timestamps counts
+    /// as written at `now_ms`, so that retention by time reaches it.
     pub fn add(&mut self, batch: &RecordBatchHeader, now_ms: i64) -> Option<TimeIndexEntry> {
         self.extend(batch, now_ms);
         if self.bytes < CHUNK_BYTES {

@@ -263,7 +263,7 @@ impl Run<'_> {
         self.commit_all();
     }
 
-    /// Goes on with what a new follower would fetch from the log.
+    /// Replaces the log with what a new follower would fetch from it.
     fn replace_by_copy(&mut self) {
         let batches = read_all(&self.log);
         self.log.truncate_fully_and_start_at(0, self.log.end()).unwrap();

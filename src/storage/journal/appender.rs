@@ -1,15 +1,18 @@
-//! Appends to a file past the page cache.
+//! Appends to a file with direct I/O.
 //!
-//! What is to be synced anyway gains nothing by the page cache, and pays for a page, a copy and the write-back: a commit of 1 KiB took three times as long
-//! through it, and one of 1 MB four times the CPU (ext4). So it is written with O_DIRECT, where the
-//! file system can. That takes whole sectors: the last one is filled up with zeros, and written
-//! again with what follows unless the caller [skips the rest](Appender::skip_to_next_sector).
-//! What is not to be synced goes through the page cache, and waits
-//! for no disk; the kernel keeps the two ways in order, since they are taken one after the other.
+//! The page cache does not help a write that is synced at once, and costs a page allocation, a copy
+//! and the write-back. On ext4 it triples the latency of a 1 KiB commit, and quadruples the CPU
+//! time of a 1 MB commit. So synced writes use O_DIRECT if the file system supports it. That
+//! requires whole sectors: the last one is padded with zeros, and written again with what follows
+//! unless the caller [skips the rest](Appender::skip_to_next_sector). Unsynced writes go through
+//! the page cache and do not wait for the disk. The two kinds never run concurrently, so the kernel
+//! keeps them in order.
 //!
-//! A sync of a file that has grown has to write its inode too, and commit the file system's journal where there is one. So where commits are small, one that makes the file longer
-//! writes zeros ahead, into which the next ones go: a quarter less CPU and time for each (ext4). Blocks that are only allocated (`fallocate`) gain nothing, as
-//! their first write changes the inode as well. For large commits it would double what is written.
+//! A sync of a file that has grown has to write its inode too, and commit the file system's journal
+//! where there is one. So while commits are small, a write that extends the file also appends zeros
+//! for the next commits to overwrite. That saves a quarter of their CPU time and latency on ext4.
+//! `fallocate` would not help, because the first write to an allocated block also changes the
+//! inode. For large commits, the zeros would double the bytes written.
 //!
 //! | a write | takes |
 //! |---|---|
@@ -32,13 +35,13 @@ use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-/// Written at once.
+/// The size of the write buffer.
 const BUFFER: usize = 2 << 20;
-/// A synced write of no more than this is a small one.
+/// The largest synced write that counts as small.
 const SMALL: usize = 3 * BLOCK;
-/// After so many of them in a row, more are expected ...
+/// The number of consecutive small writes after which zeros are written ahead.
 const SMALL_IN_A_ROW: usize = 16;
-/// ... and so many zeros are written ahead.
+/// Bytes of zeros written ahead.
 const AHEAD: usize = 64 << 10;
 /// A part of this size costs more to copy than to write with a system call of its own.
 const UNCOPIED_MIN: usize = 32 << 10;
@@ -54,7 +57,7 @@ pub fn takes_direct_io(directory: &Path) -> bool {
         // Other errors, such as a full disk, say nothing about O_DIRECT.
         sector_bytes(&probe) == BLOCK && rustix::io::pwrite(&probe, &block[..BLOCK], 0) != Err(Errno::INVAL)
     });
-    // Where it was not created there is nothing to remove.
+    // Fails if the probe was never created.
     let _ = std::fs::remove_file(&path);
     works
 }
@@ -75,20 +78,20 @@ fn is_in_memory(file: &File) -> bool {
     rustix::fs::fstatfs(file).is_ok_and(|found| found.f_type == TMPFS_MAGIC)
 }
 
-/// The end of a file. Of no use after an error.
+/// Appends to one file. Must not be used after an error.
 pub struct Appender {
     cached: File,
     direct: Option<File>,
     /// Opened with O_DSYNC, and with O_DIRECT if `direct` is.
     synchronous: File,
     has_unsynced_writes: bool,
-    /// The file from `block` on, `filled` bytes.
+    /// Holds `filled` bytes of the file, starting at position `block`.
     buffer: Option<Buffer>,
     filled: usize,
     block: u64,
     /// Writes begin and end at multiples of it.
     sector: usize,
-    /// Of the file, with the zeros or the old content at its end.
+    /// The file size, including trailing zeros or recycled content.
     size: u64,
     small_in_a_row: usize,
 }
@@ -127,13 +130,13 @@ impl Appender {
         self.block + self.filled as u64
     }
 
-    /// Writes the parts, and syncs the file if that is asked for.
+    /// Writes the parts, and syncs the file under [`Durability::Fsync`].
     pub fn append<'a>(&mut self, parts: impl IntoIterator<Item = &'a [u8]>, durability: Durability) -> io::Result<()> {
         self.write_parts(parts, durability)?;
         if durability == Durability::Fsync && self.has_unsynced_writes { self.sync() } else { Ok(()) }
     }
 
-    /// Everything appended is on disk afterwards.
+    /// Syncs all appended bytes.
     pub fn sync(&mut self) -> io::Result<()> {
         self.cached.sync_data()?;
         self.has_unsynced_writes = false;
@@ -192,7 +195,7 @@ impl Appender {
         Ok(rest)
     }
 
-    /// Leaves in the buffer the sector that is not full.
+    /// Writes the buffer, and keeps its last sector if that is only partly filled.
     fn write(&mut self, buffer: &mut [u8], durability: Durability) -> io::Result<()> {
         let mut length = self.filled.next_multiple_of(self.sector);
         let is_small = durability == Durability::Fsync && length <= SMALL;

@@ -23,7 +23,7 @@ use std::sync::Arc;
 /// Direct reads and writes begin and end at multiples of it, in the file and in memory.
 pub const BLOCK: usize = 4096;
 const HUGE_PAGE: usize = 2 << 20;
-/// What a fetch usually takes of a partition, with the ends of its batches' blocks.
+/// Fits a typical fetch from one partition, plus the block alignment of its batches.
 const SLOT_BYTES: usize = 9 << 17;
 const SLAB_BYTES: usize = 4 * HUGE_PAGE;
 const SLOTS: usize = SLAB_BYTES / SLOT_BYTES;

@@ -1,22 +1,28 @@
-//! What is let into the page cache: what is asked for a second time, or small. (The doorkeeper of TinyLFU; Einziger, Friedman, Manes 2017.)
+//! Decides which reads use the page cache: small ones, and those of batches that were read before.
+//! This is the doorkeeper of TinyLFU (Einziger, Friedman and Manes, 2017).
 //!
-//! A reader who catches up alone gains nothing by the page cache and pays for it: pages are zeroed, filled, copied, and push out others. But ten who read the same
-//! must not take the disk ten times. So the first goes past it, the second brings the batches in, and the others find them there. Small batches share their blocks with those
-//! of other logs, which are read next; and a disk takes only so many reads a second. Who reads batch by batch, as a replay does, needs the kernel to read ahead.
+//! A single consumer that catches up gains nothing from the page cache: pages are zeroed, filled
+//! and copied, and they evict others. But ten consumers of the same batches should not read the
+//! disk ten times. So the first read bypasses the cache, the second fills it, and later ones hit
+//! it.
+//!
+//! Small batches are always admitted. They share blocks with batches of other logs that are read
+//! next, and a disk has limited IOPS. A caller that reads one batch at a time, such as a replay,
+//! needs the kernel's readahead.
 
 use super::location::Location;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Batches of fewer bytes, on average, are small.
+/// A read is small if its average batch has fewer bytes than this.
 const SMALL: usize = 16 << 10;
-/// And so is a read of one batch of fewer than these.
+/// The threshold for a read of a single batch.
 const SMALL_ALONE: usize = 256 << 10;
-/// 2¹⁶ places remember some 4 GB of full batches.
+/// 2¹⁶ slots remember about 4 GB of full batches.
 const PLACE_BITS: u32 = 16;
-/// 2⁶⁴ by the golden ratio (Fibonacci hashing).
+/// 2⁶⁴ divided by the golden ratio (Fibonacci hashing).
 const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Remembers batches until others take their place. A mistake costs time, nothing else.
+/// A lossy set of recently read batches. A hash collision affects only performance.
 pub struct Doorkeeper(Box<[AtomicU32]>);
 
 impl Doorkeeper {
@@ -24,7 +30,7 @@ impl Doorkeeper {
         Self((0..1 << PLACE_BITS).map(|_| AtomicU32::new(0)).collect())
     }
 
-    /// Whether these are small, or most of them were asked for before. From now on they were.
+    /// Whether the read is small, or most of its batches were read before. Records a large read.
     pub fn admits(&self, locations: &[Location]) -> bool {
         let small = if locations.len() == 1 { SMALL_ALONE } else { locations.len() * SMALL };
         if locations.iter().map(|location| location.length as usize).sum::<usize>() < small {

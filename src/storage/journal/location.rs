@@ -1,24 +1,26 @@
-//! What the index holds in place of a batch that lies in a segment. Part of the disk format.
+//! The index's pointer to a batch in a segment. Part of the disk format.
 
 use super::segment_id::SegmentId;
 use crate::storage::checksum::batch_crc;
 use std::ops::Range;
 
-/// Smaller batches lie in the index itself, where those of a log come together; they are read with their keys.
+/// Smaller batches are stored in the index itself, which keeps those of one log together and reads
+/// them with their keys.
 const BATCH_MIN: usize = 512;
 
-/// Where a batch lies. Four numbers, big-endian.
+/// The position of a batch, encoded as four big-endian `u32`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Location {
     pub segment: SegmentId,
     pub offset: u32,
     pub length: u32,
-    /// The batch's own. A batch does not name its partition: by this a sound one of another log is not taken for it.
+    /// The batch's CRC field. A batch does not name its partition, so without this an intact batch
+    /// of another log could be mistaken for it.
     crc: u32,
 }
 
 impl Location {
-    /// By this length it is told from a batch.
+    /// The encoded length, which distinguishes a location from a batch in the index.
     pub const BYTES: usize = 16;
 
     /// Whether a batch is stored in a segment.
@@ -26,20 +28,20 @@ impl Location {
         batch.len() >= BATCH_MIN || batch.len() == Self::BYTES
     }
 
-    /// Of a batch that begins there.
+    /// The location of `batch` when it is stored at byte `offset` of `segment`.
     pub fn of(batch: &[u8], segment: SegmentId, offset: u64) -> Self {
         let offset = u32::try_from(offset).expect("a segment is full long before, and a request is smaller than 2 GiB");
         let length = u32::try_from(batch.len()).expect("a batch's length is an i32");
         Self { segment, offset, length, crc: crc_of(batch) }
     }
 
-    /// Whether these are the bytes that were meant, as far as their header tells. A batch with
-    /// one flipped bit in its CRC field counts: it fails its check, but its header is of use.
+    /// Whether `batch` has the expected CRC field. One flipped bit in that field is tolerated: the
+    /// batch then fails validation, but its header is still useful.
     pub fn means(&self, batch: &[u8]) -> bool {
         (self.crc ^ crc_of(batch)).count_ones() <= 1
     }
 
-    /// In the segment.
+    /// The batch's byte range in the segment.
     pub fn range(&self) -> Range<u64> {
         u64::from(self.offset)..u64::from(self.offset) + u64::from(self.length)
     }

@@ -1,9 +1,9 @@
 //! The journal: append-only files that hold every commit, including its record batches.
 //!
 //! A commit is one [`record`]: the queued batches of all logs, then the index changes that locate
-//! them. The store's writer appends it to the active [`segment`] and syncs it. Only
-//! then does it apply the changes to the index, which has no write-ahead log. After a crash,
-//! [`replay`] restores the changes that the index had not flushed.
+//! them. The store's writer appends it to the active [`segment`] and syncs it. Only then does it
+//! apply the changes to the index, which has no write-ahead log. After a crash, [`replay`] restores
+//! the changes that the index had not flushed.
 //!
 //! | module | job |
 //! |---|---|
@@ -60,7 +60,7 @@ use super::log_store::Durability;
 use std::io;
 use std::sync::Arc;
 
-/// The writing end of one open.
+/// Appends to the journal during one store generation.
 pub struct Journal {
     segments: Arc<Segments>,
     active: SegmentId,
@@ -70,7 +70,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// In a new segment, behind all that there are and behind the one named.
+    /// Starts a new segment, numbered above all existing journal segments and above `behind`.
     pub fn begin(segments: Arc<Segments>, behind: Option<SegmentId>) -> io::Result<Self> {
         let newest = segments.list()?.into_iter().map(|segment| segment.id).filter(|id| id.is_journal()).max();
         let active = newest.max(behind).map_or(SegmentId::FIRST_JOURNAL, SegmentId::next);
@@ -83,12 +83,12 @@ impl Journal {
         Position { segment: self.active, offset: self.file.len(), salt: self.salt }
     }
 
-    /// A record that is to be the next one.
+    /// Starts the next record.
     pub fn record<'a>(&self) -> Record<'a> {
         Record::at(self.end())
     }
 
-    /// With [`Durability::Fsync`] it is on disk afterwards, as is everything before it.
+    /// Appends a record. [`Durability::Fsync`] syncs it and all earlier records.
     pub fn append(
         &mut self,
         record: &Record<'_>,
@@ -104,7 +104,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Everything is on disk afterwards.
+    /// Syncs all appended records.
     pub fn sync(&mut self) -> io::Result<()> {
         self.file.sync()?;
         self.padding += self.file.skip_to_next_sector();
@@ -116,20 +116,20 @@ impl Journal {
         std::mem::take(&mut self.padding)
     }
 
-    /// Whether it is time for the next segment.
+    /// Whether the active segment should be rolled.
     pub fn is_full(&self) -> bool {
         self.file.len() > SEGMENT_BYTES
     }
 
-    /// What the active segment takes of the disk.
+    /// The file size of the active segment.
     pub fn active_bytes(&self) -> u64 {
         self.file.size()
     }
 
-    /// Goes on in the next segment. Everything has to be synced.
+    /// Rolls to the next segment. The caller must sync first.
     pub fn seal(&mut self) -> io::Result<()> {
         let next = self.active.next();
-        // Who has not filled one may never fill the space of an old one.
+        // A store that did not fill this segment may never use the space of a recycled one.
         let file = if self.is_full() { self.segments.recycle(next) } else { self.segments.create(next) };
         self.file.continue_with(file?);
         self.active = next;

@@ -1,7 +1,9 @@
-//! Reads batches out of segments: those that lie near each other at once, into memory that is handed on as it is.
+//! Reads batches from segments. Nearby batches share one read, usually without a further copy.
 //!
-//! A file is opened for each read, so their number is bound by no limit of descriptors. The active one is read past the page cache, as it is written; so are the others,
-//! unless the `doorkeeper` admits the batches. A log lies between others, in pieces: either way the disk is asked for all pieces of a read at once. None of it goes through the tail cache.
+//! Each read opens its file, so the descriptor limit does not limit the number of segments. The
+//! active segment is read with direct I/O, as it is written. So are the others, unless `doorkeeper`
+//! admits the batches to the page cache. Logs are interleaved, so a read consists of several
+//! pieces, which are requested from the disk together. Reads do not fill the tail cache.
 
 use super::buffer::Buffer;
 use super::location::Location;
@@ -16,12 +18,12 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-/// Batches that lie no further apart are read at once, ...
+/// The largest gap between two batches of one contiguous read.
 const GAP_MAX: u64 = 16 << 10;
-/// ... while that is no more than this.
+/// Batches are combined into contiguous reads of up to this many bytes.
 const RUN_MAX: u64 = 1 << 20;
 
-/// While there is one, no segment is removed that the index has pointed into since.
+/// While a reader exists, no segment is removed that the index has pointed into since its creation.
 pub struct Reader<'a> {
     segments: &'a Segments,
     _reading: RwLockReadGuard<'a, ()>,
@@ -32,7 +34,8 @@ impl<'a> Reader<'a> {
         Self { segments, _reading: reading }
     }
 
-    /// One for each location. A batch that is not there (its file is gone or cut, or something else lies in its place) is empty: damaged, to whoever checks it.
+    /// Returns one batch per location. If the file is missing or too short, or holds other data
+    /// there, the batch is empty. The caller's validation then treats it as damaged.
     pub fn read(&self, locations: &[Location]) -> io::Result<Vec<Bytes>> {
         let mut found =
             Found { batches: Vec::with_capacity(locations.len()), buffer: None, filled: 0, in_buffer: Vec::new() };
@@ -50,12 +53,12 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Those that are read at once.
+/// Groups the locations into contiguous reads.
 fn runs(mut rest: &[Location]) -> impl Iterator<Item = &[Location]> {
     std::iter::from_fn(move || if rest.is_empty() { None } else { rest.split_off(..run_length(rest)) })
 }
 
-/// How many of them are read at once: at least one.
+/// The number of locations in the first contiguous read, at least one.
 fn run_length(locations: &[Location]) -> usize {
     let begin = locations[0].range().start;
     let is_near = |pair: &&[Location]| {
@@ -73,7 +76,7 @@ pub(super) struct OpenSegment {
 }
 
 impl OpenSegment {
-    /// What has to be read for a run: from where, and how much.
+    /// The file position and length to read for a run.
     fn extent(&self, run: &[Location]) -> (u64, usize) {
         let begin = run[0].range().start / self.block * self.block;
         let end = run[run.len() - 1].range().end.next_multiple_of(self.block).min(self.bytes);
@@ -84,9 +87,9 @@ impl OpenSegment {
         if self.block > 1 {
             return scattered::read(&self.file, buffer, pieces);
         }
-        // Of one piece the kernel reads ahead by itself.
+        // For a single piece, the kernel's own readahead is enough.
         for piece in pieces.iter().filter(|piece| pieces.len() > 1 && !piece.place.is_empty()) {
-            // Only advice: the read tells what is wrong.
+            // Only a hint. The read reports any error.
             let _ = fadvise(&self.file, piece.offset, NonZeroU64::new(piece.place.len() as u64), Advice::WillNeed);
         }
         pieces.iter().try_for_each(|piece| self.file.read_exact_at(&mut buffer[piece.place.clone()], piece.offset))
@@ -129,10 +132,10 @@ impl Found {
         Ok(())
     }
 
-    /// Is done with the buffer.
+    /// Moves the buffered batches to `batches`, and releases the buffer.
     fn cut(&mut self) {
         let content = self.buffer.take().map_or_else(Bytes::new, Bytes::from_owner);
-        // A slice keeps all of it in memory, and is counted as itself.
+        // A slice keeps the whole buffer alive, but memory accounting sees only its own length.
         let is_dense = self.in_buffer.iter().map(Range::len).sum::<usize>() >= content.len() / 4 * 3;
         let batch = |range| if is_dense { content.slice(range) } else { Bytes::copy_from_slice(&content[range]) };
         self.batches.extend(self.in_buffer.drain(..).map(batch));

@@ -1,30 +1,35 @@
-//! A commit on disk, and how commits are found again. Part of the disk format; numbers are big-endian.
+//! The format of a commit on disk, and its replay. Numbers are big-endian.
 //!
 //! ```text
-//! salt u64 | commit u64 | synced u64 | bytes of batches u32 | bytes of changes u32 | CRC-32C of both u32 | CRC-32C of all before u32 | batches | changes
+//! salt u64 | commit u64 | synced u64 | bytes of batches u32 | bytes of changes u32
+//! CRC-32C of batches and changes u32 | CRC-32C of the preceding fields u32 | batches | changes
 //! ```
 //!
-//! **Replay** takes a record if it is whole and its number is the next. So what is recovered is a prefix of what was committed, whatever a loss of power or
-//! a bad disk has left out in between.
+//! **Replay** applies a record if it is intact and has the next commit number. So it recovers a
+//! prefix of the commits, whatever holes a power loss or a faulty disk has left.
 //!
-//! **A record that does not match its CRCs** is still taken where its changes are provably those
+//! **A record that does not match its CRCs** is still applied if its changes are provably those
 //! that were written (see `salvage`):
 //!
 //! | damage | replay |
 //! |---|---|
-//! | one bit, anywhere in the record | corrects it, on disk too; nothing is lost |
+//! | one bit, anywhere in the record | corrects it (in the body, on disk too); nothing is lost |
 //! | more, only in bytes that batch CRCs cover; the commit is known to be synced | applies the commit; readers find the batches damaged, and they are repaired like any other |
 //! | the same, but the commit is not known to be synced | ends here: this is what a torn write leaves |
 //! | anything else | ends here |
 //!
-//! **The first witness.** Behind damage the search goes on, for headers alone: each says which commit was synced before it was written. If replay has not come so
-//! far, synced data is gone. The salt is drawn at each open and never leaves the directory, so that neither a record of an earlier open nor a header that a producer
-//! has put into its records is believed.
+//! **Detecting loss.** After damage, replay keeps searching for headers. Each header names the last
+//! commit that was synced before it was written. If replay has not reached that commit, synced data
+//! is lost. Each store generation has a random salt that never leaves the directory. So replay
+//! accepts neither a record of an earlier generation nor a header that a producer has embedded in a
+//! batch.
 //!
-//! **A segment that is written over** has its old records behind the new ones, and in place of those that a loss of power has left out; they may have the same salt. But it was
-//! removed behind a checkpoint: all their numbers are smaller than the one that replay begins with, so they are neither taken nor say anything new. And the search skips
-//! no new record for an old one, since it skips only what matches its CRC. Such a file is long enough from the start: if a disk drops synced commits from before a
-//! checkpoint, that is not seen at the open, but by whoever reads their batches.
+//! **A recycled segment** has old records after the new ones, and in place of any that a power loss
+//! dropped. They may have the same salt. But the segment was removed after a checkpoint, so their
+//! commit numbers are below the start of the replay: they are not applied, and indicate no loss. An
+//! old record cannot hide a new one, because the search skips only bodies that match their CRC. A
+//! recycled file has its full length from the start. So if the disk drops synced commits from
+//! before a checkpoint, only a read of their batches detects it.
 
 use super::commit_numbers::CommitNumbers;
 use super::location::Location;
@@ -42,7 +47,7 @@ use std::path::Path;
 
 const HEADER: usize = 40;
 
-/// A place between two records of one open.
+/// A boundary between two records of one store generation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Position {
     pub segment: SegmentId,
@@ -85,7 +90,7 @@ impl<'a> Record<'a> {
         Self { begin, batches: Vec::new(), bytes: 0 }
     }
 
-    /// Where the batch will lie.
+    /// Adds a batch, and returns its future location.
     pub fn add(&mut self, batch: &'a [u8]) -> Location {
         let location = Location::of(batch, self.begin.segment, self.begin.offset + (HEADER + self.bytes) as u64);
         self.batches.push(batch);
@@ -123,7 +128,7 @@ struct Found<'a> {
     is_body_intact: bool,
 }
 
-/// The header that `bytes` are, with at most one flipped bit corrected.
+/// Parses a header, and corrects at most one flipped bit.
 fn header_in(bytes: &[u8], salt: u64) -> Option<[u8; HEADER]> {
     if (u64::from_be_bytes(*bytes.first_chunk()?) ^ salt).count_ones() > 1 {
         return None;
@@ -135,7 +140,7 @@ fn header_in(bytes: &[u8], salt: u64) -> Option<[u8; HEADER]> {
     matches.then_some(header)
 }
 
-/// The first record in `content` from `at` on. Moves `at` behind its header, and behind its body if
+/// The first record in `content` from `at` on. Moves `at` past its header, and past its body if
 /// that is intact.
 fn next_record<'a>(content: &'a [u8], at: &mut usize, salt: u64) -> Option<Found<'a>> {
     let mut candidates = (*at..).zip(content[*at..].windows(HEADER));
@@ -198,12 +203,13 @@ pub fn written_end(directory: &Path, from: Position, commit: u64) -> std::io::Re
     Ok(from)
 }
 
-/// Gives `apply` the commits behind `known.commit`, which ends at `from`, as far as they are there
-/// without a hole; all of them are on disk. `known.synced` is the last commit that other witnesses
-/// know to be synced. `is_well_formed` checks the changes of a record after a correction.
+/// Calls `apply` for each commit after `known.commit`, which ends at `from`, up to the first
+/// missing one. All of them are synced first. `known.synced` is the last synced commit according to
+/// evidence outside the journal. `is_well_formed` checks the changes of a record after a
+/// correction.
 ///
-/// Returns the last commit that is known to have been synced: one more than there is, if the
-/// journal does not even reach `from`.
+/// Returns the last commit that is known to have been synced. If the journal ends before `from`,
+/// the result exceeds the last recovered commit, so that the caller detects the loss.
 pub fn replay(
     segments: &Segments,
     from: Position,
@@ -220,7 +226,7 @@ pub fn replay(
             let offset = if segment.id == from.segment { from.offset } else { 0 };
             replay.segment(Position { segment: segment.id, offset, ..from }, &mut apply)?;
         }
-        // The headers that witness a commit lie behind it, so damaged batches take a second pass.
+        // Only later headers prove that a commit was synced, so damaged batches need a second pass.
         if replay.undecided.take().is_none_or(|commit| commit > replay.synced) {
             return Ok(if reaches { replay.synced } else { replay.synced.max(replay.last + 1) });
         }
@@ -258,7 +264,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// The changes of a record in the bytes behind `from`, if it is to be applied.
+    /// The changes to apply for a record found after `from`, or `None` if it is unusable.
     fn changes<'c>(&mut self, found: &Found<'c>, from: Position) -> Result<Option<Cow<'c, [u8]>>, StorageError> {
         let Some(body) = found.body else { return Ok(None) };
         let (commit, body_at) = (found.numbers.commit, from.offset + found.body_at as u64);

@@ -1,7 +1,9 @@
-//! Many pieces of a file with two system calls and one sleep: Linux's asynchronous I/O (`io_submit(2)`), which is that only past the page cache.
+//! Reads many ranges of a file with two system calls, using Linux AIO (`io_submit(2)`). That is
+//! asynchronous only with direct I/O.
 //!
-//! One after the other, each piece would cost a wait for the disk and a wake-up. (io_uring can do the same, but containers forbid it as they come.) This is only
-//! ever a short cut: what it has not read whole, for whatever reason, is read in the plain way, which tells what is wrong.
+//! Sequential reads would wait for the disk and wake the thread once per range. io_uring would work
+//! too, but containers forbid it by default. AIO is only an optimization: a range that it does not
+//! read completely is retried with `pread`, which reports the error.
 #![allow(unsafe_code)]
 
 use libc::{SYS_io_destroy, SYS_io_getevents, SYS_io_setup, SYS_io_submit, c_long, c_ulong, syscall};
@@ -12,10 +14,11 @@ use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 
-/// Pieces under way for one reader.
+/// The most reads that one caller has in flight.
 const DEPTH: usize = 32;
 
-/// Contexts that wait for the next read: to end one takes tens of milliseconds. There are as many as ever read at once.
+/// Idle contexts, kept because destroying one takes tens of milliseconds. The pool grows to the
+/// peak number of concurrent readers.
 static UNUSED: Mutex<Vec<Context>> = Mutex::new(Vec::new());
 
 /// A part of a file, and its place in a buffer.
@@ -24,7 +27,7 @@ pub struct Piece {
     pub place: Range<usize>,
 }
 
-/// Reads all of them, whole. **Blocks.**
+/// Reads every piece completely. **Blocks.**
 pub fn read(file: &File, buffer: &mut [u8], pieces: &[Piece]) -> io::Result<()> {
     for pieces in pieces.chunks(DEPTH) {
         let is_read = if pieces.len() > 1 { side_by_side(file, buffer, pieces) } else { [false; DEPTH] };
@@ -35,7 +38,7 @@ pub fn read(file: &File, buffer: &mut [u8], pieces: &[Piece]) -> io::Result<()> 
     Ok(())
 }
 
-/// Which of them it has read whole.
+/// Reads the pieces in parallel, and returns which of them were read completely.
 fn side_by_side(file: &File, buffer: &mut [u8], pieces: &[Piece]) -> [bool; DEPTH] {
     let mut is_read = [false; DEPTH];
     let unused = UNUSED.lock().pop();
@@ -52,13 +55,14 @@ fn side_by_side(file: &File, buffer: &mut [u8], pieces: &[Piece]) -> [bool; DEPT
     };
     let mut requests: Vec<Request> = pieces.iter().enumerate().map(request).collect();
     let pointers: Vec<*mut Request> = requests.iter_mut().map(std::ptr::from_mut).collect();
-    // SAFETY: so many pointers to requests, each of which names bytes of `buffer`. That is ours alone, and this function neither touches it nor returns before all
-    // that were taken are over: their events have come, or the context is dropped, which waits for them.
+    // SAFETY: the count matches `pointers`, and each request targets a range of `buffer`, which is
+    // borrowed exclusively. This function neither touches it nor returns until all submitted
+    // requests have finished: their events arrive, or dropping the context waits for them.
     let mut under_way = unsafe { syscall(SYS_io_submit, context.0, pointers.len() as c_long, pointers.as_ptr()) };
     let mut events = [Event::default(); DEPTH];
     while under_way > 0 {
         let for_ever = std::ptr::null::<libc::timespec>();
-        // SAFETY: there is room for `DEPTH` events, and no more are under way.
+        // SAFETY: `events` holds `DEPTH` entries, and at most `DEPTH` requests are in flight.
         let come = unsafe { syscall(SYS_io_getevents, context.0, under_way, under_way, events.as_mut_ptr(), for_ever) };
         if come < 0 && io::Error::last_os_error().kind() != io::ErrorKind::Interrupted {
             return is_read;
@@ -76,17 +80,17 @@ fn side_by_side(file: &File, buffer: &mut [u8], pieces: &[Piece]) -> [bool; DEPT
 struct Context(c_ulong);
 
 impl Context {
-    /// `None` where the kernel has no more, or allows none.
+    /// `None` if AIO is forbidden, or the kernel's limit is reached.
     fn new() -> Option<Self> {
         let mut id: c_ulong = 0;
-        // SAFETY: it writes one number, into `id`.
+        // SAFETY: the kernel writes only to `id`.
         (unsafe { syscall(SYS_io_setup, DEPTH as c_long, &raw mut id) } == 0).then(|| Self(id))
     }
 }
 
 impl Drop for Context {
     fn drop(&mut self) {
-        // SAFETY: it is ours, and not used afterwards.
+        // SAFETY: `self` owns the context, which is not used afterwards.
         unsafe { syscall(SYS_io_destroy, self.0) };
     }
 }
@@ -111,7 +115,7 @@ struct Request {
 struct Event {
     data: u64,
     request: u64,
-    /// Bytes, or an error's number below zero.
+    /// The bytes read, or a negated errno.
     result: i64,
     unused: i64,
 }

@@ -1,4 +1,5 @@
-//! The files that hold batches. They lie beside the index's own, so that whoever moves one away moves both.
+//! The files that hold batches. They share a directory with the index, so that an operator moves
+//! both together.
 //!
 //! `<even number>.journal` holds records. `<odd number>.moved` holds only batches, which `reclaim`
 //! has copied or compaction has rewritten. A number is reused only if nothing points to it.
@@ -21,22 +22,22 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// A file as it was found.
+/// A segment file in a directory listing.
 #[derive(Clone, Copy, Debug)]
 pub struct Segment {
     pub id: SegmentId,
     pub bytes: u64,
-    /// Since it was last written to.
+    /// The time since the last write.
     pub age: Duration,
     /// Whether the file has another hard link.
     pub is_linked: bool,
 }
 
-/// Those of a directory.
+/// The segment files of one directory.
 pub struct Segments {
     directory: PathBuf,
     takes_direct_io: bool,
-    /// The journal that was made last.
+    /// The id of the most recently created journal segment.
     active: AtomicU32,
     /// Shared by each [`Reader`].
     reading: RwLock<()>,
@@ -47,7 +48,7 @@ pub struct Segments {
 }
 
 impl Segments {
-    /// In a directory whose parent exists.
+    /// The parent of `directory` must exist.
     pub fn new(directory: &Path) -> io::Result<Self> {
         Ok(Self {
             directory: directory.to_owned(),
@@ -64,7 +65,7 @@ impl Segments {
         self.directory.join(id.name())
     }
 
-    /// Ascending.
+    /// Lists the segments in order of id.
     pub fn list(&self) -> io::Result<Vec<Segment>> {
         Self::list_in(&self.directory)
     }
@@ -84,13 +85,14 @@ impl Segments {
         Ok(found)
     }
 
-    /// Makes one, durably. If it is a journal, nothing is written to earlier ones any more.
+    /// Durably creates a segment. A journal segment becomes the active one, and earlier ones must
+    /// not be written again.
     pub fn create(&self, id: SegmentId) -> io::Result<Appender> {
         self.appender(id, File::create_new(self.path(id))?)
     }
 
-    /// The same, but reuses a removed file if the trash has a spare one. Its old content stays
-    /// behind what is appended (see `record`).
+    /// Like [`create`](Self::create), but reuses a removed file if the trash has a spare one. Its
+    /// old content remains after the appended bytes (see `record`).
     pub fn recycle(&self, id: SegmentId) -> io::Result<Appender> {
         if self.path(id).try_exists()? {
             return Err(io::ErrorKind::AlreadyExists.into());
@@ -134,7 +136,8 @@ impl Segments {
         Ok(())
     }
 
-    /// The rest of a segment, synced, and from the disk: after a sync that failed, the page cache may hold what never got there.
+    /// Syncs a segment and reads it from `offset` on. Drops its cached pages first: after a failed
+    /// sync, they may hold data that never reached the disk.
     pub(super) fn read_what_is_on_disk(&self, id: SegmentId, offset: u64) -> io::Result<Vec<u8>> {
         let mut file = File::open(self.path(id))?;
         file.sync_data()?;
@@ -152,7 +155,8 @@ impl Segments {
         file.sync_data()
     }
 
-    /// To be taken before the index is asked: what that points to stays as long as this.
+    /// Call this before looking up locations. Their segments then exist until the reader is
+    /// dropped.
     pub fn reader(&self) -> Reader<'_> {
         Reader::new(self, self.reading.read())
     }
@@ -165,12 +169,12 @@ impl Segments {
         }
     }
 
-    /// For reading these batches, which lie in one.
+    /// Opens the segment that holds all of `batches`.
     pub(super) fn open(&self, batches: &[Location]) -> io::Result<OpenSegment> {
         let (id, is_admitted) = (batches[0].segment, self.doorkeeper.admits(batches));
         let file = File::open(self.path(id))?;
         let bytes = file.metadata()?.len();
-        // Of a file that was cut, the last block is beyond a direct read.
+        // A direct read cannot return the partial last block of a truncated file.
         let can_be_direct = self.takes_direct_io && bytes.is_multiple_of(BLOCK as u64);
         let is_direct = can_be_direct && (id.0 == self.active.load(Ordering::Acquire) || !is_admitted);
         if is_direct {
@@ -179,10 +183,11 @@ impl Segments {
         Ok(OpenSegment { file, bytes, block: if is_direct { BLOCK as u64 } else { 1 } })
     }
 
-    /// Removes one that the index does not point into any more, once those are done who have asked it before. Its space comes back some seconds later.
+    /// Removes a segment that the index no longer points into, after waiting for current readers.
+    /// The trash frees its space some seconds later.
     pub fn remove(&self, id: SegmentId) -> io::Result<()> {
         drop(self.reading.write());
-        // Only advice: else the commit thread has to drop its pages, when it writes over it.
+        // Only a hint. It saves the commit thread from dropping the pages when it reuses the file.
         let _ = File::open(self.path(id)).map(|file| rustix::fs::fadvise(file, 0, None, Advice::DontNeed));
         self.trash.put(&self.path(id))
     }

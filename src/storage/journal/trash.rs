@@ -1,25 +1,31 @@
-//! Segments on their way out: they are written over, or else deleted, no faster than they have to be.
+//! Recycles removed segments, or deletes them as slowly as their deadline allows.
 //!
 //! | a file | becomes | when |
 //! |---|---|---|
-//! | spare | a new segment | the writer or the cleaner has filled one, and [takes](Trash::take) the newest |
-//! | spare | doomed | nobody has taken it within [`SPARE_FOR`]; at once if nobody has asked for one for as long, or it is far from a segment's size |
-//! | doomed | gone | a thread has deleted it, a piece at a time (see [`PIECE`]) |
+//! | spare | a new segment | the writer or the log cleaner has filled a segment, and [takes](Trash::take) the newest spare |
+//! | spare | doomed | it is not taken within [`SPARE_FOR`]; at once if no spare was requested in that time, or its size is far from a segment's |
+//! | doomed | deleted | the deletion thread has truncated it piece by piece (see [`PIECE`]) |
 //!
-//! Where retention deletes as much as is written, all are taken: the file system frees no block and finds none, the disk discards nothing, and no sync has to write that a
-//! file has grown. PostgreSQL recycles its log so.
+//! When retention deletes as much as producers write, every file is recycled. The file system then
+//! frees and allocates no blocks, the disk discards nothing, and no sync has to record a new file
+//! size. PostgreSQL recycles its WAL in the same way.
 //!
-//! The others, deleted as fast as the disk would, would take most of its time for some seconds, and commits would wait. So each has
-//! [`WITHIN`] to go, and the thread keeps the one pace at which all are just in time. When a whole topic goes that would be too fast: so no file goes faster than at [`RATE`],
-//! or twice as fast as it was written. That keeps up with any writer; and where a busy disk takes long for each piece, pieces get larger.
+//! Deleting the other files at full speed would occupy the disk for seconds and delay commits. So
+//! each file has a deadline of [`WITHIN`], and the thread uses the lowest rate that meets all
+//! deadlines. After a topic deletion that would still be too fast, so the rate is capped at
+//! [`RATE`] or twice the rate at which the file was written, whichever is higher. That keeps up
+//! with any writer. If a busy disk is slow to free each piece, the pieces grow.
 //!
-//! Where space is short nothing waits: the thread makes no pause, whoever brings a file deletes it at once, and a close leaves nothing behind (a store that has met the end of
-//! its disk stays closed until there is room).
+//! Nothing is throttled while disk space is low. The thread does not pause, [`Trash::put`] deletes
+//! its file at once, and closing empties the trash, because a store that failed on a full disk
+//! stays closed until there is free space.
 //!
-//! A file with another hard link belongs to a backup too. It is only unlinked, never cut or reused.
+//! A file with another hard link also belongs to a backup. It is unlinked, but never truncated or
+//! reused.
 //!
-//! A file is renamed to `*.deleted` first: from then on it is no segment, and its number is free. What a close or a crash leaves is doomed at the next open.
-//! One lock guards both lists, and is never held over a system call; a file is on one list at most, so none is both cut and written over.
+//! A file is first renamed to `*.deleted`, which frees its segment number. Files left by a close or
+//! a crash are doomed when the store next opens. One lock guards both lists, and is never held
+//! during file I/O. A file is on at most one list, so it is never both truncated and reused.
 
 use super::segment_id::SEGMENT_BYTES;
 use crate::storage::disk_quota::space_of;
@@ -36,19 +42,20 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 const ENDING: &str = "deleted";
-/// Longer than the 10 s between two looks of retention.
+/// Longer than the 10 s between two retention checks.
 const SPARE_FOR: Duration = Duration::from_secs(15);
-/// With those two, space is back within a minute.
+/// Together with the retention check and [`SPARE_FOR`], this frees space within a minute.
 const WITHIN: Duration = Duration::from_secs(20);
-/// A smaller file would save little, and of a larger one much would stay garbage.
+/// Recycling a smaller file would save little, and much of a larger one would stay unused.
 const SPARE_BYTES: RangeInclusive<u64> = SEGMENT_BYTES / 2..=SEGMENT_BYTES / 4 * 5;
-/// Whether space has got short, while there are spares.
+/// How often the thread checks for low disk space while there are spares.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Bytes a second, however little there is.
+/// The lowest deletion rate, in bytes per second.
 const RATE_MIN: f64 = (16 << 20) as f64;
-/// Bytes cut off at once, however late it is.
+/// The most bytes that one truncation removes.
 const PIECE_MAX: u64 = 16 * PIECE;
-/// Space is short with fewer bytes free than this, and as many as wait here: four times the usual watermark, below which records are refused.
+/// Space is low if less than this is free. The deletion thread adds the size of the trash. It is
+/// four times the default watermark at which the broker refuses records.
 const FREE_MIN: u64 = 4 << 30;
 
 /// Whether a file has another name, under which its content must not change.
@@ -56,13 +63,13 @@ pub(super) fn is_linked(file: &fs::Metadata) -> bool {
     file.nlink() > 1
 }
 
-/// Of one directory. Its thread ends with it, after the piece that it is at.
+/// The trash of one directory. Dropping it stops its thread after the current piece.
 pub struct Trash {
     bin: Arc<Bin>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// What it shares with its thread.
+/// The state shared with the deletion thread.
 struct Bin {
     directory: PathBuf,
     free_min: u64,
@@ -70,7 +77,7 @@ struct Bin {
     changed: Condvar,
 }
 
-/// Both oldest first.
+/// Both lists are ordered oldest first.
 #[derive(Default)]
 struct Files {
     spare: VecDeque<Dead>,
@@ -86,7 +93,7 @@ impl Files {
         self.spare.iter().chain(&self.doomed).map(|file| file.bytes).sum()
     }
 
-    /// The spares that have been so for at least this long.
+    /// Schedules the deletion of files that have been spare for at least `age`.
     fn doom(&mut self, age: Duration, now: Instant) {
         let old = self.spare.partition_point(|file| now.saturating_duration_since(file.since) >= age);
         self.doomed.extend(self.spare.drain(..old).map(|file| Dead { since: now, ..file }));
@@ -97,16 +104,17 @@ impl Files {
 struct Dead {
     path: PathBuf,
     bytes: u64,
-    /// On its list.
+    /// When the file joined its current list.
     since: Instant,
-    /// Bytes a second.
+    /// The highest deletion rate, in bytes per second.
     rate_max: f64,
 }
 
 impl Dead {
     fn at(path: PathBuf) -> io::Result<Self> {
         let found = fs::metadata(&path)?;
-        // One that was written over seems slower than it was; but while there are such, the writer takes what it needs.
+        // This underestimates the write rate of a recycled file. That is harmless, because the
+        // writer is then reusing the files that it needs.
         let written_in =
             found.created().ok().zip(found.modified().ok()).and_then(|(from, to)| to.duration_since(from).ok());
         let written_at = written_in.map_or(0.0, |time| found.len() as f64 / time.as_secs_f64());
@@ -118,9 +126,10 @@ impl Dead {
         fs::metadata(&self.path).is_ok_and(|file| !is_linked(&file))
     }
 
-    /// `next_piece` tells how many bytes go next, when it is time for it; `None` breaks off. **Blocks.**
+    /// Deletes the file in pieces. `next_piece` waits until the next piece is due and returns its
+    /// size, or `None` to stop. **Blocks.**
     fn delete(&self, mut next_piece: impl FnMut() -> Option<u64>) -> Option<()> {
-        // What cannot be cut goes whole.
+        // A file that cannot be truncated is unlinked in one step.
         if self.is_exclusive()
             && let Ok(file) = File::options().write(true).open(&self.path)
         {
@@ -140,7 +149,7 @@ impl Dead {
 }
 
 impl Trash {
-    /// It begins with what has been left in the directory, which need not exist.
+    /// Starts deleting the `*.deleted` files left in `directory`, which need not exist.
     pub fn of(directory: &Path) -> io::Result<Self> {
         Self::on(directory, FREE_MIN)
     }
@@ -155,9 +164,9 @@ impl Trash {
         Ok(Self { bin, thread: Some(thread) })
     }
 
-    /// Takes a file that nobody reads any more. **Blocks** where space is short.
+    /// Takes over a file that has no more readers. **Blocks** if disk space is low.
     pub fn put(&self, path: &Path) -> io::Result<()> {
-        // Numbers of segments are used again, and a name here must mean one file.
+        // Segment numbers are reused, so a random part keeps the name unique.
         let renamed = path.with_extension(format!("{:016x}.{ENDING}", rand::random::<u64>()));
         fs::rename(path, &renamed)?;
         let dead = Dead::at(renamed)?;
@@ -172,7 +181,7 @@ impl Trash {
         Ok(())
     }
 
-    /// A file to be written over, which is the caller's from now on. The newest, so that those go which are more than is needed.
+    /// Hands the caller a file to overwrite. Picks the newest spare, so that surplus ones expire.
     pub fn take(&self) -> Option<PathBuf> {
         let mut files = self.bin.files.lock();
         files.asked = Some(Instant::now());
@@ -184,7 +193,7 @@ impl Drop for Trash {
     fn drop(&mut self) {
         self.bin.files.lock().is_closed = true;
         self.bin.changed.notify_one();
-        // A panic has been reported.
+        // The panic hook has already reported any panic.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
@@ -194,17 +203,17 @@ impl Bin {
         space_of(&self.directory).is_ok_and(|space| space.available.saturating_sub(waiting) < self.free_min)
     }
 
-    /// The thread.
+    /// The body of the deletion thread.
     fn empty(&self) {
         while self.delete_next().is_some() {}
         if self.is_short(0) {
             let Files { spare, doomed, .. } = std::mem::take(&mut *self.files.lock());
-            // What stays is found again.
+            // A file that cannot be removed is retried when the store next opens.
             spare.iter().chain(&doomed).for_each(|dead| drop(fs::remove_file(&dead.path)));
         }
     }
 
-    /// Or waits for a while. `None` when the trash has been dropped.
+    /// Deletes the next doomed file, or waits for one. Returns `None` once the trash is dropped.
     fn delete_next(&self) -> Option<()> {
         let spare_for = if self.is_short(0) { Duration::ZERO } else { SPARE_FOR };
         let (mut files, mut last) = (self.files.lock(), Instant::now());
@@ -237,18 +246,18 @@ impl Bin {
     }
 }
 
-/// Bytes a second for the first of these files: the fewest with which each is gone when it is due.
+/// Bytes per second for the first file: the lowest rate that meets the deadline of every file.
 fn rate(doomed: &VecDeque<Dead>, now: Instant) -> f64 {
     let (mut bytes, mut rate) = (0, RATE_MIN);
     for file in doomed {
         bytes += file.bytes;
-        // What is overdue has a second.
+        // An overdue file gets one more second.
         rate = rate.max(bytes as f64 / (file.since + WITHIN).saturating_duration_since(now).as_secs_f64().max(1.0));
     }
     rate.min(doomed[0].rate_max)
 }
 
-/// Bytes to go so long after the last ones, in whole pieces.
+/// The bytes to delete when the last truncation was `since` ago, as a multiple of [`PIECE`].
 fn piece(rate: f64, since: Duration) -> u64 {
     ((rate * since.as_secs_f64() / PIECE as f64).round() as u64).saturating_mul(PIECE).clamp(PIECE, PIECE_MAX)
 }
@@ -273,7 +282,7 @@ mod tests {
     fn a_writer_of_300_mb_a_second_outran_the_deletions() {
         let temp = tempfile::NamedTempFile::new().unwrap();
         temp.as_file().set_len(64 * PIECE).unwrap();
-        // Not every file system knows.
+        // Some file systems do not record creation times.
         if let Ok(created) = temp.as_file().metadata().unwrap().created() {
             temp.as_file().set_modified(created + Duration::from_millis(200)).unwrap();
             let rate_max = Dead::at(temp.path().to_owned()).unwrap().rate_max;
@@ -283,7 +292,7 @@ mod tests {
         assert_eq!(pieces, [1, 5, 16], "though each sync waits behind commits");
     }
 
-    /// For files of so many pieces, with so many seconds left.
+    /// Each file is its size in pieces and the seconds until its deadline.
     fn pieces_a_second(files: &[(u64, u64)], rate_max: f64) -> f64 {
         let begin = Instant::now();
         let doomed = |&(pieces, left): &(u64, u64)| Dead {

@@ -1,4 +1,4 @@
-//! Appends: of a leader, who assigns offsets, and of a follower, who takes what the leader assigned.
+//! Appends. A leader assigns offsets, and a follower keeps those of its leader.
 
 use super::super::batch_header::{checked, stamped};
 use super::super::error::{AppendError, StorageError};
@@ -16,20 +16,20 @@ use smallvec::{SmallVec, smallvec};
 use std::borrow::Cow;
 use std::sync::{Arc, Weak};
 
-/// How a leader appends.
+/// The parameters of a leader's append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaderAppend {
     /// Stamped into every batch; never older than the log's newest.
     pub leader_epoch: LeaderEpoch,
-    /// Of the topic.
+    /// The topic's `message.timestamp.type`.
     pub timestamp_type: TimestampType,
-    /// Who made the batches.
+    /// Whether a client or a coordinator wrote the batches.
     pub origin: AppendOrigin,
     /// Wall clock in milliseconds since 1970.
     pub now_ms: i64,
 }
 
-/// What an append did.
+/// The result of a leader's append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AppendInfo {
     /// Offset of the first record.
@@ -40,8 +40,8 @@ pub struct AppendInfo {
     pub log_append_time_ms: i64,
     /// The log's start at the time.
     pub log_start_offset: i64,
-    /// The batch was there already (idempotent retry): the offsets are those of the original, nothing was queued, and the
-    /// acknowledgement has to wait like that of the original.
+    /// The batch is an idempotent producer's retry. Nothing was queued, and the offsets are those
+    /// of the original. The acknowledgement must still wait for those offsets.
     pub duplicate: bool,
 }
 
@@ -83,8 +83,9 @@ impl From<Bytes> for LeaderRecords {
 type LogBatches = SmallVec<[(RecordBatchHeader, Bytes); 1]>;
 
 impl PartitionLog {
-    /// Assigns offsets to one or more whole batches and queues them. Header and CRC of each are checked here; callers need
-    /// not. The bytes are copied, so that what the tail keeps for readers never pins a frame whose size nobody knows.
+    /// Assigns offsets to one or more whole batches and queues them. Header and CRC of each are
+    /// checked here; callers need not. The bytes are copied, so that the tail cache never pins a
+    /// request frame of unknown size.
     pub fn append_as_leader(self: &Arc<Self>, records: Bytes, how: LeaderAppend) -> Result<AppendInfo, AppendError> {
         self.append_checked(records, how, TransactionCheck::Trusted).map_err(CheckedAppendError::flatten)
     }
@@ -151,10 +152,11 @@ impl PartitionLog {
         Ok(info)
     }
 
-    /// Queues one or more whole batches fetched from the leader for a log that ends at `expected`; returns where it ends now. A partial
-    /// last one is ignored. They must begin at the log's end or above it (a gap is what compaction left on the leader), and epochs must
-    /// not go back. The first batch of an empty log may begin below the log start, which stays.
-    /// The bytes are not copied, and are released as soon as they are on disk.
+    /// Queues one or more whole batches fetched from the leader for a log that ends at `expected`;
+    /// returns the new end. A partial last batch is ignored. They must begin at the log's end or
+    /// above it (a gap is what compaction left on the leader), and epochs must not go back. The
+    /// first batch of an empty log may begin below the log start, which stays. The bytes are not
+    /// copied, and are released as soon as they are on disk.
     pub fn append_as_follower(
         self: &Arc<Self>,
         records: Bytes,
@@ -192,7 +194,8 @@ impl PartitionLog {
         Ok(state.end())
     }
 
-    /// Queues checked batches with their final offsets and moves the state; how many bytes. On `Err` nothing moved.
+    /// Queues validated batches with final offsets, updates the state, and returns their size in
+    /// bytes. On `Err` the state is unchanged.
     fn queue_batches(
         self: &Arc<Self>,
         state: &mut LogState,

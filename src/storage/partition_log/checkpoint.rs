@@ -1,4 +1,5 @@
-//! What is written now and then: high watermark, producer snapshots, a new retention class; and the end of a log.
+//! Occasional writes: the high watermark, producer snapshots, config changes, and the creation and
+//! deletion of a log.
 
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
@@ -9,7 +10,8 @@ use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 
-/// Snapshots kept: one at or below the high watermark, which no truncation undercuts, and a few newer ones.
+/// The log keeps one snapshot at or below the high watermark, which survives truncation, and a few
+/// newer ones.
 const SNAPSHOTS_KEPT: usize = 4;
 
 /// A snapshot about to be written, and the older ones it replaces.
@@ -21,13 +23,13 @@ pub(super) struct ProducerSnapshot {
 }
 
 impl LogState {
-    /// The producers at the log's end, and which older snapshots nobody needs then.
+    /// Snapshots the producer state at the log end offset, and picks the older snapshots to delete.
     pub(super) fn producer_snapshot(&self) -> ProducerSnapshot {
         let (offset, bytes) = (self.log_end, self.producers.encode());
         let offsets: Vec<i64> = self.snapshots.iter().map(|s| s.0).filter(|o| *o != offset).collect();
         let below_watermark = offsets.iter().rposition(|o| *o <= self.high_watermark).unwrap_or(0);
         let mut replaced = offsets[..below_watermark].to_vec();
-        // If the high watermark stands still, the newest of the middle ones stay.
+        // While the high watermark stalls, keep only the newest of the snapshots above it.
         let middle = &offsets[(below_watermark + 1).min(offsets.len())..];
         let excess = middle.len().saturating_sub(SNAPSHOTS_KEPT - 2);
         replaced.extend(&middle[..excess]);
@@ -36,7 +38,7 @@ impl LogState {
         ProducerSnapshot { ops, offset, bytes, replaced }
     }
 
-    /// The snapshot has been queued.
+    /// Records a snapshot after its write was queued.
     pub(super) fn take_snapshot(&mut self, snapshot: ProducerSnapshot) {
         self.snapshots.retain(|s| s.0 != snapshot.offset && !snapshot.replaced.contains(&s.0));
         self.snapshots.push_back((snapshot.offset, snapshot.bytes));
@@ -45,8 +47,8 @@ impl LogState {
 }
 
 impl PartitionLog {
-    /// Queues the high watermark, and the producers if the log grew: call every few seconds and before a clean close. Does
-    /// nothing if nothing changed.
+    /// Queues the high watermark, and the producers if the log grew: call every few seconds and
+    /// before a clean close. Does nothing if nothing changed.
     pub fn checkpoint(self: &Arc<Self>, high_watermark: i64) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         state.check_online()?;
@@ -72,7 +74,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// The topic's retention changed: batches from the log's end on go to another class. What is there stays where it is.
+    /// Stores future batches in `class`, after a change of the topic's retention. Existing batches
+    /// do not move.
     pub fn set_class(self: &Arc<Self>, class: LogClass) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         state.check_online()?;
@@ -81,7 +84,7 @@ impl PartitionLog {
         }
         let mut extents = state.extents.clone();
         extents.retain(|e| e.from_offset < state.log_end);
-        // Without records of its own the extent that goes may have separated two of the same class.
+        // If an empty extent was just removed, the previous one may already have this class.
         if extents.last().is_none_or(|last| last.class != class) {
             extents.push(Extent { from_offset: state.log_end, class });
         }
@@ -91,14 +94,15 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// The topic's `durability` changed: appends count from when it is written down, or, where they are to be synced again, at once.
+    /// Applies the topic's `durability` config. `Fsync` takes effect at once, and `Os` once the
+    /// change is synced.
     pub fn set_durability(self: &Arc<Self>, durability: Durability) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         state.check_online()?;
         if state.durability == durability {
             return Ok(());
         }
-        // Behind this one everything that was appended before is synced, too.
+        // Syncing this write also syncs all earlier appends.
         state.counts_from = Durability::Fsync;
         let meta = super::PartitionMeta { acks_from_cache: durability == Durability::Os, ..self.meta(&state) };
         self.submit(&mut state, smallvec![StoreOp::PutMeta(meta.encode())], None, None)?;
@@ -115,7 +119,7 @@ impl PartitionLog {
         self.submit(&mut state, smallvec![StoreOp::PutMeta(meta)], None, None)
     }
 
-    /// Queues the removal of everything, of a damaged log too; the log refuses whatever comes next.
+    /// Queues the deletion of the whole log, even if it is damaged. Later operations fail.
     pub(in super::super) fn delete_from_store(self: &Arc<Self>) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         match state.check_online() {
@@ -131,7 +135,7 @@ impl PartitionLog {
         let waiters = state.fail(StorageError::Deleted);
         drop(state);
         for (waiter, result) in waiters {
-            // A waiter that has gone away needs no answer.
+            // The receiver may have been dropped.
             let _ = waiter.send(result);
         }
         Ok(())

@@ -1,34 +1,40 @@
-//! What of the log is damaged on disk, and how it is mended.
+//! Tracks a log's damaged batches, and repairs them.
 //!
-//! A stored batch is damaged where it is not what its key, its CRC and the epoch cache say (the bytes outside the CRC are covered by the
-//! other two). Reads and the scrub find it; it is then **noted**, so that others can mend it.
+//! A stored batch is damaged if it disagrees with its CRC, its key or the leader epoch cache. The
+//! last two cover the header fields outside the CRC. When a read or the scrub finds such a batch,
+//! the log **notes** it, so that the replica layer can fetch a copy.
 //!
-//! | a noted batch | becomes | by |
+//! | a noted batch | becomes | when |
 //! |---|---|---|
-//! | damaged | mending | [`PartitionLog::repair`]: a sound copy is queued |
-//! | mending | forgotten | the commit of that copy |
-//! | damaged | nowhere sound | [`PartitionLog::note_nowhere_sound`]: no replica has a sound copy |
-//! | any | forgotten | truncation or the log's start removes it, or it is read and sound after all |
+//! | damaged | being repaired | [`PartitionLog::repair`] queues an intact copy |
+//! | being repaired | forgotten | that copy is committed |
+//! | damaged | unrepairable | no replica has an intact copy ([`PartitionLog::note_nowhere_sound`]) |
+//! | any | forgotten | a truncation or a new log start removes it, or a recheck finds it intact |
 //!
-//! Where keys are damaged, or what the store finds them by, nobody can say which batches are missing. Such a log is **unreadable** there: its
-//! reads fail at that place, until the replica gives it up ([`PartitionLog::give_up`]) for the sake of another one's copy.
+//! If keys or index blocks are damaged, the log cannot know which batches are missing. It is then
+//! **unreadable** in that range. Reads there fail until the replica marks the log failed
+//! ([`PartitionLog::give_up`]) in order to copy it from another replica.
 //!
-//! Producer state and the time index are rebuilt from batch headers at an open and after a
-//! truncation. A damaged batch does not fail its log there if its header can be recovered
-//! ([`LogState::salvaged_header`]). It is noted, as if the damage had come a moment later.
+//! Loading and truncation rebuild the producer state and the time index from batch headers. A
+//! damaged batch does not fail the log then, if its header can be recovered
+//! ([`LogState::salvaged_header`]). It is noted like damage that a later read finds.
 //!
 //! # Invariants
 //!
-//! 1. **A repair writes nothing that the log did not hold.** The copy has the same last offset as the key, the leader epoch that the epoch cache
-//!    has for it, begins above the batch before it, and is sound. The record at an (epoch, offset) is the same on every replica whose log
-//!    holds it; below the high watermark of both sides nothing is ever cut away. So it is the batch that was there.
-//!    Compaction can make the copies differ; `peer_repair.rs` decides which of them are safe.
-//! 2. **It writes only where there is a batch.** Only a noted batch is mended, one inside [log start, synced end), checked under the log's
-//!    lock together with queueing the write. A truncation, a new log start or a deletion that came before has removed the note, the
-//!    range or the log; one that comes later is behind the repair in the queue and removes it again.
-//! 3. It goes through the commit thread and names the log's store generation, like every other write: another open never gets it.
-//! 4. A note may be stale (the batch was mended between a read and its note): [`PartitionLog::is_still_damaged`] looks again before
-//!    anybody is asked. A repair of a sound batch would write the same bytes once more.
+//! 1. **A repair writes only what the log held before.** The copy must be intact, end at the offset
+//!    in the key, have the leader epoch that the cache has for that offset, and begin after the
+//!    previous batch. An epoch and an offset identify the same record on every replica, and records
+//!    below the high watermarks of both replicas are not truncated. So the copy is the original
+//!    batch. Compaction can make copies differ; `peer_repair.rs` decides which of them are safe.
+//! 2. **A repair never revives a removed batch.** The batch must be noted and within [log start,
+//!    synced end). The log checks that and queues the write under one lock. An earlier truncation,
+//!    new log start or deletion makes the check fail. A later one is queued after the repair, and
+//!    removes the copy.
+//! 3. Like every write, a repair goes through the commit queue with the log's store generation, so
+//!    it never reaches a reopened store.
+//! 4. A note is stale if the batch was repaired between the read and the note.
+//!    [`PartitionLog::is_still_damaged`] rechecks before the replica requests a copy. Repairing an
+//!    intact batch would only write the same bytes again.
 
 use super::super::batch_header::checked;
 use super::super::checksum::{self, BATCH_PREFIX};
@@ -43,17 +49,17 @@ use rookery_protocol::batch::{HEADER_BYTES, RecordBatchHeader};
 use smallvec::smallvec;
 use std::sync::Arc;
 
-/// Noted at most in one log; the next ones are found again when these are mended.
+/// The most damaged batches that one log tracks. Others are found again after these are repaired.
 const NOTED_MAX: usize = 1000;
 
 /// A damaged batch of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Its key.
+    /// The batch's last offset.
     pub last_offset: i64,
     /// What is wrong with it.
     pub what: Arc<str>,
-    /// No replica has a sound copy.
+    /// No replica has an intact copy.
     pub nowhere_sound: bool,
 }
 
@@ -64,7 +70,7 @@ pub(super) struct Note {
     mending: bool,
 }
 
-/// Something stored that cannot be read.
+/// Damage to a log's index.
 #[derive(Clone, Debug)]
 pub(super) struct Unreadable {
     what: Arc<str>,
@@ -99,7 +105,7 @@ impl SalvagedHeader {
 /// One step of a scrub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Scrubbed {
-    /// Where to go on; `None` at the end.
+    /// The offset at which to continue, or `None` at the end.
     pub next: Option<i64>,
     /// Batches read.
     pub batches: u64,
@@ -109,13 +115,13 @@ pub struct Scrubbed {
     pub damaged: u64,
 }
 
-/// Why a copy was not taken.
+/// Why a repair was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RepairError {
-    /// There is nothing to mend (any more).
+    /// The batch needs no repair, or is outside the committed part of the log.
     #[error("there is nothing to repair")]
     NotDamaged,
-    /// It is not the batch that was there, or not sound itself.
+    /// The copy is a different batch, or is damaged itself.
     #[error("the copy does not match the damaged batch: {0}")]
     WrongCopy(String),
     /// The log refused.
@@ -124,7 +130,7 @@ pub enum RepairError {
 }
 
 impl LogState {
-    /// Notes a damaged batch, unless it is outside the log; whether it was not known.
+    /// Notes a damaged batch, unless it is outside the log. Returns whether a note was added.
     pub(super) fn note(&mut self, last_offset: i64, what: &str) -> bool {
         let outside = last_offset < self.log_start || last_offset >= self.log_end;
         if outside || self.damaged.len() >= NOTED_MAX || self.damaged.contains_key(&last_offset) {
@@ -145,7 +151,7 @@ impl LogState {
         }
         let mut bytes = batch.to_vec();
         let is_verified = checksum::correct(&mut bytes[BATCH_PREFIX..], checksum::batch_crc(batch)?);
-        // Of the fields outside the CRC: the length, the leader epoch and the magic byte.
+        // Restores the fields outside the CRC: the length, the leader epoch and the magic byte.
         bytes[8..12].copy_from_slice(&i32::try_from(batch.len() - 12).ok()?.to_be_bytes());
         bytes[12..16].copy_from_slice(&self.epochs.epoch_of(last_offset)?.0.to_be_bytes());
         bytes[16] = 2;
@@ -173,7 +179,8 @@ impl LogState {
 }
 
 impl PartitionLog {
-    /// The result of a read of the store; one that has failed because what is stored cannot be read is noted. Called without the log's lock.
+    /// Passes on the result of a store read, and marks the log unreadable if it is `Corrupt`. The
+    /// caller must not hold `state`.
     pub(super) fn noted<T>(&self, read: Result<T, StorageError>) -> Result<T, StorageError> {
         let Err(StorageError::Corrupt(what)) = &read else { return read };
         let (is_new, only_copy) = {
@@ -188,12 +195,13 @@ impl PartitionLog {
         if only_copy { Err(StorageError::NowhereSound(what.clone())) } else { read }
     }
 
-    /// What of the log cannot be read, if that was met.
+    /// The cause, if a read has found part of the log unreadable.
     pub fn unreadable(&self) -> Option<Arc<str>> {
         self.state.lock().unreadable.as_ref().map(|unreadable| unreadable.what.clone())
     }
 
-    /// There is no other replica to copy anew what cannot be read: readers are told. Whether that is news.
+    /// Records that no other replica can replace the unreadable part, so reads of it return
+    /// [`StorageError::NowhereSound`]. Returns whether that is a change.
     pub fn note_only_copy(&self) -> bool {
         self.state
             .lock()
@@ -202,7 +210,7 @@ impl PartitionLog {
             .is_some_and(|unreadable| !std::mem::replace(&mut unreadable.only_copy, true))
     }
 
-    /// Every damaged batch that is known and not being mended, ascending.
+    /// The known damaged batches that have no repair queued, ascending.
     pub fn damaged(&self) -> Vec<Damage> {
         let state = self.state.lock();
         let noted = state.damaged.iter().filter(|(_, note)| !note.mending);
@@ -214,7 +222,8 @@ impl PartitionLog {
         noted.map(damage).collect()
     }
 
-    /// Tells of a batch that was noted a moment ago. Called without the log's lock.
+    /// Logs and counts new damage, and notifies the store and the listener. The caller must not
+    /// hold `state`.
     pub(super) fn tell_damage(&self, what: &str) {
         tracing::error!(partition = %self.partition, %what, "a stored batch is damaged");
         metrics::counter!("rookery_storage_damage_found_total").increment(1);
@@ -225,8 +234,8 @@ impl PartitionLog {
         }
     }
 
-    /// Reads what is stored from `from` on, at most `max_bytes` (but one batch), below the synced end, and checks it as reads do. What
-    /// is damaged is noted. **Blocks.**
+    /// Validates the stored batches from `from` up to the synced end, and notes damaged ones. Reads
+    /// at most `max_bytes`, but at least one batch. **Blocks.**
     pub fn scrub(&self, from: i64, max_bytes: usize) -> Result<Scrubbed, StorageError> {
         let pass = {
             let state = self.state.lock();
@@ -297,8 +306,8 @@ impl PartitionLog {
         Ok(!is_sound)
     }
 
-    /// Queues a sound copy of a damaged batch under its own key. Everything below `committed_end` is committed, as far as this replica
-    /// knows. **Blocks** (reads).
+    /// Queues an intact copy of a damaged batch under its own key. Everything below `committed_end`
+    /// is committed, as far as this replica knows. **Blocks** (reads).
     pub fn repair(self: &Arc<Self>, last_offset: i64, committed_end: i64, copy: &Bytes) -> Result<(), RepairError> {
         self.queue_repair(last_offset, committed_end, copy, false)
     }
@@ -330,7 +339,7 @@ impl PartitionLog {
             return Err(wrong("its leader epoch differs"));
         }
         let extent = state.extents.iter().rposition(|extent| extent.from_offset <= last_offset).unwrap_or(0);
-        // What lies below the log's start is of no interest: the first batch may span it.
+        // The log start is no lower bound for the copy, because the first batch may span it.
         let before = self.last_offset_below(&state, extent, last_offset)?;
         if before.is_some_and(|before| header.base_offset <= before) {
             return Err(wrong("it overlaps the previous batch"));
@@ -351,11 +360,11 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// The log is damaged where it cannot be mended: it takes and gives nothing any more.
+    /// Marks the log failed because of unrepairable damage. All later reads and appends fail.
     pub fn give_up(&self, what: &str) {
         let failed = self.state.lock().fail(StorageError::corrupt(what));
         for (waiter, result) in failed {
-            // A waiter that has gone away needs no answer.
+            // The receiver may have been dropped.
             let _ = waiter.send(result);
         }
     }
@@ -366,7 +375,8 @@ impl PartitionLog {
         last_offset >= state.tail.start_offset()
     }
 
-    /// No replica has a sound copy of a damaged batch, or (with `false`) one may have. Readers are told.
+    /// Sets whether all replicas lack an intact copy of a damaged batch. If so, reads of it return
+    /// [`StorageError::NowhereSound`].
     pub fn note_nowhere_sound(&self, last_offset: i64, nowhere_sound: bool) {
         if let Some(note) = self.state.lock().damaged.get_mut(&last_offset) {
             note.nowhere_sound = nowhere_sound;

@@ -1,4 +1,4 @@
-//! Damaged batches: found, noted, mended, and what may happen meanwhile.
+//! Detection and repair of damaged batches, and operations that race with a repair.
 
 use super::super::LogStore;
 use super::super::batch_header::testing::TestBatch;
@@ -12,13 +12,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const EVERYTHING: ReadLimit = ReadLimit { max_bytes: usize::MAX, at_least_one: true };
-/// Any byte behind the header.
+/// A byte position after the header.
 const PAYLOAD: usize = 70;
 
 struct Rig {
     store: Arc<MemoryStore>,
     log: Arc<PartitionLog>,
-    /// As they were stored.
+    /// The batches before any damage.
     batches: Vec<Bytes>,
 }
 
@@ -99,7 +99,8 @@ fn a_scrub_reads_everything_that_is_synced_and_notes_what_is_damaged() {
     assert_eq!(rig.scrub().batches, 5);
 }
 
-/// The scrub of a start takes up a log before the metadata give it a replica, whose later scrubs found nothing new.
+/// At startup, the scrub can check a log before it has a replica. Later scrubs do not report that
+/// damage again.
 #[test]
 fn damage_found_before_anybody_listened_was_never_told() {
     #[derive(Default)]
@@ -160,7 +161,7 @@ fn a_stale_note_is_forgotten() {
     let rig = rig();
     rig.scrub();
     assert_eq!(rig.log.is_still_damaged(1), Ok(true));
-    rig.corrupt(1, PAYLOAD); // back
+    rig.corrupt(1, PAYLOAD); // flips the bit back
     assert_eq!(rig.log.is_still_damaged(1), Ok(false));
     assert_eq!(rig.noted(), [0; 0]);
 }
@@ -180,7 +181,7 @@ fn truncation_and_a_new_log_start_leave_nothing_to_mend() {
 
     let rig = self::rig();
     rig.scrub();
-    // Queued, and overtaken: the truncation is behind it.
+    // The repair is queued first, so the truncation removes its copy.
     rig.log.repair(1, 4, &rig.batches[1]).unwrap();
     rig.log.truncate_fully_and_start_at(0, rig.log.end()).unwrap();
     append(&rig.log, 5);
@@ -293,7 +294,7 @@ fn a_flipped_bit_anywhere_in_a_batch_leaves_its_log_open_with_the_same_state() {
     assert!(matches!(state_after_open().0, Some(StorageError::Corrupt(_))));
 }
 
-/// The planted mistake that no simulation notices: none damages batches.
+/// Catches the mutation `RepairFromAnotherEpoch`.
 #[test]
 fn a_batch_of_another_epoch_is_noticed_where_it_is_taken_for_a_repair() {
     let mended = |rig: &Rig| {

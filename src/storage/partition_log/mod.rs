@@ -1,38 +1,51 @@
-//! One partition's log over any store: offsets, epochs, producers, time index, tail, truncation, retention.
+//! One partition's log on any store: offsets, leader epochs, producer state, time index, tail
+//! cache, truncation and retention.
 //!
 //! # State
 //!
 //! ```text
-//! log start ≤ … ≤ log end           the records held; truncation lowers the end, retention raises the start
-//!             synced end ≤ log end  everything below is on disk; only this end may count for a high watermark
+//! log start  ≤ log end   retention raises the start, and truncation lowers the end
+//! synced end ≤ log end   all below is on disk; only this may count for the high watermark
 //! ```
-//! An append moves the end when it is **queued** and the synced end when its commit **completes**. Both come down at once
-//! in a truncation, whose write then follows through the same queue; appends behind it are behind it on disk too.
 //!
-//! | state | leaves it by |
-//! |---|---|
-//! | online | a failed commit, a close → failed; `delete` → deleted; damage found at open, `give_up` → failed |
-//! | failed, deleted | never: reopen the store, load the directory, take the new `PartitionLog` |
+//! An append advances the log end offset when it is **queued**, and the synced end when its commit
+//! **completes**. A truncation lowers both at once. Its write goes through the same queue, so later
+//! appends reach the disk after it.
+//!
+//! | state | becomes | when |
+//! |---|---|---|
+//! | online | failed | a commit fails, the store closes, loading finds unrecoverable damage, or the replica calls `give_up` |
+//! | online | deleted | the directory deletes the log |
+//!
+//! A log never returns to online. Reopening the store and loading the directory creates a new
+//! `PartitionLog`.
 //!
 //! # Invariants
 //!
-//! 1. Batches ascend without overlap. Offsets may have gaps (compaction, and replicas of logs that have them).
-//! 2. Every batch at or above `tail.start_offset` is in the tail; every batch below it is on disk and visible there. Hence
-//!    a disk read is always bounded by the start of the tail, and never meets batches a queued truncation will remove.
-//! 3. The store gets writes in the order of the state changes: both happen under the one lock of the log.
-//! 4. A refused append, truncation or new start has changed nothing: what it needs of the disk is read and new values are computed first, and
-//!    taken over after the store accepted the write. So only its store, damage and its end fail a log.
-//! 5. The epoch of a batch is in the store no later than the batch (same write), and leaves it no later.
-//! 6. Under [`Durability::Os`] the synced end is what the operating system has. The store's metadata say so, on disk, before the first
-//!    append counts in that way, and until what was appended is synced: so a start knows which logs a crash of the machine may have
-//!    shortened ([`LogDirectory::in_doubt`](super::log_directory::LogDirectory::in_doubt)).
-//! 7. What a follower does to the log's end names the end that it was decided for ([`OffsetAndEpoch`]), and is refused if the log ends
-//!    elsewhere by then. Both are compared under the lock that covers the change, so what comes late never meets another log than its own.
+//! 1. Batches ascend without overlap. Compaction leaves gaps in the offsets, and followers copy
+//!    them.
+//! 2. Every batch at or above `tail.start_offset` is in the tail, and every batch below it is
+//!    visible in the store. A fetch reads the disk only below that offset, so it never sees batches
+//!    that a queued truncation will remove.
+//! 3. The store receives writes in the order of the state changes, because both happen under
+//!    `state`.
+//! 4. A refused append, truncation or change of the log start changes nothing. Each reads the disk
+//!    and computes its new values first, and applies them after the store has accepted the write.
+//!    So only a store failure, damage or deletion fails a log.
+//! 5. A leader epoch is stored in the same write as its first batch, and removed in the same write
+//!    as the truncation of that batch.
+//! 6. Under [`Durability::Os`], the synced end includes writes in the page cache. The partition's
+//!    metadata durably records that mode from before the first such append until the last is
+//!    synced. So at startup the broker knows which logs a machine crash may have shortened
+//!    ([`LogDirectory::in_doubt`](super::log_directory::LogDirectory::in_doubt)).
+//! 7. A follower passes the log end that it expects ([`OffsetAndEpoch`]) with each append and
+//!    truncation. The log compares it under the lock that covers the change, and refuses a
+//!    mismatch. So a delayed operation never applies to a log that has changed since.
 //! 8. The log start may lie inside the first batch. The epoch cache also covers the record before
 //!    the log start, so that replicas can compare logs that a deletion has emptied.
 //!
-//! `transactions.rs` has the invariants of the last stable offset and of aborted transactions,
-//! and `compaction` those of the log cleaner.
+//! `transactions.rs` has the invariants of the last stable offset and of aborted transactions, and
+//! `compaction` those of the log cleaner.
 //!
 //! # Locks
 //!
@@ -43,7 +56,7 @@
 //!
 //! The order is `removal`, then `state`. While `removal` is held, every batch of the log stays
 //! where it is, so a truncation or a new log start reads without `state`. Appends, checkpoints and
-//! commits go on meanwhile. A fetch does not take `removal`: it checks after each disk read that
+//! commits continue meanwhile. A fetch does not take `removal`: it checks after each disk read that
 //! its records are still in the log. Checksums, copies and callbacks run without `state`.
 
 mod append;
@@ -106,10 +119,10 @@ pub use read::{LogRead, ReadLimit};
 pub use rookery_protocol::batch::TimestampType;
 pub(super) use state_lock::ProducerTotal;
 
-/// The three ends of a log, read at one moment.
+/// A consistent snapshot of a log's offsets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogOffsets {
-    /// First offset held.
+    /// The log start offset.
     pub log_start: i64,
     /// The next offset to be assigned; everything below is queued or synced.
     pub log_end: i64,
@@ -121,34 +134,34 @@ pub struct LogOffsets {
 pub trait LogListener: Send + Sync {
     /// The synced end moved up.
     fn synced(&self, offsets: LogOffsets);
-    /// The store failed: nothing will ever be synced under this generation again. Told once per failed write.
+    /// The store has failed, and this generation syncs nothing more. Called once per failed write.
     fn failed(&self, error: &StorageError);
-    /// A read or a scrub found a damaged batch that was not known; on the thread that read.
+    /// A read or a scrub found new damage. Called on the reading thread.
     fn damaged(&self) {}
 }
 
 type Waiter = oneshot::Sender<Result<(), StorageError>>;
-/// Who waits, and what it is told.
+/// A waiter and the result to send to it.
 type Answered = (Waiter, Result<(), StorageError>);
 
 /// A write the store has accepted and not completed.
 struct InFlight {
     ticket: u64,
-    /// Where the synced end is once this is on disk; truncations behind it in the queue lower it.
+    /// The synced end after this write. A later truncation lowers it.
     synced_end: Option<i64>,
-    /// What it truncates the log to, if it does.
+    /// For a truncation, the new log end offset.
     truncates_to: Option<i64>,
-    /// The damaged batch that it mends, if it does.
+    /// For a repair, the last offset of the damaged batch.
     mends: Option<i64>,
     /// Its batches came from the leader, and leave the tail once they are on disk.
     is_fetched: bool,
-    /// From then on appends may count before they are synced.
+    /// Once this write completes, appends use [`Durability::Os`].
     allows_cache: bool,
-    /// Who waits for this very write.
+    /// Callers of `when_written` that wait for this write.
     waiters: Vec<Waiter>,
 }
 
-/// Everything that changes. Guarded by the log's lock.
+/// The mutable state of a log, guarded by its `state` lock.
 struct LogState {
     log_start: i64,
     log_end: i64,
@@ -157,16 +170,16 @@ struct LogState {
     end_floor: i64,
     high_watermark: i64,
     held_from: Option<i64>,
-    /// As the topic has it.
+    /// The topic's `durability` config.
     durability: Durability,
-    /// When appends count now: the topic's word is on disk first.
+    /// The durability of new writes. It becomes `Os` only once the config is synced (invariant 6).
     counts_from: Durability,
     extents: Vec<Extent>,
     epochs: LeaderEpochCache,
     producers: ProducerState,
     aborted: AbortedCache,
     fences: GuardFences,
-    /// Producer snapshots in the store or on their way, ascending by offset.
+    /// Stored and queued producer snapshots, ascending by offset.
     snapshots: VecDeque<(i64, Bytes)>,
     bytes_since_snapshot: u64,
     chunk: OpenChunk,
@@ -182,7 +195,7 @@ struct LogState {
     truncations: u64,
     /// Damaged batches that are known, by last offset.
     damaged: BTreeMap<i64, damage::Note>,
-    /// What of the log cannot be read at all, so that nobody knows which batches are there.
+    /// Damage to the index, which makes it impossible to list the affected batches.
     unreadable: Option<damage::Unreadable>,
     failed: Option<StorageError>,
 }
@@ -249,7 +262,7 @@ impl LogState {
     }
 
     fn end(&self) -> OffsetAndEpoch {
-        // The newest epoch may have no record, and no other log need know it.
+        // Not the latest epoch: if that has no records, other replicas may not know it.
         let epoch = self.epochs.epoch_of(self.log_end - 1).unwrap_or(LeaderEpoch::NONE);
         OffsetAndEpoch { offset: self.log_end, epoch }
     }
@@ -276,57 +289,58 @@ impl LogState {
 }
 
 impl PartitionLog {
-    /// Whose log.
+    /// The partition that this log belongs to.
     pub fn topic_id_partition(&self) -> TopicIdPartition {
         self.partition
     }
 
-    /// The open of the store it was loaded under.
+    /// The store generation that the log was loaded under.
     pub fn generation(&self) -> StoreGeneration {
         self.generation
     }
 
-    /// Whether the store takes writes, and is still the open that this log belongs to. (A store that opens anew changes its generation
-    /// before it is online.)
+    /// Whether the store accepts writes and still has this log's generation. The order of the two
+    /// checks is safe, because a store that reopens changes its generation before it goes online.
     pub fn is_store_online(&self) -> bool {
         self.store.health() == StoreHealth::Online && self.store.generation() == self.generation
     }
 
-    /// Start, end and synced end at one moment.
+    /// A consistent snapshot of the log start offset, log end offset and synced end.
     pub fn offsets(&self) -> LogOffsets {
         self.state.lock().offsets()
     }
 
-    /// The end, and the epoch of the last record.
+    /// The log end offset, and the leader epoch of the last record.
     pub fn end(&self) -> OffsetAndEpoch {
         self.state.lock().end()
     }
 
-    /// The three ends and the epoch of the last record, at one moment.
+    /// Reads [`offsets`](Self::offsets) and [`end`](Self::end) atomically.
     pub fn position(&self) -> (LogOffsets, OffsetAndEpoch) {
         let state = self.state.lock();
         (state.offsets(), state.end())
     }
 
-    /// The high watermark last checkpointed before this open, inside the log.
+    /// The checkpointed high watermark when the log was loaded, clamped to the log's offsets.
     pub fn recovered_high_watermark(&self) -> i64 {
         self.recovered_high_watermark
     }
 
-    /// How its appends were acknowledged before this open.
+    /// The stored durability mode when the log was loaded.
     pub fn recovered_durability(&self) -> Durability {
         self.recovered_durability
     }
 
-    /// Why the log takes nothing any more, if that is so.
+    /// The error that took the log offline, if any.
     pub fn failure(&self) -> Option<StorageError> {
         self.state.lock().failed.clone()
     }
 
-    /// Replaces the listener. It is told at once of damage that was found before: a scrub takes up logs that no replica has yet.
+    /// Replaces the listener, and notifies it at once of known damage. The scrub can check a log
+    /// before any replica listens to it.
     pub fn set_listener(&self, listener: Arc<dyn LogListener>) {
         *self.listener.lock() = Some(listener.clone());
-        // What is noted from now on finds the new listener.
+        // Damage found from here on is reported to the new listener.
         let is_damaged = {
             let state = self.state.lock();
             !state.damaged.is_empty() || state.unreadable.is_some()
@@ -336,14 +350,14 @@ impl PartitionLog {
         }
     }
 
-    /// Resolves once everything below `offset` is on disk, or the log failed or was truncated below it. A receiver error
-    /// means the log was dropped.
+    /// Resolves once everything below `offset` is on disk, or the log failed or was truncated below
+    /// it. A receiver error means the log was dropped.
     pub fn when_synced(&self, offset: i64) -> oneshot::Receiver<Result<(), StorageError>> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
         let known = if state.synced_end >= offset { Some(Ok(())) } else { state.failed.clone().map(Err) };
         match known {
-            // The receiver is still in our hands, so this cannot fail.
+            // Cannot fail: this function still holds the receiver.
             Some(result) => drop(sender.send(result)),
             None => {
                 let key = (offset, state.next_waiter);
@@ -355,23 +369,24 @@ impl PartitionLog {
         receiver
     }
 
-    /// Resolves once everything that was queued by now is on disk: also what moves no end, such as another log start. A receiver
-    /// error means the log was dropped.
+    /// Resolves once all writes queued so far have completed, including those that do not move the
+    /// synced end, such as a new log start. A receiver error means the log was dropped.
     pub fn when_written(&self) -> oneshot::Receiver<Result<(), StorageError>> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
         let failed = state.failed.clone();
         match state.in_flight.back_mut() {
             Some(write) => write.waiters.push(sender),
-            // The receiver is still in our hands, so this cannot fail.
+            // Cannot fail: this function still holds the receiver.
             None => drop(sender.send(failed.map_or(Ok(()), Err))),
         }
         drop(state);
         receiver
     }
 
-    /// A leader's first act: its epoch begins at the log's end. It reaches the disk with its first batch; until then no
-    /// crash needs it, since the leader of another run has another epoch.
+    /// Starts `epoch` at the log end offset. A new leader calls this first. The entry is stored
+    /// with the epoch's first batch. Losing it earlier is harmless, because a restarted broker
+    /// leads in a new epoch.
     pub fn assign_leader_epoch(&self, epoch: LeaderEpoch) -> Result<EpochEntry, AppendError> {
         let mut state = self.state.lock();
         state.check_online()?;
@@ -403,7 +418,7 @@ impl PartitionLog {
         self.state.lock().epochs.epoch_of(offset)
     }
 
-    /// Where an epoch ends (KIP-279); `None` if this log has never heard of one as new.
+    /// Where `epoch` ends (KIP-279), or `None` if it is newer than the log's latest epoch.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEndOffset> {
         let state = self.state.lock();
         state.epochs.end_offset_for(epoch, state.log_end)
@@ -414,7 +429,7 @@ impl PartitionLog {
         self.state.lock().epochs.clone()
     }
 
-    /// The producers as the log's end knows them.
+    /// The producer state at the log end offset.
     pub fn producers(&self) -> ProducerState {
         self.state.lock().producers.clone()
     }
@@ -429,7 +444,7 @@ impl PartitionLog {
         self.state.lock().producers.producers().contains_key(&producer_id)
     }
 
-    /// Forgets producers idle for `producer.id.expiration.ms` or longer; how many.
+    /// Removes producers that were idle for `producer.id.expiration.ms`, and returns their number.
     pub fn expire_producers(&self, now_ms: i64, expiration_ms: i64) -> usize {
         self.state.lock().expire_producers(now_ms, expiration_ms)
     }
@@ -439,8 +454,9 @@ impl PartitionLog {
         self.state.lock().producers.first_unstable_offset()
     }
 
-    /// Bytes of the batches between log start and log end. Known without a look at the disk, from the positions of the time index: too
-    /// large by less than a chunk of it (64 KiB, or one larger batch) where the log starts inside of one, else exact.
+    /// The size of the log's batches, computed from time index positions without a disk read. If
+    /// the log starts inside a chunk, the result is too large by less than that chunk (64 KiB, or
+    /// one larger batch). Otherwise it is exact.
     pub fn size_bytes(&self) -> u64 {
         self.state.lock().size_bytes()
     }
@@ -450,8 +466,8 @@ impl PartitionLog {
         self.state.lock().class()
     }
 
-    /// The metadata of the present state. An epoch without records stays in memory: it may never have one, and a batch of an earlier one
-    /// may lie in its place when the log is opened again.
+    /// The metadata to store for `state`. It omits an epoch without records, because by the next
+    /// load a batch of an earlier epoch may occupy its start offset.
     fn meta(&self, state: &LogState) -> PartitionMeta {
         let mut epochs = state.epochs.clone();
         epochs.truncate_from_end(state.log_end);
@@ -516,7 +532,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Takes note of a completed write; what to tell whom, once the lock is released.
+    /// Applies a completed write. Returns the notifications to send after the lock is released.
     fn settle(&self, ticket: u64, result: &Result<(), StorageError>) -> Settled {
         let mut state = self.state.lock();
         let write = state.in_flight.pop_front().expect("a completion belongs to a write in flight");
@@ -564,7 +580,7 @@ impl WriteCompletion for PartitionLog {
             _ => {}
         }
         for (waiter, result) in settled.waiters {
-            // A waiter that has gone away needs no answer.
+            // The receiver may have been dropped.
             let _ = waiter.send(result);
         }
     }

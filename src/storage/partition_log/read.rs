@@ -18,19 +18,20 @@ pub struct ReadLimit {
     pub at_least_one: bool,
 }
 
-/// Batches out of a log, whole and in order. The first may begin before the offset asked for.
+/// Whole batches in offset order. The first may begin below the requested offset.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LogRead {
     /// As on the wire.
     pub batches: Vec<Bytes>,
-    /// Their bytes.
+    /// Their total size in bytes.
     pub size: usize,
-    /// Where the next read goes on: above the last batch, or the offset asked for if there was none.
+    /// The offset at which the next read continues: after the last batch or skipped gap, or else
+    /// the requested offset.
     pub next_offset: i64,
 }
 
 impl LogRead {
-    /// What this read, which began at `from`, would have been within a smaller limit.
+    /// The prefix of this read, which began at `from`, that fits a smaller limit.
     pub fn part(&self, from: i64, limit: ReadLimit) -> Result<Self, StorageError> {
         let mut part = Self { next_offset: from, ..Self::default() };
         for batch in &self.batches {
@@ -41,7 +42,7 @@ impl LogRead {
         Ok(part)
     }
 
-    /// Adds a batch if the limit lets it in.
+    /// Adds a batch if it fits the limit, and returns whether it did.
     fn take(&mut self, batch: Bytes, last_offset: i64, limit: ReadLimit) -> bool {
         let fits = self.size.saturating_add(batch.len()) <= limit.max_bytes;
         let first = limit.at_least_one && self.batches.is_empty();
@@ -65,7 +66,7 @@ impl LogState {
         Ok(())
     }
 
-    /// Goes on with a read that has reached the tail.
+    /// Continues a read that has reached the tail.
     fn read_tail(&self, read: &mut LogRead, upper_bound: i64, limit: ReadLimit) {
         for batch in self.tail.from(read.next_offset) {
             if batch.last_offset >= upper_bound || !read.take(batch.batch.clone(), batch.last_offset, limit) {
@@ -75,7 +76,7 @@ impl LogState {
     }
 }
 
-/// What a pass over the disk needs to know of the state, taken under the lock.
+/// The log state that a disk read needs, copied under the lock.
 pub(super) struct DiskPass {
     pub from: i64,
     /// Exclusive bound of last offsets: for a read never above the start of the tail.
@@ -89,13 +90,13 @@ pub(super) struct DiskBatch {
     /// Its key.
     pub last_offset: i64,
     pub batch: Bytes,
-    /// What it says, or what is wrong with it; its epoch is not checked yet.
+    /// The header, or a description of the damage. The leader epoch is not checked yet.
     pub header: Result<RecordBatchHeader, String>,
 }
 
 impl PartitionLog {
-    /// Reads from memory alone. `Ok(None)`: it must come from disk, use [`read`](Self::read) where blocking is allowed.
-    /// Returns whole batches that end below `upper_bound`.
+    /// Reads from memory alone. `Ok(None)`: it must come from disk, use [`read`](Self::read) where
+    /// blocking is allowed. Returns whole batches that end below `upper_bound`.
     pub fn try_read_cached(
         &self,
         from: i64,
@@ -112,21 +113,22 @@ impl PartitionLog {
         Ok(Some(read))
     }
 
-    /// Whether a read from there finds records below `upper_bound` that must come from disk.
+    /// Whether a read at `from` finds records below `upper_bound` that must come from disk.
     pub fn is_on_disk(&self, from: i64, upper_bound: i64) -> bool {
         let state = self.state.lock();
         state.check_range(from).is_ok() && from < state.tail.start_offset().min(upper_bound)
     }
 
-    /// Reads from memory or disk. **Blocks.** Returns whole batches that end below `upper_bound`. Every batch that comes
-    /// from disk is checked; one that is damaged ends the read before it, and is [`StorageError::Corrupt`] if it comes first
-    /// ([`StorageError::NowhereSound`] once it is known that no replica has a sound copy).
+    /// Reads from memory or disk. **Blocks.** Returns whole batches that end below `upper_bound`.
+    /// Every batch that comes from disk is checked; one that is damaged ends the read before it,
+    /// and is [`StorageError::Corrupt`] if it comes first ([`StorageError::NowhereSound`] once it
+    /// is known that no replica has an intact copy).
     pub fn read(&self, from: i64, upper_bound: i64, limit: ReadLimit) -> Result<LogRead, StorageError> {
         let mut read = LogRead { next_offset: from, ..LogRead::default() };
         loop {
             let pass = {
                 let state = self.state.lock();
-                // Retention may overtake a read that has begun: what was read stays good.
+                // Retention may overtake a read in progress. The batches read so far are valid.
                 match state.check_range(read.next_offset) {
                     Err(StorageError::OffsetOutOfRange { .. }) if !read.batches.is_empty() => return Ok(read),
                     other => other?,
@@ -169,22 +171,23 @@ impl PartitionLog {
                     if is_new {
                         self.tell_damage(&what);
                     }
-                    // What comes before it is served; the next read begins here.
+                    // Serve the batches before the damage. The next read gets the error.
                     return if read.batches.is_empty() { Err(error) } else { Ok(read) };
                 }
                 if !read.take(batch, last_offset, limit) {
                     return Ok(read);
                 }
             }
-            // The store has stopped before its range's end, as a rule at the limit: another pass would read a batch only to drop it.
+            // The store stopped before the end of its range, usually at the byte limit. Another
+            // pass would read a batch only to drop it.
             if read.next_offset < pass.to && pass.extents.iter().all(|extent| extent.from_offset != read.next_offset) {
                 return Ok(read);
             }
         }
     }
 
-    /// Batches of the pass, out of the column families its extents are in; the first in any case. Each comes with its header, or
-    /// with what is wrong with it.
+    /// Reads and validates batches from the first extent that has any in the range. Returns the
+    /// first batch even if it exceeds `max_bytes`.
     pub(super) fn read_disk(&self, pass: &DiskPass, max_bytes: usize) -> Result<Vec<DiskBatch>, StorageError> {
         let mut found = Vec::new();
         for (i, extent) in pass.extents.iter().enumerate() {
@@ -208,11 +211,12 @@ impl PartitionLog {
         Ok(found.into_iter().map(checked).collect())
     }
 
-    /// The part of a disk batch's check that needs the epoch cache: the leader epoch lies outside the CRC.
+    /// The part of a disk batch's check that needs the epoch cache: the leader epoch lies outside
+    /// the CRC.
     pub(super) fn check_epoch(&self, state: &LogState, header: &RecordBatchHeader) -> Result<(), String> {
         let last_offset = header.last_offset();
         match state.epochs.epoch_of(last_offset) {
-            // Below the log's start by now: the cache has forgotten its epoch, and nobody will serve it.
+            // The log start has passed the batch, so its epoch may be gone and it is not served.
             _ if last_offset < state.log_start => Ok(()),
             Some(epoch) if epoch.0 == header.partition_leader_epoch => Ok(()),
             known => {

@@ -1,4 +1,4 @@
-//! What is kept in memory only, made again from the store: at open, and for a truncation.
+//! Rebuilds a log's in-memory state from the store, on load and for a truncation.
 
 use super::super::cleaner_meta::CleanerMeta;
 use super::super::error::StorageError;
@@ -41,7 +41,7 @@ pub(super) struct Replay {
     step_in_flight: Option<StepWrite>,
 }
 
-/// What is kept in memory only, of a log with a certain end.
+/// The in-memory state of a log at a given end offset.
 pub(super) struct Rebuilt {
     chunk: OpenChunk,
     pub producers: ProducerState,
@@ -100,8 +100,8 @@ impl PartitionLog {
         Self::with_state(store, id, config, LogState::new(meta, 0), partition)
     }
 
-    /// The log a store holds. Reads a bounded tail. Damage there fails this log alone; damage to the partition's metadata
-    /// is an error, since nobody could tell whose log it was.
+    /// Loads a log, reading a bounded number of its last batches. Damage to those can fail only
+    /// this log. Damaged metadata is an error, because it leaves the log's partition unknown.
     pub(in super::super) fn load(
         store: Arc<dyn LogStore>,
         stored: &StoredPartition,
@@ -172,8 +172,8 @@ impl PartitionLog {
         })
     }
 
-    /// Producers and the open chunk of the time index as they were when the log ended where the
-    /// replay does, at the end of a batch. Changes nothing. **Blocks.**
+    /// Rebuilds the producer state and the time index's open chunk as of `replay.end`, which is a
+    /// batch boundary. Changes nothing. **Blocks.**
     pub(super) fn rebuilt(&self, replay: &Replay, now_ms: i64) -> Result<Rebuilt, StorageError> {
         let last_entry = self.last_entry_before(replay, replay.end)?;
         let mut chunk = last_entry.map_or(OpenChunk::at_position(replay.start_position), |e| OpenChunk::after(Some(e)));
@@ -252,8 +252,8 @@ impl PartitionLog {
         Ok(producers)
     }
 
-    /// The newest entry of the time index that lies in the log and below `offset`. Entries still queued are not seen: what
-    /// they cover is read batch by batch, which is right too.
+    /// The newest entry of the time index that lies in the log and below `offset`. Entries still
+    /// queued are not seen, so the caller reads their batches instead, with the same result.
     pub(super) fn last_entry_before(
         &self,
         replay: &Replay,

@@ -41,7 +41,7 @@ struct BatchAge {
     max_timestamp: Option<i64>,
 }
 
-/// The batch that ended the last look at single batches.
+/// The first batch that the last scan of single batches had to keep.
 #[derive(Clone, Copy)]
 pub(super) struct FirstKept {
     /// It is the first batch for as long as the log starts here and is not truncated.

@@ -1,4 +1,5 @@
-//! What the model does not look at: producers' answers, notifications, time, failure, the tail.
+//! Behaviour that the model test omits: producer errors, notifications, timestamps, failures and
+//! the tail cache.
 
 use super::super::batch_header::testing::TestBatch;
 use super::super::batch_header::{checked, header_of};
@@ -223,7 +224,7 @@ fn an_append_in_flight_does_not_raise_the_synced_end_over_a_truncation() {
     assert_eq!(rig.log.read(0, i64::MAX, EVERYTHING).unwrap().next_offset, 2);
 }
 
-/// A cut that was decided for one tail, and came when another one lay there.
+/// A delayed truncation must be refused if the log end has changed since it was decided.
 #[test]
 fn a_late_truncation_cut_what_had_been_appended_and_synced_since() {
     let rig = rig();
@@ -235,7 +236,7 @@ fn a_late_truncation_cut_what_had_been_appended_and_synced_since() {
     assert_eq!(decided_for, OffsetAndEpoch { offset: 3, epoch: LeaderEpoch(1) });
     assert_eq!(rig.log.truncate_to(1, decided_for, 0), Ok(1));
     follow(2, 1);
-    // The same offset, and another tail.
+    // The log first returns to the same end offset with different records, and then grows.
     for end in [follow(2, 2), follow(2, 3)] {
         rig.store.commit();
         let refused = StorageError::EndMoved { expected: decided_for, end: rig.log.end() };
@@ -247,7 +248,8 @@ fn a_late_truncation_cut_what_had_been_appended_and_synced_since() {
     }
 }
 
-/// Its store stayed online, so that nobody opened it anew: the replica could not fetch, not lead and not be deleted until a restart.
+/// The store stays online and is not reopened. If the log failed, its replica could not fetch, lead
+/// or be deleted until a restart.
 #[test]
 fn a_read_error_in_the_middle_of_a_truncation_failed_the_log_for_ever() {
     let rig = rig_with(0);
@@ -377,7 +379,7 @@ fn an_emptied_log_keeps_its_end_over_a_reopen() {
     assert_eq!(log.offsets(), LogOffsets { log_start: 3, log_end: 3, synced_end: 3 });
 }
 
-/// It led, nobody wrote, and its successor's log went on in the epoch before.
+/// The replica leads without appending, and then fetches more records of the previous epoch.
 #[test]
 fn the_epoch_of_a_term_without_records_damaged_what_came_in_its_place() {
     let rig = rig();
@@ -414,7 +416,7 @@ fn a_log_start_is_on_disk_when_its_write_is_and_frees_what_lay_below() {
     rig.store.commit();
     assert_eq!(written.try_recv(), Ok(Ok(())));
     assert_eq!(rig.log.size_bytes(), size - 4 * batch);
-    // Inside a chunk of the time index, which has two batches: what is gone of it still counts.
+    // The log starts inside a chunk of two batches, so the deleted one still counts.
     rig.log.advance_log_start(5).unwrap();
     assert_eq!(rig.log.size_bytes(), 4 * batch);
     rig.store.commit();

@@ -28,13 +28,14 @@ struct LatestBatch {
 #[derive(Clone, Copy)]
 struct Bounds {
     start: i64,
-    /// Time entries at or above this may be on their way out.
+    /// A queued truncation may remove time index entries at or above this offset.
     settled: i64,
     upper: i64,
 }
 
 impl PartitionLog {
-    /// The first batch within `offsets` with a timestamp at or after the given one; it may begin before them. **Blocks.**
+    /// The first batch within `offsets` with a timestamp at or after the given one; it may begin
+    /// before them. **Blocks.**
     pub fn find_batch_by_timestamp(
         &self,
         timestamp_ms: i64,
@@ -138,10 +139,11 @@ impl PartitionLog {
         Ok(Bounds { start, settled: state.settled_end(), upper })
     }
 
-    /// Offset where the first chunk with a timestamp at or after the given one begins; where no closed chunk has one, the
-    /// beginning of what the index does not cover.
+    /// Offset where the first chunk with a timestamp at or after the given one begins; where no
+    /// closed chunk has one, the beginning of what the index does not cover.
     fn first_chunk_reaching(&self, timestamp_ms: i64, bounds: Bounds) -> Result<i64, StorageError> {
-        // The running maximum ascends, so halving offsets finds the first entry that reaches the timestamp.
+        // The running maximum never decreases, so a binary search finds the first entry that
+        // reaches the timestamp.
         let (mut low, mut high) = (bounds.start, bounds.settled);
         while low < high {
             let middle = low + (high - low) / 2;
@@ -150,7 +152,8 @@ impl PartitionLog {
                 _ => high = middle,
             }
         }
-        // Its running maximum may be that of a chunk which retention has removed: walk on to one that has it itself.
+        // That maximum may come from a chunk that retention has removed. Continue to a chunk whose
+        // own maximum reaches the timestamp.
         let mut before = self.noted(self.store.last_time_entry_before(self.id, low))?;
         loop {
             let from = before.map_or(bounds.start, |e| e.last_offset + 1).max(bounds.start);

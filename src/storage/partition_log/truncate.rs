@@ -1,4 +1,4 @@
-//! Truncation at the end, and the start of the log moving up.
+//! Truncates a log, and advances its start offset.
 //!
 //! Both read first, holding `removal` and not `state`, and then change the log in one step under
 //! `state`. A read that fails leaves the log as it was: the operation can be tried again, and the
@@ -20,7 +20,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 impl LogState {
-    /// Removal of every batch whose last offset is in the range, from each column family the range touches.
+    /// Removal of every batch whose last offset is in the range, from each column family the range
+    /// touches.
     fn delete_batches(&self, last_offsets: Range<i64>) -> SmallVec<[StoreOp; 4]> {
         let mut ops = SmallVec::new();
         for (i, extent) in self.extents.iter().enumerate() {
@@ -33,7 +34,8 @@ impl LogState {
         ops
     }
 
-    /// The log ends at `end` from now on: lowers what is above it and takes out waiters that will never be served.
+    /// Sets the log end offset, and clamps the other offsets to it. Returns the waiters for offsets
+    /// that were truncated.
     fn lower_end(&mut self, end: i64) -> Vec<Answered> {
         self.log_end = end;
         self.synced_end = self.synced_end.min(end);
@@ -53,7 +55,7 @@ impl LogState {
 
 fn notify(waiters: Vec<Answered>) {
     for (waiter, result) in waiters {
-        // A waiter that has gone away needs no answer.
+        // The receiver may have been dropped.
         let _ = waiter.send(result);
     }
 }
@@ -134,9 +136,9 @@ impl PartitionLog {
         Ok(end)
     }
 
-    /// Empties the log; it goes on at `offset` (Kafka: truncateFullyAndStartAt). A follower does this when the leader's log
-    /// starts above its own end. Refused unless the log ends at `expected`. **Blocks** while
-    /// another removal reads.
+    /// Empties the log and restarts it at `offset` (Kafka: truncateFullyAndStartAt). A follower
+    /// does this when the leader's log starts above its own end. Refused unless the log ends at
+    /// `expected`. **Blocks** while another removal reads.
     pub fn truncate_fully_and_start_at(
         self: &Arc<Self>,
         offset: i64,
@@ -160,7 +162,7 @@ impl PartitionLog {
         meta.extents = vec![Extent { from_offset: offset, class: state.class() }];
         ops.push(StoreOp::PutMeta(meta.encode()));
         let aborted = state.delete_aborted(0..i64::MAX);
-        // Everything before is gone, so nothing of it can be asked for: the truncation bounds the time index at 0.
+        // `truncates_to` is 0, because this write removes every entry of the time index.
         self.submit_extended(&mut state, ops, aborted, Some(offset), Some(0))?;
 
         let lost = state.lower_end(offset);
@@ -183,8 +185,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Moves the log's start up to `offset` and frees what lies below: batches that end below it go; how many bytes that is, as exact as
-    /// [`size_bytes`](Self::size_bytes). Does nothing if the start is there already. **Blocks** (reads).
+    /// Advances the log start offset, and deletes the batches that end below it. Returns the
+    /// decrease in [`size_bytes`](Self::size_bytes). Never lowers the start. **Blocks** (reads).
     pub fn advance_log_start(self: &Arc<Self>, offset: i64) -> Result<u64, StorageError> {
         let _removal = self.removal.lock();
         let mut state = self.state.lock();
@@ -200,8 +202,8 @@ impl PartitionLog {
             let below = state.unlocked(|| self.last_entry_before(&replay, offset))?;
             below.map_or((state.start_position, -1), |entry| (entry.end_position, entry.last_offset))
         };
-        // What is about to go can no longer be replayed: one snapshot at or above the new start must hold it, and older
-        // ones, which lead up to a hole, must go.
+        // Deleted batches cannot be replayed, so a producer snapshot at or above the new start must
+        // cover them. Older snapshots are deleted, because a replay from them would miss batches.
         let has_snapshot = state.snapshots.iter().any(|s| (offset..=offset.max(state.high_watermark)).contains(&s.0));
         let snapshot = if has_snapshot { None } else { Some(self.producer_snapshot_at(&mut state, offset)?) };
         state.check_online()?;
@@ -257,7 +259,7 @@ impl PartitionLog {
     }
 }
 
-/// The extents of a log that ends at `end`; new batches go where they went before.
+/// The extents after a truncation to `end`. New batches keep the current class.
 fn truncated_extents(extents: &[Extent], end: i64) -> Vec<Extent> {
     let class = extents.last().expect("a log always has an extent").class;
     let mut kept: Vec<Extent> = extents.iter().copied().filter(|e| e.from_offset < end).collect();

@@ -1,16 +1,19 @@
 //! Idempotent producers (KIP-98): sequences, epochs, duplicates, and their transactions.
 //!
-//! For each producer id the log remembers the epoch and the last fifteen batches. A batch is accepted if its sequence
-//! follows the last one, or is 0 in a new epoch, or if the producer is unknown (its history may have been deleted). A
-//! batch equal in epoch and sequences to one of those is a duplicate: it gets the original's offsets.
+//! For each producer id the log remembers the epoch and the last fifteen batches. A batch is
+//! accepted if its sequence follows the last one, or is 0 in a new epoch, or if the producer is
+//! unknown (its history may have been deleted). A batch equal in epoch and sequences to one of
+//! those is a duplicate: it gets the original's offsets.
 //!
-//! Kafka remembers five, as many as a client has in flight on one connection. But the Java client sends five more to a new leader
-//! while the old one, which is cut off, has not answered yet; what it then tries again must be known as well, or it is told
-//! OUT_OF_ORDER_SEQUENCE_NUMBER, begins a new epoch and sends all of it anew. So this is for two changes of the leader.
+//! Kafka remembers five, as many as a client has in flight on one connection. But the Java client
+//! can send five more to a new leader while its requests to an unreachable old leader are pending.
+//! The log must still recognize retries of those. Otherwise the client gets
+//! OUT_OF_ORDER_SEQUENCE_NUMBER, bumps its epoch and sends them again as duplicates. Fifteen
+//! batches cover two leader changes.
 //!
-//! The state is a function of the batches in the log and of expiry. It belongs to the log's lock; a [`ProducerUpdate`]
-//! collects the effect of one append and touches the state only when the append has been queued. Snapshots are written
-//! into the store now and then, so that a start replays a bounded tail of the log and not all of it.
+//! The state is a function of the batches in the log and of expiry. The log's lock guards it. A
+//! [`ProducerUpdate`] collects the effect of one append and touches the state only when the append
+//! has been queued. Periodic snapshots bound the part of the log that is replayed at startup.
 
 mod snapshot;
 mod transactions;
@@ -25,12 +28,12 @@ use snapshot::{SNAPSHOT_BATCH_BYTES, SNAPSHOT_PRODUCER_BYTES};
 use std::collections::{BTreeMap, VecDeque};
 use transactions::{NO_COORDINATOR_EPOCH, Transactions};
 
-/// Who made the batches.
+/// The source of the batches in an append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AppendOrigin {
     /// A client: producer epochs and sequences are checked.
     Client,
-    /// A coordinator of ours: epochs are checked, sequences are not.
+    /// A coordinator: epochs are checked, sequences are not.
     Coordinator,
 }
 
@@ -48,7 +51,7 @@ const PRODUCER_BYTES: usize = map_entry_bytes::<i64, ProducerEntry>()
 pub(crate) const NEW_PRODUCER_BYTES: usize =
     PRODUCER_BYTES + size_of::<ProducerBatch>() + USUAL_SNAPSHOTS * (SNAPSHOT_PRODUCER_BYTES + SNAPSHOT_BATCH_BYTES);
 
-/// `delta` after `sequence`, going from `i32::MAX` to 0.
+/// Adds `delta` to `sequence`, wrapping from `i32::MAX` to 0.
 pub fn sequence_after(sequence: i32, delta: i32) -> i32 {
     let sum = i64::from(sequence) + i64::from(delta);
     if sum > i64::from(i32::MAX) { (sum - i64::from(i32::MAX) - 1) as i32 } else { sum as i32 }
@@ -122,7 +125,7 @@ impl ProducerState {
         ProducerUpdate::new(self)
     }
 
-    /// Takes over what an append changed.
+    /// Applies the changes of a queued append.
     pub fn apply(&mut self, changed: ChangedProducers) {
         changed.transactions.into_iter().for_each(|change| self.transactions.apply(change));
         for (id, mut entry) in changed.entries {
@@ -139,7 +142,7 @@ impl ProducerState {
             + self.transactions.memory_bytes()
     }
 
-    /// Adds a batch that is in the log already (a replica's, or one replayed at open): it is not judged.
+    /// Applies a batch that is already in the log, without validating it.
     pub fn replay(&mut self, header: &RecordBatchHeader, now_ms: i64) {
         self.replay_batch(header, None, now_ms);
     }
@@ -167,7 +170,8 @@ impl ProducerState {
         })
     }
 
-    /// Forgets producers that have been idle for `expiration_ms` and have no open transaction; how many.
+    /// Forgets producers that have been idle for `expiration_ms` and have no open transaction.
+    /// Returns their number.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) -> usize {
         let before = self.producers.len();
         let idle = |e: &ProducerEntry| now_ms.saturating_sub(e.last_seen_ms) >= expiration_ms;
@@ -307,7 +311,8 @@ mod tests {
 
     #[test]
     fn a_java_producer_had_more_than_five_batches_under_way_when_the_leader_changed() {
-        // Two lay with the old leader, which was cut off before it answered; the new one took five more behind them.
+        // The old leader appended two batches and became unreachable before it responded. The new
+        // leader appended five more.
         let mut state = ProducerState::default();
         for (offset, sequence, records) in [
             (57, 3144, 1),

@@ -45,7 +45,8 @@ impl<'a> ProducerUpdate<'a> {
         self.changed.entries.get(&producer_id).or_else(|| self.state.producers.get(&producer_id))
     }
 
-    /// Judges a batch on its way into a leader's log: `Ok(Some)` is the original of a duplicate.
+    /// Validates a batch's producer epoch and sequence on the leader. For a duplicate, returns the
+    /// original batch.
     pub fn check(
         &self,
         header: &RecordBatchHeader,

@@ -1,16 +1,19 @@
-//! The queue in front of the disk, and the thread that commits it.
+//! The commit queue and the commit thread.
 //!
-//! The thread takes what has gathered (at most [`GROUP_BYTES`] or [`GROUP_WRITES`]), makes one commit of it (`writer`), and completes its writes in order.
-//! While it waits for the disk the next group gathers. (Another thread that syncs, while the next group is written here, was slower: the median of an
-//! acknowledgement rose from 6 to 9 ms, as each sync had more to do.)
+//! The thread takes a group of queued writes (at most [`GROUP_BYTES`] or [`GROUP_WRITES`]), commits
+//! them together (`writer`), and completes them in order. The next group accumulates while it waits
+//! for the disk. Syncing on a second thread while this one writes is slower: each sync has more to
+//! do, which raises the median acknowledgement latency from 6 to 9 ms.
 //!
-//! A group in which nobody asks for an fsync ([`Durability::Os`](super::super::log_store::Durability::Os)) is written without one; so the operating system has it. What is
-//! not synced with a later group is after a second. Whoever else has to change the store [has the thread do it](CommitQueue::run), between two groups.
+//! A group is not synced if all its writes use
+//! [`Durability::Os`](super::super::log_store::Durability::Os). A later group syncs it, or a timer
+//! after one second. Other threads change the store through **chores**: closures that the commit
+//! thread [runs](CommitQueue::run) between two groups.
 //!
-//! | queue | becomes | by |
+//! | queue | becomes | when |
 //! |---|---|---|
-//! | open | closing | `close`: takes nothing new, commits what is queued, then the thread ends |
-//! | open, closing | failed | a write that fails: every queued write is completed with the error; for ever |
+//! | open | closing | `close` is called: new writes are refused, queued ones are committed, and the thread exits |
+//! | open, closing | failed, permanently | a commit fails: every queued write is completed with the error |
 //!
 //! While the thread is idle, a caller that may block can commit in its place: see `by_caller`.
 //!
@@ -30,11 +33,11 @@ use std::collections::VecDeque;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-/// A group is closed at this many bytes.
+/// The most bytes in one commit, unless a single write is larger.
 pub const GROUP_BYTES: usize = 4 << 20;
-/// Or at this many writes.
+/// The most writes in one commit.
 pub const GROUP_WRITES: usize = 256;
-/// A commit that takes longer is told in the log, at level `debug`, with how much of it was the disk.
+/// Slower commits are logged at `debug` level, with their disk time.
 const SLOW: Duration = Duration::from_millis(10);
 
 struct QueuedWrite {
@@ -86,11 +89,11 @@ impl State {
     }
 }
 
-/// The queue of one open of a store.
+/// The commit queue of one store generation.
 pub struct CommitQueue {
     state: Mutex<State>,
     wake: Condvar,
-    /// A group was completed.
+    /// Notified when a group is completed or the queue fails.
     done: Condvar,
     bytes_max: usize,
     queued_bytes: Gauge,
@@ -103,7 +106,7 @@ impl CommitQueue {
         Self { state: Mutex::default(), wake: Condvar::new(), done: Condvar::new(), bytes_max, queued_bytes }
     }
 
-    /// Adds a write. One that is larger than all the room there is finds it when nothing else waits.
+    /// Queues a write. An empty queue accepts even one that exceeds its capacity.
     pub fn push(
         self: &Arc<Self>,
         write: ExtendedWrite,
@@ -137,7 +140,8 @@ impl CommitQueue {
         }
     }
 
-    /// Has the thread do something before the next group, and waits for it. An error fails the store.
+    /// Runs `chore` on the commit thread before the next group, and waits for its result. An error
+    /// fails the store.
     pub fn run<T: Send + 'static>(
         &self,
         chore: impl FnOnce(&mut Writer) -> Result<T, StorageError> + Send + 'static,
@@ -146,7 +150,7 @@ impl CommitQueue {
         self.post(move |writer| {
             let result = chore(writer);
             let failure = result.as_ref().err().cloned();
-            // Whoever has asked waits for it.
+            // Cannot fail: the caller is waiting.
             let _ = tell.send(result);
             failure.map_or(Ok(()), Err)
         })?;
@@ -168,13 +172,13 @@ impl CommitQueue {
         Ok(())
     }
 
-    /// Takes nothing new from now on.
+    /// Refuses new writes and chores. Queued ones still run.
     pub fn close(&self) {
         self.state.lock().closing = true;
         self.wake.notify_one();
     }
 
-    /// Why nothing is written any more.
+    /// Why the queue refuses writes, if it does.
     pub fn failure(&self) -> Option<StorageError> {
         self.state.lock().failure()
     }
@@ -193,7 +197,7 @@ impl CommitQueue {
         Ok(())
     }
 
-    /// For how long the group on its way to the disk, or else the oldest write that waits for the thread, has been there.
+    /// The age of the running commit or chore, or else of the oldest queued write.
     pub fn oldest_unfinished_age(&self) -> Option<Duration> {
         let state = self.state.lock();
         let oldest = state.committing_since.or_else(|| state.writes.front().map(|w| w.queued_at));
@@ -247,7 +251,7 @@ impl CommitQueue {
         group
     }
 
-    /// Nothing is written any more; what was still queued.
+    /// Marks the queue failed, and returns the writes that were still queued.
     fn fail(&self, error: &StorageError) -> Vec<QueuedWrite> {
         let mut state = self.state.lock();
         state.failed.get_or_insert_with(|| error.clone());
@@ -262,7 +266,7 @@ impl CommitQueue {
 pub struct CommitThread {
     pub writer: Writer,
     pub queue: Arc<CommitQueue>,
-    /// Told when the disk fails while only the operating system had what counted.
+    /// Records a failure that occurs while acknowledged writes are unsynced.
     pub open_mark: OpenMark,
 }
 
@@ -298,7 +302,7 @@ impl CommitThread {
             }
         };
         tracing::error!(%error, "a commit failed: the store is offline until it is reopened");
-        // The queue is failed before any waiter hears of it, so that nobody can queue in between.
+        // Fail the queue before notifying waiters, so that none of them can queue another write.
         let abandoned = self.queue.fail(&error);
         let result = Err(error);
         for queued in group.iter().chain(&abandoned) {
@@ -368,13 +372,14 @@ impl CommitMetrics {
     }
 }
 
-/// A thread that panics leaves a store that says so, not one that takes writes nobody will commit.
+/// Fails the queue if the commit thread panics. Otherwise it would accept writes that never commit.
 struct FailOnPanic(Arc<CommitQueue>);
 
 impl Drop for FailOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // Completing what was queued could meet the same broken invariant; its logs learn of it from the store's health.
+            // Completing the queued writes could hit the same broken invariant. Their logs see the
+            // failure in the store's health instead.
             self.0.fail(&StorageError::Offline("the commit thread panicked".into()));
         }
     }

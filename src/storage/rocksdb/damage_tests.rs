@@ -1,5 +1,5 @@
-//! Bits flip in a table of the store, where small batches lie, with their keys: whatever is hit, a batch is given out as it was written, or not at
-//! all, and the rest of the directory goes on.
+//! Flips bits in a table that holds small batches and their keys. A read must return each batch
+//! intact or not at all, and the directory's other logs must keep working.
 
 use super::super::batch_header::testing::TestBatch;
 use super::super::error::StorageError;
@@ -60,7 +60,8 @@ impl Image {
         fs::metadata(self.temp.path().join(&self.table)).unwrap().len() as usize
     }
 
-    /// A copy, opened; then one bit of the table becomes another. (An open itself reads the end of every log, and fails those that it cannot read.)
+    /// Opens a copy, and then flips one bit of the table. The order matters: loading reads the end
+    /// of every log, and fails the unreadable ones.
     fn flipped(&self, at: usize) -> Damaged {
         let temp = tempfile::tempdir().unwrap();
         copy(self.temp.path(), temp.path());
@@ -74,7 +75,7 @@ impl Image {
         Damaged { temp, store, directory, log }
     }
 
-    /// The rest of the directory.
+    /// Checks that the directory's other log still works.
     fn assert_others_go_on(&self, store: &Arc<RocksDbStore>, directory: &LogDirectory) {
         let other = directory.get(&self.other).unwrap();
         append(&other, 1, 100);
@@ -84,7 +85,8 @@ impl Image {
     }
 }
 
-/// Reads a log as a consumer does that skips what it is told is damaged; how many batches were damaged, or why the log is unreadable.
+/// Reads like a consumer that skips damaged batches. Returns their number, or the error if the log
+/// is unreadable.
 fn read_all(log: &PartitionLog, written: &[Bytes]) -> Result<usize, StorageError> {
     let (mut at, mut damaged) = (0, 0);
     while at < BATCHES as i64 {
@@ -137,7 +139,7 @@ fn a_flipped_bit_of_a_table_changed_or_hid_batches_or_took_the_directory_offline
 fn a_table_that_compaction_could_not_read_took_the_directory_offline_for_ever() {
     let image = Image::new();
     let Damaged { temp, store, directory, log } = image.flipped(image.bytes() / 2);
-    // What is deleted lies in the same table: a compaction has to read it, and nobody else has.
+    // The deleted batches are in the damaged table, so the compaction is the first to read it.
     log.advance_log_start(10).unwrap();
     log.when_written().blocking_recv().unwrap().unwrap();
     let compacted = store.with_engine(|engine| {
@@ -148,7 +150,7 @@ fn a_table_that_compaction_could_not_read_took_the_directory_offline_for_ever() 
     compacted.unwrap();
     let other = directory.get(&image.other).unwrap();
     let failed = std::iter::repeat_with(|| {
-        // A log that has failed refuses it, and says so when asked.
+        // A failed log refuses the append, and reports its failure below.
         let _ = other.append_as_leader(TestBatch::default().build(), leader());
         other.when_synced(other.offsets().log_end).blocking_recv().unwrap()
     });
@@ -167,7 +169,8 @@ fn a_table_that_compaction_could_not_read_took_the_directory_offline_for_ever() 
     image.assert_others_go_on(&store, &logs(&store));
 }
 
-/// Without checksums, a key that has become larger hides those behind it from a walk, and from no reader.
+/// Without checksums, a key that damage has made larger hides later keys from a walk, although
+/// reads still find them.
 #[test]
 fn no_segment_is_removed_on_the_word_of_a_damaged_table() {
     let temp = tempfile::tempdir().unwrap();

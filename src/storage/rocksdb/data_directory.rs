@@ -1,7 +1,8 @@
-//! Who a data directory is: `directory.json`, and the lock that keeps two processes apart.
+//! A data directory's identity (`directory.json`), and the lock that excludes other processes.
 //!
-//! It also names the parts that the directory has had. A directory whose part is gone has lost what it promised under its id (votes, or
-//! records), which an empty part alone could not tell from a new one.
+//! The file also lists the [`Part`]s that were created. If a listed part is missing, the node has
+//! lost votes or records that it acknowledged under this directory id. Without the list, a lost
+//! part would look like a new one.
 
 use crate::storage::fs::{remove_durably, sync_parent, write_durably};
 use rookery_raft::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
@@ -31,10 +32,10 @@ pub(super) const RESTORING: &str = "restore.partial";
 /// Why a directory cannot be used. Each is one line for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// Another process has it.
+    /// Another process holds the lock.
     #[error("{0} is in use by another process")]
     InUse(PathBuf),
-    /// It holds something, and nothing says it is ours.
+    /// The directory is not empty, and has no `directory.json`.
     #[error("{0} is not a Rookery data directory: it is not empty and has no directory.json")]
     Foreign(PathBuf),
     /// `directory.json` cannot be read.
@@ -42,7 +43,7 @@ pub enum DirectoryError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The parse error.
         reason: String,
     },
     /// A newer version wrote it.
@@ -50,7 +51,7 @@ pub enum DirectoryError {
     TooNew {
         /// The directory.
         path: PathBuf,
-        /// What it says.
+        /// The directory's format version.
         found: u32,
     },
     /// It belongs to another node.
@@ -58,9 +59,9 @@ pub enum DirectoryError {
     OtherNode {
         /// The directory.
         path: PathBuf,
-        /// Whose it is.
+        /// The node id in `directory.json`.
         found: NodeId,
-        /// Who asked.
+        /// This node's id.
         expected: NodeId,
     },
     /// It belongs to another cluster.
@@ -68,22 +69,22 @@ pub enum DirectoryError {
     OtherCluster {
         /// The directory.
         path: PathBuf,
-        /// Whose it is.
+        /// The cluster id in `directory.json`.
         found: ClusterId,
-        /// Who asked.
+        /// The id of the cluster that this node is joining.
         expected: ClusterId,
     },
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("{path}: {source}")]
     Io {
-        /// What was touched.
+        /// The affected file or directory.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
 }
 
-/// What lies in a data directory.
+/// A kind of log that a data directory can hold.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Part {
@@ -106,7 +107,7 @@ struct Properties {
     /// Absent until the node has formed or joined a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cluster_id: Option<ClusterId>,
-    /// What has been made in it.
+    /// The parts that were ever created in the directory.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     parts: BTreeSet<Part>,
 }
@@ -119,7 +120,7 @@ pub struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// Opens the directory of a node, or makes it: an empty or missing one gets a fresh directory id.
+    /// Opens and locks a node's directory. An empty or missing one gets a new directory id.
     pub fn open(path: &Path, node_id: NodeId) -> Result<Self, DirectoryError> {
         if path.join(RESTORING).exists() {
             let source = io::Error::other("`rookery restore` has not finished here: wait for it, or run it again");
@@ -193,7 +194,7 @@ impl DataDirectory {
         Self::open_or_create(path, owner.node_id)
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -213,7 +214,7 @@ impl DataDirectory {
         &self.properties.former_ids
     }
 
-    /// Gives up the identity in the metadata quorum for a new one, durably.
+    /// Durably replaces the node's identity in the metadata quorum with a new one.
     pub(super) fn renew_voter_id(&mut self) -> Result<(), DirectoryError> {
         self.set_voter_id(DirectoryId::random())
     }
@@ -253,7 +254,7 @@ impl DataDirectory {
         write_durably(&path.join(ADDRESSES), content)
     }
 
-    /// The cluster it belongs to, once it does.
+    /// The cluster id, once the node has formed or joined a cluster.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.properties.cluster_id
     }
@@ -267,12 +268,12 @@ impl DataDirectory {
         }
     }
 
-    /// Whether a part was made here once, whatever there is of it now.
+    /// Whether the part was ever created here, even if it is missing now.
     pub(super) fn has_had(&self, part: Part) -> bool {
         self.properties.parts.contains(&part)
     }
 
-    /// A part exists from now on; said before anything is promised by it.
+    /// Durably records that a part exists. Call this before acknowledging any write to it.
     pub(super) fn keep_part(&mut self, part: Part) -> Result<(), DirectoryError> {
         if self.has_had(part) {
             return Ok(());

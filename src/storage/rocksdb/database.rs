@@ -5,7 +5,7 @@ use crate::storage::log_class::LogClass;
 use ::rocksdb::{BoundColumnFamily, DBWithThreadMode, MultiThreaded};
 use std::sync::Arc;
 
-/// The database. Every column family is there from its open on.
+/// A RocksDB handle. Opening it creates all column families.
 pub type Database = DBWithThreadMode<MultiThreaded>;
 
 /// The column family of the time index.

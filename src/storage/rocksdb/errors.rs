@@ -8,7 +8,7 @@ use ::rocksdb::ErrorKind;
 /// How ENOSPC and EDQUOT read in glibc and musl. RocksDB has no code for the second.
 const NO_SPACE: [&str; 3] = ["No space left", "Disk quota exceeded", "Quota exceeded"];
 
-/// What an error of RocksDB means for the store.
+/// Converts a RocksDB error.
 pub fn store_error(error: rocksdb::Error) -> StorageError {
     let text = error.to_string();
     match error.kind() {

@@ -44,7 +44,7 @@ struct Pending {
     failure: Option<StorageError>,
 }
 
-/// The index of one open of a store.
+/// The index of one store generation.
 pub struct Index {
     db: Arc<Database>,
     classes: [(LogClass, FamilyId); LogClass::ALL.len()],

@@ -1,4 +1,4 @@
-//! A read-only look at a RocksDB directory before it is opened.
+//! Inspects, without writing, a RocksDB directory before it is opened.
 //!
 //! A normal open writes even when it fails: it rotates the info log, creates a missing `CURRENT`,
 //! and then deletes every table that the new manifest does not name. So a directory is opened only

@@ -1,4 +1,5 @@
-//! Crashes as copies of the directory, in which the journal is then what a loss of power or a bad disk may leave.
+//! Simulates crashes by copying the directory, and altering the copy's journal as a power loss or a
+//! faulty disk could.
 
 use super::RocksDbStore;
 use super::errors::store_error;
@@ -38,7 +39,7 @@ pub(super) fn end(store: &RocksDbStore) -> u64 {
     store.commit_queue(store.generation()).unwrap().run(|writer| Ok(writer.end().offset)).unwrap()
 }
 
-/// As a full one is, but with no checkpoint behind it.
+/// Seals the active segment without the checkpoint that follows a full one.
 fn seal(store: &RocksDbStore) {
     store.commit_queue(store.generation()).unwrap().run(|writer| writer.seal_above(0)).unwrap();
 }
@@ -82,7 +83,7 @@ fn small_commits_seldom_make_the_file_longer_and_all_are_replayed() {
     let (store, partition) = (open(temp.path()), new_partition());
     let log = logs(&store).get_or_create(partition, LogClass::Hours1).unwrap();
     let mut sizes = Vec::new();
-    // The large one lies partly in zeros that were written ahead, partly behind them.
+    // The large batch overwrites the zeros that were written ahead, and extends past them.
     for bytes in [[3000; 100].as_slice(), &[100_000], &[3000; 100]].concat() {
         put(&log, vec![7; bytes]);
         sizes.push(newest_journal(temp.path()).metadata().unwrap().len());
@@ -154,12 +155,13 @@ fn what_lay_behind_a_hole_never_comes_back() {
     let log = logs(&store).get(&partition).unwrap();
     let end = log.offsets().log_end;
     assert_eq!(end, 8);
-    // They have the numbers of those that are missing.
+    // These commits reuse the numbers of the missing ones.
     append(&log, 5, 1000);
     assert_eq!(recovered(image_of(image.path()).path(), partition).1, end + 5);
 }
 
-/// A store whose active segment is an old one, full of records of the same open; and a log with one batch in it. It takes a disk that is not short of space.
+/// A store whose active segment is recycled and full of old records of the same generation, and a
+/// log with one batch in that segment. Requires a disk with ample free space.
 fn written_over(directory: &Path) -> (Arc<RocksDbStore>, Arc<PartitionLog>) {
     let store = open(directory);
     let (all, gone) = (logs(&store), new_partition());
@@ -171,7 +173,7 @@ fn written_over(directory: &Path) -> (Arc<RocksDbStore>, Arc<PartitionLog>) {
     all.delete(&gone).unwrap();
     store.reclaim().unwrap();
     append(&all.get_or_create(new_partition(), LogClass::Hours1).unwrap(), 16, 4 << 20);
-    // Behind the checkpoint of the full segment: the index stands still while it is copied.
+    // Wait for the full segment's checkpoint, so that the index does not change during a copy.
     store.with_engine(|engine| engine.checkpoint()).unwrap();
     let log = all.get_or_create(new_partition(), LogClass::Hours1).unwrap();
     append(&log, 1, 5000);
@@ -289,7 +291,7 @@ fn logs_that_lie_mixed_are_read_alike_past_the_page_cache_and_through_it() {
     let store = open(temp.path());
     let directory = logs(&store);
     let both = [(); 2].map(|()| directory.get_or_create(new_partition(), LogClass::Hours1).unwrap());
-    // More pieces than go at once, and more bytes than a buffer takes; in two segments.
+    // More pieces than one AIO submission and more bytes than one buffer holds, in two segments.
     let payload = |n: usize| vec![n as u8; 17_001 + n * 7];
     for n in 0..200 {
         put(&both[n % 2], payload(n));

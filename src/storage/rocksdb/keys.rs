@@ -1,4 +1,5 @@
-//! Keys. All numbers are big-endian, so that RocksDB's order is ours. Part of the disk format.
+//! The index's keys. Numbers are big-endian, so RocksDB sorts them numerically. Part of the disk
+//! format.
 //!
 //! | column family | key | value |
 //! |---|---|---|
@@ -19,7 +20,7 @@ use rookery_raft::ids::MetadataOffset;
 
 /// The column family of the time index.
 pub const TIME: &str = "time";
-/// The column family of everything small.
+/// The column family of metadata, producer snapshots and aborted transactions.
 pub const DEFAULT: &str = "default";
 /// The key of the commit numbers; in the metadata log, the first operation of every commit.
 pub const COMMIT: &[u8] = b"c";

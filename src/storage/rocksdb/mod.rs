@@ -9,19 +9,19 @@
 //! RocksDB's blob files would write each batch twice and copy it four times, which halves the
 //! throughput of a disk. The journal writes it once. In return, the store needs its own garbage
 //! collector (`reclaim`), and the batches of different logs are interleaved. Batches below 512
-//! bytes are stored in RocksDB itself. BookKeeper's DbLedgerStorage and WiscKey (Lu et al., FAST
-//! 2016) have the same design.
+//! bytes are stored in RocksDB itself. BookKeeper's DbLedgerStorage and WiscKey (Lu et al.,
+//! FAST 2016) have the same design.
 //!
 //! ```text
 //! DIR/directory.json   format version, node id, directory id, cluster id
 //! DIR/directory.lock   held while a process uses the directory
 //! DIR/sync.mark        the last synced commit (see `sync_mark`)
 //! DIR/log.lost         present while synced data is known to be missing
-//! DIR/log.open         present while the store is open, or was not closed in order (see `open_mark`)
+//! DIR/log.open         present from an open until a clean close (see `open_mark`)
 //! DIR/log.damaged      the column families with a damaged table, if there are any
-//! DIR/quorum/          the metadata quorum's log, with a mark of its own (where the server puts it)
+//! DIR/quorum/          the metadata quorum's log, with its own sync.mark
 //! DIR/voters.json      the voters' node ids, as last known (see `quorum_rebuild`)
-//! DIR/log/             segments (`*.journal`, `*.moved`), and RocksDB: `default`, `time`, and one `log.<class>` per retention class
+//! DIR/log/             segments (`*.journal`, `*.moved`) and RocksDB's files (see `keys`)
 //! ```
 //!
 //! | module | job |
@@ -45,17 +45,19 @@
 //! | `ffi` | all C++ and all `unsafe` calls into RocksDB |
 //! | `database`, `keys`, `errors` | column families; their keys (disk format); error conversion |
 //!
-//! # Why loss of synced data cannot pass unseen
+//! # How the loss of synced data is detected
 //!
-//! Replay ends at the first commit that is neither whole nor recoverable (`journal/record`),
-//! since a loss of power may leave any. So every commit carries its number and that of the last
-//! synced one before it. The search goes on behind damage, and takes the largest number that any
-//! commit names as synced. The mark file names another. If fewer commits are recovered than either
-//! says, synced data is gone: `log.lost` is written before anything else.
+//! Replay ends at the first commit that is neither intact nor recoverable (`journal/record`),
+//! because a power loss can tear any unsynced commit. To distinguish that from lost data, every
+//! commit carries its own number and that of the last synced commit. Replay scans past the damage
+//! for the largest number that any commit names as synced, and `sync.mark` supplies a second one.
+//! If replay ends below either, synced data is lost, and the store writes `log.lost` before it
+//! commits anything.
 //!
-//! What neither sees: more than one bit of the very last commit rotting after its sync and before
-//! the next mark (at most a second), which looks like a torn write. A batch that rots after its
-//! checkpoint is found by a read or the scrub, and repaired.
+//! One case goes undetected, because it looks like a torn write: more than one bit of the very last
+//! commit is corrupted, and the node crashes before `sync.mark` records that commit (within a
+//! second). A batch that is corrupted after its checkpoint is found by a read or the scrub, and
+//! repaired.
 //!
 //! This assumes that an interrupted write harms only the sectors that it addresses (4 KiB, or the
 //! device's logical sector if that is larger). The journal never writes a synced sector again.

@@ -1,10 +1,12 @@
-//! Whether what only the operating system had is still there: a file that lies in the directory while its store is open.
+//! `log.open`: detects whether unsynced writes from before a restart may be lost.
 //!
-//! It names the life of the page cache that the store writes into: this start of the machine, and this mount of the file system. A store
-//! that was closed in order leaves none behind. If there is one, and it names another life, then the machine went down, or the disk was
-//! taken away, with the store open: what was not synced is gone. If it names the present one, only the process had died, and nothing is.
+//! The file exists while the store is open, and a clean close removes it. It identifies the page
+//! cache that the store writes to, by the boot id and the mount id. If the store finds other ids in
+//! it, the machine crashed or the disk was detached, and unsynced writes may be lost. If it finds
+//! the current ids, only the process died, and the kernel kept every write.
 //!
-//! Where the system does not tell (Linux before 6.8 reuses the ids of mounts), every end without a close counts as the former.
+//! Linux before 6.8 has no unique mount ids. There, every unclean shutdown counts as a machine
+//! crash.
 
 use crate::storage::fs::{remove_durably, write_durably};
 use std::fs;
@@ -16,11 +18,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const UNKNOWN: &str = "unknown";
 const IN_DOUBT: &str = "in doubt";
 
-/// The file of a directory.
+/// The `log.open` file of one data directory.
 #[derive(Clone)]
 pub struct OpenMark {
     path: PathBuf,
-    /// There is a doubt that may not be written down: the disk that it is about has failed.
+    /// Remembers a possible loss in memory, because the failed disk may be unable to record it.
     doubted: Arc<AtomicBool>,
 }
 
@@ -29,8 +31,8 @@ impl OpenMark {
         Self { path: directory.join("log.open"), doubted: Arc::default() }
     }
 
-    /// The store is about to open, for the first time in this process or again: whether unsynced writes of an earlier open may be gone. Stays
-    /// so until [`trust`](Self::trust).
+    /// Call this when the store opens, with `again` if this process has opened it before. Returns
+    /// whether earlier unsynced writes may be lost, which persists until [`trust`](Self::trust).
     pub fn begin(&self, again: bool) -> io::Result<bool> {
         if self.doubted.load(Ordering::Acquire) {
             self.doubt()?;
@@ -47,13 +49,14 @@ impl OpenMark {
         Ok(before != self.cache() || (before == UNKNOWN && !again))
     }
 
-    /// The disk has failed, and unsynced writes may be gone although the cache is the same.
+    /// Records a disk failure, which can lose unsynced writes without a reboot or remount.
     pub fn doubt(&self) -> io::Result<()> {
         self.doubted.store(true, Ordering::Release);
         write_durably(&self.path, IN_DOUBT.as_bytes())
     }
 
-    /// What was missing is known to those who have to know. (What has come up since is not.)
+    /// Clears a loss that the controller now knows of. Does nothing if the disk has failed again
+    /// since.
     pub fn trust(&self) -> io::Result<()> {
         if self.doubted.load(Ordering::Acquire) {
             return Ok(());
@@ -61,7 +64,7 @@ impl OpenMark {
         write_durably(&self.path, self.cache().as_bytes())
     }
 
-    /// The store is closed, and everything is synced.
+    /// Removes the file after a clean close.
     pub fn end(&self) -> io::Result<()> {
         remove_durably(&self.path)
     }

@@ -1,4 +1,4 @@
-//! RocksDB's options. The figures were measured; a change needs a measurement.
+//! RocksDB's options. The values come from benchmarks, so measure before changing them.
 
 use super::ffi::flush_pace::FlushPace;
 use super::ffi::{delete_pace, tables, unwrapped};
@@ -7,7 +7,7 @@ use ::rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Log
 use std::path::Path;
 
 const MIB: usize = 1 << 20;
-/// Of a column family: one is filled, some are written away.
+/// Memtables per column family: the active one, and those that are being flushed.
 pub const WRITE_BUFFERS: usize = 6;
 
 /// Options of the database at `path`, in a directory that exists.
@@ -15,10 +15,10 @@ pub fn database(path: &Path, write_buffers: &WriteBufferManager) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
-    // A power cut may persist later pages and not earlier ones: stricter modes could refuse to open on every replica at
-    // once. What this mode drops silently, the witnesses notice.
+    // A power loss may persist later pages without earlier ones, so a stricter mode could refuse to
+    // open on all replicas at once. `witness` detects synced data that this mode silently drops.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-    // All column families at one point of one history; small ones never hold a WAL back.
+    // Flushes all column families at the same commit, so a small one never keeps an old WAL alive.
     options.set_atomic_flush(true);
     options.set_write_buffer_manager(write_buffers);
     // Reopening costs about five CPU seconds per GB of WAL.
@@ -27,9 +27,9 @@ pub fn database(path: &Path, write_buffers: &WriteBufferManager) -> Options {
     options.set_recycle_log_file_num(0);
     // Background write-back must not pile up in front of a commit's fsync.
     options.set_bytes_per_sync(MIB as u64);
-    // The copy of a flush into the page cache is dear, and pushes out what is read again.
+    // Flushing through the page cache costs a copy, and evicts pages that readers need.
     options.set_use_direct_io_for_flush_and_compaction(path.parent().is_some_and(takes_direct_io));
-    // A batch is read with those that follow it: the kernel may read ahead.
+    // Reads are sequential, so keep the kernel's readahead.
     options.set_advise_random_on_open(false);
     options.set_max_background_jobs(2);
     // By default each open starts 15 threads, and aborts the process if a limit prevents one.
@@ -37,22 +37,24 @@ pub fn database(path: &Path, write_buffers: &WriteBufferManager) -> Options {
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(4);
     delete_pace::delete_in_pieces(&mut options);
-    // The store is closed and reopened by us, under a new generation.
+    // After an error, the node itself reopens the store under a new generation.
     unwrapped::switch_off_automatic_resume(&mut options);
     options
 }
 
-/// Options of the index of the partition logs. It is flushed when we ask for it, and never else: see `writer`.
+/// Options of the partition logs' index, which must flush only on request (`writer`, invariant 2).
 pub fn index(path: &Path, pace: &FlushPace) -> Options {
     let mut options = database(path, pace.buffers());
     pace.hold(&mut options);
-    // A compaction waits for its pace only when this is full: with the usual MiB it computes for 20 ms on end, while appends wait for a processor.
+    // A compaction waits for the rate limiter only when this buffer is full. With the default of 1
+    // MiB it computes for 20 ms at a time, while appends wait for a CPU.
     options.set_writable_file_max_buffer_size(128 << 10);
     unwrapped::switch_off_flush_at_close(&mut options);
     options
 }
 
-/// One for all column families of a database: left alone, each has its own, of 32 MiB. Reads of batches go past it, and the kernel has the files.
+/// One small cache for all column families, instead of the default 32 MiB for each. Batch reads do
+/// not fill it, and the page cache holds the files.
 pub fn block_cache() -> Cache {
     Cache::new_lru_cache(2 * MIB)
 }
@@ -60,7 +62,7 @@ pub fn block_cache() -> Cache {
 /// Options of a column family of that index.
 pub fn index_family(cache: &Cache) -> Options {
     let mut options = column_family(cache);
-    // Never reached.
+    // Never reached, so RocksDB starts no flush by itself.
     options.set_write_buffer_size(1024 * MIB);
     tables::install_compaction_filter(&mut options);
     options

@@ -1,12 +1,13 @@
-//! What RocksDB says of itself, for metrics: whether it takes writes, and how far it is behind with its own work.
+//! Publishes RocksDB's write stalls, background errors and compaction backlog as metrics.
 //!
-//! The thread that keeps a store's mark asks, once in its interval. The one that commits could not tell: it stands still when there is something to tell.
+//! The `sync_mark` thread polls them. The commit thread could not, because a write stall blocks it.
 
 use super::database::{Database, families};
 use ::rocksdb::AsColumnFamilyRef;
 use std::sync::Weak;
 
-/// Tells how the database of a store is, each time it is called; nothing once that is closed. `pending` hears how many bytes compactions have to do.
+/// Returns a function that updates a store's metrics, and passes the pending compaction bytes to
+/// `pending`. It does nothing once the database is closed.
 pub fn teller(
     store: &'static str,
     db: Weak<Database>,
@@ -19,9 +20,9 @@ pub fn teller(
     }
 }
 
-/// A number that RocksDB keeps of a column family.
+/// An integer property of a column family.
 pub fn of_family(db: &Database, family: &impl AsColumnFamilyRef, property: &str) -> u64 {
-    // Nothing but an unknown name is an error.
+    // Fails only for an unknown property name.
     db.property_int_value_cf(family, property).ok().flatten().unwrap_or(0)
 }
 

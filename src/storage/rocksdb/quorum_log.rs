@@ -1,12 +1,13 @@
 //! The metadata quorum's log on a RocksDB of its own, beside the partition logs: `DIR/quorum/`.
 //!
-//! One owner makes every call (see `QuorumStorage`), so there is no lock and no thread but the one that keeps the mark.
-//! Every synced write is one write batch with one fsync; commit numbers and mark are those of the log store, so loss of
-//! synced data is [`QuorumStorageError::Lost`] at open, never a shorter log. RocksDB replays its WAL in order, so a buffered
-//! write is lost only with everything after it.
+//! One owner makes every call (see `QuorumStorage`), so there is no lock and no thread except that
+//! of `sync_mark`. Every synced write is one write batch with one fsync. Commit numbers and
+//! `sync.mark` work as in the partition store, so loss of synced data is
+//! [`QuorumStorageError::Lost`] at open, never a shorter log. RocksDB replays its WAL in order, so
+//! a buffered write is lost only with everything after it.
 //!
-//! Keys, in the default column family: `c` commit numbers; `f` the format byte; `m`, key u8: a single value;
-//! `e`, index u64 BE: an entry.
+//! Keys, in the default column family: `c` commit numbers; `f` the format byte; `m`, key u8: a
+//! single value; `e`, index u64 BE: an entry.
 //!
 //! A log that `quorum_rebuild` created names its directory id in the file `voter.id`. A log without
 //! that file belongs to the directory's first id. A log opens only under the id it belongs to.
@@ -86,13 +87,14 @@ pub struct QuorumLog {
     marked: SyncMarkHandle,
     mark: Option<SyncMarkWriter>,
     known: SyncedCommit,
-    /// After a failed write nothing is known about the disk: no further write on this open.
+    /// After a failed write the disk's state is unknown, so writes are refused until a reopen.
     failed: Option<QuorumStorageError>,
 }
 
 impl QuorumLog {
-    /// Opens the log of a node, or makes it. Fails with `Lost` where synced data is missing, or the whole log. Blocks.
-    /// Fails with `Corrupt`, and changes nothing, if the log belongs to another directory id.
+    /// Opens or creates a node's log. Fails with `Lost` if synced data or the whole log is missing.
+    /// Blocks. Fails with `Corrupt`, and changes nothing, if the log belongs to another directory
+    /// id.
     pub fn open(directory: &mut DataDirectory, mark_interval: Duration) -> Result<Self, QuorumStorageError> {
         let path = directory.path().join("quorum");
         if directory.has_had(Part::MetadataLog) {
@@ -104,8 +106,8 @@ impl QuorumLog {
         Ok(log)
     }
 
-    /// Opens the log of a node's data directory again, in the process that has had it open and still holds the directory. What
-    /// this process has synced must be there, whatever the witnesses on that disk have come to say. Blocks.
+    /// Reopens the log in a process that still holds the directory's lock. Fails with `Lost` if the
+    /// `known` commit is missing, even if the disk has no trace of it. Blocks.
     pub fn reopen(
         data_directory: &Path,
         mark_interval: Duration,
@@ -116,7 +118,7 @@ impl QuorumLog {
         Self::open_at(&path, mark_interval, known)
     }
 
-    /// The last commit that this process has synced, kept up by this open and those after it.
+    /// A handle to the last commit that this process has synced. Reopened logs keep updating it.
     pub fn synced_commit(&self) -> SyncedCommit {
         self.known.clone()
     }
@@ -161,7 +163,7 @@ impl QuorumLog {
 
     fn write_batch(&self, writes: &[LogWrite]) -> WriteBatch {
         let mut batch = WriteBatch::default();
-        // First, where the scan of the WAL looks for it.
+        // Must be the first operation, where `wal_scan` expects it.
         batch.put(COMMIT, CommitNumbers { commit: self.commit + 1, synced: self.synced }.encode());
         if self.commit == 0 {
             batch.put(FORMAT_KEY, [FORMAT]);
@@ -188,7 +190,7 @@ impl QuorumLog {
     }
 }
 
-/// Above every entry's key and below every other key that follows, the format byte's first of all.
+/// Sorts after every entry's key, and before the next other key, which is `FORMAT_KEY`.
 const AFTER_ENTRIES: [u8; 10] = [b'e', 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
 
 fn entry_key(index: u64) -> [u8; 9] {
@@ -387,7 +389,8 @@ mod tests {
         assert!(matches!(refused, QuorumStorageError::Lost(_)), "{refused}");
     }
 
-    /// The mark is up to its interval old, and a WAL whose tail cannot be read looks like one that ends there.
+    /// `sync.mark` lags by up to its interval, and a WAL with an unreadable tail looks like a
+    /// shorter one.
     #[test]
     fn a_log_reopened_without_what_this_process_had_synced_voted_twice() {
         let temp = tempfile::tempdir().unwrap();
@@ -396,7 +399,7 @@ mod tests {
         log.write(&[append(0)], Durability::Synced).unwrap();
         let synced = log.synced_commit();
         drop(log);
-        synced.0.fetch_add(1, Ordering::AcqRel); // as if one more had been synced, of which the disk knows nothing
+        synced.0.fetch_add(1, Ordering::AcqRel); // a synced commit that the disk lost
         let refused = QuorumLog::reopen(temp.path(), NO_MARK, synced).err().expect("refused");
         assert!(matches!(refused, QuorumStorageError::Lost(_)), "{refused}");
     }

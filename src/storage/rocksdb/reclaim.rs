@@ -1,7 +1,7 @@
 //! Returns the space of deleted batches to the file system. A pass
 //!
 //! 1. **counts** the bytes that the index points to in each segment (`walk`), and **removes** the
-//!    sealed segments that have none. Logs that are cut at one age need nothing more.
+//!    sealed segments that have none. That is enough if all logs have the same retention time.
 //! 2. **compacts the index**, which also holds the small batches (`tables`).
 //! 3. **relocates** live batches out of segments that also hold garbage, into files of one
 //!    retention class each. `selection` chooses the segments and `relocation` copies. Those that a
@@ -13,9 +13,9 @@
 //! # Invariants
 //!
 //! 1. **No stored count decides what is removed.** A segment, or its end, goes only if a walk
-//!    through the whole index, begun after the segment was sealed, found nothing there that has
-//!    not been moved since. Nothing new points into a sealed segment (`writer`, invariant 4).
-//!    A segment with staged batches is not sealed until they are committed (`moved_files`).
+//!    through the whole index, begun after the segment was sealed, found nothing there that has not
+//!    been moved since. Nothing new points into a sealed segment (`writer`, invariant 4). A segment
+//!    with staged batches is not sealed until they are committed (`moved_files`).
 //! 2. **Removal follows a checkpoint that follows the walk.** So no crash brings back a location in
 //!    the segment, and no replay needs it. Removal also waits for reads in progress.
 //! 3. **A copy counts only if its batch is still where it was copied from.** The commit thread
@@ -26,7 +26,8 @@
 //! A damaged batch is copied as it is. A batch that is not found at its location is not copied.
 //!
 //! A walk reads about 30 bytes per batch; where that takes long, passes rest in between. It is CPU
-//! bound, and all nodes begin one when a leader cuts its logs, so it [pauses](Pauses) for appends.
+//! bound, and all nodes begin one when a leader applies retention, so it [pauses](Pauses) for
+//! appends.
 
 mod damaged_block;
 mod draining;
@@ -73,17 +74,17 @@ const REST_PER_WALK: u32 = 10;
 
 /// Column families with a damaged table, which no compaction can read.
 pub trait DamagedTables {
-    /// Whether it is one.
+    /// Whether `family` has a damaged table.
     fn contains(&self, family: &str) -> bool;
-    /// A read of it has failed so.
+    /// Records that a read of `family` failed with the corruption message `what`.
     fn note(&self, family: &str, what: &str);
 }
 
-/// Of one open of a store.
+/// Reclaims space during one store generation.
 pub struct Reclaimer {
     engine: Arc<Engine>,
     queue: Arc<CommitQueue>,
-    /// Held for a glance.
+    /// Held only briefly.
     due: Mutex<Due>,
     /// Held by the pass that is under way.
     history: Mutex<History>,
@@ -111,17 +112,17 @@ struct History {
     purged: HashMap<&'static str, HashSet<tables::Contents>>,
 }
 
-/// When a pass is wanted though nothing more is deleted.
+/// The conditions that make a pass due without new deletions. Any one is enough.
 struct Due {
     at: Option<Instant>,
-    /// Or when so many bytes of changes have been written.
+    /// A pass is due once `Engine::changes_written` exceeds this.
     changes: u64,
-    /// Or when the disk is short of space, and was not at the last pass.
+    /// Whether the disk was short of space at the last pass. A new shortage makes a pass due.
     was_short: bool,
 }
 
 impl Reclaimer {
-    /// It will look at what an earlier open has left.
+    /// Schedules a first pass, for garbage that earlier generations have left.
     pub fn new(engine: Arc<Engine>, queue: Arc<CommitQueue>) -> Self {
         let due = Due { at: Some(Instant::now() + AGE_MIN), changes: GARBAGE_MIN, was_short: false };
         Self {
@@ -253,7 +254,7 @@ impl<'a> Pass<'a> {
         self.reclaimer.pinned_bytes.store(pinned, Ordering::Relaxed);
         let dead: Vec<File> = files.sealed.extract_if(.., |file| file.live == 0).collect();
         dead.iter().try_for_each(|dead| self.remove(dead.id))?;
-        // Beside so few, the active one may be worth a look.
+        // In a store that has shrunk this much, the active segment may now be worth sealing.
         let has_shrunk = dead.iter().map(|dead| dead.bytes).sum::<u64>() > GARBAGE_MIN.max(stored / 2);
         metrics::gauge!("rookery_storage_garbage_bytes").set((files.garbage(Duration::ZERO) + pinned) as f64);
 
@@ -358,10 +359,11 @@ impl<'a> Pass<'a> {
         self.engine.index.property(family, property)
     }
 
-    /// Something that flushes the index.
+    /// Runs `work`, which may flush the index, while every commit is synced (`writer`, invariant
+    /// 2).
     fn while_all_is_synced(&self, work: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
         self.reclaimer.queue.run(|writer| writer.sync_all(true))?;
-        // Where nothing else is written there is nobody to leave room for.
+        // Until the next commit, there are no appends for the rate limit to protect.
         self.engine.pace.hurry();
         let done = work();
         self.reclaimer.queue.run(|writer| writer.sync_all(false)).and(done)

@@ -1,15 +1,20 @@
-//! `RocksDbStore`: open, read, close, reopen.
+//! [`RocksDbStore`]: the [`LogStore`] of a data directory.
 //!
-//! | state | becomes | by |
+//! | state | becomes | when |
 //! |---|---|---|
-//! | open | failed | a commit that failed (see `commit`) |
-//! | open, failed | closed | `close`, or the first half of `reopen` |
-//! | closed (a new store is, too) | open, next generation | `reopen` |
+//! | open | failed | a commit fails (see `commit`) |
+//! | open, failed | closed | `close` is called, or `reopen` begins |
+//! | closed (the initial state) | open, in the next generation | `reopen` succeeds |
 //!
-//! Locks: `open` guards the database handle; reads hold it shared, opening and closing take it whole. The commit
-//! thread takes none of it, so closing joins the thread first and locks afterwards. `queue` is the commit queue of the same open
-//! with its generation; it is held for a glance only, so that whoever submits, or asks how the disk does, never waits for a disk that
-//! hangs. A queue that was taken from it just before a close refuses everything.
+//! # Locks
+//!
+//! `open` guards the database handle. Reads hold it shared, and opening and closing hold it
+//! exclusively. The commit thread never takes it, so closing joins that thread first and locks
+//! afterwards.
+//!
+//! `queue` guards the current commit queue and its generation. It is never held during I/O, so a
+//! hung disk blocks neither submissions nor health checks. A caller that obtained the queue just
+//! before a close finds that it refuses writes.
 
 use super::super::aborted_index::AbortedTransaction;
 use super::super::batch_header::checked;
@@ -56,7 +61,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Why a store does not open. One line each.
+/// Why a store cannot be opened. Each message is one line.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The directory is not usable.
@@ -65,17 +70,17 @@ pub enum OpenError {
     /// It was never bound to a cluster.
     #[error("{0} does not belong to a cluster yet")]
     NoCluster(PathBuf),
-    /// RocksDB refuses.
+    /// Opening or recovering the database failed.
     #[error("{path}: {reason}")]
     Store {
         /// The database.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
-/// Everything that lives between an open and a close.
+/// The state of one store generation.
 struct Open {
     engine: Arc<Engine>,
     queue: Arc<CommitQueue>,
@@ -121,7 +126,8 @@ impl RocksDbStore {
         Ok(store)
     }
 
-    /// The store of a directory that is bound to a cluster, not open yet: [`reopen`](LogStore::reopen) opens it.
+    /// The store of a directory that is bound to a cluster, not open yet:
+    /// [`reopen`](LogStore::reopen) opens it.
     pub fn closed(directory: DataDirectory, config: RocksDbConfig) -> Result<Arc<Self>, OpenError> {
         let cluster_id = directory.cluster_id().ok_or_else(|| OpenError::NoCluster(directory.path().to_owned()))?;
         Ok(Arc::new(Self {
@@ -150,7 +156,8 @@ impl RocksDbStore {
         inspection::tables(&directory.path().join("log"))?.map_or(Ok(()), |tables| writer::check_journal(&tables))
     }
 
-    /// Cancelled when a commit thread has panicked: what it took is neither written nor completed, and nobody is told.
+    /// Cancelled if the commit thread panics. Its writes are then never completed, so their waiters
+    /// get no other notification.
     pub fn broken(&self) -> CancellationToken {
         self.broken.clone()
     }
@@ -175,10 +182,10 @@ impl RocksDbStore {
         self.path.join("log.damaged")
     }
 
-    /// A table of a column family is damaged, and compaction, which has to read it, would take the whole store offline: the family is
-    /// compacted no more, now and after a restart. Everything else goes on.
+    /// Disables RocksDB's compaction of a column family with a damaged table, also across restarts.
+    /// A compaction that read the table would take the whole store offline.
     fn note_damaged_table(&self, db: &Database, family: &str, what: &str) {
-        // Nothing else takes it offline.
+        // Only damage in a table makes a compaction fail.
         if !what.contains(".sst") || !self.damaged.lock().insert(family.to_owned()) {
             return;
         }
@@ -205,7 +212,7 @@ impl RocksDbStore {
         })
     }
 
-    /// A hint: without it the next compaction finds out again.
+    /// Persists the damaged column families. If that fails, a compaction finds the damage again.
     fn write_down_damage(&self) {
         let names: Vec<String> = self.damaged.lock().iter().cloned().collect();
         if let Err(error) = write_durably(&self.damaged_file(), names.join("\n").as_bytes()) {
@@ -213,7 +220,7 @@ impl RocksDbStore {
         }
     }
 
-    /// The tables are gone, with whatever was wrong with them.
+    /// Clears the list after the database, with its damaged tables, was removed.
     fn forget_damage(&self) -> Result<(), StorageError> {
         self.damaged.lock().clear();
         match std::fs::remove_file(self.damaged_file()) {
@@ -222,7 +229,8 @@ impl RocksDbStore {
         }
     }
 
-    /// The store failed since a compaction met a damaged table: which family's it is.
+    /// Records the column family whose damaged table failed a compaction, and so the store. Records
+    /// all of them if the error names no known table.
     fn note_damage_met_by_compaction(&self, index: &Index, what: &str) {
         let files = index.live_files().unwrap_or_default();
         let of_text = files.iter().find(|file| what.contains(file.name.as_str()));
@@ -238,14 +246,14 @@ impl RocksDbStore {
         write_durably(&self.lost_flag(), b"synced data was missing at an open\n").map_err(io_error)
     }
 
-    /// Opens the database, judges what was recovered, starts the threads.
+    /// Opens the database, replays the journal, checks for lost data, and starts the threads.
     fn start(&self) -> Result<(), StorageError> {
         let mut directory = self.directory.lock();
         let path = self.database();
         let mark = self.path.join("sync.mark");
         let evidence = Evidence::gather(&mark, &path, self.synced_here.load(Ordering::Acquire), writer::check_journal)?;
         if directory.has_had(Part::PartitionLogs) && evidence.is_new() {
-            // Before the open makes a database: that would be evidence that nothing is missing.
+            // Record the loss first: once a new database exists, nothing looks missing.
             self.flag_loss()?;
             self.forget_damage()?;
         }
@@ -262,10 +270,10 @@ impl RocksDbStore {
         })?;
         witnessed.hear(synced)?;
         if witnessed.lost {
-            // Before anything else: the next open may find no evidence any more.
+            // Record the loss first, because the next steps destroy the evidence.
             self.flag_loss()?;
         }
-        // Before anything is written, let alone acknowledged.
+        // Both must be durable before the first commit.
         directory.keep_part(Part::PartitionLogs).map_err(directory_error)?;
         directory.raise_format(JOURNAL_FORMAT).map_err(directory_error)?;
         let last_commit = witnessed.last_commit();
@@ -303,7 +311,7 @@ impl RocksDbStore {
         let thread = CommitThread { writer, queue: queue.clone(), open_mark: self.open_mark.clone() };
         let broken = self.broken.clone();
         let commit = std::thread::Builder::new().name("log-commit".into()).spawn(move || {
-            // Nothing of the thread is used afterwards.
+            // Unwind safety: the thread's state is not used after a panic.
             if let Err(panic) = catch_unwind(AssertUnwindSafe(|| thread.run())) {
                 broken.cancel();
                 resume_unwind(panic);
@@ -319,24 +327,24 @@ impl RocksDbStore {
         Ok(())
     }
 
-    /// Ends the threads and lets go of the database. Nothing happens if that was done before.
+    /// Stops the threads and closes the database. Idempotent.
     fn stop(&self) -> Result<(), StorageError> {
         if let Some((_, queue)) = self.queue.lock().take() {
             queue.close();
         }
         let mut has_ended = false;
         if let Some(threads) = self.threads.lock().take() {
-            // The last handle of the store may be one that a completed write held: then we are on the commit thread, which
-            // ends by itself once its queue is empty.
+            // If a completed write held the store's last handle, this runs on the commit thread.
+            // That thread cannot join itself, and exits once its queue is empty.
             has_ended = threads.commit.thread().id() != std::thread::current().id();
             if has_ended {
-                // A panic of the thread has been reported; its queue counts as failed.
+                // A panic has already been reported, and has failed the queue.
                 let _ = threads.commit.join();
             }
             self.synced_here.fetch_max(threads.mark.synced(), Ordering::AcqRel);
             threads.mark.close();
         }
-        // Nobody commits any more. Whoever holds the store open just now is to be done soon.
+        // Commits have stopped. Let any flush or compaction that holds `open` end quickly.
         if let Some(open) = self.open.read().as_ref() {
             open.engine.pace.hurry();
             open.engine.index.abandon_compactions();
@@ -349,13 +357,13 @@ impl RocksDbStore {
                 }
                 Err(error)
             }
-            // Its last sync is still to come, or what is missing since an earlier end is not told yet.
+            // Keep `log.open` if the last sync is pending, or an earlier loss is unacknowledged.
             _ if !has_ended || *self.loss.lock() == Loss::Unsynced => Ok(()),
             _ => self.open_mark.end().map_err(io_error),
         }
     }
 
-    /// The queue of this open, and of no other.
+    /// The commit queue, if `generation` is still open.
     pub(super) fn commit_queue(&self, generation: StoreGeneration) -> Result<Arc<CommitQueue>, StorageError> {
         let queue = self.queue.lock();
         let current = queue.as_ref().filter(|(current, _)| *current == generation);
@@ -405,7 +413,7 @@ fn online(open: &Option<Open>) -> Result<&Open, StorageError> {
 
 impl Drop for RocksDbStore {
     fn drop(&mut self) {
-        // Whoever wanted to know how the close went has called `close`.
+        // A caller that needs the result calls `close`.
         let _ = self.stop();
     }
 }
@@ -425,11 +433,11 @@ fn open_database(
     Database::open_cf_descriptors(&database_options, path, families).map_err(store_error)
 }
 
-/// Whether RocksDB checks the blocks that it reads.
+/// Whether RocksDB verifies block checksums.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Blocks {
     Checked,
-    /// Every batch is checked by its own CRC, and against its key.
+    /// The caller must validate each batch against its CRC and its key.
     Unchecked,
 }
 
@@ -459,7 +467,7 @@ fn batches(
 ) -> Result<Vec<StoredBatch>, StorageError> {
     let reader = engine.segments.reader();
     let (mut found, mut size) = (Vec::new(), 0);
-    // Those that lie in segments: which they are, and where.
+    // For batches stored in segments: their indexes in `found`, and their locations.
     let (mut places, mut locations) = (Vec::new(), Vec::new());
     let mut at = iterator(engine.index.current()?, family, partition, last_offsets.end, blocks);
     at.seek(offset_key(partition, last_offsets.start));
@@ -494,13 +502,13 @@ fn batches(
     Ok(found)
 }
 
-/// Batches that were read although something there does not match its checksum, from `start` on. A value that is damaged is told from its own
-/// CRC by whoever reads it; here it is shown that no key is: the batches are there without a hole, as far as they are sound. (From where on it
-/// cannot be shown nothing is given out: a batch that is missing would be skipped without a word.)
+/// Validates the keys of batches that were read from `start` on without block checksums. The log
+/// detects a damaged value by its CRC, but a damaged key could make a consumer silently skip a
+/// batch. So this returns only the batches before the first gap in the offsets.
 fn check_alone(mut found: Vec<StoredBatch>, start: i64, what: &Arc<str>) -> Result<Vec<StoredBatch>, StorageError> {
     let mut next = start;
     let hole = found.iter().position(|StoredBatch { last_offset, batch }| {
-        // By its key: the base offset lies outside the CRC.
+        // Computed from the key, because the CRC does not cover the base offset.
         let begins = checked(batch).map(|header| last_offset - i64::from(header.last_offset_delta));
         let leaves_a_hole = *last_offset < next || begins.is_ok_and(|begins| begins > next);
         next = last_offset + 1;
@@ -642,7 +650,7 @@ impl LogStore for RocksDbStore {
             match read(Blocks::Checked) {
                 Err(StorageError::Corrupt(what)) => {
                     self.note_damaged_table(db, class.column_family(), &what);
-                    // There, a damaged key could expose the version that compaction replaced.
+                    // In the cleaned range, a damaged key could expose a replaced batch.
                     if last_offsets.start < cleaned_end(db, partition)? {
                         return Err(StorageError::Corrupt(what));
                     }
@@ -671,8 +679,8 @@ impl LogStore for RocksDbStore {
             match read(Blocks::Checked) {
                 Err(StorageError::Corrupt(what)) => {
                     self.note_damaged_table(db, class.column_family(), &what);
-                    // A damaged batch in that block is what is to be mended here; a key that is damaged itself is refused by those who read the
-                    // batches.
+                    // A repair needs this lookup to replace a damaged batch in that block. If a key
+                    // is damaged, reading the batches detects it.
                     read(Blocks::Unchecked)
                 }
                 read => read,
@@ -784,7 +792,8 @@ impl LogStore for RocksDbStore {
     }
 
     fn reclaim(&self) -> Result<(), StorageError> {
-        // The deletions first: those that are still queued would keep their space. Not under `open`, which `stop` takes.
+        // Wait for queued deletions, so that this pass frees their space. Do not hold `open`
+        // meanwhile, because `stop` takes it.
         self.commit_queue(self.generation())?.settle()?;
         let open = self.open.read();
         let open = online(&open)?;
@@ -808,7 +817,7 @@ impl LogStore for RocksDbStore {
     }
 
     fn wants_to_reclaim(&self) -> bool {
-        // Not while it is opened or closed, which may wait for a disk.
+        // Do not wait for an open or a close, which may be blocked on the disk.
         self.open
             .try_read()
             .is_some_and(|open| online(&open).is_ok_and(|open| open.reclaimer.is_due(self.space_pressure())))

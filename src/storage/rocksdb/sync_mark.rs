@@ -1,9 +1,11 @@
-//! The second witness: a small file beside RocksDB that names the last commit known to be synced.
+//! `sync.mark`: a small file outside RocksDB that records the last commit known to be synced.
+//! `witness` uses it to detect lost data.
 //!
-//! Two slots, 4 KiB apart, written in turn, each with a counter and a checksum: a torn write of one leaves the other. A
-//! thread of its own writes it once a second while commits happen, and at a clean close, so that no commit waits for it. It
-//! only ever names commits that are on disk already; so what it says is true whenever it gets there. In the same interval the thread asks RocksDB how
-//! it does (`properties`).
+//! The file has two slots, 4 KiB apart, each with a counter and a checksum. Writes alternate
+//! between them, so a torn write leaves one intact. A separate thread writes the file once a second
+//! if there are new commits, and at a clean close, so no commit waits for it. The thread records
+//! only commits that are already synced, so a delayed write is still correct. It also polls
+//! RocksDB's metrics (`properties`).
 
 use crate::storage::fs::write_durably;
 use parking_lot::{Condvar, Mutex};
@@ -20,12 +22,12 @@ const SLOT_DISTANCE: u64 = 4096;
 const SLOT_BYTES: usize = 28;
 const MAGIC: [u8; 8] = *b"rookmrk1";
 
-/// What an existing file says.
+/// The content of the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mark {
-    /// There is no file: nothing was ever stored here, or someone removed it.
+    /// There is no file: the directory is new, or the file was removed.
     Absent,
-    /// Neither slot is whole.
+    /// Neither slot is intact.
     Damaged,
     /// This commit was synced.
     Commit(u64),
@@ -61,7 +63,7 @@ impl SyncMark {
         Ok(mark)
     }
 
-    /// What the file says. Only reads.
+    /// Reads the file without changing it.
     pub fn read(path: &Path) -> io::Result<Mark> {
         match File::open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Mark::Absent),
@@ -74,7 +76,7 @@ impl SyncMark {
         self.commit
     }
 
-    /// Names a commit, durably.
+    /// Durably records `commit`.
     pub fn write(&mut self, commit: u64) -> io::Result<()> {
         let counter = self.counter + 1;
         self.file.write_all_at(&slot(counter, commit), (counter % 2) * SLOT_DISTANCE)?;
@@ -98,7 +100,8 @@ fn newest_slot(file: &File) -> io::Result<Option<(u64, u64)>> {
     Ok(read_slot(file, 0)?.max(read_slot(file, SLOT_DISTANCE)?))
 }
 
-/// A slot that is not there, or not whole, is `None`; a disk that cannot read it is an error, and no evidence of anything.
+/// Returns `None` for a missing or damaged slot. An I/O error is no evidence of loss, and is
+/// returned as an error.
 fn read_slot(file: &File, at: u64) -> io::Result<Option<(u64, u64)>> {
     let mut slot = [0; SLOT_BYTES];
     match file.read_exact_at(&mut slot, at) {
@@ -130,7 +133,7 @@ pub struct SyncMarkWriter {
 }
 
 impl SyncMarkWriter {
-    /// Starts it. `each` is called once in every interval, before the file is written.
+    /// Starts the thread. It calls `each` once per interval, before it writes the file.
     pub fn start(mark: SyncMark, interval: Duration, each: impl Fn() + Send + 'static) -> io::Result<Self> {
         let first = Noted { synced: mark.commit(), closing: false };
         let noted = Arc::new((Mutex::new(first), Condvar::new()));
@@ -150,20 +153,20 @@ impl SyncMarkWriter {
         self.noted.0.lock().synced
     }
 
-    /// Writes what was noted last, and ends.
+    /// Writes the last synced commit, and stops the thread.
     pub fn close(self) {
         self.noted.0.lock().closing = true;
         self.noted.1.notify_one();
-        // A panic of the thread has been reported; there is nothing else to do about it here.
+        // The panic hook has already reported any panic.
         let _ = self.thread.join();
     }
 }
 
-/// Tells the thread what is synced.
+/// Reports synced commits to the thread.
 pub struct SyncMarkHandle(Arc<(Mutex<Noted>, Condvar)>);
 
 impl SyncMarkHandle {
-    /// This commit is on disk.
+    /// Records that `commit` is synced.
     pub fn synced(&self, commit: u64) {
         self.0.0.lock().synced = commit;
     }
@@ -182,7 +185,8 @@ fn run(mut mark: SyncMark, shared: &(Mutex<Noted>, Condvar), interval: Duration,
         if synced > mark.commit()
             && let Err(error) = mark.write(synced)
         {
-            // The witness stays behind, which weakens it and harms nothing; the store's own writes tell about the disk.
+            // A stale mark detects fewer losses, but is still correct. If the disk has failed, the
+            // store's own writes report that.
             tracing::warn!(%error, "could not write the sync mark");
         }
         if closing {

@@ -1,7 +1,8 @@
-//! The engine on a real disk: the log's model, crashes as copies of the directory, loss and torn tails.
+//! The engine on a real disk: the log's model, crashes as copies of the directory, loss and torn
+//! tails.
 //!
-//! A copy of the directory while the store is open is what a kill leaves: everything written so far, nothing flushed or
-//! closed in good order.
+//! A copy of the directory while the store is open is what a kill leaves: everything written so
+//! far, nothing flushed or closed cleanly.
 
 use super::super::batch_header::testing::TestBatch;
 use super::super::error::StorageError;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const NODE: NodeId = NodeId(1);
-/// The second witness stays out of tests of the first one.
+/// Keeps `sync.mark` from advancing, so that only commit headers can reveal a loss.
 const NO_MARK: Duration = Duration::from_secs(3600);
 pub(super) const EVERYTHING: ReadLimit = ReadLimit { max_bytes: usize::MAX, at_least_one: true };
 
@@ -39,7 +40,7 @@ pub(super) fn try_open(path: &Path) -> Result<Arc<RocksDbStore>, OpenError> {
 }
 
 pub(super) fn logs(store: &Arc<RocksDbStore>) -> LogDirectory {
-    // No tail: reads meet the disk.
+    // Without a tail cache, reads go to the disk.
     let config = LogConfig { tail_cache: Arc::new(TailCache::new(0)), producer_snapshot_bytes: 1 << 20 };
     LogDirectory::open(store.clone(), config, 0).unwrap()
 }
@@ -85,7 +86,7 @@ pub(super) fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Of the partition logs, ascending.
+/// The partition store's files with the extension `end`.
 pub(super) fn files_ending(directory: &Path, end: &str) -> BTreeSet<PathBuf> {
     let all = fs::read_dir(directory.join("log")).unwrap().map(|entry| entry.unwrap().path());
     all.filter(|path| path.extension().is_some_and(|found| found == end)).collect()
@@ -151,13 +152,13 @@ fn a_ruined_block_in_the_synced_journal_is_loss_and_stays_loss_until_acknowledge
     assert!(!open(image.path()).log_lost());
 }
 
-/// A close wrote out the commit number alone, and left the other column families to be replayed.
+/// A close must flush every column family, not only the one with the commit number.
 #[test]
 fn a_store_closed_in_good_order_has_nothing_to_replay() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
     let partition = new_partition();
-    // They lie in the index.
+    // Batches this small are stored in the index.
     append(&logs(&store).get_or_create(partition, LogClass::Hours256).unwrap(), 60, 100);
     store.close().unwrap();
     drop(store);
@@ -225,7 +226,7 @@ fn a_missing_database_is_noticed_by_the_mark() {
     append(&log, 3, 100);
     store.close().unwrap();
     copy(live.path(), image.path());
-    // The close wrote the mark; the database of an earlier day does not reach it.
+    // The close wrote `sync.mark`, so a database without those commits counts as a loss.
     fs::remove_dir_all(image.path().join("log")).unwrap();
     assert!(open(image.path()).log_lost());
 }
@@ -287,8 +288,8 @@ impl TestDisk for RealDisk {
     }
 }
 
-/// The last handle may be one that the commit thread lets go of. Were it still closing the database when this process ends, RocksDB's own
-/// globals would be gone under it.
+/// Closes explicitly. Otherwise the commit thread could drop the last handle, and still be closing
+/// the database while the exiting process destroys RocksDB's globals.
 impl Drop for RealDisk {
     fn drop(&mut self) {
         let _ = self.0.close();
@@ -342,7 +343,7 @@ fn the_last_handle_may_go_away_on_the_commit_thread() {
     let survived = log.when_synced(50);
     drop((log, directory, store));
     survived.blocking_recv().unwrap().unwrap();
-    // The thread closes the database behind itself; until then the directory is in use.
+    // The directory stays locked until the commit thread has closed the database.
     let reopened = loop {
         let directory = match DataDirectory::open(temp.path(), NODE) {
             Ok(directory) => directory,

@@ -1,27 +1,31 @@
-//! The first witness: reads RocksDB's WAL files before RocksDB does.
+//! Scans RocksDB's write-ahead log (WAL) for damage and lost commits before RocksDB opens it.
 //!
-//! RocksDB stops at the first damaged record. This reader goes on in the next block, and wherever it finds the beginning of
-//! a valid commit it takes from it which earlier commit was synced by then. The largest such number is what recovery must
-//! reach.
+//! RocksDB stops at the first damaged record. This scan continues in the next block. The start of
+//! each valid commit names the last commit that was synced before it, and recovery must reach the
+//! largest of those numbers.
 //!
 //! # Damage
 //!
-//! RocksDB (11.8) believes a record's type before its checksum. At a type of recycled files it reads the same bytes again for ever, and one flipped bit makes
-//! such a type; zeros it skips up to the next block without a word. So it is never shown damage: a file is cut where its first bad record begins.
+//! RocksDB 11.8 acts on a record's type before it verifies the checksum. One flipped bit can
+//! produce a type for recycled files, on which it loops forever. It also silently skips from zeros
+//! to the next block. So each file is truncated at its first bad record before RocksDB reads it.
 //!
 //! # Holes
 //!
-//! RocksDB goes from one file to the next without a word where the first is missing, empty or ends early between two records: over a hole in
-//! the middle of the history, up to a commit number that says that all is there. A loss of power can do that to what was not synced, a bad disk to
-//! anything. So each file has to go on where the one before it, or the tables ([`Flushed`]), end. Files behind a hole are named here, and removed; whether that
-//! costs synced commits, the witnesses say as of any other loss. Files that RocksDB is done with do not count: their deletion may have got half-way.
+//! If a file is missing, empty or ends early at a record boundary, RocksDB silently continues with
+//! the next one. It then reaches the latest commit number although earlier commits are missing. A
+//! power loss can do that to unsynced data, and a faulty disk to any data. So each file must begin
+//! where the previous file or the tables ([`Flushed`]) end. This module lists the files after a
+//! hole. `witness` removes them, and checks as usual whether synced commits were lost. Files that
+//! RocksDB has already flushed are ignored, because they may be partly deleted.
 //!
 //! # Format
 //!
-//! RocksDB's `db/log_format.h`: blocks of 32 KiB; physical records `crc u32 LE masked | length u16 LE | type u8 |
-//! payload`, the CRC-32C over type and payload; a logical record is FULL or FIRST, MIDDLE…, LAST; a rest of a block under
-//! seven bytes is zeros. A logical record is a write batch: sequence u64, count u32, then operations; the first one of ours
-//! puts the commit numbers under [`COMMIT`](super::keys::COMMIT) in the default column family.
+//! RocksDB's `db/log_format.h`: blocks of 32 KiB; physical records `crc u32 LE masked | length u16
+//! LE | type u8 | payload`, the CRC-32C over type and payload; a logical record is FULL or FIRST,
+//! MIDDLE…, LAST; a block's remainder of under seven bytes is zeros. A logical record is a write
+//! batch: sequence u64, count u32, then operations; in a commit, the first one puts the commit
+//! numbers under [`COMMIT`](super::keys::COMMIT) in the default column family.
 
 use super::keys::COMMIT;
 use crate::storage::journal::{COMMIT_VALUE, CommitNumbers};
@@ -37,35 +41,36 @@ const FULL: u8 = 1;
 const FIRST: u8 = 2;
 const MIDDLE: u8 = 3;
 const LAST: u8 = 4;
-/// Types of records in recycled files, of which we have none.
+/// The record types of recycled WAL files, which `options` disables.
 const RECYCLABLE: [u8; 6] = [5, 6, 7, 8, 11, 131];
 /// Operation "put into the default column family" of a write batch.
 const PUT: u8 = 1;
 const BATCH_HEADER: usize = 12;
-/// The beginning of a commit up to its numbers: header, operation, key length, key, value length, value.
+/// The beginning of a commit up to its numbers: header, operation, key length, key, value length,
+/// value.
 const COMMIT_PREFIX: usize = BATCH_HEADER + 1 + 1 + 1 + 1 + COMMIT_VALUE;
-/// A place between two commits: how far things have been counted there.
+/// A boundary between two commits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Position {
-    /// Commits, by us. An open after a loss leaves numbers out.
+    /// The commit number. A store skips numbers when it opens after a loss.
     pub commit: u64,
-    /// Operations, by RocksDB. Its tables may know of fewer than there were.
+    /// RocksDB's sequence number. The tables may report a lower one than was reached.
     pub sequence: u64,
 }
 
 impl Position {
-    /// Whether something is missing between the two. Neither number proves that by itself.
+    /// Whether commits are missing since `earlier`. A gap in only one number does not prove that.
     fn is_apart_from(self, earlier: Self) -> bool {
         self.commit > earlier.commit && self.sequence > earlier.sequence
     }
 }
 
-/// What a database is without its WAL.
+/// The state of a database without its WAL.
 #[derive(Clone, Copy, Debug)]
 pub struct Flushed {
     /// Files of lower numbers are not replayed.
     pub first_file: u64,
-    /// Where its tables end, if they can say.
+    /// Where the tables end, or `None` if their commit number is unreadable.
     pub end: Option<Position>,
 }
 
@@ -74,7 +79,7 @@ pub struct Flushed {
 pub struct Wal(BTreeMap<u64, (PathBuf, Scan)>);
 
 impl Wal {
-    /// Reads them all.
+    /// Scans every WAL file in the directory.
     pub fn read(database: &Path) -> io::Result<Self> {
         let entries = match std::fs::read_dir(database) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
@@ -98,17 +103,17 @@ impl Wal {
         self.0.values().map(|(_, scan)| scan.synced).max().unwrap_or(0)
     }
 
-    /// The files that have to be cut, and to which length.
+    /// The files to truncate, with their new lengths.
     pub fn damaged(&self) -> impl Iterator<Item = (&Path, u64)> {
         self.0.values().filter_map(|(path, scan)| Some((path.as_path(), scan.damage?)))
     }
 
-    /// The files that must not be replayed, once those are cut.
+    /// The files that follow a hole, and so must not be replayed. Damage counts as a file's end.
     pub fn behind_a_hole(&self, flushed: Flushed) -> impl Iterator<Item = &Path> {
         let mut end = flushed.end;
         let goes_on = move |(_, scan): &&(PathBuf, Scan)| {
             let before = end;
-            // Damage with nothing known before it may have taken anything.
+            // If no position is known before the damage, any commit may be missing.
             end = scan.end.or(before).or(Some(Position { commit: 0, sequence: 0 }));
             !scan.start.zip(before).is_some_and(|(start, before)| start.is_apart_from(before))
         };
@@ -124,7 +129,8 @@ impl Wal {
     }
 }
 
-/// Whether RocksDB would never come to the end of a manifest, which has the same format and cannot be cut.
+/// Whether RocksDB would loop forever on a manifest. A manifest has the WAL's format, but cannot be
+/// repaired by truncation.
 pub fn is_endless(manifest: &Path) -> io::Result<bool> {
     Ok(scan_file(manifest)?.is_endless)
 }
@@ -158,9 +164,9 @@ struct Scan {
     damage: Option<u64>,
     /// Some bad record has a type of [`RECYCLABLE`].
     is_endless: bool,
-    /// Of the commits before any damage: before the first, ...
+    /// The position before the first commit, unless damage precedes it.
     start: Option<Position>,
-    /// ... and behind the last.
+    /// The position after the last commit that begins before any damage.
     end: Option<Position>,
     /// The last of those commits whose every fragment is there; 0 if there is none.
     last_whole: u64,
@@ -178,7 +184,7 @@ impl Scan {
             block = rest;
         }
         if block.len() >= HEADER {
-            // Damage, or the end of what was written: what began before does not go on behind it.
+            // Damage, or the end of the data. A partial logical record cannot continue after it.
             self.beginning = None;
             self.damage.get_or_insert(self.length - block.len() as u64);
             self.is_endless |= RECYCLABLE.contains(&block[HEADER - 1]);
@@ -189,7 +195,7 @@ impl Scan {
         match kind {
             FULL | FIRST => self.beginning = Some(Vec::with_capacity(COMMIT_PREFIX)),
             MIDDLE | LAST => {}
-            // Notes of RocksDB to itself.
+            // RocksDB's internal records.
             _ => return,
         }
         let Some(beginning) = &mut self.beginning else { return };

@@ -1,4 +1,8 @@
-//! Opening a database under both witnesses: used by the log store and by the metadata log.
+//! Detects lost synced data while opening the partition store or the metadata log.
+//!
+//! A **witness** is a record of the last synced commit. There are three: the headers of later
+//! commits in the journal or WAL, the `sync.mark` file and, on a reopen, the process's memory. Data
+//! is lost if recovery ends below any of them.
 
 use super::super::error::StorageError;
 use super::database::Database;
@@ -13,23 +17,25 @@ use ::rocksdb::properties;
 use std::fs::{self, File};
 use std::path::Path;
 
-/// An open database, and what its witnesses said.
+/// An open database, and the result of its check for lost data.
 pub struct Witnessed {
     pub db: Database,
     pub mark: SyncMark,
     /// The last commit that was recovered.
     pub recovered: u64,
-    /// Whether synced data is missing, or may be: the witness itself is gone.
+    /// Whether synced data is missing, or may be because `sync.mark` is missing or damaged.
     pub lost: bool,
 }
 
 impl Witnessed {
-    /// The number after which commits go on: above everything ever named, so that no later commit can hide a loss.
+    /// The number that new commits continue from. It covers every commit known to be synced, so no
+    /// new commit can pass for a lost one.
     pub fn last_commit(&self) -> u64 {
         self.recovered.max(self.mark.commit())
     }
 
-    /// The journal names this commit as synced. It goes into the mark, which outlives the evidence.
+    /// Adds the journal's last synced commit. Saves it in `sync.mark`, because later replays do not
+    /// see that part of the journal.
     pub fn hear(&mut self, synced: u64) -> Result<(), StorageError> {
         if synced > self.mark.commit() {
             self.mark.write(synced).map_err(io_error)?;
@@ -41,7 +47,7 @@ impl Witnessed {
     }
 }
 
-/// What the files of a database and its witnesses say before it is opened.
+/// The state of a database's files and witnesses before it is opened.
 pub struct Evidence<'a> {
     mark_path: &'a Path,
     database: &'a Path,
@@ -53,12 +59,13 @@ pub struct Evidence<'a> {
 }
 
 impl<'a> Evidence<'a> {
-    /// Inspects the database, has `check` look at its tables, and reads the witnesses. The WAL is
-    /// read here because RocksDB removes it when it opens.
+    /// Inspects the database, runs `check` on its tables, and reads the witnesses. The WAL is read
+    /// here because RocksDB removes it when it opens.
     ///
     /// `synced_here` is the last commit that this process has synced: the third witness of a
-    /// reopen, and the only one that a failing disk cannot take back. It goes into the mark at
-    /// once, to outlive the process. Nothing else is written, so a start (0) changes nothing.
+    /// reopen, and the only one that a failing disk cannot lose. It goes into the mark at once, to
+    /// outlive the process. Nothing else is written, so the first open of a process, which passes
+    /// 0, changes nothing.
     pub fn gather(
         mark_path: &'a Path,
         database: &'a Path,
@@ -77,7 +84,7 @@ impl<'a> Evidence<'a> {
         Ok(Self { mark_path, database, mark, wal, flushed, synced })
     }
 
-    /// Whether there is no database yet, or none any more.
+    /// Whether the database was never created, or has been removed.
     pub fn is_new(&self) -> bool {
         self.flushed.is_none()
     }
@@ -87,7 +94,7 @@ impl<'a> Evidence<'a> {
         self.synced
     }
 
-    /// What is certain to be missing from a database that recovers from its WAL alone.
+    /// Describes any loss that is already certain, for a database that recovers only from its WAL.
     pub fn loss(&self) -> Option<String> {
         let reach = self.flushed.map_or(Some(0), |flushed| self.wal.reach(flushed))?;
         if self.is_mark_gone(reach) {
@@ -108,7 +115,8 @@ impl<'a> Evidence<'a> {
         self.mark == Mark::Damaged || (self.mark == Mark::Absent && !self.is_new() && recovered > 0)
     }
 
-    /// Opens the database. What the WAL says goes into the mark first, which outlives it.
+    /// Opens the database. Saves the WAL's last synced commit in `sync.mark` first, because opening
+    /// removes the WAL.
     pub fn open(self, open: impl FnOnce() -> Result<Database, StorageError>) -> Result<Witnessed, StorageError> {
         let mut mark = SyncMark::open(self.mark_path).map_err(io_error)?;
         if self.synced > mark.commit() {
@@ -123,7 +131,7 @@ impl<'a> Evidence<'a> {
         let recovered = last_commit(&db)?;
         let witness_gone = self.is_mark_gone(recovered);
         if witness_gone && recovered >= mark.commit().max(1) {
-            // The new mark must not vouch for what is here at the next open: the old one may have named more.
+            // The old mark may have named a later commit, so the next open must report a loss too.
             mark.write(recovered + 1).map_err(io_error)?;
         }
         let lost = recovered < mark.commit() || witness_gone;
@@ -138,9 +146,11 @@ fn tell_loss(database: &Path, recovered: u64, must_hold: u64, witness_gone: bool
     tracing::error!(path = %database.display(), recovered, must_hold, witness_gone, "synced data is missing");
 }
 
-/// One history without holes. After a crash in between, the next open finds the same end; what was synced beyond it is in the mark by now.
+/// Removes and truncates WAL files so that they hold a history without holes. After a crash partway
+/// through, the next open finds the same end. `sync.mark` already covers any synced commits beyond
+/// it.
 fn leave_what_can_be_replayed(wal: &Wal, flushed: Flushed) -> Result<(), StorageError> {
-    // These first: once a file is cut, nothing may show the hole behind it.
+    // Remove first: truncating a file can erase the only evidence of the hole after it.
     let removed: Vec<&Path> = wal.behind_a_hole(flushed).collect();
     for path in &removed {
         tracing::warn!(path = %path.display(), "removing this write-ahead log, because the data before it is missing");
@@ -153,13 +163,13 @@ fn leave_what_can_be_replayed(wal: &Wal, flushed: Flushed) -> Result<(), Storage
     Ok(())
 }
 
-/// 0 if there was none.
+/// The number of the database's last commit, or 0 if it has none.
 pub fn last_commit(db: &Database) -> Result<u64, StorageError> {
     let Some(value) = db.get(COMMIT).map_err(store_error)? else { return Ok(0) };
     Ok(CommitNumbers::decode(&value).ok_or_else(|| damaged("the commit number"))?.commit)
 }
 
-/// Of a database that is open without its WAL.
+/// `db` must have been opened without its WAL.
 fn flushed(db: &Database) -> Result<Flushed, StorageError> {
     let first_file = db.property_int_value(properties::MIN_LOG_NUMBER_TO_KEEP).map_err(store_error)?.unwrap_or(0);
     // A damaged number does not keep the store closed: the WAL has a newer one.
@@ -175,7 +185,7 @@ mod tests {
     use ::rocksdb::{WriteBatch, WriteBufferManager};
     use std::path::PathBuf;
 
-    /// A database under its witnesses.
+    /// A directory with a database and its `sync.mark`.
     struct Disk(tempfile::TempDir);
 
     impl Disk {
@@ -210,9 +220,9 @@ mod tests {
 
     /// Commit 1 is in a table, 2 and 3 are in a first file, 4 and 5 in a second one.
     struct Crash {
-        /// While the first file is flushed, ...
+        /// The disk during the flush of the first file.
         during: Disk,
-        /// ... and when that is done.
+        /// The disk after that flush.
         after: Disk,
         /// The name of the first file, and what it was before commit 3.
         first: PathBuf,
@@ -220,13 +230,13 @@ mod tests {
     }
 
     impl Crash {
-        /// With what each commit names as synced.
+        /// `synced` maps each commit to the last synced commit in its header.
         fn new(synced: fn(u64) -> u64) -> Self {
             let [during, after] = [(); 2].map(|()| Disk(tempfile::tempdir().unwrap()));
             let newest = || after.newest().strip_prefix(after.0.path()).unwrap().to_owned();
             let Witnessed { db, mut mark, .. } = after.open();
             commit(&db, 1, 0);
-            // Nothing goes while it is copied.
+            // No file may disappear during the copy.
             db.disable_file_deletions().unwrap();
             db.flush().unwrap();
             mark.write(1).unwrap();

@@ -1,4 +1,4 @@
-//! Turns an [`ExtendedWrite`] into batches of a record of the journal, and changes of the index.
+//! Translates an [`ExtendedWrite`] into batches for a journal record and changes to the index.
 
 use super::super::log_class::LogClass;
 use super::super::log_store::{ExtendedOp, ExtendedWrite, LocalPartitionId, StoreOp};

@@ -1,19 +1,23 @@
 //! Keeps journal and index in step. All commits go through the one [`Writer`] of a store.
 //!
 //! A commit goes to the journal, then to the `index`, in memory, together with its number and where
-//! it ends in the journal. A **checkpoint** flushes
-//! the index: replay begins there from then on. One is begun when a segment is full, when the index
-//! has enough in memory, [`CHECKPOINT_WITHIN`] after a commit, and when damage is found. That
-//! bounds what damage in the journal can cost after a crash. An idle store writes nothing.
+//! it ends in the journal. A **checkpoint** flushes the index: replay begins there from then on.
+//! The writer starts one when a segment is full, when the memtables reach their limit,
+//! [`CHECKPOINT_WITHIN`] after a commit, and when damage is found. That bounds what damage in the
+//! journal can cost after a crash. An idle store writes nothing.
 //!
 //! # Invariants
 //!
-//! 1. **The index on disk is at one commit**: all column families are flushed together. (So all are there from the start: one that is made during a flush might be left out.)
-//! 2. **That commit is synced in the journal**, else a loss of power would leave the index pointing at nothing. So RocksDB never flushes by itself (`options`), this
-//!    thread syncs before it asks for a flush, and others flush or compact (which flushes) only while [every commit is synced](Writer::sync_all) before the index gets it.
-//! 3. **An open commits nothing before its own first checkpoint is on disk.** So all that is ever replayed is of one open, and what was left behind a hole stays behind.
+//! 1. **The index on disk is at one commit**: all column families are flushed together. They are
+//!    all created when the store opens, because a flush could miss one that is created meanwhile.
+//! 2. **That commit is synced in the journal**, or a power loss could leave the index pointing to
+//!    missing batches. So RocksDB never flushes by itself (`options`), the writer syncs before it
+//!    requests a flush, and other threads flush or compact (which flushes) only while [every commit
+//!    is synced](Writer::sync_all) before the index gets it.
+//! 3. **A store generation commits nothing before its first checkpoint is on disk.** So a replay
+//!    covers only one generation, and commits that an earlier replay discarded never return.
 //! 4. **New locations point into the active segment, one that `reclaim` has just written, or one
-//!    that is leased for staged batches**: any other segment that nothing points into stays so.
+//!    that is leased for staged batches**: any other unreferenced segment stays unreferenced.
 
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
@@ -36,40 +40,43 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// What only the operating system has is synced after this long.
+/// Writes under [`Durability::Os`] are synced after this long.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// A commit is covered by a checkpoint after this long. Each checkpoint writes a table per column
 /// family, which compaction has to merge.
 const CHECKPOINT_WITHIN: Duration = Duration::from_secs(60);
-/// Between the previous checkpoint and one for damage, of which a scrub may find much.
+/// The minimum interval before a checkpoint caused by damage. A scrub may find many damaged
+/// batches.
 const CHECKPOINT_GAP: Duration = Duration::from_secs(1);
 /// A commit makes the pending index changes due if they were last applied this long ago. So each
 /// write to RocksDB is short, a failure of RocksDB shows soon, and an idle store needs no timer.
 const APPLY_EVERY: Duration = Duration::from_millis(100);
-/// Whether a flush is done.
+/// How often a checkpoint polls for the end of its flush.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// The index is flushed when it has as much in memory; less where memory is short.
+/// The memtable bytes that trigger a checkpoint. A small memory budget lowers the threshold.
 const UNFLUSHED_MAX: usize = 32 << 20;
-/// What a key costs in memory beside its bytes.
+/// The memtable overhead of a key, in bytes.
 const PER_KEY: usize = 32;
 
-/// What the writer shares with those who read and reclaim.
+/// The state that the writer shares with readers and with `reclaim`.
 pub struct Engine {
     pub index: Arc<Index>,
     pub segments: Arc<Segments>,
     pub pace: Arc<FlushPace>,
-    /// Bytes of changes and padding in the journal, which are garbage there after a checkpoint;
-    /// `reclaim` counts from zero again.
+    /// Bytes of index changes and padding in the journal, which a checkpoint turns into garbage.
+    /// Each reclaim pass resets it.
     pub changes_written: AtomicU64,
 }
 
 impl Engine {
-    /// Afterwards the index is on disk, as it was before or newer. See the invariants for who may.
+    /// Flushes the index, and waits until it has all earlier commits on disk. The caller must
+    /// uphold invariant 2.
     pub fn checkpoint(&self) -> Result<(), StorageError> {
         let db = self.index.current()?;
         let end_in = |tier| journal_end(db, tier).map(|end| end.map(|end| (end.segment, end.offset)));
         let wanted = end_in(ReadTier::All)?;
-        // RocksDB (11.8) mixes up whose memtable it waits for, and may come back flushes too early or too late: it is asked only why it has failed.
+        // RocksDB 11.8 confuses the memtables that a flush waits for, and can return several
+        // flushes early or late. So poll instead, and use a waiting flush only to get an error.
         self.flush(false)?;
         while end_in(ReadTier::Persisted)? < wanted {
             if db.property_int_value("rocksdb.background-errors").map_err(store_error)? != Some(0) {
@@ -84,13 +91,13 @@ impl Engine {
         let db = self.index.current()?;
         let mut flush = FlushOptions::default();
         flush.set_wait(wait);
-        // By name: a flush that somebody asks for takes along only what it names, also where flushes are atomic.
+        // A manual flush covers only the listed column families, even with atomic flush enabled.
         let families: Vec<_> = families(db).collect();
         db.flush_cfs_opt(&families.iter().collect::<Vec<_>>(), &flush).map_err(store_error)
     }
 }
 
-/// A batch has been copied.
+/// The relocation of one batch.
 #[derive(Clone)]
 pub struct Move {
     pub key: SmallVec<[u8; 16]>,
@@ -103,14 +110,13 @@ pub fn check_journal(db: &Database) -> Result<(), StorageError> {
     journal::check_segments(db.path(), journal_end(db, ReadTier::All)?)
 }
 
-/// Brings an index that was just opened, in memory, as far as the journal goes. `synced` is the
-/// last commit that the other witnesses know to be synced; returns the same with the journal's
-/// evidence added.
+/// Replays the journal into the memtables of a newly opened index. `synced` is the last synced
+/// commit according to the other witnesses. Returns it with the journal's evidence added.
 pub fn recover(db: &Database, segments: &Segments, synced: u64) -> Result<u64, StorageError> {
     let Some(from) = journal_end(db, ReadTier::All)? else { return Ok(0) };
     let known = CommitNumbers { commit: witness::last_commit(db)?, synced };
     journal::replay(segments, from, known, changes::is_well_formed, |numbers, changes| {
-        // The position stays behind, and goes nowhere: the next flush is that of `Writer::begin`.
+        // The stale position is never persisted: `Writer::begin` replaces it before the next flush.
         index::write(db, changes, numbers, from)
     })
 }
@@ -123,19 +129,19 @@ pub fn journal_end(db: &Database, tier: ReadTier) -> Result<Option<Position>, St
     value.map(|value| Position::decode(&value).ok_or_else(|| damaged("the end of the journal"))).transpose()
 }
 
-/// Of one open. Of no use after an error.
+/// Writes the commits of one store generation. Must not be used after an error.
 pub struct Writer {
     engine: Arc<Engine>,
     journal: Journal,
     mark: SyncMarkHandle,
     /// The last commit, and the last one that is on disk.
     numbers: CommitNumbers,
-    /// Since when the two differ.
+    /// When the oldest unsynced commit was written.
     unsynced_since: Option<Instant>,
     syncs_all: bool,
     /// The next unused partition id, as on disk.
     next_partition: u32,
-    /// Bytes that the index has got since the last checkpoint.
+    /// Bytes added to the index since the last checkpoint.
     unflushed: usize,
     /// When the last checkpoint was begun.
     checkpointed: Instant,
@@ -148,7 +154,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Goes on behind commit `last` of a [recovered](recover) index. What is missing has to be written down before: its evidence is void afterwards.
+    /// Continues after commit `last` of a [recovered](recover) index. The caller must first persist
+    /// any loss, because this checkpoint discards the evidence.
     pub fn begin(
         engine: Arc<Engine>,
         mark: SyncMarkHandle,
@@ -176,7 +183,7 @@ impl Writer {
         })
     }
 
-    /// When what is not synced has to be.
+    /// The deadline for the next sync, if any commit is unsynced.
     pub fn sync_due(&self) -> Option<Instant> {
         self.unsynced_since.map(|since| since + SYNC_EVERY)
     }
@@ -191,7 +198,7 @@ impl Writer {
         self.checkpoint_due = self.checkpoint_due.map(|due| due.min(self.checkpointed + CHECKPOINT_GAP));
     }
 
-    /// One commit of all these. Tells how long the journal took.
+    /// Commits the writes together. Returns the time that the journal append took.
     pub fn commit<'a>(&mut self, writes: impl Iterator<Item = &'a ExtendedWrite>) -> Result<Duration, StorageError> {
         let (mut record, mut changes) = (self.journal.record(), Changes::default());
         let (mut next_partition, mut durability) = (self.next_partition, Durability::Os);
@@ -209,8 +216,9 @@ impl Writer {
         self.write(&record, changes, durability)
     }
 
-    /// Points to the copies, which are on disk, of those batches that have been neither deleted nor written anew meanwhile. The inner error: the index
-    /// could not be read, nothing was changed, and the store goes on.
+    /// Points the index to the synced copies, except for batches that were deleted or rewritten
+    /// meanwhile. The inner error means that the index could not be read: nothing has changed, and
+    /// the store stays online.
     pub fn relocate(&mut self, class: LogClass, moves: &[Move]) -> Result<Result<(), StorageError>, StorageError> {
         let mut changes = Changes::default();
         self.engine.index.apply()?;
@@ -268,7 +276,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether from now on everything that the index has is synced, whatever its writers ask for.
+    /// Syncs the journal. While `all` is set, every commit is synced, whatever its durability.
     pub fn sync_all(&mut self, all: bool) -> Result<(), StorageError> {
         self.syncs_all = all;
         self.sync()
@@ -279,7 +287,7 @@ impl Writer {
         self.journal.end()
     }
 
-    /// Seals the active segment if it takes more than so many bytes. Tells where its last record ends then.
+    /// Seals the active segment if it is larger than `bytes`, and returns where its records end.
     pub fn seal_above(&mut self, bytes: u64) -> Result<Option<Position>, StorageError> {
         if self.journal.active_bytes() <= bytes {
             return Ok(None);
@@ -296,7 +304,7 @@ impl Writer {
         self.engine.index.record(Changes::default(), self.numbers, self.journal.end())
     }
 
-    /// Between two commits: the index write, sync, new segment or checkpoint that is due.
+    /// Runs any index write, sync, segment roll or checkpoint that is due. Called between commits.
     pub fn do_what_is_due(&mut self, now: Instant) -> Result<(), StorageError> {
         let is_full = self.journal.is_full();
         if is_full {
@@ -320,7 +328,7 @@ impl Writer {
         if self.sync_due().is_some_and(|due| due <= now) { self.sync() } else { Ok(()) }
     }
 
-    /// The next open has nothing to replay.
+    /// Syncs and checkpoints, so that the next open has nothing to replay.
     pub fn close(&mut self) -> Result<(), StorageError> {
         self.sync()?;
         self.engine.index.apply()?;

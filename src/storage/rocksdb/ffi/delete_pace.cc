@@ -1,4 +1,4 @@
-// RocksDB deletes files in pieces if asked to, but its C interface cannot say how large they are.
+// RocksDB can delete files in pieces, but its C interface cannot set their size.
 #include <rocksdb/sst_file_manager.h>
 
 #include <cstdint>

@@ -1,17 +1,19 @@
-//! How files go that are not needed any more: a piece at a time.
+//! Makes RocksDB delete obsolete files in pieces.
 //!
-//! While a file system frees the blocks of a file, nobody's sync gets through. On ext4 with `discard` that takes some 0.8 ms for each MiB: a file of
-//! 33 MB held up all syncs on the disk for 25 ms, and one of 256 MiB for 200 ms.
+//! While a file system frees a file's blocks, all syncs on the disk wait. On ext4 with `discard`
+//! that takes about 0.8 ms per MiB: 25 ms for a file of 33 MB, and 200 ms for 256 MiB.
 //!
-//! So RocksDB renames a file to `*.trash`, cuts off one piece after the other on a thread of its own, and syncs each, so that the file system frees it by
-//! itself. What is left after a crash goes at the next open. A file system without a journal may bring the old name back for a log that was cut: the manifest says that it is done with,
-//! so that it is neither replayed nor taken for a hole (`wal_scan`). Segments of the journal go in the same way, on a thread of ours (`journal/trash`).
+//! So RocksDB renames the file to `*.trash`, and a background thread truncates it piece by piece.
+//! It syncs after each piece, so that the file system frees them separately. The next open deletes
+//! what a crash has left. On a file system without a journal, a crash can restore the old name of a
+//! truncated WAL file. The manifest marks that file obsolete, so it is neither replayed nor
+//! mistaken for a hole (`wal_scan`). `journal/trash` deletes segments in the same way.
 #![allow(unsafe_code)]
 
 use crate::storage::fs::{PIECE, RATE};
 use ::rocksdb::{AsRawPtr, Options};
 
-/// If more than that waits to be deleted all the same, files go whole.
+/// Above this ratio of trash to live data, RocksDB deletes files in one step.
 const DELETED_PER_LIVE: f64 = 1.0;
 
 unsafe extern "C" {
@@ -24,9 +26,10 @@ unsafe extern "C" {
     );
 }
 
-/// Databases that are opened with these options delete so.
+/// Enables deletion in pieces for databases that are opened with `options`.
 pub fn delete_in_pieces(options: &mut Options) {
-    // SAFETY: the pointer is that of a live `Options`, which we hold exclusively until the call returns.
+    // SAFETY: the pointer is that of a live `Options`, which we hold exclusively until the call
+    // returns.
     unsafe { rookery_options_delete_in_pieces(options.as_raw_ptr(), PIECE, RATE, DELETED_PER_LIVE) }
 }
 

@@ -1,27 +1,31 @@
-//! How fast the index is written away: that matters where batches are small, and lie in it.
+//! Rate-limits the flushes of the index. This matters for small batches, which the index stores.
 //!
-//! Left to itself a flush takes all that the disk can give, for as long as it takes: with 32 MiB and a volume of 125 MB/s that is a quarter of a second in which
-//! no commit gets through, and where a volume has a budget for bursts, what was overdrawn comes on top. So a flush goes only as fast as it has to, so
-//! that its buffers are free again before they are needed: the more memory waits, the faster.
+//! An unthrottled flush saturates the disk. At 125 MB/s, flushing 32 MiB blocks commits for a
+//! quarter of a second, and for longer if it overdraws a volume's burst budget. So a flush runs
+//! just fast enough to free its memtables before they are needed again: the fuller they are, the
+//! faster it runs.
 //!
-//! `rate = 4 · used² / limit` a second, at least [`RATE_MIN`]. With the usual limit of 128 MiB a writer of 15 MB/s finds one buffer being flushed at some 25 MB/s,
-//! one of 100 MB/s has 55 MiB waiting, and with all buffers in use nothing is held up any more. On a small disk the limit is lower: what waits has to fit
-//! into its reserve ([`DiskReserve`](crate::storage::disk_reserve::DiskReserve)). Compactions, which share it, get what is left; where they fall behind, they get more.
+//! The rate is `4 · used² / limit` per second, and at least [`RATE_MIN`]. With the usual limit of
+//! 128 MiB, a load of 15 MB/s has one memtable flushing at about 25 MB/s, and a load of 100 MB/s
+//! has 55 MiB waiting. With all memtables in use, flushes are practically unthrottled. A small disk
+//! has a lower limit, because the memtables must fit its
+//! [`DiskReserve`](crate::storage::disk_reserve::DiskReserve). RocksDB's compactions get the rest
+//! of the rate, which rises if they fall behind.
 #![allow(unsafe_code)]
 
 use ::rocksdb::{AsRawPtr, Options, WriteBufferManager};
 use std::sync::atomic::{AtomicI64, Ordering};
 
 const MIB: i64 = 1 << 20;
-/// Bytes a second.
+/// Bytes per second.
 const RATE_MIN: i64 = 16 * MIB;
-/// More than a flush needs. (Not more than that: RocksDB saves up one portion of it.)
+/// More than a flush needs, but no higher, because RocksDB allows a burst of one refill period.
 const UNLIMITED: i64 = 1 << 30;
-/// Compactions may be behind by as much as is done in so many seconds.
+/// The rate is high enough to clear the compaction backlog in this many seconds.
 const COMPACTION_S: i64 = 30;
-/// Between two portions, in microseconds: each is written at once.
+/// The rate limiter's refill period, in microseconds. Each refill is written in one burst.
 const PORTION_US: i64 = 10_000;
-/// Of ten times that RocksDB grants room, a compaction is asked first at most once.
+/// The rate limiter serves compactions before flushes one time in ten.
 const FAIRNESS: i32 = 10;
 
 unsafe extern "C" {
@@ -29,48 +33,49 @@ unsafe extern "C" {
     fn rookery_ratelimiter_set_bytes_per_second(limiter: *mut librocksdb_sys::rocksdb_ratelimiter_t, bytes: i64);
 }
 
-/// The pace of one database's flushes and compactions.
+/// The rate limiter of one database's flushes and compactions.
 pub struct FlushPace {
     limiter: *mut librocksdb_sys::rocksdb_ratelimiter_t,
-    /// It only counts: with a limit it would begin flushes.
+    /// Only measures memory. With a reachable limit, it would start flushes.
     buffers: WriteBufferManager,
     limit: usize,
     rate: AtomicI64,
-    /// For compactions.
+    /// The minimum rate that the compaction backlog needs.
     least: AtomicI64,
 }
 
-// SAFETY: the limiter is a handle on a `RateLimiter`, which any threads may call at once; nothing else is done with the pointer before it is dropped.
+// SAFETY: RocksDB's `RateLimiter` is thread-safe, and until `drop` the pointer is used only to call
+// or share it.
 unsafe impl Send for FlushPace {}
 // SAFETY: as above.
 unsafe impl Sync for FlushPace {}
 
 impl FlushPace {
-    /// Of the database whose write buffers are to hold so many bytes; without a limit until it is [told](Self::follow) to look.
+    /// `limit` is the memtable budget in bytes. Throttling starts with [`follow`](Self::follow).
     pub fn new(limit: usize) -> Self {
         let buffers = WriteBufferManager::new_write_buffer_manager(1 << 48, false);
-        // SAFETY: takes numbers, and gives a handle that is ours until it is destroyed.
+        // SAFETY: the call takes no pointers, and `Self` owns the returned handle.
         let limiter = unsafe { librocksdb_sys::rocksdb_ratelimiter_create(UNLIMITED, PORTION_US, FAIRNESS) };
         Self { limiter, buffers, limit, rate: AtomicI64::new(UNLIMITED), least: AtomicI64::new(RATE_MIN) }
     }
 
-    /// The write buffers whose memory it goes by.
+    /// The manager that measures the memtables.
     pub fn buffers(&self) -> &WriteBufferManager {
         &self.buffers
     }
 
-    /// What they are to hold.
+    /// The memtable budget, in bytes.
     pub fn limit(&self) -> usize {
         self.limit
     }
 
-    /// Databases that are opened with these options keep to it.
+    /// Installs the rate limiter in `options`.
     pub fn hold(&self, options: &mut Options) {
-        // SAFETY: both are alive; the options take a share in the limiter of their own.
+        // SAFETY: both handles are valid, and the options keep their own reference to the limiter.
         unsafe { librocksdb_sys::rocksdb_options_set_ratelimiter(options.as_raw_ptr(), self.limiter) }
     }
 
-    /// Something was written: as fast as is needed by now.
+    /// Adjusts the rate to the memtable usage. Called after each commit.
     pub fn follow(&self) {
         let rate = rate(self.buffers.get_usage(), self.limit);
         let rate = rate.max(self.least.load(Ordering::Relaxed));
@@ -80,13 +85,13 @@ impl FlushPace {
         }
     }
 
-    /// Compactions have so many bytes to do.
+    /// Sets the compaction backlog, which determines the minimum rate.
     pub fn compactions_pending(&self, bytes: u64) {
         let least = i64::try_from(bytes).unwrap_or(i64::MAX) / COMPACTION_S;
         self.least.store(least.clamp(RATE_MIN, UNLIMITED), Ordering::Relaxed);
     }
 
-    /// Somebody waits for it, until the next commit.
+    /// Lifts the limit until the next commit, because a caller is waiting for a flush.
     pub fn hurry(&self) {
         self.set(UNLIMITED);
     }
@@ -100,12 +105,13 @@ impl FlushPace {
 
 impl Drop for FlushPace {
     fn drop(&mut self) {
-        // SAFETY: the handle is ours, and not used any more; databases have shares of their own.
+        // SAFETY: `self` owns the handle, which is not used again. Databases have their own
+        // references.
         unsafe { librocksdb_sys::rocksdb_ratelimiter_destroy(self.limiter) }
     }
 }
 
-/// Bytes a second with so many bytes in write buffers that are to hold so many.
+/// Bytes per second when the memtables hold `used` of `limit` bytes.
 fn rate(used: usize, limit: usize) -> i64 {
     let wanted = (used as u128).saturating_pow(2).saturating_mul(4) / (limit as u128).max(1);
     i64::try_from(wanted).unwrap_or(i64::MAX).clamp(RATE_MIN, UNLIMITED)

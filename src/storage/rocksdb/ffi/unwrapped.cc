@@ -1,4 +1,5 @@
-// After a full disk RocksDB goes on by itself, with a flush, whatever its options say. Only a listener can keep it from that.
+// After a full disk, RocksDB resumes with a flush regardless of its options. Only a listener can
+// prevent that.
 #include <rocksdb/listener.h>
 
 #include <memory>

@@ -1,4 +1,4 @@
-//! What the `rocksdb` crate does not wrap.
+//! RocksDB switches that the `rocksdb` crate does not expose.
 #![allow(unsafe_code)]
 
 use crate::storage::rocksdb::database::Database;
@@ -9,19 +9,20 @@ unsafe extern "C" {
     fn rookery_options_never_resume(options: *mut librocksdb_sys::rocksdb_options_t);
 }
 
-/// After a background error RocksDB would try again by itself; a log store must not go on behind its owner's back.
+/// Disables recovery from background errors: a failed store must stay offline until it is reopened.
 pub fn switch_off_automatic_resume(options: &mut Options) {
-    // SAFETY: the pointer is that of a live `Options`, which we hold exclusively until the call returns; the function does not keep it.
+    // SAFETY: the pointer is that of a live `Options`, which we hold exclusively until the call
+    // returns; the function does not keep it.
     unsafe { rookery_options_never_resume(options.as_raw_ptr()) }
 }
 
-/// RocksDB would flush at its close what it has no write-ahead log for, also where the journal has failed to sync it.
+/// Disables the flush at close, which could persist commits that the journal failed to sync.
 pub fn switch_off_flush_at_close(options: &mut Options) {
     // SAFETY: as above.
     unsafe { librocksdb_sys::rocksdb_options_set_avoid_flush_during_shutdown(options.as_raw_ptr(), 1) }
 }
 
-/// Compactions that we have asked for end now, and none begins any more.
+/// Cancels running manual compactions, and refuses new ones.
 pub fn abandon_compactions(db: &Database) {
     // SAFETY: the handle is alive while it is borrowed, and may be used by any thread.
     unsafe { librocksdb_sys::rocksdb_disable_manual_compaction(db.as_raw_ptr()) }

@@ -19,7 +19,8 @@ use std::time::{Duration, Instant};
 const PIECE: u64 = MIB;
 /// Locations changed in one commit.
 const MOVES: usize = 512;
-/// After a segment could not be read, or its last batch did not fit the budget.
+/// The delay before retrying a segment that was unreadable, or whose last batch exceeded the
+/// budget.
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 
 /// The batches to copy, for each retention class.
@@ -85,7 +86,7 @@ impl Pass<'_> {
         Ok(all)
     }
 
-    /// Into one new segment, which is on disk afterwards; notes where.
+    /// Copies the batches to a new segment, syncs it, and sets the destination of each move.
     fn copy(&mut self, moves: &mut [Move], portion: &Portion) -> Result<(), StorageError> {
         let segments = &self.engine.segments;
         let fills_segment = moves.iter().map(|one| u64::from(one.from.length)).sum::<u64>() >= SEGMENT_BYTES;
@@ -149,7 +150,7 @@ fn keep_to_budget(moves: &mut Moves, mut budget: u64) -> Option<u64> {
     Some(end)
 }
 
-/// In parts, each of which ends with the batch that brings it to so many bytes.
+/// Splits `moves` into parts. Each part ends with the batch that brings it to `bytes`.
 fn up_to(bytes: u64, moves: &mut [Move]) -> impl Iterator<Item = &mut [Move]> {
     let mut sum = 0;
     moves.chunk_by_mut(move |last, _| {

@@ -26,16 +26,16 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The disk holds a quarter more than what lives, at most.
+/// Garbage is tolerated up to a quarter of the live data.
 pub(super) const LIVE_PER_GARBAGE: u64 = 4;
-/// Less garbage is not worth copies, nor a pass of its own.
+/// Less garbage justifies neither a relocation nor an extra pass.
 pub(super) const GARBAGE_MIN: u64 = 16 * MIB;
 /// Less garbage in one file is left even on a full disk: a file's padding can be half of this.
 pub(super) const FILE_GARBAGE_MIN: u64 = 128 << 10;
-/// Younger files are left alone for two retention checks. Leaders cut their logs one after the
-/// other, so a file that is half dead may soon be all dead.
+/// Younger files are left alone for two retention checks. Leaders apply retention one log at a
+/// time, so a file that is half garbage may soon be all garbage.
 pub(super) const AGE_MIN: Duration = Duration::from_secs(20);
-/// Bytes relocated per second with just too much garbage. It grows with the square of the garbage.
+/// Bytes relocated per second at the garbage threshold. The rate grows with the garbage squared.
 pub(super) const RATE_MIN: f64 = 16.0 * MIB as f64;
 /// Bytes relocated per second, at least, while the disk is short of space or the cleaner is busy.
 pub(super) const RATE_URGENT: f64 = 64.0 * MIB as f64;
@@ -85,7 +85,7 @@ pub(super) struct Portion {
     pub rate: f64,
 }
 
-/// What a store has on the disk.
+/// A store's disk usage.
 pub(super) struct Files {
     pub sealed: Vec<File>,
     /// Bytes of all batches, and of the index.
@@ -95,7 +95,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// In files that are at least so old.
+    /// The bytes of garbage in files that are at least `age` old.
     pub fn garbage(&self, age: Duration) -> u64 {
         self.sealed.iter().filter(|file| file.age >= age).map(File::garbage).sum()
     }
@@ -104,7 +104,7 @@ impl Files {
         self.garbage(age) >= GARBAGE_MIN && self.garbage(age) * LIVE_PER_GARBAGE > self.live
     }
 
-    /// Bytes a second to relocate.
+    /// The relocation rate, in bytes per second.
     pub fn rate(&self) -> f64 {
         RATE_MIN * ((self.garbage(AGE_MIN) * LIVE_PER_GARBAGE) as f64 / self.live.max(1) as f64).max(1.0).powi(2)
     }

@@ -121,7 +121,7 @@ impl Pass<'_> {
             // With a compaction filter, the default is to rewrite the whole last level.
             options.set_bottommost_level_compaction(BottommostLevelCompaction::Skip);
             self.while_all_is_synced(|| {
-                // An error takes the store offline, which says why.
+                // An error takes the store offline, and is logged then.
                 self.engine.index.current()?.compact_range_cf_opt(
                     &self.family(family),
                     None::<&[u8]>,

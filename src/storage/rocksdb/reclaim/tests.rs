@@ -175,7 +175,7 @@ fn a_segment_stays_for_a_reader_who_has_asked_the_index_before() {
     });
 }
 
-/// Of a batch of the log that is kept.
+/// The location of a batch in the log that is kept.
 fn location(engine: &Engine, offset: i64) -> Option<Location> {
     let db = engine.index.current().unwrap();
     let value = db.get_cf(&class_family(db, LogClass::Hours256), key(offset)).unwrap()?;
@@ -233,7 +233,7 @@ fn an_index_is_written_anew_once_a_tenth_of_it_is_dead() {
     }
 }
 
-/// A second one, for tests that run single steps of a pass.
+/// A separate reclaimer, for tests that run single steps of a pass.
 fn reclaimer(store: &RocksDbStore) -> Reclaimer {
     let queue = store.commit_queue(store.generation()).unwrap();
     let engine = store
@@ -440,7 +440,7 @@ fn small_files_of_relocated_batches_do_not_accumulate() {
     assert!(slow.iter().all(|log| log.read(0, 12, EVERYTHING).unwrap().batches.len() == 12));
 }
 
-/// So many of each: live and garbage in MiB, and whether they are old.
+/// Each kind is a number of files, their live and garbage MiB, and whether they are old.
 fn files(kinds: &[(usize, u64, u64, bool)], index: u64) -> Files {
     let mut ids = std::iter::successors(Some(SegmentId::FIRST_JOURNAL), |id| Some(id.next()));
     let each = kinds.iter().flat_map(|kind| std::iter::repeat_n(*kind, kind.0));

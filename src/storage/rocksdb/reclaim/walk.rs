@@ -23,11 +23,11 @@ use crate::storage::rocksdb::ffi::tables::{Cursor, Scope, TableFilter};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// Keys walked without a break: some 0.15 ms.
+/// Keys visited between two pauses, which takes about 0.15 ms.
 pub(super) const STRIDE: u64 = 1024;
-/// After each stride: a walk takes a fifth of a processor.
+/// The pause after each stride. It limits a walk to a fifth of a CPU.
 pub(super) const PAUSE: Duration = Duration::from_micros(500);
-/// In one pass, which is no later than that for them. They last for some three million keys.
+/// The most that pauses delay one pass. It is enough for about three million keys.
 pub(super) const PAUSES_MAX: Duration = Duration::from_secs(2);
 /// Finding the end of a gap takes 96 seeks. Further damaged blocks count as illegible.
 const GAPS_MAX: usize = 64;
@@ -36,14 +36,14 @@ const ALL_KEYS: Range<u128> = 0..1 << 96;
 /// The most that a table stores for an entry besides its key and value.
 const ENTRY_OVERHEAD: usize = 12;
 
-/// Of the walks of one pass.
+/// The time that the walks of one pass have paused.
 #[derive(Default)]
 pub(super) struct Pauses {
     pub taken: Duration,
 }
 
 impl Pauses {
-    /// One more, unless there have been enough.
+    /// Pauses, unless [`PAUSES_MAX`] is used up.
     fn take(&mut self) {
         if self.taken < PAUSES_MAX {
             let begin = Instant::now();
@@ -57,7 +57,7 @@ impl Pauses {
 #[derive(Clone, Copy, Default)]
 pub(super) struct LiveKeys {
     pub count: u64,
-    /// What they take in a table, at most.
+    /// An upper bound on their size in a table.
     pub bytes: u64,
     /// Whether damage outside the tables, such as in a blob file of format 1, ended the walk.
     pub is_partial: bool,
@@ -192,7 +192,7 @@ impl Pass<'_> {
         Ok(outside)
     }
 
-    /// All that a table can point into by now.
+    /// Every segment that an existing table could point into.
     pub(super) fn all_segments(&self) -> Result<Vec<SegmentId>, StorageError> {
         let segments = self.engine.segments.list().map_err(io_error)?;
         Ok(segments.iter().filter(|segment| segment.bytes > 0).map(|segment| segment.id).collect())
