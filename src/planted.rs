@@ -1,5 +1,5 @@
-//! Mistakes built in on purpose, to see that the simulations would notice. As in `rookery_raft::planted`: shipped code asks
-//! `planted!(Mistake)` at the line in question, which in a shipped build is the word `false`.
+//! Mutations: deliberate bugs that show whether the tests would notice them. As in
+//! `rookery_raft::planted`, production code checks `planted!(Name)`, which is `false` in releases.
 
 /// `true` while the named [`Mistake`](crate::planted::Mistake) is planted on this thread.
 #[cfg(test)]
@@ -25,12 +25,12 @@ mod switch {
 
     macro_rules! mistakes {
         ($($(#[$doc:meta])* $mistake:ident,)*) => {
-            /// What a broker can be made to do wrong.
+            /// The broker's mutations.
             #[derive(Clone, Copy, Debug, PartialEq, Eq)]
             pub(crate) enum Mistake { $($(#[$doc])* $mistake,)* }
 
             impl Mistake {
-                /// All of them.
+                /// Every mutation.
                 pub(crate) const ALL: &[Mistake] = &[$(Mistake::$mistake,)*];
             }
         };
@@ -41,13 +41,13 @@ mod switch {
         AckBeforeFsync,
         /// A process with a voter's identity is served without a probe of the voter's address.
         CloneIsAdmitted,
-        /// The offset that a follower wants counts as synced.
+        /// A follower's fetch offset counts as its synced offset.
         CountUnsynced,
         /// The high watermark moves although the ISR is too small.
         HighWatermarkBelowMinIsr,
-        /// A leader whose store was reopened goes on in its old term.
+        /// A leader whose store was reopened continues in its old leader epoch.
         LeadAgainAfterLostTail,
-        /// What a follower said in one leader epoch counts in another.
+        /// A follower's position from one leader epoch counts in another.
         RememberAnotherTerm,
         /// A follower truncates committed records without an unclean election.
         TruncateCommitted,
@@ -69,9 +69,9 @@ mod switch {
         SkipUnmappedKeys,
         /// The clean offset advances before the last write of a pass.
         AdvanceCleanOffsetEarly,
-        /// Tombstones and markers go before delete.retention.ms.
+        /// Tombstones and markers are removed before delete.retention.ms.
         IgnoreDeleteRetention,
-        /// Tombstones and markers go by time alone.
+        /// Tombstones and markers expire although a replica may still need them.
         ExpireAboveHorizon,
         /// The cleaner deletes the first batch of a leader epoch.
         DropFirstBatchOfEpoch,
@@ -153,25 +153,25 @@ mod switch {
         UnblockKeyBeforeCommit,
         /// A diverged follower keeps its tail.
         SkipTruncation,
-        /// A fetch that does not match the leader's log counts all the same.
+        /// The leader counts the position of a diverged follower.
         SkipDivergenceCheck,
         /// A fetch or a progress message of another leader epoch counts.
         SkipEpochOfFollower,
-        /// What an earlier life of a follower's broker said counts on, and what it says late.
+        /// The leader keeps and accepts positions from a follower's earlier broker epoch.
         CountEarlierLifeOfFollower,
         /// A follower is proposed for the ISR as soon as it fetches.
         ExpandBeforeCaughtUp,
-        /// A proposal that is tried again names the newest life of its member, not the one that has caught up.
+        /// A retried ISR proposal names a later broker epoch than the one that caught up.
         ProposeLaterLife,
-        /// The high watermark does not wait for a member that is proposed.
+        /// The high watermark does not wait for a follower that is proposed for the ISR.
         IgnoreProposedMember,
-        /// The high watermark does not wait for a member that is proposed to leave.
+        /// The high watermark does not wait for a member whose removal is only proposed.
         IgnoreLeavingMember,
-        /// A refusal for a stale epoch takes a proposal back, though an earlier try may have been committed.
+        /// A stale-epoch error rolls back a proposal that an earlier attempt may have committed.
         TakeBackStaleProposal,
-        /// An answer to an earlier position is appended, which leaves a hole.
+        /// A follower appends a response for an outdated position, which leaves a gap.
         AppendBeyondLogEnd,
-        /// A truncation that was decided for another end of the log is done all the same.
+        /// A late truncation is applied although the log end has changed.
         CutMovedEnd,
         /// A duplicate is acknowledged without waiting as the original does.
         AckDuplicateAtOnce,
@@ -203,11 +203,11 @@ mod switch {
         AbortCommitsOffsets,
         /// TxnOffsetCommit does not check the group member.
         FencedMemberCommitsOffsets,
-        /// Produces that wait stay when the leadership ends, and are acknowledged by the next one.
+        /// Waiting produces survive the end of a leadership, and the next one acknowledges them.
         KeepWaitersOfEndedTerm,
-        /// What comes behind a refused batch is judged by its sequence.
+        /// A batch pipelined behind a rejected one gets a sequence error.
         ForgetRefused,
-        /// An unknown producer begins at any sequence, at its first try.
+        /// A new leader accepts any sequence from an unknown producer at the first attempt.
         BeginAtAnySequence,
         /// A log remembers only as many batches of a producer as one connection has in flight.
         RememberOneConnection,
@@ -237,7 +237,7 @@ mod switch {
         AcceptMarkerOfOldCoordinator,
         /// A repeated marker of transaction version 2 ends the next transaction.
         LateMarkerEndsNextTransaction,
-        /// A leader tells a gap that may be its own: it may have been deposed.
+        /// A leader reports a sequence gap although it may have been deposed.
         TrustOwnGap,
         /// A member receives an active task that another member holds.
         AssignHeldTask,
@@ -311,9 +311,9 @@ mod switch {
         KeepShareStateAfterTruncation,
         /// A `read_committed` share group gets aborted records.
         DeliverAbortedRecords,
-        /// A leader that nobody confirms serves on.
+        /// A leader keeps serving after its lease has expired.
         IgnoreLease,
-        /// A damaged batch is mended with one of another leader epoch.
+        /// A damaged batch is repaired with one from another leader epoch.
         RepairFromAnotherEpoch,
         /// The leader raises the horizon to its own clean offset.
         HorizonIgnoresFollowers,
@@ -337,7 +337,7 @@ mod switch {
         RepairWithoutBasis,
         /// A pass continues after a repair has restored records behind it.
         ContinuePassAfterRepair,
-        /// A store that was opened anew without some of its synced data goes on under the same broker epoch.
+        /// A broker keeps its epoch after its store was reopened without some synced data.
         LossyReopenKeepsEpoch,
         /// Produces keep waiting on an isolated leader.
         KeepWaitersWithoutLease,
@@ -345,7 +345,7 @@ mod switch {
         HealWithoutDelay,
         /// The balancer ignores `balancer.copies.per.broker`.
         UnlimitedCopies,
-        /// The balancer keeps its rate while producers suffer.
+        /// The balancer keeps its copy rate although produce latency rises.
         NoBackOff,
         /// The balancer never cancels a copy that makes no progress.
         KeepStuckCopy,
@@ -377,7 +377,7 @@ mod switch {
         SessionSwitchesToTopicIds,
         /// An empty follower refuses the batch that contains its log start.
         RefuseBatchAcrossLogStart,
-        /// Metadata from before this life is acted on.
+        /// A broker applies metadata that predates its own registration.
         ActOnEarlierLifesMetadata,
     }
 
@@ -385,19 +385,19 @@ mod switch {
         static PLANTED: [Cell<bool>; Mistake::ALL.len()] = const { [const { Cell::new(false) }; Mistake::ALL.len()] };
     }
 
-    /// Whether this mistake is planted on this thread.
+    /// Whether this mutation is planted on this thread.
     pub(crate) fn is(mistake: Mistake) -> bool {
         PLANTED.with(|planted| planted[mistake as usize].get())
     }
 
-    /// Plants a mistake on this thread, beside others, until the guard is dropped.
+    /// Plants a mutation on this thread, in addition to any others, until the guard is dropped.
     #[must_use]
     pub(crate) fn plant(mistake: Mistake) -> Planted {
         PLANTED.with(|planted| planted[mistake as usize].set(true));
         Planted(mistake)
     }
 
-    /// Takes the mistake away again.
+    /// Removes the mutation when dropped.
     pub(crate) struct Planted(Mistake);
 
     impl Drop for Planted {

@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 /// Replica counts by state, for metrics and the admin API.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReplicaCounts {
-    /// Replicas here.
+    /// All replicas on this broker.
     pub replicas: usize,
-    /// Of them, led here.
+    /// Replicas that lead.
     pub leaders: usize,
-    /// Of those, with an ISR smaller than the replicas.
+    /// Leaders whose ISR is smaller than the replication factor.
     pub under_replicated: usize,
-    /// Of those, with an ISR smaller than min.insync.replicas.
+    /// Leaders whose ISR is smaller than `min.insync.replicas`.
     pub under_min_isr: usize,
     /// Replicas whose store is not available.
     pub offline: usize,

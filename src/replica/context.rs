@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Where time comes from.
+/// The source of time, which tests and simulations replace.
 pub trait Clock: Send + Sync {
     /// Monotonic time since some fixed moment.
     fn now(&self) -> Duration;
@@ -30,7 +30,7 @@ pub trait Clock: Send + Sync {
     fn wall_ms(&self) -> i64;
 }
 
-/// What a partition tells its surroundings. Called with no lock of the partition held; must not block.
+/// Receives a partition's events. Methods run with no partition lock held, and must not block.
 pub trait PartitionEvents: Send + Sync {
     /// A leader's log end moved: followers can read more.
     fn log_end_moved(&self, id: TopicIdPartition);
@@ -38,28 +38,28 @@ pub trait PartitionEvents: Send + Sync {
     fn high_watermark_moved(&self, id: TopicIdPartition);
     /// A follower's records are on disk up to `synced`.
     fn follower_synced(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64);
-    /// The ISR should change.
+    /// The leader proposes an ISR change.
     fn isr_proposed(&self, id: TopicIdPartition, proposal: IsrProposal);
-    /// Damage was found in its log, or its log was given up.
+    /// The log has found damage, or was marked failed.
     fn log_damaged(&self, _id: TopicIdPartition) {}
     /// The store under the partition failed.
     fn store_failed(&self, id: TopicIdPartition, error: &StorageError);
 }
 
-/// What one broker decides for all its replicas.
+/// The settings that all replicas of a broker share.
 #[derive(Debug, Clone)]
 pub struct ReplicaConfig {
-    /// Lag after which a follower is to leave the ISR (`replica.lag.time.max.ms`, default 10 s here).
+    /// The lag that removes a follower from the ISR (`replica.lag.time.max.ms`, default 10 s).
     pub lag_max: Duration,
-    /// How long a leader stands without confirmation.
+    /// How long a leader keeps serving without confirmation from the controller or its followers.
     pub lease: Duration,
     /// How many produces may wait for the high watermark.
     pub produce_purgatory: PurgatoryLimit,
     /// How many fetches may wait for records.
     pub fetch_purgatory: PurgatoryLimit,
-    /// How many bytes answers to consumers may hold.
+    /// The memory budget for consumers' fetch responses.
     pub answer_budget: AnswerBudget,
-    /// Where searches by time look into batches.
+    /// The threads and memory for decompressing batches.
     pub unpackers: Unpackers,
 }
 
@@ -82,11 +82,11 @@ pub struct ReplicaContext {
     pub node: NodeId,
     /// Settings.
     pub config: ReplicaConfig,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
-    /// Who is told.
+    /// The receiver of the partitions' events.
     pub events: Arc<dyn PartitionEvents>,
-    /// For consumers who catch up.
+    /// Prefetched records for consumers that are catching up.
     pub read_ahead: ReadAhead,
     pub(super) activity: Arc<Activity>,
     pub(super) stalls: Stalls,
@@ -96,7 +96,7 @@ pub struct ReplicaContext {
     pub(super) diverged: PartitionQueue,
     confirmations: Mutex<Confirmations>,
     disk_space: Mutex<DiskSpace>,
-    /// Of records below log starts that have moved, and whose space was not given back yet.
+    /// The bytes of deleted records whose disk space has not been reclaimed yet.
     deleted_bytes: AtomicU64,
 }
 
@@ -120,7 +120,7 @@ impl PartitionQueue {
     }
 }
 
-/// Who has lately confirmed that this broker is not cut off.
+/// The latest evidence that this broker is not cut off, on which leader leases are based.
 #[derive(Debug)]
 struct Confirmations {
     broker_epoch: BrokerEpoch,
@@ -161,48 +161,48 @@ impl ReplicaContext {
         self.image.load().features.is_finalized(FeatureLevel::METADATA_7)
     }
 
-    /// A log start moved, and freed so many bytes.
+    /// Counts deleted bytes whose disk space can be reclaimed.
     pub fn note_deleted(&self, bytes: u64) {
         self.deleted_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// So many bytes of records were deleted since their space was last given back.
+    /// The bytes deleted since disk space was last reclaimed.
     pub fn deleted_bytes(&self) -> u64 {
         self.deleted_bytes.load(Ordering::Relaxed)
     }
 
-    /// The space of what was deleted by now is about to be given back.
+    /// Resets the count of deleted bytes, before their space is reclaimed.
     pub fn forget_deleted_bytes(&self) {
         self.deleted_bytes.store(0, Ordering::Relaxed);
     }
 
-    /// The present registration of this broker.
+    /// This broker's current epoch.
     pub fn broker_epoch(&self) -> BrokerEpoch {
         self.confirmations.lock().broker_epoch
     }
 
-    /// This broker registered anew.
+    /// Sets the broker epoch after a registration.
     pub fn set_broker_epoch(&self, epoch: BrokerEpoch) {
         self.confirmations.lock().broker_epoch = epoch;
     }
 
-    /// How much room the disk has.
+    /// The disk space level.
     pub fn disk_space(&self) -> DiskSpace {
         *self.disk_space.lock()
     }
 
-    /// The room on the disk changed; what it was before.
+    /// Sets the disk space level, and returns the previous one.
     pub fn set_disk_space(&self, space: DiskSpace) -> DiskSpace {
         std::mem::replace(&mut self.disk_space.lock(), space)
     }
 
-    /// The controller answered the heartbeat that was **sent** at `sent`.
+    /// Records that the controller has confirmed the heartbeat that was **sent** at `sent`.
     pub fn heartbeat_answered(&self, sent: Duration) {
         let mut confirmations = self.confirmations.lock();
         confirmations.heartbeat = confirmations.heartbeat.max(Some(sent));
     }
 
-    /// A follower broker has sent a fetch: it confirms every partition that is in its session.
+    /// Records a follower's fetch, which counts for the lease of every partition in its session.
     pub fn fetch_heard(&self, from: NodeId, fetch: FollowerFetch) {
         self.confirmations.lock().fetches.insert(from, fetch);
     }
@@ -221,7 +221,8 @@ impl ReplicaContext {
         self.confirmations.lock().is_isolated = is_isolated;
     }
 
-    /// Whether the controller has confirmed this broker within the lease: every leader here stands then.
+    /// Whether the controller has confirmed this broker within the lease time. If so, every local
+    /// leader holds its lease.
     pub(super) fn is_heard(&self, now: Duration) -> bool {
         let confirmations = self.confirmations.lock();
         let heartbeat = confirmations.heartbeat.filter(|_| !confirmations.is_isolated);
@@ -232,7 +233,7 @@ impl ReplicaContext {
         self.is_confirmed(term, now.saturating_sub(self.config.lease), now)
     }
 
-    /// Whether it led at `since`, as somebody has said since.
+    /// Whether the controller or the ISR has confirmed this leadership at or after `since`.
     pub(super) fn is_confirmed(&self, term: &LeaderState, since: Duration, now: Duration) -> bool {
         let confirmations = self.confirmations.lock();
         if confirmations.is_isolated {

@@ -1,4 +1,4 @@
-//! What a replica answers instead of a result, and the Kafka code each has on the wire.
+//! The errors of replica operations, and their Kafka error codes.
 
 use crate::storage::{AppendError, StorageError};
 
@@ -9,10 +9,10 @@ pub const KAFKA_STORAGE_ERROR: i16 = 56;
 /// Kafka's CORRUPT_MESSAGE.
 pub const CORRUPT_MESSAGE: i16 = 2;
 
-/// Why a replica did not do what was asked. Cloned to every request that waited for the same thing.
+/// Why a replica operation failed. Cloned for all requests that waited for the same result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplicaError {
-    /// This broker is not the leader, or may not speak as one now; the client should look for the leader again.
+    /// This broker is not the leader, or has no lease. The client should refresh its metadata.
     #[error("this broker is not the leader of the partition")]
     NotLeaderOrFollower,
     /// The request names an older leader epoch than ours (KIP-320).
@@ -27,10 +27,10 @@ pub enum ReplicaError {
     /// No topic has this id.
     #[error("this broker knows no topic with this id")]
     UnknownTopicId,
-    /// Outside what may be read.
+    /// The offset is outside the readable range.
     #[error("offset {offset} is outside [{log_start}, {end}]")]
     OffsetOutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: i64,
         /// The log start.
         log_start: i64,
@@ -43,25 +43,26 @@ pub enum ReplicaError {
     /// acks=all, and the ISR is smaller than min.insync.replicas: nothing was appended.
     #[error("fewer replicas in sync than min.insync.replicas")]
     NotEnoughReplicas,
-    /// acks=all, and the ISR shrank below min.insync.replicas after the append; the records may yet be committed.
+    /// acks=all, and the ISR shrank below min.insync.replicas after the append; the records may yet
+    /// be committed.
     #[error("fewer replicas in sync than min.insync.replicas, after the records were appended")]
     NotEnoughReplicasAfterAppend,
     /// acks other than 0, 1 and -1.
     #[error("acks={0} is not 0, 1 or -1")]
     InvalidRequiredAcks(i16),
-    /// The topic keeps its records by key alone: they do not go by offset.
+    /// DeleteRecords on a topic whose `cleanup.policy` is only `compact`.
     #[error("cannot delete records from a topic whose cleanup.policy does not include `delete`")]
     OnlyCompacted,
-    /// Waited as long as the request allowed.
+    /// The request's timeout has passed.
     #[error("the request timed out")]
     RequestTimedOut,
-    /// Too much is waiting on this broker; nothing was done.
+    /// Too many requests are waiting on this broker. The request had no effect.
     #[error("too many requests are waiting on this broker")]
     Overloaded,
     /// The disk is nearly full: clients' records are refused.
     #[error("this broker's disk is nearly full: it rejects records until space is freed")]
     ShortOfSpace,
-    /// A request of an older incarnation of a broker, or of one that is no replica.
+    /// The sender is an earlier incarnation of a broker, or is not a replica.
     #[error("the broker epoch of the request is stale")]
     StaleBrokerEpoch,
     /// A peer of another cluster.
@@ -70,16 +71,16 @@ pub enum ReplicaError {
     /// The fetch session is not known (any more).
     #[error("no such fetch session")]
     FetchSessionNotFound,
-    /// A fetch of a session came out of turn.
+    /// The fetch does not have its session's next epoch.
     #[error("the fetch session epoch does not match")]
     InvalidFetchSessionEpoch,
-    /// A search has met a batch that unpacks to more than so many bytes.
+    /// A search found a batch whose decompressed size exceeds this limit in bytes.
     #[error("a batch decompresses to more than the {0} bytes that this node's memory.budget allows: raise the budget")]
     UnpacksToMore(usize),
     /// The batches were refused; nothing was appended.
     #[error(transparent)]
     Append(AppendError),
-    /// The disk, or what is on it.
+    /// The disk failed, or stored data is damaged or unavailable.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -99,7 +100,7 @@ impl ReplicaError {
         match self {
             Self::OffsetOutOfRange { .. } | Self::Storage(StorageError::OffsetOutOfRange { .. }) => OFFSET_OUT_OF_RANGE,
             Self::UnknownTopicOrPartition | Self::Storage(StorageError::Deleted) => 3,
-            // A log whose tail was cut, or whose store was reopened, has lost its leadership.
+            // A log that was truncated, or whose store was reopened, has lost its leadership.
             Self::NotLeaderOrFollower
             | Self::Append(AppendError::StaleLeaderEpoch { .. })
             | Self::Storage(StorageError::Truncated { .. }) => 6,

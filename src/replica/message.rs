@@ -1,13 +1,15 @@
-//! What replicas say to each other on the inter-broker port.
+//! The replication messages of the inter-broker port.
 //!
-//! Beside a request for one batch ([`BatchRequest`]) three messages: a follower's **fetch**, the leader's **answer**, and a follower's **progress** (what it has synced
-//! since, while its fetch is parked at the leader; without positions: answer that fetch now). They are Kafka's Fetch in substance (KIP-227, KIP-320, KIP-595,
-//! KIP-903) with one number more, the synced offset, and with topic ids only.
+//! They are a follower's **fetch**, the leader's **response**, and a follower's **progress**
+//! message, which reports what it has synced while its fetch is parked at the leader. They
+//! correspond to Kafka's Fetch (KIP-227, KIP-320, KIP-595, KIP-903), but add the synced offset and
+//! use only topic ids. A [`BatchRequest`] fetches one batch for a repair.
 //!
-//! Every integer is big-endian and of fixed size. A message starts with its format version; a reader refuses one that it
-//! does not know (the hello of the connection has already agreed on a range). An answer is a list of segments: the first
-//! is the header, the others are the record batches, exactly the `Bytes` that the log handed out; nothing is copied.
-//! A reader bounds every count by the bytes that are left, so a hostile peer cannot make it reserve memory.
+//! Integers are big-endian and of fixed size. A message starts with its format version, and a
+//! reader rejects an unknown one; the connection's handshake has already agreed on a range. A
+//! response is a list of segments: the header, then the record batches as the log returned them,
+//! without a copy. A reader checks every count against the remaining bytes, so a hostile peer
+//! cannot force a large allocation.
 
 mod compaction;
 mod consumed;
@@ -24,31 +26,31 @@ use uuid::Uuid;
 /// The format of the messages in this file. Version 1 prefixes them with compaction states.
 pub const VERSION: u8 = 0;
 
-/// Bytes that are no message of this room.
+/// Why a replication message cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// The bytes end before the message does.
     #[error("the message is truncated after {0} bytes")]
     Truncated(usize),
-    /// More follows than the message has.
+    /// Extra bytes follow the message.
     #[error("{0} bytes follow the end of the message")]
     Trailing(usize),
-    /// Written by a build that speaks another format.
+    /// The format version is not supported.
     #[error("format version {0} is not supported")]
     UnknownVersion(u8),
-    /// A count, length or offset that cannot be.
+    /// A count, length or offset is invalid.
     #[error("`{field}` has the invalid value {value}")]
     Impossible {
-        /// Which field.
+        /// The field's name.
         field: &'static str,
-        /// What it says.
+        /// The invalid value.
         value: i64,
     },
 }
 
-/// Which fetch session, and the how-many-eth fetch in it (KIP-227).
+/// A fetch session's id and epoch (KIP-227).
 ///
-/// Epoch 0 with id 0 asks for a new session and lists every partition. Within a session the epoch counts up by one.
+/// Id 0 with epoch 0 opens a new session. Each further fetch increments the epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SessionTurn {
     /// Chosen by the leader's broker; 0 is none.
@@ -57,55 +59,55 @@ pub struct SessionTurn {
     pub epoch: u32,
 }
 
-/// A follower asks for one partition.
+/// A follower's position in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchPartition {
-    /// Which.
+    /// The partition.
     pub id: TopicIdPartition,
-    /// The term it follows.
+    /// The leader epoch that the follower knows.
     pub leader_epoch: LeaderEpoch,
-    /// The offset it wants next: its log end, synced or not.
+    /// The fetch offset: the follower's log end, synced or not.
     pub wanted: i64,
-    /// Everything below is on its disk; never above `wanted`.
+    /// The follower has all records below this offset on disk. Never above `wanted`.
     pub synced: i64,
     /// The epoch of its last batch, `NONE` for an empty log.
     pub last_fetched_epoch: LeaderEpoch,
-    /// Where its log starts.
+    /// The follower's log start offset.
     pub log_start: i64,
-    /// At most this much for it; the first batch comes whole. 0: see [`has_room`](Self::has_room).
+    /// The byte limit, which the first batch may exceed. For 0, see [`has_room`](Self::has_room).
     pub max_bytes: u32,
 }
 
 impl FetchPartition {
-    /// A follower whose disk is full takes no records, and its position counts for nothing. It still hears where the leader's log starts, and
-    /// says where its own does: deletions are what gives it room again.
+    /// Whether the follower accepts records. If its disk is full it does not, and the leader
+    /// ignores its position. They still exchange log start offsets, because deletions free space.
     pub fn has_room(&self) -> bool {
         self.max_bytes > 0
     }
 }
 
-/// A follower's fetch from one broker, for all partitions that this broker leads.
+/// A follower broker's fetch for all partitions that it follows on one leader broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaFetchRequest {
-    /// Both sides must belong to it.
+    /// The sender's cluster id, which must match the receiver's.
     pub cluster: ClusterId,
-    /// Who asks.
+    /// The sender.
     pub broker: NodeId,
-    /// Which incarnation asks.
+    /// The sender's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// The place in the session.
+    /// The session id and epoch.
     pub session: SessionTurn,
-    /// How long the leader may keep the request when there is nothing to say.
+    /// How long the leader may park the request if it has nothing to return.
     pub max_wait_ms: u32,
-    /// At most this much in the whole answer; one batch always fits.
+    /// The response's byte limit, which the first batch may exceed.
     pub max_bytes: u32,
-    /// Partitions with news: added, or with another offset or epoch than the leader knows.
+    /// Partitions that are new to the session, or whose offsets or epochs have changed.
     pub changed: Vec<FetchPartition>,
-    /// Partitions that are not wanted any more.
+    /// Partitions to remove from the session.
     pub forgotten: Vec<TopicIdPartition>,
 }
 
-/// Where the follower's log leaves the leader's (KIP-595).
+/// Where the follower's log diverges from the leader's (KIP-595).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DivergingEpoch {
     /// The largest epoch of the leader's log that is not above the follower's last one.
@@ -126,33 +128,33 @@ impl DivergingEpoch {
     }
 }
 
-/// The answer for one partition.
+/// The response for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedPartition {
-    /// Which.
+    /// The partition.
     pub id: TopicIdPartition,
     /// A Kafka error code; 0 is none. See [`ReplicaError::kafka_code`].
     pub error: i16,
-    /// The term that answers.
+    /// The leader epoch in which the partition was read.
     pub leader_epoch: LeaderEpoch,
     /// The leader's high watermark.
     pub high_watermark: i64,
     /// Where the leader's log starts.
     pub log_start: i64,
-    /// Set: truncate, then ask again; no batches come along.
+    /// If set, there are no batches, and the follower must truncate and fetch again.
     pub diverging: Option<DivergingEpoch>,
     /// Whole batches from the wanted offset on, in order.
     pub batches: Vec<Bytes>,
 }
 
 impl FetchedPartition {
-    /// Bytes of records in it.
+    /// The total bytes of the batches.
     pub fn size(&self) -> usize {
         self.batches.iter().map(Bytes::len).sum()
     }
 }
 
-/// The answer of a leader's broker: only partitions with news.
+/// A leader broker's fetch response. It omits unchanged partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaFetchResponse {
     /// An error for the whole request; the session is lost then.
@@ -163,40 +165,41 @@ pub struct ReplicaFetchResponse {
     pub partitions: Vec<FetchedPartition>,
 }
 
-/// What a follower has synced since its last fetch; not answered.
+/// The offsets that a follower has synced since its last fetch. Without offsets, it makes the
+/// leader respond to that fetch now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaProgress {
-    /// Who speaks.
+    /// The sender.
     pub broker: NodeId,
-    /// Which incarnation speaks.
+    /// The sender's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// The fetch that is parked meanwhile.
+    /// The session id and epoch of the parked fetch.
     pub session: SessionTurn,
-    /// Partition, the term it follows, and its synced offset.
+    /// The leader epoch and synced offset of each partition.
     pub synced: Vec<(TopicIdPartition, LeaderEpoch, i64)>,
 }
 
-/// A replica whose own copy of a committed batch is damaged asks another one for it.
+/// Requests another replica's copy of a committed batch that is damaged locally.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BatchRequest {
-    /// Both sides must belong to it.
+    /// The sender's cluster id, which must match the receiver's.
     pub cluster: ClusterId,
-    /// Who asks.
+    /// The sender.
     pub broker: NodeId,
-    /// Which incarnation asks.
+    /// The sender's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// Of which partition.
+    /// The partition.
     pub id: TopicIdPartition,
-    /// The term in which both have the partition.
+    /// The leader epoch, which must be the same on both replicas.
     pub leader_epoch: LeaderEpoch,
-    /// The batch that ends here.
+    /// The last offset of the batch.
     pub last_offset: i64,
 }
 
-/// The answer.
+/// The response to a [`BatchRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BatchResponse {
-    /// A Kafka error code; 0 is none. CORRUPT_MESSAGE: it is damaged there as well.
+    /// A Kafka error code, or 0. CORRUPT_MESSAGE means that the peer's copy is damaged too.
     pub error: i16,
     /// The batch.
     pub batch: Bytes,
@@ -213,7 +216,7 @@ const FETCHED_PARTITION_LEN: usize = PARTITION_LEN + 2 + 4 + 8 + 8 + 1 + 4;
 const PROGRESS_PARTITION_LEN: usize = PARTITION_LEN + 4 + 8;
 
 impl ReplicaFetchRequest {
-    /// Its bytes.
+    /// Encodes the message.
     pub fn encode(&self) -> Bytes {
         let size = FETCH_LEN + self.changed.len() * FETCH_PARTITION_LEN + self.forgotten.len() * PARTITION_LEN;
         let mut out = BytesMut::with_capacity(size);
@@ -239,7 +242,7 @@ impl ReplicaFetchRequest {
         out.freeze()
     }
 
-    /// Reads one; refuses offsets that are negative or not in order.
+    /// Decodes a request. Rejects negative offsets, and a synced offset above the fetch offset.
     pub fn decode(bytes: Bytes) -> Result<Self, MessageError> {
         let mut reader = Reader::open(bytes)?;
         let cluster = ClusterId(Uuid::from_u128(reader.u128()?));
@@ -265,12 +268,12 @@ impl ReplicaFetchRequest {
 }
 
 impl ReplicaFetchResponse {
-    /// An answer that refuses the whole request.
+    /// A response that rejects the whole request.
     pub fn refused(error: &ReplicaError) -> Self {
         Self { error: error.kafka_code(), session_id: 0, partitions: Vec::new() }
     }
 
-    /// Its segments: a header, then every batch as it is.
+    /// Encodes the response as segments: a header, then each batch without a copy.
     pub fn encode(&self) -> Vec<Bytes> {
         let mut head = BytesMut::with_capacity(FETCHED_LEN + self.partitions.len() * FETCHED_PARTITION_LEN);
         head.put_u8(VERSION);
@@ -296,7 +299,7 @@ impl ReplicaFetchResponse {
         segments
     }
 
-    /// Reads one from the joined segments; the records are slices of `bytes`, one per partition.
+    /// Decodes the concatenated segments. Each partition's records are one slice of `bytes`.
     pub fn decode(bytes: Bytes) -> Result<Self, MessageError> {
         let mut reader = Reader::open(bytes)?;
         let error = reader.i16()?;
@@ -327,7 +330,7 @@ impl ReplicaFetchResponse {
 }
 
 impl ReplicaProgress {
-    /// Its bytes.
+    /// Encodes the message.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(PROGRESS_LEN + self.synced.len() * PROGRESS_PARTITION_LEN);
         out.put_u8(VERSION);
@@ -341,7 +344,7 @@ impl ReplicaProgress {
         out.freeze()
     }
 
-    /// Reads one.
+    /// Decodes the message.
     pub fn decode(bytes: Bytes) -> Result<Self, MessageError> {
         let mut reader = Reader::open(bytes)?;
         let (broker, broker_epoch, session) = reader.sender()?;
@@ -354,7 +357,7 @@ impl ReplicaProgress {
 }
 
 impl BatchRequest {
-    /// Its bytes.
+    /// Encodes the message.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);
         out.put_u8(VERSION);
@@ -367,7 +370,7 @@ impl BatchRequest {
         out.freeze()
     }
 
-    /// Reads one.
+    /// Decodes the message.
     pub fn decode(bytes: Bytes) -> Result<Self, MessageError> {
         let mut reader = Reader::open(bytes)?;
         let cluster = ClusterId(Uuid::from_u128(reader.u128()?));
@@ -380,12 +383,12 @@ impl BatchRequest {
 }
 
 impl BatchResponse {
-    /// No batch.
+    /// An error response.
     pub fn refused(error: &ReplicaError) -> Self {
         Self { error: error.kafka_code(), batch: Bytes::new() }
     }
 
-    /// Its segments: a header, then the batch as it is.
+    /// Encodes the response as segments: a header, then the batch without a copy.
     pub fn encode(&self) -> Vec<Bytes> {
         let mut head = BytesMut::with_capacity(8);
         head.put_u8(VERSION);
@@ -394,7 +397,7 @@ impl BatchResponse {
         vec![head.freeze(), self.batch.clone()]
     }
 
-    /// Reads one from the joined segments.
+    /// Decodes the concatenated segments.
     pub fn decode(bytes: Bytes) -> Result<Self, MessageError> {
         let mut reader = Reader::open(bytes)?;
         let error = reader.i16()?;
@@ -470,7 +473,7 @@ impl Reader {
         Ok((broker, epoch, SessionTurn { id: self.u64()?, epoch: self.u32()? }))
     }
 
-    /// `least` is the least number of bytes an element takes: the count cannot claim more than could follow.
+    /// Reads a list whose elements take at least `least` bytes each, which bounds its count.
     fn list<T>(
         &mut self,
         field: &'static str,

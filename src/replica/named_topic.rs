@@ -7,7 +7,7 @@ use rookery_raft::image::{MetadataImage, TopicImage};
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// By id in the newer versions of a request, by name in the older ones.
+/// A topic in a request: by id in newer API versions, and by name in older ones.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum NamedTopic {
     /// Up to version 12 of Produce and of Fetch.
@@ -17,12 +17,12 @@ pub enum NamedTopic {
 }
 
 impl NamedTopic {
-    /// What a request has of a topic, where it has both fields and one of them counts.
+    /// Selects the field that the request's version uses.
     pub fn new(by_id: bool, name: &SmolStr, id: Uuid) -> Self {
         if by_id { NamedTopic::Id(TopicId(id)) } else { NamedTopic::Name(name.clone()) }
     }
 
-    /// The topic, if there is one.
+    /// Looks up the topic in the metadata.
     pub fn find<'i>(&self, image: &'i MetadataImage) -> Result<&'i Arc<TopicImage>, ReplicaError> {
         match self {
             NamedTopic::Name(name) => image.topics.by_name(name).ok_or(ReplicaError::UnknownTopicOrPartition),
@@ -31,17 +31,17 @@ impl NamedTopic {
     }
 }
 
-/// A partition of such a topic.
+/// A partition in a request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct NamedPartition {
-    /// Of this topic.
+    /// The topic.
     pub topic: NamedTopic,
-    /// Its number.
+    /// The partition index.
     pub partition: i32,
 }
 
 impl NamedPartition {
-    /// Its id, if there is one.
+    /// Looks up the partition in the metadata.
     pub fn find(&self, image: &MetadataImage) -> Result<TopicIdPartition, ReplicaError> {
         let topic = self.topic.find(image)?;
         topic.partition(self.partition).ok_or(ReplicaError::UnknownTopicOrPartition)?;

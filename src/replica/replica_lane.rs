@@ -1,4 +1,4 @@
-//! Follower brokers' requests, as they come over the connections between nodes.
+//! The peer-port endpoint for the requests of other replicas.
 
 use super::error::ReplicaError;
 use super::follower::fetch_task::{KIND_FETCH, KIND_PROGRESS};
@@ -13,7 +13,7 @@ use crate::peer::{PeerError, PeerIdentity, PeerService, ServiceFuture};
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
 
-/// Answers fetches and progress on the lane `Replication`, once the replicas are there.
+/// Serves the lane `Replication`. It rejects requests until [`open`](Self::open) is called.
 #[derive(Clone, Default)]
 pub struct ReplicaLane {
     manager: Arc<OnceLock<Arc<ReplicaManager>>>,
@@ -25,7 +25,7 @@ impl ReplicaLane {
         self.manager.get()
     }
 
-    /// The replicas are there.
+    /// Starts serving with `manager`. Panics if called twice.
     pub fn open(&self, manager: Arc<ReplicaManager>) {
         assert!(self.manager.set(manager).is_ok(), "replicas are opened once in a node's life");
     }
@@ -41,7 +41,7 @@ impl PeerService for ReplicaLane {
                         Ok((CompactionStates::decode(body, ReplicaFetchRequest::decode)?, consumed))
                     });
                     let response = match (decoded, service) {
-                        // A broker speaks for itself only.
+                        // A broker may fetch only under its own id.
                         (Ok(((request, states), consumed)), Some(service)) if request.broker == from.node_id => {
                             let (response, states) = service.fetch_with(request, states, consumed).await;
                             return Ok(states.encode(response.encode()));
@@ -76,7 +76,8 @@ impl PeerService for ReplicaLane {
         })
     }
 
-    /// What a fetch says goes into its session. Else one that is parked could leave no room for the progress that it waits for.
+    /// A fetch's content moves into its session. If a parked fetch kept its request memory, it
+    /// could block the progress message that it waits for.
     fn keeps_requests(&self) -> bool {
         false
     }

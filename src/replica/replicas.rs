@@ -17,15 +17,16 @@ use std::time::Duration;
 /// A generous time for one fetch and its write.
 const FETCH_TIME: Duration = Duration::from_millis(20);
 
-/// Where the replicas of this broker are found.
+/// A replication stream's access to this broker's replicas and limits.
 pub trait Replicas: Send + Sync {
     /// The replica of a partition, if this broker has one.
     fn replica(&self, id: TopicIdPartition) -> Option<Arc<Partition>>;
-    /// So many bytes of a partition were copied from its leader: for how long it is left alone, because it is throttled.
+    /// Accounts for bytes copied from a leader. Returns how long a throttle pauses the partition.
     fn pause_after_copying(&self, _id: TopicIdPartition, _bytes: usize, _now: Duration) -> Duration {
         Duration::ZERO
     }
-    /// Bytes that there is memory for in each answer, to this broker or from it; never 0. One batch goes through however large it is.
+    /// The memory limit of each replication response to or from this broker; never 0. The first
+    /// batch may exceed it.
     fn answer_bytes_max(&self) -> usize {
         usize::MAX
     }

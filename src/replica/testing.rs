@@ -1,4 +1,4 @@
-//! A broker's replicas over the memory store, driven by metadata: no clock of their own, no answers from a network.
+//! Test support: a broker's replicas on an in-memory store. The test drives metadata and time.
 
 use super::error::ReplicaError;
 use super::follower::fetcher::FetcherConfig;
@@ -61,7 +61,7 @@ pub(crate) fn named(name: &str) -> NamedPartition {
     NamedPartition { topic: NamedTopic::Name(name.into()), partition: 0 }
 }
 
-/// A clock that stands until it is moved.
+/// A clock that only the test advances.
 #[derive(Default)]
 pub(crate) struct TestClock(AtomicU64);
 
@@ -88,12 +88,12 @@ pub(crate) fn open(store: &Arc<MemoryStore>) -> LogDirectory {
     LogDirectory::open(store.clone(), LogConfig::default(), 0).expect("the store opens")
 }
 
-/// A broker that has just started over what is on its disk.
+/// Starts a broker on the contents of `store`.
 pub(crate) fn start(store: &Arc<MemoryStore>) -> Arc<ReplicaManager> {
     start_with_clock(store, Arc::new(TestClock::default()))
 }
 
-/// The same, in its own time.
+/// Like [`start`], with the given clock.
 pub(crate) fn start_with_clock(store: &Arc<MemoryStore>, clock: Arc<impl Clock + 'static>) -> Arc<ReplicaManager> {
     let pool =
         PeerPool::new(identity(ME), AddressBook::new(), PeerConfig::default(), PeerEvents::new(), Arc::new(|| 0.5));
@@ -114,7 +114,7 @@ pub(crate) fn peer(node_id: NodeId) -> PeerIdentity {
     }
 }
 
-/// Brokers that ask each other for batches, and for nothing else.
+/// A network between brokers that carries only batch requests.
 #[derive(Clone, Default)]
 pub(crate) struct Wire(Arc<Mutex<BTreeMap<NodeId, ReplicaLane>>>);
 
@@ -137,7 +137,7 @@ impl Carrier for End {
 }
 
 impl Wire {
-    /// A broker on this wire that keeps no more batches in memory than it must.
+    /// Starts a broker on this network, with a minimal tail cache.
     pub(crate) fn start(&self, node: NodeId, store: &Arc<MemoryStore>, clock: Arc<TestClock>) -> Arc<ReplicaManager> {
         let carrier = Arc::new(End(node, self.clone()));
         let pool = PeerPool::carried_by(identity(node), AddressBook::new(), PeerEvents::new(), carrier);
@@ -150,12 +150,12 @@ impl Wire {
         manager
     }
 
-    /// It can be reached.
+    /// Makes `node` reachable.
     pub(crate) fn join(&self, node: NodeId, lane: ReplicaLane) {
         self.0.lock().insert(node, lane);
     }
 
-    /// It cannot be reached any more.
+    /// Makes `node` unreachable.
     pub(crate) fn cut(&self, node: NodeId) {
         self.0.lock().remove(&node);
     }
@@ -174,7 +174,7 @@ pub(crate) fn start_as(node: NodeId, logs: LogDirectory, clock: Arc<dyn Clock>, 
     ReplicaManager::new(config, logs, clock, pool, 1)
 }
 
-/// The metadata log as its entries come in.
+/// The metadata log, as the image of all its entries.
 pub(crate) struct Log(pub(crate) Arc<MetadataImage>);
 
 impl Log {
@@ -197,13 +197,13 @@ impl Log {
         delta
     }
 
-    /// One entry, and this broker is told of it.
+    /// Appends one entry and publishes it to `manager`.
     pub(crate) fn tell(&mut self, manager: &ReplicaManager, records: &[MetadataRecord]) {
         let delta = self.entry(records);
         manager.on_metadata_update(&delta, &self.0);
     }
 
-    /// This broker is registered, and knows it.
+    /// Registers the broker under `epoch`, both in the metadata and in `manager`.
     pub(crate) fn register(&mut self, manager: &ReplicaManager, epoch: i64) {
         manager.registered(BrokerEpoch(epoch));
         manager.heartbeat_answered(Duration::ZERO);
@@ -232,7 +232,7 @@ pub(crate) fn registration(id: NodeId, epoch: i64) -> MetadataRecord {
     })
 }
 
-/// Partition 0 of a topic that is made.
+/// Partition 0 of a new topic.
 fn partition(replicas: &[NodeId], isr: &[NodeId], leader: NodeId) -> PartitionRegistration {
     PartitionRegistration {
         replicas: replicas.iter().copied().collect(),
@@ -261,17 +261,17 @@ pub(crate) fn topic(name: &str, id: TopicId, leader: NodeId) -> Vec<MetadataReco
     one_partition(name, id, partition(&[ME, OTHER], &[ME, OTHER], leader))
 }
 
-/// A topic of one partition that this broker alone has.
+/// A topic of one partition whose only replica is on this broker.
 pub(crate) fn alone(name: &str, id: TopicId) -> Vec<MetadataRecord> {
     one_partition(name, id, partition(&[ME], &[ME], ME))
 }
 
-/// A topic of one partition of which this broker alone is in sync.
+/// A topic of one partition with two replicas, of which only this broker's is in sync.
 pub(crate) fn alone_of_two(name: &str, id: TopicId) -> Vec<MetadataRecord> {
     one_partition(name, id, partition(&[ME, OTHER], &[ME], ME))
 }
 
-/// The next registration of partition 0 of `TOPIC`: epoch `n` of both kinds.
+/// A change of partition 0 of `TOPIC` to leader epoch and partition epoch `n`.
 pub(crate) fn change(n: i32) -> PartitionChange {
     PartitionChange { leader_epoch: Some(LeaderEpoch(n)), ..PartitionChange::new(TOPIC, 0, PartitionEpoch(n)) }
 }

@@ -1,7 +1,7 @@
-//! How much clients write into each topic at this broker, and read of it: for whoever asks for metrics by topic.
+//! Counts what clients produce and consume on this broker, for per-topic metrics.
 //!
-//! By topic, not by replica: a sum over the replicas that are here would fall when one moves away, and Prometheus takes a counter that falls for one that
-//! began anew. What is counted of a topic stays until the topic is deleted.
+//! The counters belong to topics, not replicas. A sum over the local replicas would drop when one
+//! is reassigned, which Prometheus treats as a counter reset. They last until the topic is deleted.
 //!
 //! The lock is held for arithmetic only, once for each partition of a request that has records.
 
@@ -12,12 +12,12 @@ use rookery_raft::ids::TopicId;
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
 
-/// What went one way since this broker started, in whole batches as they are stored.
+/// The traffic in one direction since this broker started, in whole batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flow {
-    /// With their headers, and compressed as they are.
+    /// The batches' size as stored: compressed, and with headers.
     pub bytes: u64,
-    /// In these batches.
+    /// The number of records in the batches.
     pub records: u64,
 }
 
@@ -28,7 +28,7 @@ impl Flow {
     }
 }
 
-/// One topic's.
+/// The traffic of one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// From producers.
@@ -37,17 +37,17 @@ pub struct Traffic {
     pub sent: Flow,
 }
 
-/// That of every topic that had any.
+/// The traffic of every topic that has had any.
 #[derive(Debug, Default)]
 pub struct TopicTraffic(Mutex<BTreeMap<TopicId, Traffic>>);
 
 impl TopicTraffic {
-    /// A producer's batch was appended.
+    /// Counts a batch that a producer has appended.
     pub fn received(&self, topic: TopicId, batch: &RecordBatchHeader) {
         self.0.lock().entry(topic).or_default().received.count(batch);
     }
 
-    /// A consumer was answered with these batches.
+    /// Counts batches that were sent to a consumer.
     pub fn sent(&self, topic: TopicId, batches: &[Bytes]) {
         let mut flow = Flow::default();
         batches.iter().filter_map(|batch| RecordBatchHeader::parse(batch).ok()).for_each(|batch| flow.count(&batch));
@@ -57,12 +57,12 @@ impl TopicTraffic {
         sent.records += flow.records;
     }
 
-    /// What was counted so far.
+    /// A snapshot of the counters.
     pub fn by_topic(&self) -> BTreeMap<TopicId, Traffic> {
         self.0.lock().clone()
     }
 
-    /// Topics that are gone are counted no more.
+    /// Drops the counters of deleted topics.
     pub fn forget_deleted(&self, image: &MetadataImage) {
         self.0.lock().retain(|topic, _| image.topics.by_id(*topic).is_some());
     }

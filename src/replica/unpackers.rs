@@ -27,7 +27,7 @@ const COST: usize = 2;
 pub(super) const SEATS_MIN: usize = 4;
 const SEATS_MAX: usize = 16;
 
-/// Of one node; cloning shares it.
+/// A node's threads and memory for decompression. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Unpackers {
     free: Arc<Semaphore>,
@@ -43,7 +43,7 @@ impl Default for Unpackers {
 }
 
 impl Unpackers {
-    /// With `bytes` of memory.
+    /// Divides `bytes` of memory into seats.
     pub fn new(bytes: usize) -> Self {
         let seats = available_parallelism().map_or(1, usize::from).clamp(SEATS_MIN, SEATS_MAX);
         Self {

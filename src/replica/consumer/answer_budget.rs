@@ -1,10 +1,10 @@
-//! What answers to consumers may hold: the bytes of records from before they are read until the last of them is written to the
-//! socket.
+//! Bounds the memory of consumers' fetch responses, from before their records are read until they
+//! are written to the socket.
 //!
-//! A record that a consumer is sent stays in memory until that consumer has taken it, whatever the tail cache has let go of
-//! meanwhile. A thousand consumers that read slowly would hold a thousand answers. So every answer takes its bytes from one
-//! budget of the node before it reads, gives back what it did not need, and the rest when it has been written or given up.
-//! A fetch that waits for records holds nothing.
+//! A response keeps its records in memory until the consumer has received them, even if the tail
+//! cache has evicted them. A thousand slow consumers would hold a thousand responses. So each fetch
+//! reserves bytes from one node-wide budget before it reads. It releases the unused part after the
+//! read, and the rest when the response is written or dropped. A parked fetch holds nothing.
 //!
 //! The budget has three pools, so that slow readers of large batches cannot delay other consumers.
 //! A response takes the first pool that accepts it and has capacity. If none has, it waits for all
@@ -31,18 +31,19 @@ pub const LEAST: usize = 1 << 20;
 pub const SMALL: usize = 64 << 10;
 /// The largest batch in the medium pool. The default `max.message.bytes` is just above 1 MiB.
 const MEDIUM_BATCH_MAX: usize = LEAST + (1 << 10);
-/// The part of what is free that one answer may take.
+/// One response may take the free bytes divided by this.
 const SHARE: usize = 16;
-/// Nothing is spared where more than this part of the budget would be in use.
+/// Read-ahead gets nothing if more than the budget divided by this would be in use.
 const SPARED: usize = 4;
 
-/// Whether an answer with so many bytes of its room ends at a batch that does not fit. Else every further partition would have a batch read from the disk, most of
-/// them to find the same; but one that is less than half full goes on, so that a large batch does not keep it so.
+/// Whether a response with `bytes` of its limit `room` should end at a batch that does not fit.
+/// Continuing would read a batch from disk for each further partition, mostly in vain. A response
+/// that is less than half full does continue, so that one large batch cannot keep it small.
 pub(crate) fn is_full(bytes: usize, room: usize) -> bool {
     bytes >= room / 2
 }
 
-/// One for a node; cloning shares it.
+/// A node's memory budget for fetch responses. Clones share it.
 #[derive(Clone, Debug)]
 pub struct AnswerBudget {
     general: Pool,
@@ -51,7 +52,7 @@ pub struct AnswerBudget {
 }
 
 impl AnswerBudget {
-    /// So many bytes.
+    /// Creates a budget of `total` bytes.
     pub fn new(total: usize) -> Self {
         let small = total / 16;
         let medium = 3 * small;
@@ -59,7 +60,7 @@ impl AnswerBudget {
         Self { general: pool(total - medium - small), medium: pool(medium), small: pool(small) }
     }
 
-    /// All of it.
+    /// The size of the budget in bytes.
     pub fn total(&self) -> usize {
         self.general.total() + self.medium.total() + self.small.total()
     }
@@ -98,7 +99,7 @@ impl AnswerBudget {
         }
     }
 
-    /// Takes so many bytes if answers have plenty without them. Never waits, nor goes before one that does.
+    /// Reserves `bytes` only if most of the budget stays free. Never waits or overtakes a waiter.
     pub fn spare(&self, bytes: usize) -> Option<Held> {
         (self.in_use().saturating_add(bytes) <= self.total() / SPARED).then(|| self.general.try_take(bytes))?
     }

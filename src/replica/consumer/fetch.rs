@@ -33,25 +33,25 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a fetch waits, and for how much.
+/// The time and size limits of a fetch.
 #[derive(Debug, Clone, Copy)]
 pub struct FetchBounds {
-    /// Wait for so long, at most, ...
+    /// The longest wait for `min_bytes` (`fetch.max.wait.ms`).
     pub max_wait: Duration,
-    /// ... for so many bytes.
+    /// The response size that ends the wait (`fetch.min.bytes`).
     pub min_bytes: usize,
-    /// Answer with so many at most, but one batch at least.
+    /// The largest response (`fetch.max.bytes`). The first batch may exceed it.
     pub max_bytes: usize,
 }
 
-/// One partition's part of an answer.
+/// One partition's part of a fetch response.
 #[derive(Debug)]
 pub struct PartitionRead {
-    /// Which, and what of it.
+    /// The requested partition and position.
     pub asked: Asked,
-    /// Its id, where the topic is known.
+    /// The partition's id, if its topic is known.
     pub id: Option<TopicIdPartition>,
-    /// What came of it.
+    /// The result of the read.
     pub read: Result<ConsumerRead, ReplicaError>,
 }
 
@@ -80,12 +80,12 @@ impl PartitionResult {
     }
 }
 
-/// What came of a fetch.
+/// The result of a fetch.
 #[derive(Debug)]
 pub struct ConsumerFetchAnswer {
-    /// In the order in which they were read.
+    /// The partitions, in the order in which they were read.
     pub reads: Vec<PartitionRead>,
-    /// To be kept until the records have been sent.
+    /// The memory reservation. Keep it until the records have been sent.
     pub memory: Held,
 }
 
@@ -129,7 +129,7 @@ pub(in crate::replica) struct ConsumerFetches {
 }
 
 impl ConsumerFetches {
-    /// Serve a consumer's fetch, waiting as it asks.
+    /// Serves a consumer's fetch, including its long poll.
     pub async fn serve(
         self: &Arc<Self>,
         fetch: &FetchContext,
@@ -146,7 +146,7 @@ impl ConsumerFetches {
             let room = memory.bytes().min(bounds.max_bytes);
             let all = !self.context.is_heard(self.context.clock.now());
             let asked = fetch.asked(all);
-            // Nothing to wait for, or no room for more than there is already.
+            // True if there is nothing to wait for, or the response is full.
             let mut is_over = asked.is_none();
             let asked = asked.unwrap_or_default();
             let count = asked.len();
@@ -210,7 +210,7 @@ impl ConsumerFetches {
                 clock.stop();
                 return FetchResult { reads, memory };
             };
-            // Who waits holds nothing.
+            // A waiting fetch holds no memory.
             drop((reads, memory));
             let parked = Instant::now();
             timed_out = !fetch.woken_before(clock.deadline(bounds.max_wait)).await;
@@ -218,7 +218,7 @@ impl ConsumerFetches {
         }
     }
 
-    /// Behind what an answer with so much room has from the disk.
+    /// Reads ahead in each partition that was served from disk. `room` is the response's limit.
     fn read_ahead(&self, reads: &[PartitionResult], room: usize) {
         let served = reads.iter().filter_map(|of| {
             let found = of.read().filter(|found| found.size > 0)?;
@@ -292,7 +292,7 @@ impl ConsumerFetches {
                 let read = &result.read;
                 let is_cut = read.size == 0 && fetch.offset < result.upper_bound() && left < fetch.max_bytes;
                 if incremental && is_cut && !nothing_yet {
-                    break; // the answer is full: the others come first in the next
+                    break; // the response is full; the other partitions come first in the next
                 }
                 left = if is_cut && answer_budget::is_full(room - left, room) {
                     0

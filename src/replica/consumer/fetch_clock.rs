@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Reading and waiting. Kept, since fetches are many: each only adds its two numbers.
+/// Read time and wait time. The handles are cached to avoid a registry lookup per fetch.
 static SECONDS: LazyLock<[Histogram; 2]> = LazyLock::new(|| {
     [metrics::histogram!("rookery_fetch_read_seconds"), metrics::histogram!("rookery_fetch_wait_seconds")]
 });
@@ -13,14 +13,13 @@ static SECONDS: LazyLock<[Histogram; 2]> = LazyLock::new(|| {
 /// Longer than any `fetch.max.wait.ms`, and short enough to add to an instant.
 const FOREVER: Duration = Duration::from_millis(1 << 32);
 
-/// Runs from a fetch until its records are there.
+/// Times one fetch, from its arrival until its response is ready.
 pub struct FetchClock {
     began: Instant,
     waited: Duration,
 }
 
 impl FetchClock {
-    /// From now on.
     pub fn start() -> Self {
         Self { began: Instant::now(), waited: Duration::ZERO }
     }
@@ -30,12 +29,12 @@ impl FetchClock {
         self.began + max_wait.min(FOREVER)
     }
 
-    /// Since `parked` there was nothing to read yet.
+    /// Counts the time since `parked` as waiting.
     pub fn waited_since(&mut self, parked: Instant) {
         self.waited += parked.elapsed();
     }
 
-    /// The records are there, or the time is up.
+    /// Records both times in the metrics.
     pub fn stop(&self) {
         let [read, wait] = &*SECONDS;
         read.record(self.began.elapsed().saturating_sub(self.waited).as_secs_f64());

@@ -1,21 +1,21 @@
 //! Consumers' incremental fetch sessions (KIP-227): no I/O, no clock, no randomness of its own.
 //!
-//! A consumer that fetches many partitions names them once; afterwards a request names only what changed, and an answer
-//! holds only partitions with news. The cache is a saving, never a promise: a session may be evicted at any time, and
-//! the client then opens another.
+//! A consumer that fetches many partitions names them once; afterwards a request names only what
+//! changed, and a response contains only partitions that changed. The cache is only an
+//! optimization: a session may be evicted at any time, and the client then opens another.
 //!
 //! | request | session id, epoch | effect |
 //! |---|---|---|
 //! | sessionless | any, -1 | full fetch; a named session is closed |
-//! | full | any, 0 | a named session is closed, a new one opened if there is room |
+//! | full | any, 0 | a named session is closed, a new one opened if the cache has capacity |
 //! | incremental | id, next epoch | the session's partitions, after additions and removals |
 //!
 //! A session names its topics either by name or by id (KIP-516), as the request that opened it did.
 //! A client that switches must open a new one, because a response has only one of the two fields.
 //!
-//! A new session needs a free slot, or evicts one that was unused for `idle_min`, or a smaller one
-//! older than that. This is Kafka's rule without privileged sessions: followers have their own, in
-//! [`crate::replica::leader::replica_session`].
+//! A new session needs a free slot, or evicts one that was unused for `idle_min`, or else one with
+//! fewer partitions. This resembles Kafka's rule, without privileged sessions: followers have their
+//! own, in [`crate::replica::leader::replica_session`].
 //!
 //! # Which partitions a fetch reads
 //!
@@ -27,20 +27,23 @@
 //! * it is watched, and the client has its current offsets, got no error last, and has read up to
 //!   the high watermark or, with `read_committed`, the last stable offset.
 //!
-//! One kind of change has no event: a leader's standing ends by time. While the caller cannot rule that out it asks for all partitions.
+//! One kind of change has no event: a leader's lease expires. While the caller cannot rule that
+//! out, it reads all partitions.
 //!
-//! Partitions that returned records go behind the others in the queue, so that under a byte limit all take turns.
+//! Partitions that returned records go behind the others in the queue, so that under a byte limit
+//! all take turns.
 //!
-//! One fetch of a session counts at a time: the latest ([`FetchContext`] has its turn). One that was overtaken, on a connection that is gone,
-//! changes nothing any more.
+//! Only a session's latest fetch can change it; each [`FetchContext`] is numbered. An earlier
+//! fetch, left over from a closed connection, has no effect.
 //!
 //! Lock order: the cache (held by the caller) → a session's partitions → [`super::readers`]. Each
 //! lock is held only for map operations.
 //!
 //! # Bounds
 //!
-//! All sessions together remember as many partitions as their part of the memory holds. One that would go beyond is closed, or not opened unless those that are idle make room;
-//! its client fetches without.
+//! The cache's memory limits the total number of partitions in all sessions. A session that grows
+//! beyond the limit is closed. A new one that does not fit, even after idle sessions are evicted,
+//! is not opened, and its client fetches without a session.
 
 use super::readers::{News, Seen, Watch};
 use crate::planted::planted;
@@ -61,43 +64,43 @@ pub const FINAL_EPOCH: i32 = -1;
 /// The epoch of a fetch that opens a session.
 pub const INITIAL_EPOCH: i32 = 0;
 
-/// What it costs to remember a partition.
+/// The estimated memory per cached partition.
 const PARTITION_BYTES: usize = 300;
 
-/// What a consumer asks of one partition.
+/// A consumer's request for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConsumerFetch {
-    /// From here on.
+    /// The fetch offset.
     pub offset: i64,
     /// The leader epoch the consumer knows, -1 for none.
     pub current_leader_epoch: i32,
     /// The epoch of the last record it has, -1 for none.
     pub last_fetched_epoch: i32,
-    /// At most this much, except for the first batch.
+    /// The partition's byte limit, which the first batch of a response may exceed.
     pub max_bytes: usize,
 }
 
-/// The parts of an answer that decide whether an incremental fetch mentions the partition.
+/// The parts of a read that decide whether an incremental response includes the partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchNews {
-    /// The high watermark in the answer.
+    /// The high watermark in the response.
     pub high_watermark: i64,
-    /// The log start in the answer.
+    /// The log start offset in the response.
     pub log_start: i64,
-    /// Whether records come along.
+    /// Whether the read returned records.
     pub has_records: bool,
-    /// Whether there is something that must always be said: an error, a divergence, a preferred replica.
+    /// Whether there is an error, a divergence or a preferred replica, which is always reported.
     pub must_say: bool,
 }
 
 /// A partition to read.
 #[derive(Debug, Clone)]
 pub struct Asked {
-    /// Its place in the session.
+    /// The partition's key within the session.
     pub slot: usize,
-    /// As the client names it.
+    /// The partition as the request names it.
     pub name: NamedPartition,
-    /// What the client wants of it.
+    /// The requested position and limit.
     pub fetch: ConsumerFetch,
 }
 
@@ -107,20 +110,20 @@ struct Cached {
     fetch: ConsumerFetch,
     /// The high watermark, last stable offset and log start that the client knows.
     told: Option<[i64; 3]>,
-    /// In the queue; one that left it by the last answer stands there until the next look.
+    /// Whether it belongs in the queue. After this is cleared, `clear_queue` removes its slot.
     queued: bool,
-    /// Records of it were in the last answer.
+    /// Whether the last response had records of this partition.
     served: bool,
-    /// Its next news mark it, or have done so.
+    /// Marks the partition at its next change, or has already done so.
     watch: Option<Watch>,
 }
 
 #[derive(Debug, Default)]
 struct Partitions {
-    /// Of the latest fetch.
+    /// The number of the latest fetch.
     turn: u64,
     isolation: IsolationLevel,
-    /// By slot; none is given twice.
+    /// By slot. Slots are never reused.
     cached: BTreeMap<usize, Cached>,
     next_slot: usize,
     slots: HashMap<NamedPartition, usize>,
@@ -150,12 +153,13 @@ impl Partitions {
         }
     }
 
-    /// Takes out of the queue who has left it by the last answer: before anybody enters it again.
+    /// Removes the slots that the last response has dequeued. Call this before `enqueue`, or a slot
+    /// could appear twice.
     fn clear_queue(&mut self) {
         self.queue.retain(|slot| self.cached.get(slot).is_some_and(|cached| cached.queued));
     }
 
-    /// A mark may be that of a partition that was forgotten meanwhile.
+    /// Ignores unknown slots, because a marked partition may have left the session since.
     fn enqueue(&mut self, slot: usize) {
         if let Some(cached) = self.cached.get_mut(&slot)
             && !std::mem::replace(&mut cached.queued, true)
@@ -191,7 +195,8 @@ struct Session {
 }
 
 impl Session {
-    /// The next fetch of this session, which names these partitions and forgets those; and how many are left.
+    /// Begins the session's next fetch, with its additions and removals. Also returns the number of
+    /// partitions in the session.
     fn turn(
         self: &Arc<Self>,
         (session_id, incremental): (i32, bool),
@@ -212,7 +217,7 @@ impl Session {
         };
         let left = partitions.cached.len();
         drop(partitions);
-        // One that is overtaken has nothing to wait for.
+        // End the long poll of an earlier fetch.
         self.news.wake();
         (context, left)
     }
@@ -221,9 +226,9 @@ impl Session {
 /// How one request is to be served.
 #[derive(Debug)]
 pub struct FetchContext {
-    /// For the answer's header; 0 is no session.
+    /// The session id for the response; 0 means no session.
     pub session_id: i32,
-    /// Only partitions with news belong into the answer.
+    /// Whether the response omits unchanged partitions.
     pub incremental: bool,
     turn: u64,
     session: Arc<Session>,
@@ -268,8 +273,8 @@ impl FetchContext {
         }
     }
 
-    /// What to read now, in this order; with `all`, also what has no news as far as is known. `None` where there is nothing to wait for:
-    /// no partition at all, or another fetch of this session has begun.
+    /// The partitions to read now, in order. `all` includes those with no known change. Returns
+    /// `None` if the fetch must not wait: it has no partitions, or a later fetch has begun.
     pub fn asked(&self, all: bool) -> Option<Vec<Asked>> {
         let mut partitions = self.session.partitions.lock();
         if partitions.turn != self.turn || partitions.cached.is_empty() {
@@ -287,7 +292,7 @@ impl FetchContext {
         Some(asked)
     }
 
-    /// Have the next news of partitions that were read mark them.
+    /// Watches the partitions that were read, so that their next change marks them.
     pub fn watch<'s>(&self, read: impl Iterator<Item = (usize, &'s Seen)>) {
         let mut partitions = self.session.partitions.lock();
         if partitions.turn != self.turn {
@@ -301,7 +306,7 @@ impl FetchContext {
         }
     }
 
-    /// Completes when a partition that is watched may have news.
+    /// Completes when a watched partition may have changed.
     pub async fn woken(&self) {
         self.session.news.woken().await;
     }
@@ -311,12 +316,12 @@ impl FetchContext {
         self.session.news.woken_before(deadline)
     }
 
-    /// Whether later fetches go on where this one ends.
+    /// Whether the fetch has a session that outlives it.
     pub fn is_kept(&self) -> bool {
         self.session_id != 0
     }
 
-    /// This is what was read of a partition: whether the answer mentions it. From then on the client knows it.
+    /// Returns whether the response must include a partition's read, and records it as sent.
     pub fn must_mention(&self, slot: usize, news: FetchNews) -> bool {
         self.must_mention_isolated(slot, news, news.high_watermark)
     }
@@ -333,7 +338,7 @@ impl FetchContext {
         let end = partitions.isolation.upper_bound(news.high_watermark, last_stable_offset);
         let Some(cached) = partitions.cached.get_mut(&slot) else { return true };
         let known = cached.told;
-        // After an error the client is told anew once there is none.
+        // After an error, the next successful read is reported even if its offsets are unchanged.
         cached.told = (!news.must_say).then_some([news.high_watermark, last_stable_offset, news.log_start]);
         cached.served = news.has_records;
         let is_at_end = !news.must_say && cached.fetch.offset >= end;
@@ -371,8 +376,8 @@ pub struct FetchSessionCache {
 }
 
 impl FetchSessionCache {
-    /// At most `slots` sessions (`max.incremental.fetch.session.cache.slots`, 1000) in so many `bytes`; one used within `idle_min` (120 s)
-    /// is safe from eviction by another.
+    /// Creates a cache of at most `slots` sessions (`max.incremental.fetch.session.cache.slots`)
+    /// and `bytes` of memory. Only a larger session can evict one that was used within `idle_min`.
     pub fn new(slots: usize, bytes: usize, idle_min: Duration) -> Self {
         Self { sessions: BTreeMap::new(), slots, partitions_max: bytes / PARTITION_BYTES, idle_min }
     }
@@ -387,7 +392,7 @@ impl FetchSessionCache {
         self.sessions.is_empty()
     }
 
-    /// Resolves a request. `fresh_id` is asked for ids until one is positive and unused.
+    /// Opens, resumes or closes a request's session. Calls `fresh_id` until an id is unused.
     pub fn begin(
         &mut self,
         turn: (i32, i32),
@@ -440,7 +445,7 @@ impl FetchSessionCache {
         let (mut context, size) = slot.session.turn((session_id, true), fetches, forgotten);
         let has_grown = size > std::mem::replace(&mut slot.size, size);
         if size == 0 {
-            // Nothing is left to remember: the client is told so by session id 0.
+            // The session is empty. Session id 0 informs the client that it is closed.
             self.sessions.remove(&session_id);
             (context.session_id, context.incremental) = (0, false);
         } else if has_grown && self.partitions() > self.partitions_max {
@@ -450,17 +455,17 @@ impl FetchSessionCache {
         Ok(context)
     }
 
-    /// Of all sessions.
+    /// The number of partitions in all sessions.
     fn partitions(&self) -> usize {
         self.sessions.values().map(|slot| slot.size).sum()
     }
 
-    /// The id of a session that may be opened now.
+    /// Frees capacity for a session of `size` partitions and returns its id, if it may be opened.
     fn room_for(&mut self, size: usize, now: Duration, mut fresh_id: impl FnMut() -> i32) -> Option<i32> {
         if size == 0 || !self.make_room(size, now) {
             return None;
         }
-        // Bounded: with a thousand sessions a random positive id is taken once in two million draws.
+        // With a thousand sessions, a random id collides once in two million draws.
         (0..64).map(|_| fresh_id() & i32::MAX).find(|id| *id > 0 && !self.sessions.contains_key(id))
     }
 
@@ -533,11 +538,11 @@ mod tests {
         names.collect()
     }
 
-    /// Reads partitions of one high watermark, which call by themselves from then on.
+    /// Fake partitions, by slot. Each one is watched after it is read.
     struct World(BTreeMap<usize, Arc<Readers>>);
 
     impl World {
-        /// The slots in the order of the names given.
+        /// Returns each slot that was read, and whether the response includes it.
         fn read(&mut self, context: &FetchContext, high_watermark: i64) -> Vec<(usize, bool)> {
             let asked = context.asked(false).expect("the latest");
             let seen: Vec<_> =
@@ -597,7 +602,7 @@ mod tests {
         assert_eq!(asked.iter().map(|asked| asked.fetch.offset).collect::<Vec<_>>(), [7]);
     }
 
-    /// Each fetch named other partitions and forgot none: one client could fill a broker's memory.
+    /// Otherwise one client could fill the broker's memory by adding partitions in every fetch.
     #[test]
     fn sessions_remember_no_more_partitions_than_there_is_room_for() {
         let mut cache = cache(2);
@@ -612,7 +617,7 @@ mod tests {
         let again = cache.begin((5, INITIAL_EPOCH), many(0..PARTITIONS_MAX + 1), &[], Duration::ZERO, || 6);
         assert_eq!((again.expect("it is served").session_id, cache.len()), (0, 0));
 
-        // Clients that broke down leave their sessions behind: once those are idle they give way.
+        // Crashed clients leave their sessions behind. Those are evicted once they are idle.
         cache.begin((0, INITIAL_EPOCH), many(0..PARTITIONS_MAX), &[], Duration::ZERO, || 7).expect("full");
         assert_eq!(open_at(&mut cache, 8, &["a"], 120).session_id, 0);
         assert_eq!((open_at(&mut cache, 8, &["a"], 121).session_id, cache.len()), (8, 1));
@@ -629,7 +634,7 @@ mod tests {
         assert_eq!(names(&second.asked(false).unwrap()), ["b", "c", "a"]);
     }
 
-    /// A client that broke its connection off and went on with its session: what the earlier fetch still finds must not pass for told.
+    /// A client reconnects within its session. What its earlier fetch reads must not count as sent.
     #[test]
     fn an_overtaken_fetch_changes_nothing() {
         let mut cache = cache(1);

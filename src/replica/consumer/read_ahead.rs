@@ -1,12 +1,15 @@
-//! Reads for consumers who catch up, begun before they ask: the disk works while an answer is sent, taken apart, and followed by the next fetch.
+//! Prefetches records for consumers that are catching up, so that the disk works while a response
+//! is being sent and processed.
 //!
-//! Whoever was given records from the disk will want those behind them. So as much as one fetch takes of that partition is read, and kept here: not in the tail cache, whose
-//! readers lose nothing, but in room that the [answers' budget](super::answer_budget) can spare. Where it has none, nothing is read ahead.
+//! A consumer that was served from disk will request the following records next, so one fetch's
+//! worth of them is read ahead. They use spare capacity of the [response
+//! budget](super::answer_budget), so they evict nothing from the tail cache. Without spare capacity
+//! there is no read-ahead.
 //!
-//! | a read ahead | becomes | when |
+//! | state | becomes | when |
 //! |---|---|---|
 //! | planned | done | its job reads it, or a blocking read that needs it does so first |
-//! | planned, done | gone | an answer has been given from its place, it was too little for a fetch, or nobody has come for [`KEPT`] |
+//! | planned, done | removed | a response has used it, it is too short for a fetch, or it stays unused for [`KEPT`] |
 //!
 //! The read-aheads of one response form a job, which starts before the response is written. A fetch
 //! that arrives early awaits the job and takes no thread. One task expires all read-aheads, and it
@@ -14,13 +17,15 @@
 //!
 //! # Why it is never stale
 //!
-//! It is of records below the high watermark, and its [`Place`] names the leader epoch in which they were. A leader's log does not change there. Who finds it has checked, as for
-//! any read, that the offset is still in the log, and checks afterwards that the replica still leads in that epoch. An error is not kept: whoever comes reads again, and is told.
+//! A read-ahead has only records below the high watermark, and its [`Place`] includes the leader
+//! epoch. Within that epoch, those records do not change. As for any read, the fetch first checks
+//! that the offset is still in the log, and afterwards that the leader epoch is unchanged. Errors
+//! are not cached: the fetch reads again and gets the error itself.
 //!
 //! Compaction is the exception. An old record may have lost its tombstone or its aborted index
 //! entry, so a read-ahead is used only if neither the cleaner nor that index has changed the log.
 //!
-//! One lock guards the table, for a glance; never during a read.
+//! One lock guards the table. It is never held during a read.
 
 use super::answer_budget::AnswerBudget;
 use crate::memory::Held;
@@ -34,7 +39,7 @@ use std::time::Duration;
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
-/// A consumer who takes longer over an answer is not held up by the disk.
+/// How long an unused read-ahead is kept. For a slower consumer, the disk is not the bottleneck.
 pub const KEPT: Duration = Duration::from_secs(2);
 
 /// Where a read begins.
@@ -44,34 +49,34 @@ pub struct Place {
     pub id: TopicIdPartition,
     /// The leader epoch of the read.
     pub leader_epoch: LeaderEpoch,
-    /// The offset asked for.
+    /// The fetch offset.
     pub offset: i64,
 }
 
-/// Records that did not come from the tail.
+/// Describes a read that missed the tail cache.
 #[derive(Debug, Clone, Copy)]
 pub struct FromDisk {
-    /// Where they were asked for.
+    /// Where the read began.
     pub place: Place,
-    /// Where the next fetch will ask.
+    /// The expected offset of the next fetch.
     pub next_offset: i64,
     /// The upper bound of the read: for `read_committed`, the last stable offset.
     pub high_watermark: i64,
 }
 
-/// A part of an answer that is being given, and what its consumer will take next.
+/// A partition's part of a response, from which the next read is predicted.
 pub struct Served {
-    /// The part.
+    /// The read that was served.
     pub read: FromDisk,
-    /// Of its partition.
+    /// The partition's log.
     pub log: Arc<PartitionLog>,
-    /// Its bytes.
+    /// The bytes served.
     pub size: usize,
-    /// What one fetch takes of that partition.
+    /// The fetch's byte limit for this partition.
     pub max_bytes: usize,
 }
 
-/// Of one broker.
+/// All read-aheads of one broker.
 #[derive(Default)]
 pub struct ReadAhead {
     table: Arc<Mutex<Table>>,
@@ -143,7 +148,8 @@ impl Ahead {
 }
 
 impl ReadAhead {
-    /// What was read ahead from that place, within the limit; else, with `may_block`, what the log has. With `may_block`: **blocks.**
+    /// Returns the records that were read ahead at `place`, up to `limit`. With `may_block`, it
+    /// falls back to the log and **blocks.**
     pub fn read(
         &self,
         (place, log): (Place, &PartitionLog),
@@ -197,7 +203,8 @@ impl ReadAhead {
             .then_some(ahead)
     }
 
-    /// An answer is given: forgets what it has taken, and begins to read what follows, as far as that is on the disk too. Must be called inside a tokio runtime.
+    /// Removes the read-aheads that a response has used, and starts reading the following records
+    /// if they are not cached. Must be called inside a tokio runtime.
     pub fn go_on(&self, served: impl Iterator<Item = Served>, budget: &AnswerBudget) {
         let mut served = served.peekable();
         if served.peek().is_none() {
@@ -220,7 +227,7 @@ impl ReadAhead {
         }
     }
 
-    /// Whether there was one.
+    /// Removes the read-ahead at `place`. Returns whether there was one.
     pub fn forget(&self, place: Place) -> bool {
         // Its buffers are freed after the lock is released.
         let removed = self.table.lock().reads.remove(&place);

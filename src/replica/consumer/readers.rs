@@ -1,21 +1,21 @@
-//! Who reads a partition, and how a reader hears that there is something new: records below the high watermark, another leader epoch,
-//! the end of a leadership. (A log start that moved is told with the next of these.)
+//! Notifies fetches when a partition changes: its high watermark advances, its leader epoch
+//! changes, or its leadership ends. A new log start is reported with the next of these.
 //!
-//! A consumer may follow ten thousand partitions of which three have news. A fetch that went round all of them would cost
-//! the same each time, so it is the other way round: a partition has a list of its [`Readers`], and marks itself in the [`News`]
-//! of each; a waiting fetch is woken by the first mark. A mark ends the watch: who reads the partition again watches anew, and
-//! one that is gone and will never read again costs nothing from the second time on.
+//! A consumer may fetch ten thousand partitions of which only three change, so a fetch must not
+//! poll them all. Instead each partition has a list of [`Readers`], and marks itself in the
+//! [`News`] of each. The first mark wakes a waiting fetch. A watch fires once and is renewed by the
+//! next read, so a consumer that has left costs only one notification.
 //!
-//! # Nothing is missed
+//! # No lost wake-ups
 //!
-//! Whoever changes what a reader would see calls [`Readers::tell`] **after** the change. Whoever reads calls [`Readers::look`]
-//! **before** the read, and [`Seen::watch`] after it. A read that missed a change has looked before the change was told; so either the
-//! telling comes after the watch and finds it in the list, or before, and then the watch finds that more was told than it has seen
-//! and marks at once. Marks are taken before the partitions are read ([`News::take`]), so that one which comes during a read stays for the
-//! next look.
+//! A writer calls [`Readers::tell`] **after** its change. A reader calls [`Readers::look`]
+//! **before** its read, and [`Seen::watch`] after it. If a read misses a change, its `look`
+//! preceded the `tell`. Then either `tell` follows `watch` and finds the reader in the list, or it
+//! precedes `watch`, which sees a higher change counter and marks at once. A fetch takes its marks
+//! before it reads ([`News::take`]), so a mark set during a read remains for the next round.
 //!
-//! Locks: a partition's list, then a reader's marks; each held for map operations, with nothing taken inside but the second in the first.
-//! So they may be taken under any other.
+//! Lock order: a partition's list, then a reader's marks. Both are held only for map operations and
+//! enclose no other lock, so they may be taken under any other.
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,19 +30,19 @@ pub struct Readers(Mutex<List>);
 
 #[derive(Debug, Default)]
 struct List {
-    /// How often they were told; a watch is from after one telling and before the next.
+    /// The change counter. A watch is valid for one value of it.
     told: u64,
     next: u64,
     watching: BTreeMap<u64, (Arc<News>, usize)>,
 }
 
 impl Readers {
-    /// Before a read: what a later [`Seen::watch`] goes on from.
+    /// Captures the change counter before a read, for a later [`Seen::watch`].
     pub fn look(self: &Arc<Self>) -> Seen {
         Seen { readers: Arc::clone(self), told: self.0.lock().told }
     }
 
-    /// Something that readers see has changed.
+    /// Marks the partition for all watching readers, and ends their watches.
     pub fn tell(&self) {
         let mut list = self.0.lock();
         list.told += 1;
@@ -51,13 +51,13 @@ impl Readers {
         watching.into_values().for_each(|(news, slot)| news.mark(slot));
     }
 
-    /// How many watch.
+    /// The number of active watches.
     pub(crate) fn watching(&self) -> usize {
         self.0.lock().watching.len()
     }
 }
 
-/// A partition as it was at a [`look`](Readers::look).
+/// A partition's change counter, captured by [`Readers::look`].
 #[derive(Debug, Clone)]
 pub struct Seen {
     readers: Arc<Readers>,
@@ -65,7 +65,8 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// The next news of the partition mark `slot`; at once, and without a watch, if there were any since the look.
+    /// Makes the partition's next change mark `slot`. If it has already changed, marks the slot now
+    /// and returns `None`.
     pub fn watch(&self, news: &Arc<News>, slot: usize) -> Option<Watch> {
         let mut list = self.readers.0.lock();
         if list.told != self.told {
@@ -80,7 +81,7 @@ impl Seen {
     }
 }
 
-/// A place in a partition's list, until there are news or it is dropped.
+/// An entry in a partition's list of readers. It ends at the next change, or when dropped.
 #[derive(Debug)]
 pub struct Watch {
     readers: Arc<Readers>,
@@ -89,7 +90,8 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Whether it still stood at that look, in the list of the same partition. (Another one of its name may have taken its place.)
+    /// Whether this watch was still active when `seen` was captured, and on the same partition: a
+    /// recreated topic has new partitions with the same name.
     pub fn stood_at(&self, seen: &Seen) -> bool {
         Arc::ptr_eq(&self.readers, &seen.readers) && self.told == seen.told
     }
@@ -101,7 +103,7 @@ impl Drop for Watch {
     }
 }
 
-/// Which of a reader's partitions have news, each by the slot that the reader gave it.
+/// A reader's changed partitions, identified by the slots that it gave them.
 #[derive(Debug, Default)]
 pub struct News {
     marked: Mutex<BTreeSet<usize>>,
@@ -123,10 +125,10 @@ impl News {
         std::mem::take(&mut self.marked.lock())
     }
 
-    /// Completes once there is a mark that nobody has taken, for all who wait.
+    /// Completes once a mark is pending. A mark wakes all waiters.
     pub async fn woken(&self) {
         let mut wake = std::pin::pin!(self.wake.notified());
-        // From here on it hears of marks, so none comes between the look and the wait.
+        // Register first, so that no mark is lost between the check and the wait.
         wake.as_mut().enable();
         if self.marked.lock().is_empty() {
             wake.await;
@@ -149,7 +151,7 @@ impl News {
         is_woken
     }
 
-    /// Lets all who wait look again.
+    /// Wakes all waiters without setting a mark.
     pub fn wake(&self) {
         self.wake.notify_waiters();
     }
@@ -208,8 +210,8 @@ mod tests {
         assert!(watch.stood_at(&readers.look()) && !watch.stood_at(&seen));
     }
 
-    /// One thread moves a number on and tells; another reads it, and waits for a mark where it is not the last. A mark that was missed
-    /// would leave it waiting for good.
+    /// One thread increments a number and notifies. The other waits for a mark until it reads the
+    /// last value, so a lost mark would hang it.
     #[test]
     fn a_reader_and_a_writer_never_miss_each_other() {
         const LAST: u32 = 20;

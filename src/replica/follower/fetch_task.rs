@@ -1,18 +1,20 @@
-//! Runs one [`Fetcher`]: sends its requests to its source broker and brings the answers into the logs.
+//! Runs one [`Fetcher`]: sends its requests to the leader and applies the responses to the logs.
 //!
-//! The fetcher's lock is held for arithmetic only. The task owns the connection to the leader: one fetch in flight, and
-//! progress messages beside it. Answers are applied in the task, one partition after the other; what reads the disk
-//! (truncation, a moved log start) runs on a blocking thread and the task waits for it, and for a log start to be written, which is rare. It also
-//! waits until the batches of partitions that are catching up are on disk (see
-//! [`crate::replica::leader::replica_service`]). If the stream is dropped meanwhile, that work
-//! completes while the next stream runs; `follower_ops` explains why that is safe.
+//! The task owns the connection, with one fetch and one progress message in flight at most. It
+//! never holds the fetcher's lock during I/O. It applies a response one partition at a time. Work
+//! that reads the disk (a truncation, a new log start) runs on a blocking thread while the task
+//! waits. Before the next fetch, the task also waits until a new log start, which is rare, and the
+//! batches of catching-up partitions are on disk (see [`crate::replica::leader::replica_service`]).
+//! If the stream is dropped meanwhile, that work completes while the next stream runs;
+//! `follower_ops` explains why that is safe.
 //!
 //! **Stalls.** A fetch that fails as a whole is a stall of the stream. A partition that the leader
 //! refuses, or whose response cannot be applied, is stalled until it gets records or is up to date.
 //!
-//! **One message for two.** After records have come, the leader has to hear two things: that they are synced, and what is wanted next. Where the disk is quick the next fetch
-//! waits for it ([`SYNC_WAIT`] at most) and says both, which saves a progress message and its answer, and a tenth of the CPU under a load of single records.
-//! Where it is not, the fetch goes ahead, and network and disks work side by side.
+//! **One message instead of two.** After receiving records, the follower must report that it has
+//! synced them, and request the next ones. The next fetch waits up to `SYNC_WAIT` for the sync, so
+//! that it can do both. This saves a progress round trip, and a tenth of the CPU under a load of
+//! single records. With a slower disk the fetch goes first, and network and disks work in parallel.
 //!
 //! **One thread.** In a server, the task runs on a thread together with its connection, and commits
 //! small responses itself. A record then costs one wake-up, one read, one commit and one write. If
@@ -47,13 +49,14 @@ use tokio::task::JoinHandle;
 pub const KIND_FETCH: u16 = 1;
 /// The kind of a follower's progress on the lane `Replication`.
 pub const KIND_PROGRESS: u16 = 2;
-/// Beyond the time that the leader may park a fetch: then the leader is taken for gone.
+/// The timeout of a request, in addition to the time for which the leader may park it.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// The next fetch waits so long for the sync of what the last one brought.
+/// How long the next fetch waits for the previous response's records to be synced.
 const SYNC_WAIT: Duration = Duration::from_millis(1);
 
-/// How often a partition that holds, or is saving its tail, compares its log with the leader's.
+/// How often a diverged replica that is on hold, or is saving its tail, compares its log with the
+/// leader's.
 const DIVERGED_PAUSE: Duration = Duration::from_secs(30);
 
 /// What all fetch tasks of a broker share.
@@ -63,9 +66,9 @@ pub struct FetchSurroundings {
     pub pool: PeerPool,
     /// This broker's replicas.
     pub replicas: Arc<dyn Replicas>,
-    /// Time.
+    /// The clock for backoffs and throttling.
     pub clock: Arc<dyn Clock>,
-    /// Bounds and pauses.
+    /// Size limits and backoffs.
     pub config: FetcherConfig,
 }
 
@@ -80,7 +83,7 @@ pub struct FetchTask {
 }
 
 impl FetchTask {
-    /// Begins to fetch from `source` as this broker in its present registration.
+    /// Starts fetching from `source` under the given broker epoch.
     pub fn start(
         source: NodeId,
         (cluster, node, broker_epoch): (ClusterId, NodeId, BrokerEpoch),
@@ -98,7 +101,7 @@ impl FetchTask {
         FetchTask { source, stalls, fetcher, wake, clock, task: runtime.spawn(stream.run()) }
     }
 
-    /// Whether the stream is over though nobody ended it: it panicked.
+    /// Whether the task has ended, which before a drop means that it panicked.
     pub fn is_broken(&self) -> bool {
         self.task.is_finished()
     }
@@ -108,7 +111,7 @@ impl FetchTask {
         self.fetcher.lock().has_room(id)
     }
 
-    /// Follow a partition in a term.
+    /// Starts following a partition in `leader_epoch`.
     pub fn follow(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, position: FetchPosition, has_room: bool) {
         let mut fetcher = self.fetcher.lock();
         fetcher.start(id, leader_epoch, position);
@@ -135,7 +138,7 @@ impl FetchTask {
         self.wake.notify_one();
     }
 
-    /// Follow it no more; whether nothing is left to follow.
+    /// Stops following a partition. Returns whether the stream has none left.
     pub fn leave(&self, id: TopicIdPartition) -> bool {
         self.stalls.clear(replication(self.source, id));
         let mut fetcher = self.fetcher.lock();
@@ -144,13 +147,13 @@ impl FetchTask {
         fetcher.is_empty()
     }
 
-    /// Whoever rests because it was throttled goes on.
+    /// Resumes all throttled partitions.
     pub fn release_held(&self) {
         self.fetcher.lock().release_held(self.clock.now());
         self.wake.notify_one();
     }
 
-    /// Records are on disk.
+    /// Reports that the partition's records below `synced` are on disk.
     pub fn synced(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64) {
         self.fetcher.lock().synced(id, leader_epoch, synced);
         self.wake.notify_one();
@@ -272,7 +275,7 @@ impl Stream {
         }
     }
 
-    /// The message, if it has to be said again.
+    /// Sends a progress message, and returns it if it must be repeated.
     async fn progress(&self, message: ReplicaProgress) -> Option<ReplicaProgress> {
         let body = vec![message.encode()];
         let sent = self.surroundings.pool.call(self.source, Lane::Replication, KIND_PROGRESS, body, ANSWER_MAX).await;
@@ -301,17 +304,18 @@ impl Stream {
         } else {
             apply_all.await;
         }
-        // One commit, or a few, takes all of them; of a log that fails nothing is said.
+        // These writes share one or a few commits. Errors are ignored, because a failed log reports
+        // no position.
         for written in writing {
             let _failed = written.await;
         }
         if awaits_sync {
-            // Whatever else there is to tell ends it, too.
+            // Any other wake-up also ends the wait.
             let _is_slow = tokio::time::timeout(SYNC_WAIT, self.wake.notified()).await;
         }
     }
 
-    /// What is to be on disk before the next fetch, if something is.
+    /// Applies one event. Returns the write, if any, that must complete before the next fetch.
     async fn apply(
         &self,
         event: FetchEvent,
@@ -339,7 +343,8 @@ impl Stream {
             FetchEvent::Records { asked, batches, high_watermark, log_start, .. } => {
                 let mut appended = partition.append_fetched(leader_epoch, asked, &batches, high_watermark, compaction);
                 let is_catching_up = copied > 0 && partition.lag() > 0;
-                // The next fetch says where the log starts, and a client may be told that its records are gone: not before they are.
+                // The next fetch reports the log start, and the leader may then confirm a
+                // DeleteRecords request. So a new log start must be on disk first.
                 let starts_later = appended.is_ok() && log_start > partition.log().offsets().log_start;
                 if starts_later {
                     let moved = blocking(&partition, move |p| p.follow_log_start(leader_epoch, log_start)).await;
@@ -355,7 +360,7 @@ impl Stream {
             }
             FetchEvent::OutOfRange { asked, log_start, .. } => {
                 let restarted = blocking(&partition, move |p| p.restart(leader_epoch, asked, log_start)).await;
-                // It starts later, too.
+                // A restart also moves the log start.
                 written = restarted.is_ok().then(|| partition.log().when_written());
                 restarted
             }
@@ -371,12 +376,12 @@ impl Stream {
                 if fetcher.moved(id, leader_epoch, position) {
                     tracing::info!(partition = %id, source = self.source.0, "replication of this partition resumed");
                 }
-                // Whoever is all but in sync may be what producers wait for.
+                // Do not throttle a replica that has caught up: producers may be waiting for it.
                 if !pause.is_zero() && partition.lag() > 0 {
                     fetcher.hold(id, leader_epoch, now + pause);
                 }
             }
-            Err(ReplicaError::NotLeaderOrFollower) => {} // another term: it has been started anew, or stopped
+            Err(ReplicaError::NotLeaderOrFollower) => {} // the partition was restarted or stopped
             Err(error) if error == REMOVAL_DEFERRED && partition.is_diverged() => {
                 // Checked under the lock, so that this pause cannot replace a `resume`.
                 let mut fetcher = self.fetcher.lock();
@@ -387,11 +392,11 @@ impl Stream {
             Err(error) => {
                 let cause = format!("cannot apply the response of leader {}: {error}", self.source);
                 self.stalls().failed(replication(self.source, id), cause);
-                // Some of it may have been queued: ask on from where the log stands now.
+                // Part of the response may have been appended, so continue from the log end.
                 let position = partition.follower_position(leader_epoch).ok();
                 let stuck = self.fetcher.lock().stuck(id, leader_epoch, position, self.surroundings.clock.now());
                 if stuck.is_some_and(|stuck| partition.give_up_unreadable(&error, stuck)) {
-                    // Nothing is said of a log that was given up.
+                    // An offline log must not report a position.
                     self.fetcher.lock().stop(id);
                 } else if stuck == Some(Duration::ZERO) {
                     tracing::warn!(partition = %id, source = self.source.0, %error, "replication of this partition is stuck; retrying");
@@ -411,7 +416,7 @@ async fn blocking<T: Send + 'static>(
     storage::blocking(move || work(&partition)).await.unwrap_or(Err(ReplicaError::NotLeaderOrFollower))
 }
 
-/// The future's result, or nothing for ever if there is none.
+/// Awaits the future, or never completes if there is none.
 async fn wait_for<T>(future: &mut Option<std::pin::Pin<Box<impl Future<Output = T>>>>) -> T {
     match future {
         Some(future) => future.await,

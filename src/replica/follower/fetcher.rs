@@ -1,22 +1,30 @@
-//! A follower broker's side of one replication stream: what to ask of one source broker next. No I/O, no clock.
+//! The follower's state machine for one replication stream: decides what to request next from one
+//! leader broker. No I/O, no clock.
 //!
-//! One fetcher per source broker carries every partition that this broker follows there. At most one fetch is in flight.
+//! One fetcher carries all partitions that this broker follows on that leader. At most one fetch is
+//! in flight.
 //!
-//! | partition is | meaning | leaves by |
+//! | partition state | meaning | ends when |
 //! |---|---|---|
-//! | *changed* | the next request mentions it: it is new, or its position moved | the request is built |
-//! | *settled* | the leader's session knows its position; it costs nothing | records, a divergence or an error arrive |
-//! | *busy* | an answer is being applied (append, truncation, restart) | [`Fetcher::moved`] |
-//! | *resting* | its leader refused, the log could not take the answer (then longer each time, [`Fetcher::stuck`]), or it is throttled ([`Fetcher::hold`]) | its pause ends, or a newer registration |
+//! | *changed* | it is new or its position moved, so the next request lists it | the request is built |
+//! | *settled* | the leader's session has its position, so requests omit it | records, a divergence or an error arrive |
+//! | *busy* | a response is being applied (append, truncation, restart) | [`Fetcher::moved`] is called |
+//! | *resting* | paused after an error from the leader or the local log ([`Fetcher::stuck`]), or throttled ([`Fetcher::hold`]) | the pause ends, or newer metadata restarts it |
 //!
-//! The position has two offsets. `wanted` is the log end, synced or not; `synced` is on disk. The next fetch may be sent as
-//! soon as records are queued for the disk (`fetch_task` says when it is), so the leader's disk, the network and this disk work side by side; when the
-//! commit completes while that fetch is parked at the leader, a progress message carries the new `synced`. One without
-//! positions asks for the answer of the parked fetch: there is a partition to mention (a new term, a rest that is over), and
-//! it must not wait until that fetch's time is up.
+//! A position has two offsets: `wanted` is the log end, and `synced` is the end of what is on disk.
+//! The next fetch may be sent as soon as the records are queued for writing (`fetch_task` decides
+//! when), so both disks and the network work in parallel. If the write completes while that fetch
+//! is parked at the leader, a progress message reports the new `synced`.
 //!
-//! Invariants: a position belongs to one leader epoch, and news of another epoch are dropped; a lost connection or a
-//! refused session loses the whole session, and the next requests list everything again.
+//! A progress message without offsets is a *call-back*: it makes the leader respond to the parked
+//! fetch now. A partition with a new leader epoch, or at the end of its pause, then need not wait
+//! for the long poll to expire.
+//!
+//! # Invariants
+//!
+//! * A position belongs to one leader epoch. Responses and sync reports for another are dropped.
+//! * A lost connection or a rejected fetch discards the whole session, and the following requests
+//!   list every partition again.
 
 use super::pauses::Pauses;
 use crate::replica::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR, OFFSET_OUT_OF_RANGE, ReplicaError};
@@ -30,24 +38,26 @@ use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPart
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Of a throttled partition in one answer. Records that producers wait for share that answer, and the commit that follows it.
+/// Bytes per response for a throttled partition. Small, because records that producers wait for
+/// share the response and the commit that follows it.
 const THROTTLED_BYTES: u32 = 256 << 10;
 /// Partitions that one request adds to the session. A leader that had to check tens of thousands at
 /// once could miss the timeout, and would then get the same request again.
 const ADDED_MAX: usize = 1024;
 
-/// Bounds and pauses of a fetcher.
+/// The size limits and backoffs of a fetcher.
 #[derive(Debug, Clone)]
 pub struct FetcherConfig {
     /// How long the leader may park a fetch (`replica.fetch.wait.max.ms`).
     pub max_wait: Duration,
-    /// For one answer (`replica.fetch.response.max.bytes`).
+    /// Maximum bytes per response (`replica.fetch.response.max.bytes`).
     pub max_bytes: u32,
-    /// For all answers that are under way, to this broker and from it: its part of `memory.budget`.
+    /// The share of `memory.budget` for all responses in flight to and from this broker.
     pub memory_bytes: usize,
-    /// For one partition in one answer (`replica.fetch.max.bytes`).
+    /// Maximum bytes per partition in a response (`replica.fetch.max.bytes`).
     pub partition_max_bytes: u32,
-    /// The pause after a failure (`replica.fetch.backoff.ms`); doubled up to `backoff_max` while the source is away.
+    /// The pause after a failure (`replica.fetch.backoff.ms`). It doubles up to `backoff_max` while
+    /// the failures continue.
     pub backoff: Duration,
     /// The longest pause.
     pub backoff_max: Duration,
@@ -66,12 +76,12 @@ impl Default for FetcherConfig {
     }
 }
 
-/// Where a follower's log stands.
+/// The offsets of a follower's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchPosition {
-    /// The log end.
+    /// The log end offset, where the next fetch starts.
     pub wanted: i64,
-    /// The synced end.
+    /// The end of the records that are on disk.
     pub synced: i64,
     /// The epoch of the last record, even if it is deleted. `NONE` if the log does not know it.
     pub last_epoch: LeaderEpoch,
@@ -86,43 +96,43 @@ impl FetchPosition {
     }
 }
 
-/// What the owner of the logs must do with an answer; each ends in [`Fetcher::moved`] or [`Fetcher::stuck`]. It is an answer for a log that ends
-/// where it was `asked` for.
+/// What the caller must do to a log, provided that it still ends at `asked`. The caller reports the
+/// result with [`Fetcher::moved`] or [`Fetcher::stuck`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FetchEvent {
-    /// Append these batches (there may be none), then take over the leader's high watermark and log start.
+    /// Append these batches (if any), then adopt the leader's high watermark and log start.
     Records {
-        /// Which partition.
+        /// The partition.
         id: TopicIdPartition,
-        /// The term that was followed.
+        /// The leader epoch of the request.
         leader_epoch: LeaderEpoch,
-        /// The end of the log that was asked for.
+        /// The follower's log end in the request.
         asked: OffsetAndEpoch,
-        /// Whole batches, from there on.
+        /// Whole batches, starting at `asked`.
         batches: Vec<Bytes>,
         /// The leader's high watermark.
         high_watermark: i64,
         /// The leader's log start.
         log_start: i64,
     },
-    /// The log left the leader's: truncate (KIP-101, KIP-279, KIP-595).
+    /// The log has diverged from the leader's: truncate it (KIP-101, KIP-279, KIP-595).
     Diverged {
-        /// Which partition.
+        /// The partition.
         id: TopicIdPartition,
-        /// The term that was followed.
+        /// The leader epoch of the request.
         leader_epoch: LeaderEpoch,
-        /// The end of the log that was asked for.
+        /// The follower's log end in the request.
         asked: OffsetAndEpoch,
-        /// Where, as the leader sees it.
+        /// The diverging epoch and its end offset in the leader's log.
         diverging: DivergingEpoch,
     },
-    /// The wanted offset is outside the leader's log; the answer says where that starts.
+    /// The fetch offset is outside the leader's log.
     OutOfRange {
-        /// Which partition.
+        /// The partition.
         id: TopicIdPartition,
-        /// The term that was followed.
+        /// The leader epoch of the request.
         leader_epoch: LeaderEpoch,
-        /// The end of the log that was asked for.
+        /// The follower's log end in the request.
         asked: OffsetAndEpoch,
         /// The leader's log start.
         log_start: i64,
@@ -135,16 +145,16 @@ struct FetchState {
     position: FetchPosition,
     /// The leader's session knows this partition.
     in_session: bool,
-    /// The log's end that the leader was told last. An answer to another one is not applied: the log may have been
-    /// reopened without its unsynced tail since, and records behind that tail would leave a hole.
+    /// The log end last sent to the leader. A response is applied only if the log still ends there.
+    /// If it was reopened without its unsynced tail, appending the response would leave a gap.
     told: Option<OffsetAndEpoch>,
     busy: bool,
-    /// What was synced while an answer was being applied, also one that brings no records: [`Fetcher::moved`] may tell a position
-    /// that was read before. `None` while nothing is applied.
+    /// The highest offset synced while a response, even one without records, is being applied;
+    /// otherwise `None`. The position passed to [`Fetcher::moved`] may predate that sync.
     synced_meanwhile: Option<i64>,
-    /// While the log cannot take the answers.
+    /// Set while applying responses to the log keeps failing.
     stuck: Option<Stuck>,
-    /// It rests because it is throttled: not even what is synced is said before that is over.
+    /// Paused by [`Fetcher::hold`]. Not even the synced offset is reported until the pause ends.
     held: bool,
     /// See [`FetchPartition::has_room`].
     has_room: bool,
@@ -153,7 +163,7 @@ struct FetchState {
 #[derive(Debug, Clone, Copy)]
 struct Stuck {
     since: Duration,
-    /// The last one.
+    /// The latest backoff.
     pause: Duration,
 }
 
@@ -173,14 +183,14 @@ pub struct Fetcher {
     forgotten: BTreeSet<TopicIdPartition>,
     unsaid: BTreeSet<TopicIdPartition>,
     in_flight: Option<SessionTurn>,
-    /// The fetch whose answer was asked for.
+    /// The fetch for which a call-back was sent.
     called_back: Option<SessionTurn>,
     pause: Duration,
     paused_until: Option<Duration>,
 }
 
 impl Fetcher {
-    /// A fetcher of broker `broker`, in its present incarnation.
+    /// Creates a fetcher for the follower `broker` in its current broker epoch.
     pub fn new(cluster: ClusterId, broker: NodeId, broker_epoch: BrokerEpoch, config: FetcherConfig) -> Self {
         Self {
             cluster,
@@ -222,7 +232,7 @@ impl Fetcher {
         self.changed.insert(id);
     }
 
-    /// Follows it no more.
+    /// Stops following a partition.
     pub fn stop(&mut self, id: TopicIdPartition) {
         if self.partitions.remove(&id).is_some_and(|state| state.in_session) {
             self.forgotten.insert(id);
@@ -233,7 +243,7 @@ impl Fetcher {
         self.unsaid.remove(&id);
     }
 
-    /// Whether records of a partition are asked for from now on, if it is followed here.
+    /// Sets whether to request a followed partition's records; see [`FetchPartition::has_room`].
     pub fn set_room(&mut self, id: TopicIdPartition, has_room: bool) {
         let Some(state) = self.partitions.get_mut(&id).filter(|state| state.has_room != has_room) else { return };
         state.has_room = has_room;
@@ -242,13 +252,13 @@ impl Fetcher {
 
     /// Includes a partition in the next request although its position has not changed.
     pub(crate) fn mention(&mut self, id: TopicIdPartition) {
-        // A busy or resting partition is mentioned when that ends.
+        // A busy or resting partition is listed anyway when it leaves that state.
         if self.partitions.get(&id).is_some_and(|state| !state.busy) && !self.resting.contains(&id) {
             self.changed.insert(id);
         }
     }
 
-    /// Whether records of a partition are asked for, if it is followed here.
+    /// Whether a partition's records are requested, or `None` if it is not followed.
     #[cfg(test)]
     pub(crate) fn has_room(&self, id: TopicIdPartition) -> Option<bool> {
         self.partitions.get(&id).map(|state| state.has_room)
@@ -264,14 +274,16 @@ impl Fetcher {
         self.partitions.len()
     }
 
-    /// The log has been brought to `position` in `leader_epoch`: ask on from there. Whether it had been stuck before.
+    /// Continues from `position` after a response was applied. Returns whether the partition had
+    /// been stuck.
     pub fn moved(&mut self, id: TopicIdPartition, leader_epoch: LeaderEpoch, position: FetchPosition) -> bool {
         self.stands_at(id, leader_epoch, position);
         self.state(id, leader_epoch).is_some_and(|state| state.stuck.take().is_some())
     }
 
-    /// The log could not take an answer, and stands at `position` now, if it can say so: ask on from there after a pause, which is longer each
-    /// time until it moves. For how long that has gone on: no time if it is new; `None` if another term is followed.
+    /// Pauses a partition whose response could not be applied, with exponential backoff. Fetching
+    /// then continues from `position`, if given. Returns how long the partition has been stuck
+    /// (zero at the first failure), or `None` if it is not followed in `leader_epoch`.
     pub fn stuck(
         &mut self,
         id: TopicIdPartition,
@@ -293,7 +305,7 @@ impl Fetcher {
         Some(now.saturating_sub(stuck.since))
     }
 
-    /// Asks for nothing more of a partition before then.
+    /// Pauses a partition until `until`.
     pub fn hold(&mut self, id: TopicIdPartition, leader_epoch: LeaderEpoch, until: Duration) {
         self.rest_for(id, leader_epoch, until);
         if let Some(state) = self.state(id, leader_epoch) {
@@ -301,7 +313,7 @@ impl Fetcher {
         }
     }
 
-    /// Nobody is held any more.
+    /// Ends every pause that [`hold`](Self::hold) began.
     pub fn release_held(&mut self, now: Duration) {
         let held: Vec<_> =
             self.partitions.iter().filter(|(_, s)| s.held).map(|(id, s)| (*id, s.leader_epoch)).collect();
@@ -321,7 +333,7 @@ impl Fetcher {
         }
     }
 
-    /// Records that were queued are on disk now, up to `synced`.
+    /// Records that the log is on disk up to `synced`.
     pub fn synced(&mut self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64) {
         let in_flight = self.in_flight.is_some();
         if let Some(state) = self.state(id, leader_epoch)
@@ -331,7 +343,7 @@ impl Fetcher {
             state.position.synced = synced.min(state.position.wanted);
             let said_by_request = !in_flight || state.busy || !state.in_session;
             if state.held {
-                // Its next request says so.
+                // The first request after the pause reports it.
             } else if said_by_request {
                 self.changed.insert(id);
             } else {
@@ -340,7 +352,7 @@ impl Fetcher {
         }
     }
 
-    /// Leaves the partition alone for a pause, then asks again.
+    /// Pauses the partition for one backoff.
     fn rest(&mut self, id: TopicIdPartition, leader_epoch: LeaderEpoch, now: Duration) {
         self.rest_for(id, leader_epoch, now + self.config.backoff);
     }
@@ -354,7 +366,7 @@ impl Fetcher {
         }
     }
 
-    /// The next fetch, if one is due: none in flight, no pause, something followed.
+    /// The next fetch. `None` while one is in flight, during a backoff, or with nothing to fetch.
     pub fn next_request(&mut self, now: Duration) -> Option<ReplicaFetchRequest> {
         if self.in_flight.is_some() || self.paused_until.is_some_and(|until| now < until) {
             return None;
@@ -411,10 +423,10 @@ impl Fetcher {
         self.changed.extend(std::iter::from_fn(|| self.deferred.pop_first()).take(ADDED_MAX));
     }
 
-    /// What was synced since the fetch that is parked at the leader, if there is such a fetch and such news; else a message
-    /// without positions, once for a fetch, if a partition waits to be mentioned.
+    /// The progress message for the parked fetch: the offsets synced since it was sent. If there
+    /// are none but a partition waits for the next request, returns a call-back, once per fetch.
     pub fn next_progress(&mut self, now: Duration) -> Option<ReplicaProgress> {
-        // The first fetch of a session is not parked, and has no name yet.
+        // The first fetch of a session is never parked, and has no session id yet.
         let session = self.in_flight.filter(|turn| turn.id != 0)?;
         if self.unsaid.is_empty() {
             let waits = !self.changed.is_empty() || self.resting.first_end().is_some_and(|until| until <= now);
@@ -430,8 +442,9 @@ impl Fetcher {
         Some(ReplicaProgress { broker: self.broker, broker_epoch: self.broker_epoch, session, synced })
     }
 
-    /// A progress message did not count: its fetch had not arrived yet, another one had overtaken it, or it was lost.
-    /// Says it again, with the fetch in flight now or, if there is none, in the next one.
+    /// Repeats a progress message that was lost, arrived before its fetch, or was overtaken by the
+    /// next fetch. The offsets go into a new progress message if a fetch is in flight, and
+    /// otherwise into the next fetch.
     pub fn progress_lost(&mut self, progress: &ReplicaProgress) {
         if self.in_flight == Some(progress.session) && progress.synced.is_empty() {
             self.called_back = None;
@@ -441,18 +454,18 @@ impl Fetcher {
             match self.partitions.get(id) {
                 Some(state) if in_flight && state.in_session => self.unsaid.insert(*id),
                 Some(state) if !state.busy => self.changed.insert(*id),
-                // What is busy is mentioned anyway.
+                // A busy partition is listed in the next request anyway.
                 _ => false,
             };
         }
     }
 
-    /// The answer to the fetch in flight.
+    /// Handles the response to the fetch in flight, and returns the changes to apply to the logs.
     pub fn on_response(&mut self, response: ReplicaFetchResponse, now: Duration) -> Vec<FetchEvent> {
         let Some(turn) = self.in_flight.take() else { return Vec::new() };
         if response.error != 0 {
             self.lose_session();
-            // A session that is unknown there is opened anew at once, anything else after a pause.
+            // Reopen a lost session at once. Back off after any other error.
             let only_session = response.error == ReplicaError::FetchSessionNotFound.kafka_code()
                 || response.error == ReplicaError::InvalidFetchSessionEpoch.kafka_code();
             if !(only_session && turn.epoch > 0) {
@@ -462,7 +475,7 @@ impl Fetcher {
         }
         self.pause = self.config.backoff;
         self.session = SessionTurn { id: response.session_id, epoch: turn.epoch.wrapping_add(1).max(1) };
-        // What was synced while no session had a name is said by the next request.
+        // The next request carries the synced offsets that no progress message has reported.
         let unsaid = std::mem::take(&mut self.unsaid);
         self.changed.extend(unsaid);
         response.partitions.into_iter().filter_map(|partition| self.on_partition(partition, now)).collect()
@@ -474,7 +487,7 @@ impl Fetcher {
         let leader_epoch = state.leader_epoch;
         let asked = state.position.end();
         if state.told != Some(asked) {
-            // Started anew since it was asked for: that is in `changed` already.
+            // The partition was restarted after the request, and is already in `changed`.
             return None;
         }
         if partition.error == OFFSET_OUT_OF_RANGE && answering == leader_epoch {
@@ -483,7 +496,7 @@ impl Fetcher {
             return Some(FetchEvent::OutOfRange { id, leader_epoch, asked, log_start });
         }
         if partition.error == KAFKA_STORAGE_ERROR || partition.error == CORRUPT_MESSAGE {
-            // It has to be mended there.
+            // The leader must repair its log first, which takes time.
             self.rest_for(id, leader_epoch, now + self.config.backoff_max);
             return None;
         }
@@ -492,10 +505,11 @@ impl Fetcher {
             return None;
         }
         if answering != leader_epoch {
-            // An answer from before the last `start`: that one is in `changed` already.
+            // The response predates the last `start`, which has put the partition in `changed`.
             return None;
         }
-        // The leader waits until the partition is mentioned again, unless it had only a high watermark to tell.
+        // After sending records or a divergence, the leader waits for a new position. After sending
+        // only a high watermark, it does not.
         state.busy = partition.diverging.is_some() || !partition.batches.is_empty();
         state.synced_meanwhile = Some(-1);
         Some(match partition.diverging {
@@ -506,15 +520,15 @@ impl Fetcher {
         })
     }
 
-    /// The fetch in flight will not be answered: the connection broke or it took too long.
+    /// Handles a connection failure or a timeout of the fetch in flight.
     pub fn on_failure(&mut self, now: Duration) {
         self.in_flight = None;
         self.lose_session();
         self.pause(now);
     }
 
-    /// When [`next_request`](Self::next_request) or [`next_progress`](Self::next_progress) has something to do again by the
-    /// passing of time alone.
+    /// When the next pause ends, after which [`next_request`](Self::next_request) or
+    /// [`next_progress`](Self::next_progress) has something to send.
     pub fn next_due(&self) -> Option<Duration> {
         let rested = || self.resting.first_end();
         match self.in_flight {
@@ -532,7 +546,7 @@ impl Fetcher {
 
     fn lose_session(&mut self) {
         self.session = SessionTurn::default();
-        // Another life of the leader may give the same id again.
+        // A restarted leader may issue the same session id again.
         self.called_back = None;
         self.forgotten.clear();
         self.unsaid.clear();
@@ -659,7 +673,7 @@ mod tests {
         assert_eq!(fetcher.next_progress(ms(1)), None, "a commit of an older epoch");
     }
 
-    /// It waited for the leader's `max_wait` once, and with it every acks=all append of that partition.
+    /// Otherwise every acks=all append to the partition would wait for the leader's `max_wait`.
     #[test]
     fn progress_that_another_fetch_overtook_is_said_again_at_once() {
         let mut fetcher = fetcher();
@@ -675,7 +689,7 @@ mod tests {
         fetcher.progress_lost(&overtaken);
         let again = fetcher.next_progress(ms(2)).expect("said again");
         assert_eq!((again.session.epoch, &again.synced[..]), (2, &[(A, EPOCH, 15)][..]));
-        // With nothing in flight the next request says it.
+        // With no fetch in flight, the next request carries the offset.
         fetcher.on_response(answer(vec![]), ms(3));
         fetcher.progress_lost(&again);
         assert_eq!(fetcher.next_request(ms(3)).expect("due").changed[0].synced, 15);
@@ -686,11 +700,11 @@ mod tests {
         let mut fetcher = fetcher();
         fetcher.next_request(ms(0));
         fetcher.on_response(answer(vec![records(A)]), ms(1));
-        // The commit thread is faster than the task that queued the records: nobody will speak of this commit again.
+        // The commit thread overtakes the task that queued the records. It reports only once.
         fetcher.synced(A, EPOCH, 15);
         fetcher.moved(A, EPOCH, at(15, 10));
         assert_eq!(fetcher.next_request(ms(1)).expect("due").changed[0].synced, 15);
-        // What was synced before a truncation counts up to where the log ends now.
+        // An offset synced before a truncation is capped at the new log end.
         fetcher.on_response(answer(vec![records(A)]), ms(2));
         fetcher.synced(A, EPOCH, 20);
         fetcher.moved(A, EPOCH, at(12, 12));
@@ -704,7 +718,8 @@ mod tests {
         fetcher.on_response(answer(vec![records(A)]), ms(1));
         fetcher.moved(A, EPOCH, at(15, 10));
         fetcher.next_request(ms(1));
-        // The task has read its position (15, 10); the commit comes; then the task tells what it read.
+        // The task reads its position (15, 10), the commit completes, and then the task reports the
+        // outdated position.
         fetcher.on_response(answer(vec![FetchedPartition { batches: vec![], ..records(A) }]), ms(2));
         fetcher.synced(A, EPOCH, 15);
         fetcher.moved(A, EPOCH, at(15, 10));
@@ -822,7 +837,7 @@ mod tests {
         fetcher.start(A, LeaderEpoch(4), at(10, 10));
         assert!(fetcher.on_response(answer(vec![records(A)]), ms(1)).is_empty());
         assert_eq!(fetcher.next_request(ms(1)).expect("due").changed[0].leader_epoch, LeaderEpoch(4));
-        // The same term again, after the log was reopened without its tail.
+        // The same leader epoch again, after the log was reopened without its tail.
         fetcher.start(A, LeaderEpoch(4), at(8, 8));
         let late = FetchedPartition { leader_epoch: LeaderEpoch(4), ..records(A) };
         assert!(fetcher.on_response(answer(vec![late]), ms(1)).is_empty(), "it continues a tail that is gone");

@@ -1,9 +1,11 @@
-//! How fast replicas are copied that are only catching up (KIP-73): `follower.replication.throttled.rate` of this broker, for those that the topic
-//! names in `follower.replication.throttled.replicas`.
+//! Limits the rate at which replicas catch up (KIP-73). This broker's
+//! `follower.replication.throttled.rate` applies to the replicas that a topic lists in
+//! `follower.replication.throttled.replicas`.
 //!
-//! Bytes that were copied are paid for with time in which the partition is left alone. Replicas in the ISR are never held up: that
-//! would hold up producers. The leader's side has no throttle of its own: whoever sets both, as `kafka-reassign-partitions --throttle` does, gets at
-//! most that rate into each broker.
+//! After each response, the partition pauses in proportion to the bytes copied. Replicas in the ISR
+//! are never throttled, because that would delay producers. There is no leader-side throttle:
+//! setting both rates, as `kafka-reassign-partitions --throttle` does, limits the traffic into each
+//! broker.
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,14 +13,14 @@ use std::time::Duration;
 
 /// The default of `follower.replication.throttled.rate`: none.
 pub const UNLIMITED: u64 = i64::MAX as u64;
-/// At a rate of nothing. Another rate ends every pause.
+/// The pause at a rate of 0. A change of rate ends every pause.
 const FOR_EVER: Duration = Duration::from_secs(3600);
 
-/// One broker's rate, shared by all that it copies under it.
+/// One rate limit, shared by all partitions that it applies to.
 #[derive(Debug)]
 pub struct Throttle {
     bytes_per_s: AtomicU64,
-    /// Until when everything is paid for that was copied.
+    /// When the bytes copied so far will be within the rate.
     paid_until: Mutex<Duration>,
     /// Idle time that counts towards the next pause.
     credit: Duration,
@@ -36,7 +38,7 @@ impl Throttle {
         Self { credit, ..Self::default() }
     }
 
-    /// Another rate from now on. What was copied under the last one is forgotten.
+    /// Sets the rate. If it changes, the bytes copied earlier no longer count.
     pub fn set_rate(&self, bytes_per_s: u64) {
         if self.bytes_per_s.swap(bytes_per_s, Ordering::Relaxed) != bytes_per_s {
             *self.paid_until.lock() = Duration::ZERO;
@@ -48,12 +50,12 @@ impl Throttle {
         self.bytes_per_s.store(bytes_per_s, Ordering::Relaxed);
     }
 
-    /// Whether there is a rate. Looked at for every answer of a leader: mostly there is none.
+    /// Whether a rate is set. This is the fast path for every fetch response.
     pub fn is_on(&self) -> bool {
         self.bytes_per_s.load(Ordering::Relaxed) != UNLIMITED
     }
 
-    /// So many bytes were copied: for how long their partition is left alone.
+    /// Accounts for `bytes` copied, and returns how long their partition must pause.
     pub fn pause_after(&self, bytes: usize, now: Duration) -> Duration {
         let rate = self.bytes_per_s.load(Ordering::Relaxed);
         if rate == UNLIMITED || bytes == 0 {

@@ -1,16 +1,17 @@
-//! The end of what is committed, as one replica knows it.
+//! The high watermark: the end of the committed records, as one replica knows it.
 //!
-//! The true high watermark is nowhere written down. A leader computes its own from the **synced** offsets of the maximal
-//! ISR; a follower takes the leader's, bounded by its own log end. Within one role and leader epoch it never goes back;
-//! it does when a follower truncates, or learns less from a new leader that has to find the true one again (KIP-207:
-//! until then that leader answers OFFSET_NOT_AVAILABLE).
+//! No replica holds an authoritative value. A leader computes its own from the **synced** offsets
+//! of the maximal ISR. A follower takes the leader's, bounded by its own log end. Within one role
+//! and leader epoch the value never decreases. It can decrease when a follower truncates, or when a
+//! new leader has not yet reached its predecessor's value. Until it has, that leader responds with
+//! OFFSET_NOT_AVAILABLE (KIP-207).
 
 /// The first offset that is not known to be committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct HighWatermark(i64);
 
 impl HighWatermark {
-    /// What was known before, brought inside the log.
+    /// Clamps a previously known high watermark to the log's offsets.
     pub fn within(known: i64, log_start: i64, log_end: i64) -> Self {
         Self(known.clamp(log_start, log_end.max(log_start)))
     }
@@ -20,7 +21,7 @@ impl HighWatermark {
         self.0
     }
 
-    /// Moves forward to `candidate`; anything at or below the present value changes nothing.
+    /// Raises the high watermark to `candidate`, if that is higher. Returns whether it moved.
     pub fn advance(&mut self, candidate: i64) -> bool {
         let moved = candidate > self.0;
         if moved {
@@ -29,19 +30,19 @@ impl HighWatermark {
         moved
     }
 
-    /// A follower's rule: what the leader says, but not beyond the own log end.
+    /// Takes the leader's high watermark, clamped to the follower's log.
     pub fn follow(&mut self, leader: i64, log_start: i64, log_end: i64) {
         *self = Self::within(leader, log_start, log_end);
     }
 
-    /// The log ends at `log_end` now.
+    /// Lowers the high watermark to at most `log_end`, after a truncation.
     pub fn truncate_to(&mut self, log_end: i64) {
         self.0 = self.0.min(log_end);
     }
 }
 
-/// The highest offset that every counted replica has synced, or `None` when one of them has not yet proved anything in
-/// this leader epoch.
+/// The highest offset that every counted replica has synced, or `None` if one of them has not
+/// fetched in this leader epoch.
 pub fn synced_by_all(own_synced: i64, counted: impl IntoIterator<Item = Option<i64>>) -> Option<i64> {
     counted.into_iter().try_fold(own_synced, |lowest, synced| synced.map(|synced| lowest.min(synced)))
 }

@@ -1,16 +1,18 @@
 //! The in-sync replicas as the leader knows them, and its proposals to change them.
 //!
-//! | state | left by | to |
+//! | state | event | next state |
 //! |---|---|---|
-//! | `Committed` | a follower caught up, or fell behind | `PendingExpand`, `PendingShrink` |
-//! | `Committed` | the leader was elected uncleanly, and leads (KIP-704) | `PendingRecovery` |
-//! | `Pending*` | a newer registration arrives in a metadata delta | `Committed` (what the registration says) |
-//! | `Pending*` | the controller refused for good (see [`crate::replica::alter_partition`]) | `Committed` (as before) |
+//! | `Committed` | a follower catches up, or lags | `PendingExpand`, `PendingShrink` |
+//! | `Committed` | an uncleanly elected leader starts to lead (KIP-704) | `PendingRecovery` |
+//! | `Pending*` | a newer partition epoch arrives in the metadata | `Committed`, with the metadata's ISR |
+//! | `Pending*` | the controller rejects the proposal definitively ([`super::isr_task`]) | `Committed`, with the old ISR |
 //!
-//! A proposal may have been committed long before the delta arrives, or never. Until then the leader takes the cautious
-//! side of each question: the high watermark waits for the **maximal** set (the union), and min.insync.replicas is
-//! compared with the **minimal** one. So the replication quorum is a superset of the election quorum at every moment
-//! (KIP-497; Vanlightly's "replication quorum superset property").
+//! The controller may commit a proposal long before the leader sees it in the metadata, or never.
+//! The leader must be safe in both cases: the high watermark waits for the **maximal** ISR (the
+//! union of the committed and the proposed ISR), and `min.insync.replicas` is compared with the
+//! **minimal** ISR (their intersection). The replicas that must have a record therefore always
+//! include all that the controller can elect from the ISR (KIP-497; Vanlightly's "replication
+//! quorum superset property").
 
 use crate::planted::planted;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
@@ -19,7 +21,7 @@ use std::collections::BTreeSet;
 /// What the leader of a partition knows about its in-sync replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IsrState {
-    /// The registration with the highest partition epoch seen says so, and nothing is proposed.
+    /// No proposal is pending. The ISR is that of the highest partition epoch seen.
     Committed {
         /// The in-sync replicas, the leader among them.
         isr: BTreeSet<NodeId>,
@@ -28,19 +30,20 @@ pub enum IsrState {
     PendingExpand {
         /// The committed set.
         isr: BTreeSet<NodeId>,
-        /// Who is proposed.
+        /// The follower to add.
         adding: NodeId,
-        /// In which life it has caught up. A later one may have lost what was there: it is not what is proposed (KIP-903).
+        /// The broker epoch in which the follower caught up. The proposal does not cover a later
+        /// incarnation, which may have lost those records (KIP-903).
         life: BrokerEpoch,
     },
     /// Lagging followers are proposed to leave.
     PendingShrink {
         /// The committed set.
         isr: BTreeSet<NodeId>,
-        /// Who is to leave.
+        /// The followers to remove.
         removing: BTreeSet<NodeId>,
     },
-    /// The same set, to say that its leader has recovered.
+    /// The unchanged ISR is proposed, to report that the leader has recovered.
     PendingRecovery {
         /// The committed set.
         isr: BTreeSet<NodeId>,
@@ -48,7 +51,7 @@ pub enum IsrState {
 }
 
 impl IsrState {
-    /// The set of the last committed registration.
+    /// The ISR in the latest metadata.
     pub fn committed(&self) -> &BTreeSet<NodeId> {
         match self {
             Self::Committed { isr }
@@ -67,7 +70,7 @@ impl IsrState {
         }
     }
 
-    /// The union of what is committed and what is proposed.
+    /// The union of the committed and the proposed ISR.
     pub fn maximal(&self) -> BTreeSet<NodeId> {
         let mut all = self.committed().clone();
         if let Self::PendingExpand { adding, .. } = self {
@@ -76,7 +79,8 @@ impl IsrState {
         all
     }
 
-    /// How many replicas are in sync whatever becomes of the proposal: what min.insync.replicas is compared with.
+    /// The number of replicas that stay in the ISR whether or not the proposal is committed. It is
+    /// compared with `min.insync.replicas`.
     pub fn minimal_len(&self) -> usize {
         match self {
             Self::Committed { isr } | Self::PendingExpand { isr, .. } | Self::PendingRecovery { isr } => isr.len(),
@@ -84,12 +88,12 @@ impl IsrState {
         }
     }
 
-    /// Whether a proposal is under way; a second one must wait.
+    /// Whether a proposal is pending. Only one can be pending at a time.
     pub fn is_pending(&self) -> bool {
         !matches!(self, Self::Committed { .. })
     }
 
-    /// The set that is proposed; `None` while nothing is.
+    /// The proposed ISR, if a proposal is pending.
     pub fn proposed(&self) -> Option<BTreeSet<NodeId>> {
         match self {
             Self::Committed { .. } => None,
@@ -98,7 +102,7 @@ impl IsrState {
         }
     }
 
-    /// Back to the committed set. Only for a proposal that cannot take effect any more.
+    /// Discards the proposal. Safe only if the controller can no longer commit it.
     pub(super) fn roll_back(&mut self) {
         let isr = self.committed().clone();
         *self = Self::Committed { isr };

@@ -1,17 +1,19 @@
-//! Brings ISR proposals to the controller (KIP-497): one request in flight, everything that waits goes into the next.
+//! Sends ISR proposals to the controller (AlterPartition, KIP-497). One request is in flight at a
+//! time, and the proposals made meanwhile are batched into the next.
 //!
-//! The answer is not the change: a committed ISR arrives by the metadata only. What an answer means:
+//! A response never changes the committed ISR; only the metadata does.
 //!
-//! | answer | the proposal |
+//! | response | the proposal |
 //! |---|---|
-//! | accepted | stays pending until the metadata says so |
-//! | another epoch is current (partition, leader or broker epoch) | stays pending: newer metadata is on its way, and it may be **this very change**, of which an earlier try was heard |
-//! | try again, or no answer | is sent again |
-//! | a member is not eligible, or the request makes no sense | is taken back: the partition may propose something else |
+//! | accepted | stays pending until the metadata arrives |
+//! | stale partition, leader or broker epoch | stays pending: newer metadata will arrive, and may contain **this same change**, committed by an earlier attempt |
+//! | retriable error, or no response | is sent again |
+//! | ineligible replica, or invalid request | is rolled back; the leader may make another |
 //!
-//! Taking back shrinks the set that the high watermark waits for, so it must be certain that no copy of the proposal can
-//! still be committed. One request is in flight; a controller takes the tries of one broker in the order they were sent;
-//! and once a newer controller has answered, nothing that an older one took in can be committed any more.
+//! A rollback can shrink the set that the high watermark waits for, so it is safe only if no
+//! attempt of the proposal can still be committed. That holds because only one request is in
+//! flight, a controller processes a broker's attempts in the order sent, and once a newer
+//! controller has responded, an older one can commit nothing more.
 
 use crate::planted::planted;
 use crate::replica::partition::Partition;
@@ -27,9 +29,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The way to the controller.
+/// Carries AlterPartition requests to the active controller.
 pub trait IsrChannel: Send + Sync + 'static {
-    /// Ask; one result for each partition in the order asked, or `None` if the outcome is unknown.
+    /// Returns one result per partition in request order, or `None` if the outcome is unknown.
     fn alter_partitions(
         &self,
         request: AlterPartitionRequest,
@@ -54,13 +56,13 @@ impl IsrQueue {
         Self { stalls, ..Self::default() }
     }
 
-    /// The partition has something to propose.
+    /// Queues the partition's pending proposal.
     pub fn add(&self, id: TopicIdPartition) {
         self.waiting.lock().insert(id);
         self.wake.notify_one();
     }
 
-    /// Send until the task is dropped. `broker_epoch` tells the present registration.
+    /// Sends proposals until the future is dropped. `broker_epoch` returns the current epoch.
     pub async fn run(
         self: Arc<Self>,
         node: NodeId,
@@ -143,14 +145,14 @@ impl IsrQueue {
     }
 }
 
-/// What a refusal means for the proposal.
+/// What the leader does with a proposal that the controller has rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Consequence {
-    /// Newer metadata decides.
+    /// Keep it pending until newer metadata arrives.
     Wait,
-    /// The same again, a little later.
+    /// Send it again after a backoff.
     Retry,
-    /// It cannot take effect any more.
+    /// Roll it back, because it can no longer be committed.
     TakeBack,
 }
 
@@ -164,7 +166,7 @@ pub(crate) fn consequence(error: &ControllerError) -> Consequence {
         | UnknownTopicOrPartition
         | UnknownTopicId => Consequence::Wait,
         IneligibleReplica(..) | InvalidRequest(_) => Consequence::TakeBack,
-        // Above all NotController, NotReady, and UnknownLeaderEpoch: a controller that has not caught up.
+        // Mainly NotController, NotReady and UnknownLeaderEpoch (the controller is behind).
         _ => Consequence::Retry,
     }
 }
@@ -175,8 +177,8 @@ mod tests {
 
     #[test]
     fn a_stale_epoch_takes_nothing_back() {
-        // The refused try may be the second of one that was committed: its member must be waited for until the metadata
-        // says what the ISR is.
+        // The rejected request may be the retry of one that was committed, so the high watermark
+        // must wait for the proposed member until the metadata arrives.
         let stale = ControllerError::StaleBrokerEpoch { id: NodeId(1), current: BrokerEpoch(2), given: BrokerEpoch(1) };
         for error in [ControllerError::InvalidUpdateVersion, ControllerError::FencedLeaderEpoch, stale] {
             assert_eq!(consequence(&error), Consequence::Wait, "{error}");

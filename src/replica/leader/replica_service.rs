@@ -1,13 +1,15 @@
-//! Answers the fetches of follower brokers: sessions, long poll, progress.
+//! Serves the fetches and progress messages of follower brokers.
 //!
-//! A fetch is answered at once when it opens a session, or brings or finds news: records, a divergence, an error. Otherwise it is
-//! parked until an append to one of its partitions, until the follower calls it back, or its time is up. Appends wake it through marks in its session, once for
-//! all of them; nothing is registered per partition. The sessions map is locked for look-ups only.
+//! The leader responds at once if a fetch opens a session, or if a partition has records, a
+//! divergence or an error to return. Otherwise it parks the fetch (a long poll) until one of its
+//! partitions gets an append, the follower requests the response early (a *call-back*), or the
+//! maximum wait ends. An append marks its partition in the session and wakes the session's single
+//! waiter; there is no waiter per partition. The map of sessions is locked only for lookups.
 //!
-//! # Copies leave room
+//! # In-sync replicas come first
 //!
 //! Producers wait only for in-sync followers. So in-sync partitions come first in a response, and
-//! those that are catching up share [`COPY_BYTES`] of it in turn. The follower fetches more only
+//! those that are catching up take turns to use `COPY_BYTES` of it. The follower fetches more only
 //! when those bytes are on its disk ([`crate::replica::follower::fetch_task`]); otherwise they
 //! would queue ahead of all its commits.
 
@@ -33,23 +35,26 @@ use tokio::sync::Notify;
 
 pub use crate::replica::replicas::Replicas;
 
-/// Of one answer, for all partitions together in which the follower is catching up; the last batch may exceed it.
+/// Bytes per response for all partitions in which the follower is catching up. The last batch may
+/// exceed the limit.
 const COPY_BYTES: usize = 2 << 20;
 
 /// One follower broker's session with this broker.
 pub struct SessionSlot {
     broker: NodeId,
     broker_epoch: BrokerEpoch,
-    /// Held while a fetch or a progress message is taken in, before every other lock: a progress message counts up to what its
-    /// fetch has proved to match, so it must not come between that fetch's turn and its positions.
+    /// Held while a fetch or a progress message is applied; taken before every other lock. A
+    /// progress message counts only up to the offset that its fetch has matched, so it must not run
+    /// after that fetch has advanced the session epoch but before its positions are recorded.
     taking_in: Mutex<()>,
     session: Mutex<ReplicaSession>,
     opened: Duration,
-    /// When the newest answer was made. The next fetch is sent after that, however long it waits to be read here.
+    /// When the latest response was built. The follower sends its next fetch after this time,
+    /// however late the leader reads that fetch.
     answered: Mutex<Option<Duration>>,
     /// Whether a fetch has arrived since then.
     is_serving: AtomicBool,
-    /// The partition whose turn to be copied it was last.
+    /// The catching-up partition that was served last, for round-robin order.
     copied: Mutex<Option<TopicIdPartition>>,
     wake: Notify,
 }
@@ -112,14 +117,14 @@ impl FollowerSessions {
     }
 }
 
-/// What a pass over the marked partitions found.
+/// The result of reading a session's marked partitions.
 #[derive(Debug, PartialEq)]
 pub enum Collected {
-    /// Nothing that is worth an answer before the time is up.
+    /// There is no reason to respond before the maximum wait ends.
     Quiet,
-    /// The answer.
+    /// The partitions of the response.
     Answer(Vec<FetchedPartition>),
-    /// Some records are on disk only: again, where blocking is allowed. Nothing was taken.
+    /// Some records are only on disk. The marks remain; call again on a thread that may block.
     OnDisk,
 }
 
@@ -129,15 +134,15 @@ pub struct ReplicaService {
     context: Arc<ReplicaContext>,
     replicas: Arc<dyn Replicas>,
     sessions: Arc<FollowerSessions>,
-    /// Session ids of two lives of this process should not meet: starts at a number that the caller drew.
+    /// Starts at a random number, so that session ids are unlikely to repeat after a restart.
     next_session: AtomicU64,
     max_wait: Duration,
     max_bytes: usize,
 }
 
 impl ReplicaService {
-    /// `session_seed` is random. No fetch is parked longer than `max_wait` or answered with more than `max_bytes` (but
-    /// one batch), whatever it asks for.
+    /// Creates the service. `session_seed` must be random. `max_wait` and `max_bytes` cap the
+    /// limits in each request, except that a single batch may exceed `max_bytes`.
     pub fn new(
         cluster: ClusterId,
         context: Arc<ReplicaContext>,
@@ -154,7 +159,7 @@ impl ReplicaService {
         Self { sessions, ..self }
     }
 
-    /// Takes in what a fetch says, and counts it.
+    /// Opens or resumes the follower's session, and records the positions in the request.
     pub fn begin(&self, request: &ReplicaFetchRequest) -> Result<Arc<SessionSlot>, ReplicaError> {
         self.begin_with(request, &CompactionStates::default())
     }
@@ -232,8 +237,8 @@ impl ReplicaService {
         slot
     }
 
-    /// Reads the partitions with news. With `force` (the time is up), or if the follower waits for it, an answer goes out even if
-    /// it is empty.
+    /// Reads the marked partitions. The response may be empty if `force` is set (the maximum wait
+    /// has ended) or the fetch was called back.
     pub fn collect(&self, slot: &SessionSlot, max_bytes: usize, may_block: bool, force: bool) -> Collected {
         let (ready, force) = {
             let mut session = slot.session.lock();
@@ -254,7 +259,8 @@ impl ReplicaService {
                 slot.session.lock().put_back(ready[i..].iter().map(|left| left.id));
                 break;
             }
-            // Copies come last: one that is asked for in portions below its batches would never be the first of an answer.
+            // A catching-up partition comes last, so it may never be first in a response. Without
+            // this exception it would starve if its batches exceed its byte limit.
             let at_least_one = size == 0 || is_copy;
             let limit = ReadLimit { max_bytes: (asked.max_bytes as usize).min(room), at_least_one };
             let Some(answer) = self.read(slot, *asked, limit, may_block) else {
@@ -263,7 +269,7 @@ impl ReplicaService {
             };
             let is_too_large = size > 0 && answer.batches.first().is_some_and(|batch| size + batch.len() > max_bytes);
             if is_too_large || (answer.batches.is_empty() && !at_least_one && self.has_more(slot, *asked)) {
-                // Its next batch did not fit any more.
+                // The partition's next batch does not fit into this response.
                 slot.session.lock().put_back([asked.id]);
                 is_full = answer_budget::is_full(size, max_bytes);
                 continue;
@@ -290,7 +296,8 @@ impl ReplicaService {
         Collected::Answer(answers)
     }
 
-    /// First those that producers may wait for, and how many they are; then the others, beginning behind the one that was copied last.
+    /// Orders the partitions: first those whose maximal ISR contains the follower, then the others
+    /// in round-robin order. Also returns the size of the first group.
     fn in_turn(&self, slot: &SessionSlot, mut ready: Vec<FetchPartition>) -> (Vec<FetchPartition>, usize) {
         let is_waited_for = |asked: &FetchPartition| {
             let replica = self.replicas.replica(asked.id);
@@ -304,7 +311,7 @@ impl ReplicaService {
         (ready, waited_for)
     }
 
-    /// High watermarks and log starts that moved go along with any answer.
+    /// Adds changed high watermarks and log start offsets to a response that is sent anyway.
     fn add_quiet(&self, slot: &SessionSlot, answers: &mut Vec<FetchedPartition>) {
         let quiet = slot.session.lock().take_quiet_except(answers);
         let nothing = ReadLimit { max_bytes: 0, at_least_one: false };
@@ -376,8 +383,8 @@ impl ReplicaService {
         read.confirm(&replica).map(Some)
     }
 
-    /// What a follower has synced while its fetch is parked here; without positions, that it waits for the answer. An error tells it
-    /// to say so again.
+    /// Records the offsets that a follower has synced while its fetch is parked. A message without
+    /// offsets calls the fetch back. After an error, the follower must repeat the message.
     pub fn progress(&self, progress: &ReplicaProgress) -> Result<(), ReplicaError> {
         let slot = self.sessions.get(progress.broker).ok_or(ReplicaError::FetchSessionNotFound)?;
         let _taking_in = slot.taking_in.lock();
@@ -391,7 +398,7 @@ impl ReplicaService {
         for (id, leader_epoch, synced) in &progress.synced {
             slot.session.lock().progressed(*id, *synced);
             if let Some(partition) = self.replicas.replica(*id) {
-                // A stale term is found again by its next fetch.
+                // The follower learns of a stale leader epoch from its next fetch.
                 let _stale =
                     partition.follower_progress(progress.broker, progress.broker_epoch, *leader_epoch, *synced);
             }
@@ -399,22 +406,24 @@ impl ReplicaService {
         Ok(())
     }
 
-    /// Records were appended, or the term changed: these followers' parked fetches look.
+    /// Wakes these followers' parked fetches after an append or a leader epoch change.
     pub fn wake(&self, id: TopicIdPartition, followers: impl IntoIterator<Item = NodeId>) {
         self.sessions.wake(id, followers);
     }
 
-    /// The high watermark or the log start moved: told with the next answer.
+    /// Includes the partition's new high watermark or log start offset in the next response.
     pub fn mark_quiet(&self, id: TopicIdPartition, followers: impl IntoIterator<Item = NodeId>) {
         self.sessions.mark_quiet(id, followers);
     }
 
-    /// Somebody waits for what these followers are told with their next answer: it goes out now.
+    /// Completes these followers' parked fetches now, because the caller needs them to receive the
+    /// next response.
     pub fn call_back(&self, followers: impl IntoIterator<Item = NodeId>) {
         self.sessions.call_back(followers);
     }
 
-    /// Serves one fetch, however long it waits. Not cancelled half-way: what was collected would be lost for the session.
+    /// Serves one fetch, including its long poll. Not cancel-safe: the session would treat the
+    /// collected partitions as sent.
     pub async fn fetch(self: &Arc<Self>, request: ReplicaFetchRequest) -> ReplicaFetchResponse {
         self.fetch_with(request, CompactionStates::default(), ConsumedPartitions::default()).await.0
     }
@@ -472,7 +481,7 @@ impl SessionSlot {
         (ReplicaFetchResponse { error: 0, session_id: session.id(), partitions }, states)
     }
 
-    /// Its id, for the answer.
+    /// The session id for the response.
     pub fn session_id(&self) -> u64 {
         self.session.lock().id()
     }
@@ -487,7 +496,7 @@ fn refused(asked: FetchPartition, error: &ReplicaError) -> FetchedPartition {
     FetchedPartition {
         id: asked.id,
         error: error.kafka_code(),
-        // The follower compares it with the term it asked in.
+        // The follower compares this with the leader epoch of its request.
         leader_epoch: if log_start >= 0 { asked.leader_epoch } else { LeaderEpoch::NONE },
         high_watermark: -1,
         log_start,

@@ -1,18 +1,19 @@
-//! A leader broker's side of one replication stream: which partitions have news for this follower. No I/O, no clock.
+//! The leader's fetch session for one follower broker: tracks which partitions have something to
+//! send. No I/O, no clock.
 //!
-//! A follower broker has one session at a time (its fetcher sends one fetch at a time); opening another replaces it. The
-//! session remembers the last position that the follower gave for each partition, so an idle partition costs nothing:
-//! no entry in a request, none in an answer, no waiter per partition. News come as marks:
+//! A follower broker sends one fetch at a time and has one session; opening another replaces it.
+//! The session stores the follower's last position in each partition, so an idle partition needs no
+//! entry in requests or responses, and no waiter. A change sets one of two marks:
 //!
-//! * **ready**: its log end moved, the follower mentioned it, or its term changed: read it for the next answer, and wake
-//!   a parked fetch;
-//! * **quiet**: only its high watermark, log start or compaction state changed: goes along with the
-//!   next response, and does not wake a parked fetch.
-//!   If the follower has consumers of the partition, a new high watermark makes it ready instead.
+//! * **ready**: the log end or the leader epoch changed, or a request listed the partition. The
+//!   leader reads it for the next response, and wakes a parked fetch.
+//! * **quiet**: only the high watermark, log start or compaction state changed. The next response
+//!   includes it, but a parked fetch is not woken. If the follower has consumers of the partition,
+//!   a new high watermark makes it ready instead.
 //!
-//! A partition whose records were sent waits until the follower mentions it again; new records meanwhile need no mark,
-//! because mentioning it makes it ready. Request order is checked by the session epoch, so a fetch or a progress message
-//! that was overtaken by a newer session is refused.
+//! After sending a partition's records, the leader skips it until a request lists it again. Appends
+//! in between need no mark, because that request makes it ready. The session id and epoch order the
+//! requests, so a fetch or progress message that was overtaken is rejected.
 
 use crate::replica::error::ReplicaError;
 use crate::replica::message::{CompactionStates, FetchPartition, FetchedPartition, ReplicaFetchRequest, SessionTurn};
@@ -29,9 +30,9 @@ struct Known {
     read_in: CompactionState,
     /// The high watermark, log start and compaction state in the last response.
     told: Option<(i64, i64, CompactionState)>,
-    /// An answer went out that the follower has to react to before it can be served again.
+    /// Records, a divergence or an error were sent. The follower must send a new position first.
     answered: bool,
-    /// Why this mention did not count when it came: the answer, whatever a later read would find.
+    /// Why the leader rejected this position. It is returned even if a later read would succeed.
     refused: Option<ReplicaError>,
     /// The leader did not count this position, because the follower had to restart its log.
     is_uncounted: bool,
@@ -39,22 +40,22 @@ struct Known {
     is_consumed: bool,
 }
 
-/// The leader's memory of one follower broker.
+/// The leader's fetch session for one follower broker.
 #[derive(Debug)]
 pub struct ReplicaSession {
     id: u64,
     broker_epoch: BrokerEpoch,
-    /// The epoch of the fetch that is parked, or was answered last.
+    /// The session epoch of the latest fetch.
     epoch: u32,
     known: BTreeMap<TopicIdPartition, Known>,
     ready: BTreeSet<TopicIdPartition>,
     quiet: BTreeSet<TopicIdPartition>,
-    /// The fetch is answered as soon as it can be, news or not.
+    /// Respond to the current fetch at once, even if the response is empty.
     called_back: bool,
 }
 
 impl ReplicaSession {
-    /// Opens a session with the first fetch of it; `id` is not 0.
+    /// Opens a session with its first fetch. `id` must not be 0.
     pub fn open(id: u64, request: &ReplicaFetchRequest) -> Self {
         Self::open_with(id, request, &CompactionStates::default())
     }
@@ -67,19 +68,19 @@ impl ReplicaSession {
             known: BTreeMap::new(),
             ready: BTreeSet::new(),
             quiet: BTreeSet::new(),
-            // Until its first answer the follower does not know the session's name, and could say nothing meanwhile.
+            // The follower needs the session id from the first response to send progress messages.
             called_back: true,
         };
         session.absorb(request, states);
         session
     }
 
-    /// Its id.
+    /// The session id.
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// The next fetch of this session.
+    /// Applies the session's next fetch. Fails if its id, broker epoch or session epoch is wrong.
     pub fn resume(&mut self, request: &ReplicaFetchRequest) -> Result<(), ReplicaError> {
         self.resume_with(request, &CompactionStates::default())
     }
@@ -149,31 +150,33 @@ impl ReplicaSession {
         turn == (SessionTurn { id: self.id, epoch: self.epoch }) && broker_epoch == self.broker_epoch
     }
 
-    /// The follower has more to ask, or somebody here waits until it has heard: this fetch has waited long enough.
+    /// Ends the long poll of the current fetch: the follower has a new request to send, or the
+    /// leader needs it to receive an update.
     pub fn call_back(&mut self) {
         self.called_back = true;
     }
 
-    /// Whether the fetch is answered even if there is nothing to say.
+    /// Whether to respond to the current fetch even if the response is empty.
     pub fn is_called_back(&self) -> bool {
         self.called_back
     }
 
-    /// A follower has synced more of a partition: what is read again meanwhile must not say less.
+    /// Raises the stored synced offset, so that a repeated read does not use an outdated one.
     pub fn progressed(&mut self, id: TopicIdPartition, synced: i64) {
         if let Some(known) = self.known.get_mut(&id) {
             known.asked.synced = known.asked.synced.max(synced.min(known.asked.wanted));
         }
     }
 
-    /// What the follower has just said of a partition does not count. It has to hear that, so that it says it again.
+    /// Marks the follower's position as rejected. The response carries `error`, which makes the
+    /// follower send the position again.
     pub fn refuse(&mut self, id: TopicIdPartition, error: ReplicaError) {
         if let Some(known) = self.known.get_mut(&id) {
             known.refused = Some(error);
         }
     }
 
-    /// Why the follower's last mention of a partition did not count, if it did not.
+    /// The error with which the follower's last position was rejected, if any.
     pub fn refusal(&self, id: TopicIdPartition) -> Option<ReplicaError> {
         self.known.get(&id).and_then(|known| known.refused.clone())
     }
@@ -188,19 +191,19 @@ impl ReplicaSession {
         self.known.get(&id).is_some_and(|known| known.is_uncounted)
     }
 
-    /// The log end moved, or its leadership changed. `true`: a parked fetch should look.
+    /// Marks a change of log end or leadership. Returns whether to wake a parked fetch.
     pub fn mark_ready(&mut self, id: TopicIdPartition) -> bool {
         self.known.get(&id).is_some_and(|known| !known.answered) && self.ready.insert(id)
     }
 
-    /// The high watermark or the log start moved.
+    /// Marks a change of the high watermark or the log start offset.
     pub fn mark_quiet(&mut self, id: TopicIdPartition) {
         if self.known.contains_key(&id) {
             self.quiet.insert(id);
         }
     }
 
-    /// Sends each new high watermark at once, until the follower mentions the partition again.
+    /// Sends each new high watermark at once, until a request lists the partition again.
     pub(super) fn set_consumed(&mut self, id: TopicIdPartition) {
         if let Some(known) = self.known.get_mut(&id) {
             known.is_consumed = true;
@@ -224,12 +227,12 @@ impl ReplicaSession {
         take_marked(&mut self.ready, &self.known)
     }
 
-    /// Gives partitions back that there was no room for; they are read for the next answer.
+    /// Marks partitions as ready again, because they did not fit into the response.
     pub fn put_back(&mut self, ids: impl IntoIterator<Item = TopicIdPartition>) {
         self.ready.extend(ids.into_iter().filter(|id| self.known.contains_key(id)));
     }
 
-    /// Takes the partitions that are worth a line only when an answer goes out anyway.
+    /// Takes the partitions to include only if a response is sent anyway.
     pub fn take_quiet(&mut self) -> Vec<FetchPartition> {
         take_marked(&mut self.quiet, &self.known)
     }
@@ -242,8 +245,9 @@ impl ReplicaSession {
         self.take_quiet()
     }
 
-    /// Whether this read is worth an answer by itself. A changed high watermark or log start alone is not: it is kept as
-    /// a quiet mark, unless consumers on the follower wait for that high watermark.
+    /// Whether this read alone justifies a response. A changed high watermark or log start does
+    /// not, and becomes a quiet mark, unless consumers on the follower wait for that high
+    /// watermark.
     pub fn is_news(&mut self, read: &FetchedPartition) -> bool {
         let Some(known) = self.known.get(&read.id) else { return false };
         let is_awaited = known.is_consumed && known.told.is_none_or(|(sent, ..)| sent != read.high_watermark);
@@ -254,7 +258,7 @@ impl ReplicaSession {
         speaks
     }
 
-    /// This read is in the answer that goes out.
+    /// Records that the response includes this read.
     pub fn told(&mut self, read: &FetchedPartition) {
         if let Some(known) = self.known.get_mut(&read.id) {
             known.told = Some((read.high_watermark, read.log_start, known.read_in));

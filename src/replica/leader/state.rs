@@ -1,24 +1,33 @@
-//! What a leader knows about its followers, and the decisions it takes from it: pure, no log, no lock, no clock.
+//! A leader's view of its followers, and the rules for the high watermark and the ISR. No I/O, no
+//! lock, no clock.
 //!
-//! # The rules, and what each one is for
+//! A replica's *synced offset* is the end of what it has on disk. [`super::isr`] defines the
+//! *maximal* and the *minimal* ISR.
 //!
-//! * **A follower's word counts under both epochs.** Its synced offset is kept only from a request that carried the
-//!   current leader epoch and a broker epoch no older than the newest one seen, and only up to the offset at which the
-//!   divergence check passed ([`Fetched::matched`]). A newer broker epoch wipes what the older incarnation said.
-//! * **The high watermark** is the lowest synced offset among the leader, every member of the maximal ISR (fenced or not,
-//!   until its removal is committed) and every caught-up replica outside it that could join (else a committed record
-//!   could overtake a follower between its proposal and its membership, over and over). It stands still while
-//!   |minimal ISR| < min(min.insync.replicas, replicas): only then is a replica that left the ISR below that size still
-//!   complete, which is what the controller's ELR means (KIP-966).
-//! * **A follower joins the ISR** once it fetched in this leader epoch, its synced offset has reached the high watermark
-//!   and the start of this leader epoch (before that the high watermark itself may be stale), it would not have to leave again at once, and
-//!   the metadata knows its broker epoch as unfenced and not shutting down (KIP-841, KIP-903).
-//! * **A leader that was elected uncleanly** says that it has recovered as soon as it leads: what is in its log is the truth then, and
-//!   there is nothing to repair. Until that is committed nobody else joins.
-//! * **It is to leave** when it has not synced yet what the leader had `replica.lag.time.max` ago.
-//!   An unreachable follower leaves at once, if min ISR allows it.
+//! # Rules
 //!
-//! A new leader epoch, or a new broker epoch of the follower, forgets what it said: it must fetch again.
+//! * **A follower's position is fenced by leader epoch and broker epoch.** The leader accepts a
+//!   synced offset only from a request with the current leader epoch and a broker epoch no older
+//!   than the newest it has seen, and only up to the offset that passed the divergence check
+//!   ([`Fetched::matched`]). When either epoch changes, the leader discards the position, and the
+//!   follower must fetch again.
+//! * **The high watermark** is the lowest synced offset among the leader, the members of the
+//!   maximal ISR (even fenced ones, until their removal is committed), and the caught-up replicas
+//!   that are eligible to join. Without the last group, the high watermark could keep moving ahead
+//!   of a follower that is about to join.
+//! * **The high watermark stops below min ISR**, that is, while the minimal ISR is smaller than
+//!   min(`min.insync.replicas`, replication factor). A replica that leaves such an ISR therefore
+//!   keeps all committed records, and the controller can list it as an eligible leader replica
+//!   (ELR, KIP-966).
+//! * **A follower joins the ISR** when it has fetched in this leader epoch and has synced up to
+//!   both the high watermark and the epoch's start offset (below which the high watermark may be
+//!   stale). It must not be lagging, or it would leave again at once. The metadata must show its
+//!   broker epoch as unfenced and not shutting down (KIP-841, KIP-903).
+//! * **A follower leaves the ISR** when it has not synced what the leader had
+//!   `replica.lag.time.max.ms` ago. An unreachable follower leaves at once, if min ISR allows it.
+//! * **An uncleanly elected leader** reports that it has recovered as soon as it leads: its log is
+//!   now authoritative, so there is nothing to repair. No follower joins until the controller has
+//!   committed that report.
 
 use super::high_watermark::{HighWatermark, synced_by_all};
 use super::isr::IsrState;
@@ -27,42 +36,43 @@ use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The last fetch of a follower broker, of whatever partitions.
+/// The latest fetch of a follower broker, whichever partitions it listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerFetch {
-    /// Its life.
+    /// The follower's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// When its session was opened. What an earlier one mentioned is not in it.
+    /// When the fetch session was opened. Positions reported before then are not part of it.
     pub opened: Duration,
-    /// It was sent at this time or later. When it was read says nothing: this process may have been stopped, and deposed, while it waited.
+    /// A lower bound on when the follower sent the fetch. The time of receipt proves nothing: this
+    /// process may have been paused and deposed while the request waited in the socket.
     pub sent: Duration,
 }
 
-/// How long a leader proposes nothing after a refusal.
+/// The backoff after the controller has rejected a proposal.
 const REFUSED_PAUSE: Duration = Duration::from_millis(200);
 
-/// What the metadata says about one partition, reduced to what a replica acts on.
+/// The part of a partition's metadata that a replica acts on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionState {
-    /// Who leads; `NodeId::NONE` without leader.
+    /// The leader, or `NodeId::NONE`.
     pub leader: NodeId,
-    /// The leader's term.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The version of this registration.
+    /// The version of the partition's metadata.
     pub partition_epoch: PartitionEpoch,
     /// All assigned replicas, in preference order.
     pub replicas: Vec<NodeId>,
-    /// How many it is meant to have: those that are only being added do not count yet.
+    /// The number of replicas, excluding those that a reassignment is adding.
     pub replication_factor: usize,
     /// The committed in-sync replicas.
     pub isr: BTreeSet<NodeId>,
-    /// `min.insync.replicas` of the topic, as configured; the effective one is bounded by the replicas.
+    /// The topic's `min.insync.replicas`, before it is capped at the replication factor.
     pub min_insync_replicas: usize,
-    /// Its leader was elected uncleanly, and has not said yet that it has recovered (KIP-704).
+    /// The leader was elected uncleanly and has not yet reported its recovery (KIP-704).
     pub recovering: bool,
 }
 
-/// What the metadata says about the broker of a follower.
+/// The state of a follower's broker in the metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BrokerView {
     /// The epoch of its newest registration.
@@ -71,33 +81,35 @@ pub struct BrokerView {
     pub eligible: bool,
 }
 
-/// What a follower said in this leader epoch.
+/// The position that a follower has reported in this leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fetched {
-    /// Up to here its log is known to be a prefix of the leader's: the offset of the last fetch that passed the check.
+    /// The offset of the last fetch that passed the divergence check. Below it, the follower's log
+    /// matches the leader's.
     pub matched: i64,
-    /// Up to here its log is on its disk.
+    /// The follower has all records below this offset on disk.
     pub synced: i64,
-    /// When it last fetched in this leader epoch.
+    /// When the follower last sent a fetch position for this partition.
     pub at: Duration,
 }
 
 /// One follower as its leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FollowerReplica {
-    /// The newest registration that was seen, in the metadata or in a request.
+    /// The highest broker epoch seen, in the metadata or in a request.
     pub broker_epoch: BrokerEpoch,
-    /// What the metadata says of its broker.
+    /// The broker's state in the metadata.
     pub view: Option<BrokerView>,
     /// `None` until it fetches in this leader epoch.
     pub fetched: Option<Fetched>,
-    /// Where its log starts, as this life of it has said in this leader epoch; −1: not said.
+    /// The log start offset that this incarnation has reported in this leader epoch, or -1.
     log_start: i64,
     /// The clean offset that this incarnation has reported in this leader epoch, or 0.
     clean_offset: i64,
-    /// When it last had everything; members of the ISR start with the benefit of the doubt.
+    /// When the follower last had the leader's whole log. ISR members start as caught up.
     pub last_caught_up: Option<Duration>,
-    /// Where the leader's log ended at some moment: once that is synced, it had everything then.
+    /// The leader's log end at an earlier time. Once the follower has synced that offset, it counts
+    /// as caught up at that time.
     goal: Option<(i64, Duration)>,
 }
 
@@ -114,7 +126,7 @@ impl FollowerReplica {
         self.view = view;
     }
 
-    /// Another incarnation starts from nothing; `false` for an older one than was seen.
+    /// Discards the position if `epoch` is new. Returns `false` if it is stale.
     fn see_broker_epoch(&mut self, epoch: BrokerEpoch) -> bool {
         if epoch > self.broker_epoch {
             self.broker_epoch = epoch;
@@ -125,13 +137,14 @@ impl FollowerReplica {
         epoch == self.broker_epoch || planted!(CountEarlierLifeOfFollower)
     }
 
-    /// It has everything below `synced` on disk, while the leader's log ends at `log_end`.
+    /// Updates `last_caught_up` from the follower's synced offset and the leader's log end.
     fn has(&mut self, synced: i64, log_end: i64, now: Duration) {
         if synced >= log_end {
             (self.last_caught_up, self.goal) = (Some(now), None);
             return;
         }
-        // One goal after the other: under steady load the log has always grown by the time that a follower has what was there.
+        // Keep a goal until it is reached. Under steady load the log always grows before the
+        // follower reports, so a goal that moved with the log end would never be reached.
         if let Some((_, at)) = self.goal.take_if(|(end, _)| synced >= *end) {
             self.last_caught_up = self.last_caught_up.max(Some(at));
         }
@@ -143,20 +156,20 @@ impl FollowerReplica {
             || self.last_caught_up.is_some_and(|at| now.saturating_sub(at) <= lag_max)
     }
 
-    /// May join an ISR as far as the metadata is concerned.
+    /// Whether the metadata allows this incarnation to join an ISR.
     fn is_eligible(&self) -> bool {
         self.view.is_some_and(|view| view.eligible && view.epoch == self.broker_epoch)
     }
 }
 
-/// A change of the ISR that the leader wants; what `AlterPartition` carries (KIP-497, KIP-903).
+/// A proposed ISR change, as sent in `AlterPartition` (KIP-497, KIP-903).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IsrProposal {
-    /// The term it is proposed in.
+    /// The leader epoch of the proposing leader.
     pub leader_epoch: LeaderEpoch,
-    /// The registration it is based on.
+    /// The partition epoch that the proposal is based on.
     pub partition_epoch: PartitionEpoch,
-    /// The new members with the broker epochs that the leader knows.
+    /// The proposed ISR, with each member's broker epoch as the leader knows it.
     pub isr: Vec<(NodeId, BrokerEpoch)>,
 }
 
@@ -175,12 +188,12 @@ pub struct LeaderState {
     min_insync_replicas: usize,
     recovering: bool,
     lag_max: Duration,
-    /// After a refusal no proposal is made before this.
+    /// The end of the backoff after a rejected proposal.
     propose_not_before: Duration,
 }
 
 impl LeaderState {
-    /// Starts a term. `log_end` becomes the start of the epoch: everything at or above it will be this leader's.
+    /// Starts a leader epoch, with `log_end` as its start offset.
     pub fn new(
         (node, broker_epoch): (NodeId, BrokerEpoch),
         state: &PartitionState,
@@ -212,7 +225,7 @@ impl LeaderState {
         }
     }
 
-    /// When this term began.
+    /// When this broker began to lead in this epoch.
     pub fn began(&self) -> Duration {
         self.began
     }
@@ -224,7 +237,7 @@ impl LeaderState {
         }
     }
 
-    /// A newer registration of the same leader epoch: it decides whatever was pending.
+    /// Applies a newer partition epoch within this leader epoch, which ends any pending proposal.
     pub fn update(&mut self, state: &PartitionState, brokers: &BTreeMap<NodeId, BrokerView>, now: Duration) {
         debug_assert_eq!(state.leader_epoch, self.leader_epoch, "a new leader epoch is a new LeaderState");
         self.partition_epoch = state.partition_epoch;
@@ -241,7 +254,7 @@ impl LeaderState {
             if joined && follower.last_caught_up.is_none() {
                 follower.last_caught_up = Some(now);
             }
-            // The controller took it out: until it is heard of again, the high watermark does not wait for it.
+            // The high watermark must not wait for a removed member until it catches up again.
             if !in_isr && self.isr.committed().contains(id) {
                 follower.last_caught_up = None;
             }
@@ -249,7 +262,7 @@ impl LeaderState {
         self.isr = IsrState::Committed { isr: state.isr.clone() };
     }
 
-    /// What the metadata says of some brokers changed (fenced, unfenced, shutting down, registered anew).
+    /// Applies changes in broker state: fencing, unfencing, shutdown or a new registration.
     pub fn update_brokers(&mut self, brokers: &BTreeMap<NodeId, BrokerView>) {
         for (id, follower) in &mut self.followers {
             if let Some(view) = brokers.get(id) {
@@ -258,27 +271,27 @@ impl LeaderState {
         }
     }
 
-    /// The configured `min.insync.replicas` changed.
+    /// Applies a change of `min.insync.replicas`.
     pub fn set_min_insync_replicas(&mut self, min_insync_replicas: usize) {
         self.min_insync_replicas = min_insync_replicas;
     }
 
-    /// The term.
+    /// The leader epoch that this state belongs to.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
-    /// The registration that this state follows.
+    /// The partition epoch of the latest metadata applied.
     pub fn partition_epoch(&self) -> PartitionEpoch {
         self.partition_epoch
     }
 
-    /// Where this term began in the log; below it the high watermark may still be unknown (KIP-207).
+    /// The first offset of this leader epoch. A high watermark below it may be stale (KIP-207).
     pub fn epoch_start_offset(&self) -> i64 {
         self.epoch_start_offset
     }
 
-    /// The in-sync replicas and what is proposed.
+    /// The ISR and any pending proposal.
     pub fn isr(&self) -> &IsrState {
         &self.isr
     }
@@ -288,7 +301,7 @@ impl LeaderState {
         self.followers.get(&id)
     }
 
-    /// How many replicas it is meant to have, the leader included.
+    /// The number of replicas, including the leader but not those being added.
     pub fn replication_factor(&self) -> usize {
         self.replication_factor
     }
@@ -298,12 +311,13 @@ impl LeaderState {
         self.min_insync_replicas.min(self.replication_factor()).max(1)
     }
 
-    /// Whether acks=all must be refused and the high watermark stand still.
+    /// Whether the minimal ISR is below min ISR, which rejects acks=all and stops the high
+    /// watermark.
     pub fn is_under_min_isr(&self) -> bool {
         self.isr.minimal_len() < self.effective_min_insync()
     }
 
-    /// The same of the ISR that is committed, whatever is proposed.
+    /// Whether the committed ISR is below min ISR, ignoring any proposal.
     pub fn is_committed_under_min_isr(&self) -> bool {
         self.isr.committed().len() < self.effective_min_insync()
     }
@@ -313,12 +327,13 @@ impl LeaderState {
         self.isr.committed().len() < self.replication_factor()
     }
 
-    /// Checks who speaks before anything else is believed. `false`: an older incarnation, or no replica of this partition.
+    /// Checks a request's sender; call this before using its positions. Returns `false` for a stale
+    /// broker epoch, or a broker that is not a follower of this partition.
     pub fn accept_broker_epoch(&mut self, from: NodeId, epoch: BrokerEpoch) -> bool {
         self.followers.get_mut(&from).is_some_and(|follower| follower.see_broker_epoch(epoch))
     }
 
-    /// A fetch that passed every epoch check and the divergence check at `wanted`.
+    /// Records a fetch that has passed the epoch checks, and the divergence check at `wanted`.
     pub fn follower_fetched(&mut self, from: NodeId, wanted: i64, synced: i64, log_end: i64, now: Duration) {
         let Some(follower) = self.followers.get_mut(&from) else { return };
         let synced = if planted!(CountUnsynced) { wanted } else { synced.min(wanted) };
@@ -326,7 +341,7 @@ impl LeaderState {
         follower.fetched = Some(Fetched { matched: wanted, synced, at: now });
     }
 
-    /// Such a fetch, or one without room for records, says where the follower's log starts.
+    /// Records the follower's log start offset, which even a fetch for no records reports.
     pub fn follower_starts_at(&mut self, from: NodeId, log_start: i64) {
         if let Some(follower) = self.followers.get_mut(&from) {
             follower.log_start = log_start;
@@ -345,17 +360,21 @@ impl LeaderState {
         self.followers.iter().map(|(id, follower)| (*id, follower.clean_offset)).min_by_key(|(_, offset)| *offset)
     }
 
-    /// Below this offset no replica that could lead has records any more; −1 while one of them has not said where its log starts. Kafka waits for all live
-    /// ones (`lowWatermarkIfLeader`), for ever if one of them cannot copy: here it has to hear of it before it counts again.
+    /// The lowest log start offset among the live replicas that could be elected, or -1 until all
+    /// of them have reported one.
+    ///
+    /// Kafka waits for all live replicas (`lowWatermarkIfLeader`), forever if one cannot replicate.
+    /// Here such a replica is skipped, because it learns the log start before it rejoins the ISR.
     pub fn low_watermark(&self, own_log_start: i64) -> i64 {
-        // Below min.insync.replicas one that is not in sync may be elected: it holds all that is committed.
+        // Below min ISR, a replica outside the ISR can have all committed records and be elected.
         let may_lead = |id: &NodeId| self.isr.in_maximal(*id) || self.is_committed_under_min_isr();
         let is_live = |follower: &FollowerReplica| follower.view.is_some_and(|view| view.eligible);
         let live = self.followers.iter().filter(|(id, follower)| may_lead(id) && is_live(follower));
         live.map(|(_, follower)| follower.log_start).fold(own_log_start, i64::min)
     }
 
-    /// A progress message of an accepted broker epoch: counts up to what the last fetch has proved to match.
+    /// Records the offset in a progress message, capped at the offset that the last fetch matched.
+    /// The caller has checked the broker epoch.
     pub fn follower_synced(&mut self, from: NodeId, synced: i64, log_end: i64, now: Duration) {
         let Some(follower) = self.followers.get_mut(&from) else { return };
         let Some(fetched) = &mut follower.fetched else { return };
@@ -380,7 +399,8 @@ impl LeaderState {
         synced.is_some_and(|synced| high_watermark.advance(synced))
     }
 
-    /// Says that it has recovered, or else proposes one caught-up follower, lowest id first; the state is pending from now on.
+    /// Proposes the end of leader recovery, or else adds the caught-up follower with the lowest id.
+    /// The returned proposal is now pending.
     pub fn propose_expand(
         &mut self,
         high_watermark: HighWatermark,
@@ -398,7 +418,7 @@ impl LeaderState {
         let (adding, life) = self.followers.iter().find_map(|(id, follower)| {
             let in_sync =
                 follower.fetched.is_some_and(|fetched| fetched.synced >= floor || planted!(ExpandBeforeCaughtUp));
-            // Below min.insync.replicas the high watermark stands still, and whoever hangs stays at it.
+            // Below min ISR the high watermark stops, so even a hung follower stays level with it.
             let stays = follower.is_caught_up(log_end, now, self.lag_max) || planted!(ExpandBeforeCaughtUp);
             let fits = in_sync && stays && follower.is_eligible() && !self.isr.committed().contains(id);
             fits.then_some((*id, follower.broker_epoch))
@@ -407,7 +427,8 @@ impl LeaderState {
         self.proposal()
     }
 
-    /// Proposes to leave out every member that lags; the state is pending from now on. To be asked several times within `replica.lag.time.max`.
+    /// Proposes to remove every lagging member. The returned proposal is now pending. Call this
+    /// several times per `replica.lag.time.max.ms`.
     pub fn propose_shrink(&mut self, log_end: i64, now: Duration) -> Option<IsrProposal> {
         self.refresh_caught_up(log_end, now);
         let members = self.isr.committed();
@@ -427,8 +448,8 @@ impl LeaderState {
         self.proposal()
     }
 
-    /// Followers report nothing while the log stands still. ISR members that have all of it lag
-    /// from `now` at the earliest.
+    /// Marks the ISR members that have the whole log as caught up at `now`. Followers report
+    /// nothing for an idle partition, and would otherwise seem to lag at the next append.
     pub(crate) fn refresh_caught_up(&mut self, log_end: i64, now: Duration) {
         let members = self.isr.committed();
         for (_, follower) in self.followers.iter_mut().filter(|(id, _)| members.contains(id)) {
@@ -450,11 +471,12 @@ impl LeaderState {
             })
     }
 
-    /// What is pending, as a request; sent again as long as its outcome is unknown.
+    /// The pending proposal. It is sent repeatedly while its outcome is unknown.
     pub fn proposal(&self) -> Option<IsrProposal> {
         let isr = self.isr.proposed()?;
         let epoch_of = |id: &NodeId| match (&self.isr, self.followers.get(id)) {
-            // The same at every try, whatever has registered since.
+            // Every retry names the incarnation that caught up, even if the broker has
+            // re-registered.
             (IsrState::PendingExpand { adding, life, .. }, _) if adding == id && !planted!(ProposeLaterLife) => *life,
             (_, Some(follower)) => follower.broker_epoch,
             (_, None) => self.broker_epoch,
@@ -463,8 +485,8 @@ impl LeaderState {
         Some(IsrProposal { leader_epoch: self.leader_epoch, partition_epoch: self.partition_epoch, isr })
     }
 
-    /// The controller refused this proposal for good, and no copy of it can take effect any more. Another one has to wait
-    /// a little: whatever made the controller refuse is not known here yet.
+    /// Rolls back a proposal that the controller has rejected and can no longer commit. The next
+    /// one waits for a backoff, because the cause has not yet reached this broker's metadata.
     pub fn proposal_refused(&mut self, leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch, now: Duration) {
         if self.leader_epoch == leader_epoch && self.partition_epoch == partition_epoch {
             self.isr.roll_back();
@@ -472,7 +494,7 @@ impl LeaderState {
         }
     }
 
-    /// A follower fetches no records here any more.
+    /// Discards the position of a follower that has stopped fetching records from this leader.
     pub fn follower_left(&mut self, from: NodeId) {
         if let Some(follower) = self.followers.get_mut(&from) {
             follower.fetched = None;
@@ -507,12 +529,14 @@ impl LeaderState {
         })
     }
 
-    /// Whether this leader may still speak for the partition (architecture, "Failure"): confirmed within the lease by a
-    /// heartbeat answer, or by fetches in this epoch from every other member of the maximal ISR. One that is alone in its
-    /// ISR although others are assigned needs heartbeats; one without other replicas needs nobody.
+    /// Whether the leader lease is valid. Within `lease`, the leadership must have been confirmed
+    /// by a heartbeat response, or by fetches in this leader epoch from every other member of the
+    /// maximal ISR. A leader that has followers but is alone in the ISR needs heartbeats. A sole
+    /// replica needs no confirmation.
     ///
-    /// `heartbeat` is when the last answered heartbeat was *sent*; `fetches` after what time each follower broker *sent* its last fetch,
-    /// which need not mention an idle partition. The lease bounds staleness; no safety rests on it.
+    /// `heartbeat` is when the last acknowledged heartbeat was *sent*. `fetches` bounds when each
+    /// follower broker *sent* its last fetch, which need not list an idle partition. The lease only
+    /// limits staleness; safety does not depend on it.
     pub fn has_standing(
         &self,
         heartbeat: Option<Duration>,
@@ -610,8 +634,8 @@ mod tests {
         assert_eq!(hw.offset(), 5);
     }
 
-    /// After some seconds without a record the next one found every follower lagging, if the leader looked before they had it: with thousands of
-    /// partitions their ISRs shrank and grew all the time.
+    /// Otherwise a check just after an append to an idle partition finds every follower lagging,
+    /// and with thousands of partitions ISRs shrink and expand constantly.
     #[test]
     fn followers_of_an_idle_partition_lagged_at_the_next_record() {
         let mut leader = leader(&[1, 2, 3], 2);
@@ -623,8 +647,8 @@ mod tests {
         assert!(leader.propose_shrink(6, at(69)).is_some(), "it was not fetched for longer than that may take");
     }
 
-    /// It says what it has synced when it already asks for more, and by then there is more. What it had to have was looked at anew each time: where
-    /// nobody waits for acknowledgements, every follower lagged.
+    /// When producers do not wait for acknowledgements, the log has always grown by the time a
+    /// follower reports its synced offset.
     #[test]
     fn a_follower_under_steady_load_never_had_everything() {
         let mut leader = leader(&[1, 2, 3], 2);
@@ -637,7 +661,8 @@ mod tests {
         assert_eq!(proposal.isr.len(), 2, "and 2 is a moment behind");
     }
 
-    /// Two of three were stopped. The high watermark stood still, and they had all below it: the ISR shrank and grew, over and over.
+    /// With two of three replicas stopped, the high watermark stops too. Having reached it must not
+    /// be enough to rejoin, or the ISR would shrink and expand repeatedly.
     #[test]
     fn followers_that_hang_joined_again_as_soon_as_they_had_left() {
         let mut leader = leader(&[1, 2, 3], 2);
@@ -650,7 +675,7 @@ mod tests {
         assert_eq!(leader.propose_expand(hw, 6, at(30)).expect("3 goes on").isr.len(), 2);
     }
 
-    /// Their records may be committed yet: the controller may refuse the proposal.
+    /// The controller may reject the proposal, so the waiting records may still be committed.
     #[test]
     fn a_shrink_that_was_only_proposed_failed_the_produces_that_waited() {
         let mut leader = leader(&[1, 2], 2);
@@ -661,7 +686,7 @@ mod tests {
         assert!(leader.is_committed_under_min_isr());
     }
 
-    /// It said so only when somebody joined: a sole replica that was elected uncleanly never did.
+    /// The report cannot wait for a follower to join, because a sole replica has none.
     #[test]
     fn a_leader_elected_uncleanly_never_said_that_it_had_recovered() {
         let unclean = PartitionState { recovering: true, ..state(&[1], 1) };
@@ -676,7 +701,8 @@ mod tests {
         assert_eq!(leader.propose_expand(hw, 5, at(2)).expect("3 is caught up").isr.len(), 2);
     }
 
-    /// Its disk hangs, or is full: waiting `replica.lag.time.max` for it would undo that it was taken out.
+    /// The member's disk hangs or is full. Waiting `replica.lag.time.max.ms` for it would defeat
+    /// its removal.
     #[test]
     fn a_member_that_the_controller_took_out_held_the_high_watermark() {
         let mut leader = leader(&[1, 2, 3], 2);
@@ -694,7 +720,7 @@ mod tests {
         let mut leader = leader(&[1, 2], 2);
         leader.follower_fetched(NodeId(3), 0, 0, 0, at(1));
         let first = leader.propose_expand(HighWatermark::default(), 0, at(1)).expect("3 is caught up");
-        // Its disk was lost, and it has registered again, while the first try was on its way.
+        // Broker 3 loses its disk and re-registers while the first attempt is in flight.
         let anew = BrokerView { epoch: BrokerEpoch(99), eligible: true };
         leader.update_brokers(&BTreeMap::from([(NodeId(3), anew)]));
         assert_eq!(leader.proposal(), Some(first), "what has caught up is the earlier life");
@@ -774,7 +800,7 @@ mod tests {
     fn lag_is_time_since_everything_was_synced() {
         let mut leader = leader(&[1, 2, 3], 2);
         for second in 0..=20 {
-            // 2 is always one round trip behind, 3 fetches and fetches but its disk does not follow.
+            // Broker 2 is always one round trip behind. Broker 3 keeps fetching but syncs nothing.
             let end = 10 * i64::from(second as i32);
             leader.follower_fetched(NodeId(2), end, end - 10, end, at(second));
             leader.follower_fetched(NodeId(3), end, 0, end, at(second));

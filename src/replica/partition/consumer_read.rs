@@ -25,22 +25,22 @@ use std::sync::Arc;
 
 pub use super::offset_spec::{FoundOffset, OffsetSpec};
 
-/// One partition's part of a fetch answer.
+/// One partition's part of a fetch response.
 #[derive(Debug, Clone)]
 pub struct ConsumerRead {
-    /// Whole batches; the first may begin before the offset asked for.
+    /// Whole batches. The first may begin before the fetch offset.
     pub batches: Vec<Bytes>,
-    /// Their bytes.
+    /// The total bytes of `batches`.
     pub size: usize,
-    /// Nothing at or above it is visible.
+    /// The high watermark at the time of the read.
     pub high_watermark: i64,
     /// The log's first offset.
     pub log_start: i64,
-    /// The reader's log is not a prefix of this one: it has to go back (KIP-320, KIP-595).
+    /// Set if the consumer's position has diverged from this log (KIP-320, KIP-595).
     pub diverging: Option<DivergingEpoch>,
-    /// Where to go on watching.
+    /// The partition's change counter before the read, from which the fetch watches for changes.
     pub seen: Seen,
-    /// Its consumer catches up.
+    /// Set if the records did not come from the tail cache, so the consumer is catching up.
     pub from_disk: Option<FromDisk>,
 }
 
@@ -257,7 +257,7 @@ impl Partition {
             }
             (Arc::clone(&role.log), role.leader_epoch, as_follower)
         };
-        // The offsets first: what is below the high watermark read afterwards is in the log for good.
+        // Read the offsets first. Records below a high watermark read later stay in the log.
         let offsets = log.offsets();
         let high_watermark = self.high_watermark();
         let high_watermark =

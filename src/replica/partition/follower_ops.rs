@@ -1,18 +1,24 @@
-//! What a follower does with its leader's answers. Every call names the leader epoch that was asked in, and is refused
-//! when the partition follows another by now.
+//! Applies a leader's fetch responses to a follower's log. Every call carries the leader epoch of
+//! its request, and fails if the partition no longer follows in that epoch.
 //!
-//! # Answers that come late
+//! # Late responses
 //!
-//! Calls run beside each other: a stream that is dropped leaves one behind on its blocking thread, which may run much later, in the same
-//! leader epoch, when the next stream has brought records of which the leader counts that they are synced. The store may have been reopened as
-//! well. So whatever changes the log's end names the end that was asked for too, and the log compares under its own lock.
+//! Calls can overlap. A dropped fetch stream may leave a call on a blocking thread that runs much
+//! later, in the same leader epoch. By then the next stream may have appended records that the
+//! leader counts as synced, or the store may have been reopened. So every call that changes the log
+//! end also carries the end that its request reported (`asked`), and the log compares the two under
+//! its own lock. That is sufficient:
 //!
-//! * In one leader epoch the answer that a log diverges, and where, follows from where it ends and the epoch of its last record alone: those name all
-//!   that is in it, and the leader's epochs do not change. A cut that passes the comparison cuts the log it was meant for, whenever it
-//!   comes, in whichever open of the store. The offset alone would not do: records that took the place of a tail may end where that ended.
-//! * The same pair says that a log is empty, or ends below the leader's start (which only moves up): [`Partition::restart`].
-//! * [`Partition::follow_log_start`] touches no end. The leader has deleted what lies below the start it has told, for good, and none of it is at
-//!   or above this replica's high watermark: late, it does what the next answer would have done.
+//! * Within a leader epoch, whether and where a log diverges depends only on its end offset and the
+//!   epoch of its last record. That pair identifies the log's content, and the leader's epoch
+//!   history does not change. A truncation that passes the comparison is therefore correct however
+//!   late it runs, even after a reopen. The offset alone would not suffice, because the records
+//!   that replaced a tail may end at the same offset.
+//! * [`Partition::restart`] relies on the same pair to show that the log is empty, or ends below
+//!   the leader's log start, which only increases.
+//! * [`Partition::follow_log_start`] does not change the log end. It deletes only records that the
+//!   leader has permanently deleted and that are below this replica's high watermark. A late call
+//!   does what the next response would do anyway.
 
 use super::divergence::drop_uncompared_transactions;
 use super::hold::REMOVAL_DEFERRED;
@@ -31,9 +37,10 @@ impl Partition {
     /// Queues the leader's batches at the log end and adopts its high watermark. Does not block;
     /// [`super::PartitionEvents::follower_synced`] reports the synced end later.
     ///
-    /// The log must still end where it was `asked` for. A log takes batches that begin above its end (compaction leaves
-    /// such gaps), so nothing but this comparison keeps an answer to an earlier position from leaving a hole where an
-    /// unsynced tail was lost. The high watermark is of the same log.
+    /// The log must still end at `asked`. A log accepts batches that begin above its end, because
+    /// compaction leaves such gaps. So only this comparison keeps a late response from leaving a
+    /// gap where an unsynced tail was lost. The response's high watermark is also valid only for
+    /// the log that ended at `asked`.
     pub fn append_as_follower(
         &self,
         leader_epoch: LeaderEpoch,
@@ -67,7 +74,7 @@ impl Partition {
         Ok(position)
     }
 
-    /// The leader's log starts later: so does this one, but never above the high watermark. **Blocks** (reads).
+    /// Advances the log start to the leader's, at most to the high watermark. **Blocks** (reads).
     pub fn follow_log_start(&self, leader_epoch: LeaderEpoch, leader_log_start: i64) -> Result<(), ReplicaError> {
         let role = self.follows(leader_epoch)?;
         if role.log.held_from().is_some() {
@@ -77,9 +84,10 @@ impl Partition {
         Ok(())
     }
 
-    /// Removes what the leader does not have (KIP-101, KIP-279): down to where the diverging epoch, or the largest one
-    /// below it that this log knows, ends in **both** logs. One step may not be enough; the next fetch finds out.
-    /// **Blocks** (reads).
+    /// Removes the records that the leader lacks (KIP-101, KIP-279). Truncates to the lower of two
+    /// offsets: the end of the diverging epoch in the leader's log, and the end of that epoch (or
+    /// the largest below it) in this log. The next fetch shows whether another truncation is
+    /// needed. **Blocks** (reads).
     pub fn truncate(
         &self,
         leader_epoch: LeaderEpoch,
@@ -88,7 +96,7 @@ impl Partition {
     ) -> Result<FetchPosition, ReplicaError> {
         let role = self.follows(leader_epoch)?;
         if planted!(SkipTruncation) {
-            // Pretends: asks on from where the leader is, with the old tail in place.
+            // Keep the old tail, and omit the epoch to evade the leader's divergence check.
             return Ok(FetchPosition { last_epoch: LeaderEpoch::NONE, ..position(&role.log) });
         }
         let asked = if planted!(CutMovedEnd) { role.log.end() } else { asked };
@@ -98,7 +106,8 @@ impl Partition {
         let truncate = || role.log.truncate_to(end, asked, self.context.clock.wall_ms());
         let end = self.remove_if_permitted(&role, asked, Some(end), truncate)?;
         if end < high_watermark {
-            // Possible only after an unclean election, or a loss of synced data on every eligible replica.
+            // Possible only after an unclean election, or a loss of synced data on every eligible
+            // replica.
             tracing::warn!(partition = %self.id(), end, high_watermark, "truncating below the high watermark");
         }
         self.activate().high_watermark.truncate_to(end);
@@ -107,9 +116,9 @@ impl Partition {
         Ok(position(&role.log))
     }
 
-    /// The wanted offset is not in the leader's log. If the leader's log begins above this one's end (or this one is
-    /// empty), nothing here is worth keeping: starts over at the leader's log start. Anything else is left alone, since
-    /// throwing records away could throw away the last copy; the next registration or the leader's progress resolves it.
+    /// Handles OFFSET_OUT_OF_RANGE. If this log is empty or ends below the leader's log start, it
+    /// restarts empty at that offset. Otherwise the call fails and keeps the records, which may be
+    /// the last copy; new metadata or the leader's progress resolves that case.
     pub fn restart(
         &self,
         leader_epoch: LeaderEpoch,
@@ -140,10 +149,13 @@ impl Partition {
         })
     }
 
-    /// An answer could not be brought to the log, for this long by now. Where that is because what has to be read is not to be had, the log is
-    /// given up: at once if it is damaged (it would be every time), after `replica.lag.time.max.ms` if the disk does not give it back.
-    /// (Until then the log is as it was. It may be read yet, and be elected meanwhile.) Not for a store that has failed: it is opened anew,
-    /// with all its logs. Whether it was given up.
+    /// Marks the log as failed if a read error has kept a response from being applied for `stuck`.
+    /// Returns whether it did.
+    ///
+    /// Corruption is permanent, so it fails the log at once. An I/O error does so only after
+    /// `replica.lag.time.max.ms`; until then the log is unchanged, may become readable, and can be
+    /// elected. Nothing happens if the whole store has failed, because it is reopened with all its
+    /// logs.
     pub fn give_up_unreadable(&self, error: &ReplicaError, stuck: Duration) -> bool {
         let what = match error {
             ReplicaError::Storage(StorageError::Corrupt(what)) => what,
@@ -157,7 +169,7 @@ impl Partition {
         is_alone
     }
 
-    /// Where the log of a follower stands now.
+    /// The current fetch position. Fails unless this replica follows in `leader_epoch`.
     pub fn follower_position(&self, leader_epoch: LeaderEpoch) -> Result<FetchPosition, ReplicaError> {
         Ok(position(&self.follows(leader_epoch)?.log))
     }

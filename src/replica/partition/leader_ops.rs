@@ -1,4 +1,4 @@
-//! What a leader answers: appends, deletions, and the fetches and progress of its followers.
+//! A leader's operations: appends, deletions, and its followers' fetches and progress messages.
 
 use super::divergence::check_follower_position;
 use super::purgatory::DelayedProduce;
@@ -20,10 +20,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
-/// The durability a produce asks for.
+/// The `acks` of a produce request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequiredAcks {
-    /// 0: no answer is wanted.
+    /// 0: the producer expects no response.
     None,
     /// 1: on the leader's disk.
     Leader,
@@ -51,16 +51,16 @@ pub struct AppendRequest {
     pub acks: RequiredAcks,
     /// `message.timestamp.type` of the topic.
     pub timestamp_type: TimestampType,
-    /// A client or a coordinator of ours.
+    /// Whether a client or a coordinator wrote the records.
     pub origin: AppendOrigin,
-    /// Only in this leader epoch; `NONE` in any. A coordinator names the epoch it was elected in.
+    /// The required leader epoch, or `NONE` for any. A coordinator passes its own.
     pub leader_epoch: LeaderEpoch,
 }
 
 /// An append that was accepted; it is acknowledged when [`AppendOutcome::acknowledged`] completes.
 #[derive(Debug)]
 pub struct AppendOutcome {
-    /// The offsets; those of the original for a duplicate, which waits like the original.
+    /// The offsets. A duplicate gets those of the original batch, and waits for them as well.
     pub info: AppendInfo,
     /// What the acknowledgement waits for.
     pub wait: AckWait,
@@ -78,11 +78,11 @@ pub enum AckWait {
 }
 
 impl AppendOutcome {
-    /// Waits as the request asked for. The caller owns the time-out: dropping the future leaves nothing behind.
+    /// Waits as `acks` requires. The caller enforces the timeout; it can drop the future.
     pub async fn acknowledged(self) -> Result<AppendInfo, ReplicaError> {
         match self.wait {
             AckWait::None => {}
-            // A log that is dropped answers nobody: its partition is gone.
+            // The sender is dropped with the log, when the partition is deleted.
             AckWait::Synced(synced) => synced.await.unwrap_or(Err(StorageError::Deleted))?,
             AckWait::Committed(committed) => committed.await?,
         }
@@ -93,7 +93,7 @@ impl AppendOutcome {
 /// The offset by which DeleteRecords names the high watermark.
 pub const HIGH_WATERMARK: i64 = -1;
 
-/// Records that a leader has deleted, and that are on their way out everywhere.
+/// A deletion that the leader has begun and that the followers have yet to apply.
 #[derive(Debug)]
 pub struct Deletion {
     before: i64,
@@ -102,27 +102,27 @@ pub struct Deletion {
 }
 
 impl Deletion {
-    /// The low watermark as it is now, −1 while a live replica has not said where its log starts.
+    /// The current low watermark, or -1 until every live replica has reported its log start.
     pub fn low_watermark(&self) -> i64 {
         *self.low_watermark.borrow()
     }
 
-    /// Whether a live replica still has records that are to go.
+    /// Whether a live replica may still have some of the deleted records.
     pub fn is_awaited(&self) -> bool {
         self.low_watermark() < self.before
     }
 
-    /// Ends when the records are gone for good: from this disk and those of all live replicas; the low watermark then. The caller owns the
-    /// time-out.
+    /// Waits until the deletion is durable on the leader and all live replicas, and returns the low
+    /// watermark. The caller enforces the timeout.
     pub async fn done(mut self) -> Result<i64, ReplicaError> {
         self.written.await.unwrap_or(Err(StorageError::Deleted))?;
         let reached = self.low_watermark.wait_for(|low| *low >= self.before).await;
-        // The watch ends with the term.
+        // The sender is dropped when the leader epoch ends.
         reached.map(|low| *low).map_err(|_| ReplicaError::NotLeaderOrFollower)
     }
 }
 
-/// A follower's fetch of one partition, checked and counted; what is left is to read.
+/// A follower's validated fetch of one partition, ready to be read.
 pub struct FollowerRead {
     log: Arc<PartitionLog>,
     asked: FetchPartition,
@@ -131,7 +131,8 @@ pub struct FollowerRead {
 }
 
 impl Partition {
-    /// Appends whole batches and says what their acknowledgement waits for. Never blocks on the disk.
+    /// Appends whole batches and returns what their acknowledgement waits for. Never blocks on the
+    /// disk.
     pub fn append_as_leader(&self, records: Bytes, how: AppendRequest) -> Result<AppendOutcome, ReplicaError> {
         self.append_checked(records, how, TransactionCheck::Trusted).map_err(CheckedAppendError::flatten)
     }
@@ -157,7 +158,8 @@ impl Partition {
         })
     }
 
-    /// Only a leader knows a gap; whether this one is one still shows when somebody confirms it (module `refused`).
+    /// Turns a sequence gap into NOT_LEADER_OR_FOLLOWER until the leadership has been confirmed,
+    /// because a deposed leader may see a false gap (see `refused`).
     fn certain(&self, batch: ProducerBatch, error: ReplicaError) -> ReplicaError {
         if !matches!(error, ReplicaError::Append(AppendError::OutOfOrderSequence { .. })) {
             return error;
@@ -211,9 +213,11 @@ impl Partition {
                 AckWait::Committed(DelayedProduce::watch(&self.produces, required, first, permit))
             }
         };
-        // Still under `role`: the end of the leadership drains the purgatory only after this waiter is in it.
+        // `role` was held until now, so a role change drains the purgatory only after the waiter is
+        // in it.
         drop(role);
-        // The high watermark may have passed the batch between the append and the watch; a duplicate's often has.
+        // The high watermark may have passed the batch before the waiter was added. For a
+        // duplicate, it often has.
         let high_watermark = self.high_watermark();
         if high_watermark >= required {
             let reached = self.produces.lock().reach(high_watermark);
@@ -227,15 +231,16 @@ impl Partition {
         Ok(AppendOutcome { info, wait })
     }
 
-    /// Moves the log start up to `offset`, for retention and for coordinators; never above the high watermark. **Blocks** (reads).
+    /// Moves the log start up to `offset`, for retention and for coordinators; never above the high
+    /// watermark. **Blocks** (reads).
     pub fn delete_records(&self, offset: i64) -> Result<(), ReplicaError> {
         self.advance_log_start(&self.log(), offset)?;
         self.log_start_moved();
         Ok(())
     }
 
-    /// Moves the log start up to `offset` for a client: as its leader, and every live replica is to follow. −1 names the high watermark.
-    /// **Blocks** (reads).
+    /// DeleteRecords: moves the leader's log start up to `offset` (-1: the high watermark). The
+    /// result tracks the followers. **Blocks** (reads).
     pub fn delete_records_as_leader(&self, offset: i64) -> Result<Deletion, ReplicaError> {
         let role = self.role.read();
         self.check_leads(&role, LeaderEpoch::NONE, self.context.clock.now())?;
@@ -257,18 +262,18 @@ impl Partition {
         Ok(())
     }
 
-    /// Called with no lock held, since it tells others.
+    /// Sends events, so the caller must hold no lock.
     fn log_start_moved(&self) {
         self.context.events.high_watermark_moved(self.id());
         self.advance_now();
     }
 
-    /// Whether this replica leads in that epoch and may speak for it now.
+    /// Whether this replica leads in `leader_epoch` and holds its lease.
     pub fn stands_in(&self, leader_epoch: LeaderEpoch) -> bool {
         self.check_leads(&self.role.read(), leader_epoch, self.context.clock.now()).is_ok()
     }
 
-    /// Leads, in the epoch that the caller knows, and may speak.
+    /// Fails unless this replica leads in the request's leader epoch and holds its lease.
     pub(super) fn check_leads(
         &self,
         role: &RoleState,
@@ -282,8 +287,9 @@ impl Partition {
         if stands { Ok(()) } else { Err(ReplicaError::NotLeaderOrFollower) }
     }
 
-    /// A follower mentions a partition in a fetch: checks both epochs, then divergence; only then what it says counts
-    /// (architecture, invariant 6). What it gets is for [`follower_read`](Self::follower_read) to say.
+    /// Records a follower's fetch position, provided that it passes the checks of leader epoch,
+    /// broker epoch and divergence (architecture, invariant 6).
+    /// [`follower_read`](Self::follower_read) builds the response.
     pub fn follower_fetch(
         &self,
         from: NodeId,
@@ -310,23 +316,27 @@ impl Partition {
         Ok(())
     }
 
-    /// A follower's word has been taken down. The offsets are read only now: a commit of ours that completes meanwhile either
-    /// finds that word in its own [`advance`](Self::advance), or is seen here. (Read before, both could miss each other, and the
-    /// high watermark would stand still until the next message.)
+    /// Advances the high watermark after a follower's position was recorded.
+    ///
+    /// The log's offsets must be read after that update. A concurrent local sync then either sees
+    /// the position in its own [`advance`](Self::advance), or is seen here. In the other order each
+    /// could miss the other, and the high watermark would stall until the next message.
     fn advance_after(&self, role: RwLockReadGuard<'_, RoleState>, now: Duration) {
         let (term, offsets) = (role.leader_epoch, role.log.offsets());
         drop(role);
         self.advance(term, offsets, now);
     }
 
-    /// A follower follows this partition here no more: its earlier fetches confirm nothing.
+    /// Discards the position of a follower that has removed the partition from its session, so its
+    /// fetches no longer confirm the lease.
     pub fn follower_left(&self, from: NodeId) {
         if let Some(term) = self.activate().leading.as_mut() {
             term.follower_left(from);
         }
     }
 
-    /// What there is for a follower at its last position. Changes nothing, so it may be asked again while a fetch waits.
+    /// Prepares the response for a follower's position. It records no position, so a parked fetch
+    /// can call it repeatedly.
     pub fn follower_read(
         &self,
         from: NodeId,
@@ -348,7 +358,7 @@ impl Partition {
         Ok(FollowerRead { log: Arc::clone(&role.log), asked, answer, upper_bound: offsets.log_end })
     }
 
-    /// What a follower has synced while its fetch is parked here.
+    /// Records the offset that a follower has synced while its fetch is parked.
     pub fn follower_progress(
         &self,
         from: NodeId,
@@ -384,7 +394,7 @@ impl Partition {
         let mut replication = self.activate();
         let term = replication.leading.as_mut().ok_or(ReplicaError::NotLeaderOrFollower)?;
         if term.follower(from).is_none() {
-            // Assigned a moment ago, and the metadata has not reached this broker: Kafka answers the same.
+            // The replica's assignment has not reached this broker yet. Kafka does the same.
             return Err(ReplicaError::UnknownLeaderEpoch);
         }
         if term.accept_broker_epoch(from, broker_epoch) { Ok(()) } else { Err(ReplicaError::StaleBrokerEpoch) }
@@ -392,7 +402,8 @@ impl Partition {
 }
 
 impl FollowerRead {
-    /// Reads from memory; `false`: the records are on disk, call [`read`](Self::read) where blocking is allowed.
+    /// Reads from memory; `false`: the records are on disk, call [`read`](Self::read) where
+    /// blocking is allowed.
     pub fn try_read(&mut self, limit: ReadLimit) -> Result<bool, ReplicaError> {
         if !self.has_records() {
             return Ok(true);
@@ -417,8 +428,9 @@ impl FollowerRead {
         self.answer.diverging.is_none() && self.asked.has_room() && self.asked.wanted < self.upper_bound
     }
 
-    /// The answer, if the partition still leads in the epoch of the check. What was read after that may come from
-    /// another leader's log, whose earlier records this follower was never compared with.
+    /// Returns the response if this replica still leads in the epoch that was checked. Otherwise
+    /// the records may come from another leader's log, against which the follower's position was
+    /// never checked for divergence.
     pub fn confirm(self, partition: &Partition) -> Result<FetchedPartition, ReplicaError> {
         match partition.role() {
             (Role::Leader, epoch) if epoch == self.answer.leader_epoch => Ok(self.answer),

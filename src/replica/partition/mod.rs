@@ -21,15 +21,15 @@
 //!
 //! | role | becomes | when |
 //! |---|---|---|
-//! | `Offline` | `Leader`, `Follower` | a registration says so, the store is open, and (to lead) the leader epoch is newer than any that was resigned |
-//! | `Leader` | `Follower` | a registration with a newer leader epoch names another broker |
+//! | `Offline` | `Leader`, `Follower` | the metadata assigns the role, the store is open, and (to lead) the leader epoch is newer than any that was resigned |
+//! | `Leader` | `Follower` | a newer leader epoch names another broker |
 //! | `Leader` | `Leader` | a newer leader epoch names this broker again; it forgets its followers' positions |
-//! | `Follower` | `Leader`, `Follower` | a registration has a newer leader epoch |
+//! | `Follower` | `Leader`, `Follower` | the metadata has a newer leader epoch |
 //! | any | `Offline` | the store failed or closed, or the log was marked failed; a leader **resigns** its epoch |
 //!
 //! Only [`Partition::apply`], [`Partition::store_failed`], [`Partition::store_reopened`] and
-//! [`Partition::give_up`] change the role. An online replica applies a registration only if its
-//! (leader epoch, partition epoch) is newer.
+//! [`Partition::give_up`] change the role. An online replica applies a partition's metadata only if
+//! its (leader epoch, partition epoch) is newer.
 //!
 //! # Locks
 //!
@@ -100,43 +100,43 @@ use std::time::Duration;
 use tokio::sync::watch;
 use unknown_producers::UnknownProducers;
 
-/// What a replica is at the moment.
+/// The current role of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// It serves reads and writes.
     Leader,
-    /// It copies a leader.
+    /// It replicates from the leader.
     Follower(FollowerState),
-    /// Its store is not available, or no registration has been applied under this open of it.
+    /// Its store is unavailable, or no metadata has been applied since the store was opened.
     Offline,
 }
 
-/// Whom a follower copies.
+/// The leader that a follower replicates from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerState {
     /// The leader; `NodeId::NONE` while there is none.
     pub leader: NodeId,
 }
 
-/// What [`Partition::apply`] made of a registration.
+/// The result of [`Partition::apply`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Applied {
-    /// Older than what is known, or nothing to do.
+    /// The metadata is stale, or requires no action.
     Nothing,
-    /// A new term of ours began.
+    /// This replica leads in a new leader epoch.
     BecameLeader,
-    /// The same term, with another ISR or other replicas.
+    /// This replica leads in the same leader epoch; the ISR or the replicas may have changed.
     StillLeader,
     /// Follows `leader` in a new epoch: fetch from this position.
     Follows {
         /// The leader, or `NodeId::NONE`.
         leader: NodeId,
-        /// The term to follow.
+        /// The leader epoch to fetch in.
         leader_epoch: LeaderEpoch,
-        /// Where the log stands.
+        /// The position to fetch from.
         position: FetchPosition,
     },
-    /// Named leader of a term that this store has resigned, or unable to take it up: waits for the next epoch.
+    /// The replica stays offline: it has resigned this leader epoch, or its log is unavailable.
     Waits,
 }
 
@@ -147,31 +147,34 @@ pub(super) struct RoleState {
     pub partition_epoch: PartitionEpoch,
     pub leader: NodeId,
     is_in_isr: bool,
-    /// Since the store was opened. If so, the log cannot be from an older disk.
+    /// Whether the replica has been in the ISR since the store was opened. If so, its log cannot
+    /// come from a rolled-back disk.
     has_been_in_isr: bool,
     /// The eligible leader replicas (KIP-966).
     elr: Box<[NodeId]>,
-    /// Terms up to this one cannot be led (any more) by this replica: it led them before its store failed, or an
-    /// earlier open of the store already held records of them.
+    /// This replica must not lead in this epoch or an earlier one, because it may have lost an
+    /// unsynced tail: it led the epoch when its store failed, or the log already had the epoch when
+    /// it was opened.
     resigned: Option<LeaderEpoch>,
-    /// The store under the log is gone until another open of it is handed in.
+    /// The store has failed or closed, and has not been reopened yet.
     closed: bool,
-    /// The log is damaged beyond repair, and was given up: nothing that this replica has said up to this epoch counts.
+    /// The leader epoch in which the log was marked failed. Positions that this replica reported up
+    /// to that epoch are invalid.
     given_up: Option<LeaderEpoch>,
 }
 
 pub(super) struct Replication {
     pub high_watermark: HighWatermark,
     pub leading: Option<LeaderState>,
-    /// What the follower follows, for commits that complete.
+    /// A follower's leader epoch, for the commit thread, which must not take `role`.
     pub following: Option<LeaderEpoch>,
-    /// The open of the store whose commits count.
+    /// Commits of any other generation of the store are ignored.
     generation: StoreGeneration,
-    /// Whoever watches the high watermark of this term.
+    /// Publishes the high watermark during this leader epoch.
     watched: Option<watch::Sender<i64>>,
-    /// Whoever waits for the low watermark of this term.
+    /// Publishes the low watermark during this leader epoch.
     low_watched: Option<watch::Sender<i64>>,
-    /// The last high watermark that a leader told, wherever this log ends.
+    /// The last high watermark received from a leader, not capped at the local log end.
     pub told_high_watermark: i64,
     /// Whether a follower has received a high watermark in this leader epoch.
     matches_leader: bool,
@@ -206,13 +209,13 @@ pub struct Partition {
     truncation: Mutex<()>,
     /// The last leader epoch in which the log was known to reuse none of the leader's epochs.
     compared_in: AtomicI32,
-    /// Taken last.
+    /// This lock is taken after all others.
     pending_tail: Mutex<Option<Box<hold::PendingTail>>>,
     consumed_until: follower_read::ConsumedUntil,
 }
 
 impl Partition {
-    /// A replica over an open log; offline until a registration is applied.
+    /// Creates a replica for an open log. It is offline until metadata is applied.
     pub fn new(log: Arc<PartitionLog>, context: Arc<ReplicaContext>) -> Arc<Self> {
         let offsets = log.offsets();
         let high_watermark = HighWatermark::within(log.stored_high_watermark(), offsets.log_start, offsets.log_end);
@@ -265,7 +268,7 @@ impl Partition {
         log.set_listener(Arc::new(Listener { partition, log: Arc::downgrade(log), generation }));
     }
 
-    /// Which partition.
+    /// The topic id and partition index.
     pub fn id(&self) -> TopicIdPartition {
         self.id
     }
@@ -281,7 +284,7 @@ impl Partition {
         (role.role, role.leader_epoch)
     }
 
-    /// Who leads as far as the metadata here says, and in which epoch: the hint for clients (KIP-951).
+    /// The leader and its epoch in the applied metadata, as a hint for clients (KIP-951).
     pub fn current_leader(&self) -> (NodeId, LeaderEpoch) {
         let role = self.role.read();
         (role.leader, role.leader_epoch)
@@ -292,7 +295,8 @@ impl Partition {
         self.replication.lock().high_watermark.offset()
     }
 
-    /// The high watermark of one term and its advances; the sender goes with the term.
+    /// Watches the high watermark. The channel closes when this replica stops leading in
+    /// `leader_epoch`.
     pub fn watch_high_watermark(&self, leader_epoch: LeaderEpoch) -> Result<watch::Receiver<i64>, ReplicaError> {
         let mut replication = self.activate();
         let high_watermark = replication.high_watermark.offset();
@@ -303,20 +307,21 @@ impl Partition {
         Ok(sender.subscribe())
     }
 
-    /// The low watermark of the present term and its advances ([`LeaderState::low_watermark`]), from the next
-    /// [`advance`](Self::advance) on; the sender goes with the term. Caller holds `role` and leads.
+    /// Watches [`LeaderState::low_watermark`] from the next [`advance`](Self::advance) until the
+    /// leader epoch ends. The caller holds `role` and has checked that this replica leads.
     pub(super) fn watch_low_watermark(&self) -> watch::Receiver<i64> {
         self.activate().low_watched.get_or_insert_with(|| watch::Sender::new(-1)).subscribe()
     }
 
-    /// How many offsets of what is committed, as far as its leader told, this log does not have yet.
+    /// How many offsets the log end is behind the leader's last reported high watermark.
     pub fn lag(&self) -> i64 {
         let log_end = self.log().offsets().log_end;
         let replication = self.replication.lock();
         if replication.leading.is_some() { 0 } else { (replication.told_high_watermark - log_end).max(0) }
     }
 
-    /// The log of one term, to read all of it, committed or not: for a coordinator that replays its own partition.
+    /// The log, if this replica leads in `leader_epoch`. A coordinator uses it to replay its
+    /// partition, including uncommitted records.
     pub fn log_as_leader(&self, leader_epoch: LeaderEpoch) -> Result<Arc<PartitionLog>, ReplicaError> {
         let role = self.role.read();
         if role.role != Role::Leader || role.leader_epoch != leader_epoch {
@@ -325,12 +330,12 @@ impl Partition {
         Ok(Arc::clone(&role.log))
     }
 
-    /// Looks at the leader's knowledge; `None` when this replica does not lead.
+    /// Calls `look` with the leader state. Returns `None` if this replica does not lead.
     pub fn with_leader<T>(&self, look: impl FnOnce(&LeaderState) -> T) -> Option<T> {
         self.replication.lock().leading.as_ref().map(look)
     }
 
-    /// Applies what the metadata says now. `brokers` has an entry for every registered replica.
+    /// Applies the partition's current metadata. `brokers` lists every registered replica.
     pub fn apply(
         &self,
         state: &PartitionState,
@@ -435,7 +440,8 @@ impl Partition {
         let term = replication.remembering(term);
         replication.following = None;
         (replication.watched, replication.low_watched) = (None, None);
-        // One that was elected uncleanly may have heard of commits that it has not on its disk: a crash would take back what was shown.
+        // After an unclean election, the known high watermark may be above the synced end. Lower
+        // it, or a crash could lose records that consumers have read.
         replication.high_watermark.truncate_to(offsets.synced_end);
         // The only survivor of a lost quorum may stay below min ISR, and must still be readable.
         // Every later candidate copies this log first.
@@ -443,12 +449,13 @@ impl Partition {
         if is_only_candidate && self.context.image.load().cluster.history().is_recovering() {
             replication.high_watermark.advance(offsets.synced_end);
         }
-        // Waiting produces of an earlier term of ours stay: this log was never cut meanwhile, and their records are in it.
+        // Produces that wait from this broker's previous leader epoch keep waiting: the log was not
+        // truncated in between, so it still has their records.
         replication.leading = Some(term);
         Ok(Applied::BecameLeader)
     }
 
-    /// Another registration of the term we lead.
+    /// Applies a new partition epoch within the current leader epoch.
     fn update_term(&self, state: &PartitionState, brokers: &BTreeMap<NodeId, BrokerView>, now: Duration) {
         let mut replication = self.activate();
         if let Some(term) = replication.leading.as_mut().filter(|term| term.leader_epoch() == state.leader_epoch) {
@@ -456,7 +463,7 @@ impl Partition {
         }
     }
 
-    /// What the metadata says of some brokers, or of `min.insync.replicas`, changed without a change of the registration.
+    /// Applies a change of broker states or `min.insync.replicas` within a partition epoch.
     pub fn update_metadata(&self, brokers: &BTreeMap<NodeId, BrokerView>, min_insync_replicas: usize) {
         let role = self.role.write();
         if let Some(term) = self.activate().leading.as_mut() {
@@ -469,19 +476,22 @@ impl Partition {
         self.advance_now();
     }
 
-    /// Who waits although too few replicas are in sync, as it was committed: a proposal may come to nothing. Caller holds `role` for writing.
+    /// Takes all waiting produces if the committed ISR is below min ISR. A proposed shrink does not
+    /// count, because it may be rejected. The caller holds `role` for writing.
     fn waiting_in_vain(&self) -> Vec<ProduceWaiter> {
         let under_min = self.with_leader(LeaderState::is_committed_under_min_isr).unwrap_or(false);
         if under_min { self.produces.lock().drain() } else { Vec::new() }
     }
 
-    /// This replica leads no more, or another log than before: whoever waits here looks elsewhere. Called with no lock held.
+    /// Fails waiting produces with NOT_LEADER_OR_FOLLOWER and wakes fetches, after the leadership
+    /// has ended or the log was replaced. The caller holds no lock.
     fn let_go(&self, waiting: Vec<ProduceWaiter>) {
         self.fail(waiting, &ReplicaError::NotLeaderOrFollower);
         self.readers.tell();
     }
 
-    /// Every produce is noted before anybody learns of it: a new leadership, under which the next batch could be taken, begins later.
+    /// Records every failed batch in `refused` before completing any. A new leader epoch, which
+    /// could accept a producer's next batch, begins only after that.
     fn fail(&self, waiting: Vec<ProduceWaiter>, error: &ReplicaError) {
         for waiter in &waiting {
             self.refused.note(waiter.batch, error);
@@ -491,7 +501,8 @@ impl Partition {
         }
     }
 
-    /// The store failed, or was closed: nothing that is not synced by now will ever be, and this term is over.
+    /// Takes the replica offline because its store failed or closed. Unsynced records may be lost,
+    /// so a leader resigns its epoch.
     pub fn store_failed(&self) {
         let mut role = self.role.write();
         self.resign(&mut role);
@@ -501,7 +512,7 @@ impl Partition {
         self.let_go(waiting);
     }
 
-    /// Another open of the store holds this log; offline until the registration is applied again.
+    /// Switches to a reopened store's log. The replica is offline until metadata is reapplied.
     pub fn store_reopened(self: &Arc<Self>, log: Arc<PartitionLog>) {
         let offsets = log.offsets();
         let mut role = self.role.write();
@@ -526,7 +537,8 @@ impl Partition {
         self.listen(&log);
     }
 
-    /// The log is damaged in a way that cannot be mended batch by batch: this replica is offline until another log takes its place.
+    /// Marks the log as failed, because its damage cannot be repaired batch by batch. The replica
+    /// is offline until the log is replaced.
     pub fn give_up(&self, what: &str) {
         let mut role = self.role.write();
         if role.given_up.is_some() {
@@ -542,12 +554,12 @@ impl Partition {
         self.context.events.log_damaged(self.id);
     }
 
-    /// The epoch up to which this replica took part with a log that was given up.
+    /// If the log is marked failed, the last leader epoch in which it was in use.
     pub fn given_up(&self) -> Option<LeaderEpoch> {
         self.role.read().given_up
     }
 
-    /// A committed batch, for a replica whose own is damaged. **Blocks.**
+    /// Reads a committed batch for a replica whose own copy is damaged. **Blocks.**
     pub fn committed_batch(&self, leader_epoch: LeaderEpoch, last_offset: i64) -> Result<Bytes, ReplicaError> {
         let log = self.log_in(leader_epoch)?;
         let (log_start, end) = (log.offsets().log_start, self.high_watermark());
@@ -558,12 +570,13 @@ impl Partition {
             return Err(ReplicaError::OffsetNotAvailable);
         }
         let read = log.read(last_offset, end, ReadLimit { max_bytes: 0, at_least_one: true })?;
-        // What was read after the check could come from another term's log.
+        // The leader epoch may have changed during the read, and with it the log's content.
         self.log_in(leader_epoch)?;
         read.batches.into_iter().next().ok_or(ReplicaError::OffsetNotAvailable)
     }
 
-    /// Queues a copy of a damaged batch that came from another replica in this term. **Blocks** (reads).
+    /// Queues another replica's copy of a damaged batch, fetched in `leader_epoch`. **Blocks**
+    /// (reads).
     pub fn repair(&self, leader_epoch: LeaderEpoch, last_offset: i64, copy: &Bytes) -> Result<(), RepairError> {
         let role = self.role.read();
         if role.role == Role::Offline || role.leader_epoch != leader_epoch {
@@ -572,7 +585,7 @@ impl Partition {
         role.log.repair(last_offset, self.high_watermark(), copy)
     }
 
-    /// The log, if this replica leads or follows in a term.
+    /// The log, if this replica leads or follows in `leader_epoch`.
     fn log_in(&self, leader_epoch: LeaderEpoch) -> Result<Arc<PartitionLog>, ReplicaError> {
         let role = self.role.read();
         check_epoch(&role, leader_epoch)?;
@@ -589,7 +602,7 @@ impl Partition {
         role.role = Role::Offline;
     }
 
-    /// Whoever waited for this term is to be [let go](Self::let_go).
+    /// Clears the leader state. The caller passes the returned produces to [`Self::let_go`].
     fn stop_leading(&self, following: Option<LeaderEpoch>) -> Vec<ProduceWaiter> {
         let mut replication = self.activate();
         #[cfg(test)]
@@ -603,11 +616,13 @@ impl Partition {
         if planted!(KeepWaitersOfEndedTerm) { Vec::new() } else { self.produces.lock().drain() }
     }
 
-    /// Moves the high watermark as far as it goes, proposes a caught-up follower, and lets go who waited. Whatever could
-    /// move it ends here: a commit of ours, a fetch or progress of a follower, a registration, the metadata.
+    /// Advances the high watermark, completes the requests that waited for it, and proposes a
+    /// caught-up follower for the ISR. Called after every local sync, follower fetch, progress
+    /// message and metadata change.
     ///
-    /// `offsets` were read while `leader_epoch` was led: within one term the log only grows, so they still hold if that
-    /// term is still led, and are dropped otherwise. Called with no lock held, since it tells others.
+    /// `offsets` must have been read while this replica led in `leader_epoch`. A leader's log only
+    /// grows within an epoch, so they are still valid lower bounds; if the epoch has ended, the
+    /// call does nothing. Sends events, so the caller must hold no lock.
     pub(super) fn advance(&self, leader_epoch: LeaderEpoch, offsets: LogOffsets, now: Duration) {
         let (moved, high_watermark, proposal) = {
             let mut replication = self.activate();
@@ -642,7 +657,7 @@ impl Partition {
         }
     }
 
-    /// Looks for lagging followers: call a few times within `lag_max`.
+    /// Proposes to remove lagging followers from the ISR. Call this several times per `lag_max`.
     pub fn check_lag(&self) {
         if self.replication.lock().leading.is_none() {
             return;
@@ -656,16 +671,16 @@ impl Partition {
         if let Some(proposal) = proposal {
             self.context.events.isr_proposed(self.id, proposal);
         }
-        // A replica outside the ISR that is not caught up any more holds the high watermark no longer.
+        // A replica outside the ISR stops holding back the high watermark once it lags.
         self.advance_now();
     }
 
-    /// The proposal that is pending, for another try while its outcome is unknown.
+    /// The pending ISR proposal, which is retried while its outcome is unknown.
     pub fn pending_proposal(&self) -> Option<IsrProposal> {
         self.replication.lock().leading.as_ref().and_then(LeaderState::proposal)
     }
 
-    /// The controller refused a proposal, and no copy of it can take effect any more.
+    /// Rolls back an ISR proposal that the controller has rejected and can no longer commit.
     pub fn proposal_refused(&self, leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch) {
         let now = self.context.clock.now();
         if let Some(term) = self.activate().leading.as_mut() {
@@ -675,7 +690,7 @@ impl Partition {
     }
 }
 
-/// The leader epoch in a request against ours (KIP-320).
+/// Compares a request's leader epoch with the partition's (KIP-320).
 pub(super) fn check_epoch(role: &RoleState, requested: LeaderEpoch) -> Result<(), ReplicaError> {
     if requested == LeaderEpoch::NONE || requested == role.leader_epoch {
         Ok(())
@@ -686,13 +701,12 @@ pub(super) fn check_epoch(role: &RoleState, requested: LeaderEpoch) -> Result<()
     }
 }
 
-/// Where a log stands, for a fetch.
 pub(super) fn position(log: &PartitionLog) -> FetchPosition {
     let (LogOffsets { log_start, log_end, synced_end }, end) = log.position();
     FetchPosition { wanted: log_end, synced: synced_end.min(log_end), last_epoch: end.epoch, log_start }
 }
 
-/// A log's commits, told to its partition as long as both are in use.
+/// Forwards a log's events to its partition, as long as the partition uses that log.
 struct Listener {
     partition: Weak<Partition>,
     log: Weak<PartitionLog>,
@@ -710,7 +724,7 @@ impl LogListener for Listener {
             }
             (replication.leading.as_ref().map(LeaderState::leader_epoch), replication.following)
         };
-        // Read after the term: what was reported may be from before a truncation.
+        // Read the offsets after the leader epoch, because `_offsets` may predate a truncation.
         let offsets = log.offsets();
         if let Some(leader_epoch) = leading {
             partition.advance(leader_epoch, offsets, partition.context.clock.now());

@@ -47,7 +47,8 @@ impl Partition {
         })
     }
 
-    /// ListOffsets: nothing is in tiered storage, but only a leader says so.
+    /// ListOffsets for tiered storage, which does not exist here. A leader returns no offset, and
+    /// other replicas an error.
     pub fn tiered_offset(&self, current_leader_epoch: LeaderEpoch) -> Result<FoundOffset, ReplicaError> {
         self.find_offset(current_leader_epoch, |_, _| Ok(FoundOffset::NONE))
     }
@@ -103,7 +104,7 @@ impl Partition {
         let epoch_start = self.with_leader(|term| term.epoch_start_offset());
         let epoch_start = epoch_start.ok_or(ReplicaError::NotLeaderOrFollower)?;
         let found = find(log.as_ref(), Committed { high_watermark: self.high_watermark(), epoch_start })?;
-        // The high watermark, or what was read, may have been a follower's by then, and less than was told before.
+        // If the role changed meanwhile, the result may be a follower's, and lower than before.
         match self.role() {
             (Role::Leader, epoch) if epoch == leader_epoch => Ok(found),
             _ => Err(ReplicaError::NotLeaderOrFollower),
@@ -192,7 +193,7 @@ mod tests {
         assert_eq!(find(OffsetSpec::MaxTimestamp).await, found(3, 4000, 0));
         assert_eq!(find(OffsetSpec::Tiered).await, Ok(FoundOffset::NONE));
 
-        // What is not committed does not exist yet.
+        // Uncommitted records are invisible.
         append_at(&manager, &[9000]);
         assert_eq!(find(OffsetSpec::Latest).await, found(5, -1, 0));
         assert_eq!(find(OffsetSpec::Timestamp(5000)).await, Ok(FoundOffset::NONE));
@@ -213,7 +214,8 @@ mod tests {
         assert_eq!(find(OffsetSpec::Timestamp(2600)).await, found(3, 4000, 0), "3000 is deleted");
     }
 
-    /// KIP-207: the leader before it may have told a higher end, and earlier records found by time.
+    /// KIP-207: the previous leader may have returned a higher end offset, or found records by time
+    /// that are not visible here yet.
     #[tokio::test]
     async fn a_new_leader_tells_no_end_before_it_knows_what_is_committed() {
         let (store, mut log) = (store(), Log::new());

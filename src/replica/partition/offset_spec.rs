@@ -5,20 +5,20 @@ use rookery_raft::ids::LeaderEpoch;
 /// Kafka's special timestamps of ListOffsets, and plain ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetSpec {
-    /// -2, and -4 (the earliest that is here, which is the same without tiered storage).
+    /// -2, and -4 (earliest local offset), which is the same without tiered storage.
     Earliest,
     /// -1: the next record that a consumer will see.
     Latest,
     /// -3: the record with the largest timestamp (KIP-734).
     MaxTimestamp,
-    /// -5 and -6: what only tiered storage has.
+    /// -5 and -6: offsets in tiered storage.
     Tiered,
     /// The first record at or after it, in milliseconds since 1970.
     Timestamp(i64),
 }
 
 impl OffsetSpec {
-    /// From the wire; `None` for a number that means nothing.
+    /// Parses a request's timestamp. Returns `None` for an unknown negative value.
     pub fn from_wire(timestamp: i64) -> Option<OffsetSpec> {
         match timestamp {
             -1 => Some(OffsetSpec::Latest),
@@ -31,7 +31,7 @@ impl OffsetSpec {
     }
 }
 
-/// An answer of ListOffsets; -1 where there is nothing.
+/// The result of ListOffsets. Absent values are -1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundOffset {
     /// The offset.

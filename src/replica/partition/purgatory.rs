@@ -1,13 +1,14 @@
-//! Produces that wait for the high watermark to pass what they wrote; and how many requests of a kind may wait at all.
+//! Produces that wait for the high watermark to pass their records, and a limit on waiters.
 //!
-//! Kafka keeps one purgatory for the broker, keyed by partition, with a timer wheel and watchers that re-check. Here
-//! every partition owns one ordered map, under a lock of its own that is held for a few map operations: moving
-//! the high watermark completes exactly the waiters at or below it, and costs nothing if there are
-//! none. Each waiter owns its timer, and removes its entry when dropped. Fetches wait in
-//! [`crate::replica::consumer::readers`].
+//! Kafka keeps one purgatory for the broker, keyed by partition, with a timer wheel and watchers
+//! that re-check. Here every partition owns one ordered map, under a lock of its own that is held
+//! for a few map operations: moving the high watermark completes exactly the waiters at or below
+//! it, and costs nothing if there are none. Each waiter owns its timer, and removes its entry when
+//! dropped. Fetches wait in [`crate::replica::consumer::readers`].
 //!
-//! Bound: every waiter holds a permit of one semaphore for the broker ([`PurgatoryLimit`]); without one a fetch is
-//! answered at once with what there is, and a produce is refused before it is appended.
+//! Every waiter holds a permit of a broker-wide semaphore ([`PurgatoryLimit`]). Without a permit, a
+//! fetch returns at once with the available records, and a produce is rejected before it is
+//! appended.
 
 use super::refused::ProducerBatch;
 use crate::replica::error::ReplicaError;
@@ -36,7 +37,7 @@ impl PurgatoryLimit {
         Self { permits: Arc::new(Semaphore::new(max)), kind, max, gauge: Arc::default() }
     }
 
-    /// A place to wait, or `None` when all are taken.
+    /// A permit to wait, or `None` at the limit.
     pub fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
         let permit = Arc::clone(&self.permits).try_acquire_owned().ok();
         let register = || metrics::gauge!("rookery_replica_purgatory_waiting", "kind" => self.kind);
@@ -47,13 +48,13 @@ impl PurgatoryLimit {
         permit
     }
 
-    /// How many wait now.
+    /// The number of waiting requests.
     pub fn waiting(&self) -> usize {
         self.max - self.permits.available_permits().min(self.max)
     }
 }
 
-/// The place of one waiter: the offset it waits for and a number that makes it unique.
+/// Identifies a waiter: the offset that it waits for, and a unique number.
 pub type WaiterKey = (i64, u64);
 
 /// Waiters of one partition, ordered by the offset that completes them.
@@ -70,7 +71,7 @@ impl<W> Default for Purgatory<W> {
 }
 
 impl<W> Purgatory<W> {
-    /// Waits until the watched offset reaches `offset`.
+    /// Adds a waiter for `offset`.
     pub fn watch(&mut self, offset: i64, waiter: W) -> WaiterKey {
         let key = (offset, self.next);
         self.next += 1;
@@ -78,7 +79,7 @@ impl<W> Purgatory<W> {
         key
     }
 
-    /// The watched offset is `offset` now: takes every waiter that waited for it or for less, in order.
+    /// Removes and returns the waiters at or below `offset`, in order.
     pub fn reach(&mut self, offset: i64) -> Vec<W> {
         let mut reached = Vec::new();
         while let Some(entry) = self.waiting.first_entry() {
@@ -90,22 +91,22 @@ impl<W> Purgatory<W> {
         reached
     }
 
-    /// Takes everyone, in order.
+    /// Removes and returns all waiters, in order.
     pub fn drain(&mut self) -> Vec<W> {
         std::mem::take(&mut self.waiting).into_values().collect()
     }
 
-    /// Forgets one waiter.
+    /// Removes one waiter.
     pub fn forget(&mut self, key: WaiterKey) -> Option<W> {
         self.waiting.remove(&key)
     }
 
-    /// How many wait.
+    /// The number of waiters.
     pub fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether nobody waits.
+    /// Whether there are no waiters.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
@@ -129,7 +130,7 @@ pub struct ProduceWaiter {
 }
 
 impl ProduceWaiter {
-    /// Answers the request; one that gave up waiting is not missed.
+    /// Completes the request, unless it has stopped waiting.
     pub fn complete(self, result: Result<(), ReplicaError>) {
         let _gave_up = self.sender.send(result);
     }
@@ -148,7 +149,7 @@ impl DelayedProduce {
         DelayedProduce { receiver, place, purgatory: Arc::clone(purgatory) }
     }
 
-    /// The result if there is one already: for callers that drive time themselves.
+    /// The result, if it is ready. For callers that poll, such as simulations.
     pub fn try_result(&mut self) -> Option<Result<(), ReplicaError>> {
         match self.receiver.try_recv() {
             Ok(result) => Some(result),

@@ -1,40 +1,52 @@
-//! Producers one of whose batches was refused, or perhaps lost, for a reason that passes: what they had in flight behind it is refused alike.
+//! When an idempotent producer's batch fails with a retriable error, gives the same error to the
+//! batches that it has pipelined behind that one.
 //!
-//! An idempotent producer sends up to five batches ahead. Suppose a leader refuses one of them (it may not speak as leader
-//! just now, too few replicas are in sync, too much waits) and a moment later could take the next: that one's sequence
-//! leaves a gap. The same if it appended one, its leadership ended, the batch was cut from its log or lost with an unsynced tail, and
-//! it leads again when the next arrives. `OUT_OF_ORDER_SEQUENCE_NUMBER` would be the truth and do harm: librdkafka takes it as proof that nothing
-//! behind the gap was ever written, begins a new producer epoch and sends everything unacknowledged anew, also what an
-//! earlier leader appended and this one has: duplicates. (Where the log knows nothing of the producer yet, and so
-//! sees no gap: module `unknown_producers`.)
+//! Such a producer has up to five batches in flight. If the leader rejects one (no lease, too few
+//! in-sync replicas, overload) and recovers a moment later, the next batch has a sequence gap. A
+//! gap also appears if the leader appends a batch, loses the leadership and the batch (by a
+//! truncation, or with an unsynced tail), and leads again when the next one arrives.
 //!
-//! So a batch behind a refused one gets the refusal of the first. The client then sends all of them again, in order and
-//! unchanged, and the log tells duplicates from news.
+//! `OUT_OF_ORDER_SEQUENCE_NUMBER` would be accurate but harmful. librdkafka concludes that nothing
+//! after the gap was written, bumps its producer epoch, and resends all unacknowledged batches.
+//! That duplicates those that an earlier leader appended and replicated here. After a retriable
+//! error, the client instead resends all batches unchanged and in order, and the log detects the
+//! duplicates. (`unknown_producers` handles a log that has no state for the producer, and so sees
+//! no gap.)
 //!
-//! # A gap that only a leader may see
+//! # Only a confirmed leader reports a gap
 //!
-//! A leader that was deposed and does not know it misses what its successor has taken. A client may send there all the same, with what
-//! its successor acknowledged behind it: its metadata are older than an answer that was long under way. Then the gap is the leader's,
-//! and the client, whose earlier batches are all acknowledged, would take it for lost data: a fatal error. So a gap is told only by a leader that has been
-//! confirmed **after the batch came**; until then the batch is refused as by one that does not lead ([`RefusedProducers::is_certain`]), upon which the
-//! client looks for the leader, and tries the same batch again where it finds one. A confirmation at `c`, after the batch came first at `s`, means that
-//! no successor had taken anything up to `s`; all that lies before the batch was sent before `s`. So what was missing at `s` is missing.
+//! A deposed leader that has not noticed yet lacks the batches that its successor has accepted. A
+//! client can still send it the next batch, if a delayed response has left the client with stale
+//! metadata. The gap then exists only on this broker, but the client, whose earlier batches are all
+//! acknowledged, would treat it as data loss: a fatal error.
+//!
+//! So a leader reports a gap only if its leadership was confirmed **after the batch first arrived**
+//! ([`RefusedProducers::is_certain`]). Until then it returns NOT_LEADER_OR_FOLLOWER, and the client
+//! refreshes its metadata and retries the same batch. If the batch first arrived at time `s`, a
+//! later confirmation proves that no successor had accepted anything by `s`. All earlier batches
+//! were sent before `s`, so the gap is real.
 //!
 //! # Invariant
 //!
-//! While a producer has an entry, nothing of that producer id and epoch with a later sequence is appended by its request
-//! here. The entry goes when the refused batch, or an earlier one, is tried again; when the log holds every refused batch
-//! before the one that asks (it was not lost after all, or another leader took it up meanwhile, and it came by replication); when the producer begins another epoch; and after
-//! as many refusals as a client has batches in flight, so that a producer that gave a batch up is not held for ever and
-//! hears of its gap.
+//! While a producer has an entry, no produce request appends a later sequence of that producer id
+//! and epoch here. The entry is removed when:
 //!
-//! A batch may also come before there is a replica to ask: the topic is a moment old, or this broker has just started, and the
-//! metadata that the client has seen is not here yet. [`EarlyRefusals`] keeps those until the replica comes, which takes them over before it
-//! leads.
+//! * the rejected batch, or an earlier one, is retried;
+//! * the log has every rejected batch that precedes the new one, because they were not lost after
+//!   all, or were replicated from another leader;
+//! * the producer epoch changes; or
+//! * as many batches were rejected as a client can have in flight, so that a producer that has
+//!   abandoned a batch learns of its gap instead of being blocked forever.
 //!
-//! Locks: each map its own, held for a look-up and, inside it, the log's; `any` lets the usual append, with nobody refused, pass
-//! without it. A batch of one producer comes on one connection, whose appends are in order: an entry is there before the
-//! next batch asks.
+//! A batch can also arrive before its replica exists, if the topic is new or this broker has just
+//! started, and the client's metadata is ahead. [`EarlyRefusals`] keeps such rejections, and the
+//! new replica takes them over before it leads.
+//!
+//! # Locks
+//!
+//! Each map has its own lock, held for a lookup; the log's lock may be taken inside it. The `any`
+//! flag lets appends skip the lock while there are no entries. A producer's batches arrive on one
+//! connection and are appended in order, so an entry exists before the next batch is checked.
 
 use crate::planted::planted;
 use crate::replica::error::ReplicaError;
@@ -50,13 +62,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Batches remembered that came before their replica; beyond, the oldest is forgotten.
+/// The limit on batches in [`EarlyRefusals`]. Beyond it, the oldest is dropped.
 const EARLY_MAX: usize = 1000;
 
-/// Producers remembered per partition; beyond, the one with the smallest id is forgotten, and may hear of a gap.
+/// The limit on entries per partition. Beyond it, the producer with the lowest id is dropped, and
+/// may get a sequence error.
 const PRODUCERS_MAX: usize = 1000;
 
-/// A batch by what its producer wrote on it.
+/// Identifies a batch by producer id, producer epoch and first sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerBatch {
     producer_id: i64,
@@ -77,34 +90,34 @@ impl ProducerBatch {
         self.producer_id >= 0
     }
 
-    /// Whether it goes on from batches of a producer of which this log knows nothing.
+    /// Whether the batch starts above sequence 0 although the log has no state for its producer.
     pub fn continues_unknown(self, log: &PartitionLog) -> bool {
         self.is_idempotent() && self.first_sequence > 0 && !log.knows_producer(self.producer_id)
     }
 }
 
-/// See the module.
+/// One partition's producers that must retry a batch before they can append later ones.
 #[derive(Debug, Default)]
 pub struct RefusedProducers {
     any: AtomicBool,
     by_id: Mutex<BTreeMap<i64, Refused>>,
-    /// Gaps that were not told, by producer id: of which batch, in which leader epoch, since when.
+    /// Gaps that await confirmation, by producer id: batch, leader epoch and first arrival.
     doubts: Mutex<BTreeMap<i64, (ProducerBatch, LeaderEpoch, Duration)>>,
 }
 
 #[derive(Debug)]
 struct Refused {
     epoch: i16,
-    /// Of the earliest batch that was refused.
+    /// The first sequence of the earliest rejected batch.
     first: i32,
-    /// Of the latest. A log without gaps that has this one has all of them.
+    /// The first sequence of the latest one. A log that has this batch has all of them.
     last: i32,
     error: ReplicaError,
     behind: usize,
 }
 
 impl RefusedProducers {
-    /// The refusal that a batch shares because it comes behind a refused one.
+    /// The error for `batch`, if it follows a rejected batch that has not been retried.
     pub fn refusal_before(&self, batch: ProducerBatch, log: impl Fn() -> Arc<PartitionLog>) -> Option<ReplicaError> {
         if !self.any.load(Ordering::Acquire) || planted!(ForgetRefused) {
             return None;
@@ -117,7 +130,7 @@ impl RefusedProducers {
         let is_held_up = batch.epoch == refused.epoch && (holds_up(refused.first) || holds_up(refused.last));
         if is_held_up && refused.behind < BATCHES_IN_FLIGHT {
             refused.behind += 1;
-            // What it comes behind may get into the log by replication before the next one asks.
+            // Track this batch too: its predecessor may be replicated before the next check.
             if is_after(refused.last, batch.first_sequence) {
                 refused.last = batch.first_sequence;
             }
@@ -128,8 +141,9 @@ impl RefusedProducers {
         None
     }
 
-    /// The log of a leader of this epoch misses what comes before a batch. Whether that is so for everybody: `is_confirmed(since)`, that
-    /// this leader has been confirmed since the batch came first.
+    /// Whether the sequence gap before `batch` is real, because the leadership was confirmed after
+    /// the batch first arrived in `leader_epoch`. `is_confirmed(t)` returns whether there was a
+    /// confirmation since `t`.
     pub fn is_certain(
         &self,
         batch: ProducerBatch,
@@ -154,7 +168,7 @@ impl RefusedProducers {
         false
     }
 
-    /// A batch was not appended, or its leader can no longer tell what becomes of it.
+    /// Records that a batch was rejected, or was appended but has an unknown outcome.
     pub fn note(&self, batch: ProducerBatch, error: &ReplicaError) {
         if !batch.is_idempotent() || !passes(error) {
             return;
@@ -163,7 +177,7 @@ impl RefusedProducers {
         let mut by_id = self.by_id.lock();
         match by_id.get_mut(&producer_id).filter(|known| known.epoch == epoch) {
             Some(known) if is_after(known.last, sequence) => known.last = sequence,
-            // It was appended before those that are known were refused, and its wait has ended only now.
+            // This batch was appended before the others were rejected, and has failed only now.
             Some(known) if is_after(sequence, known.first) => known.first = sequence,
             Some(_) => {}
             None => {
@@ -178,7 +192,7 @@ impl RefusedProducers {
     }
 }
 
-/// Batches that were refused for want of a replica, until there is one. See the module.
+/// Batches that were rejected because their replica did not exist yet.
 #[derive(Debug, Default)]
 pub struct EarlyRefusals {
     any: AtomicBool,
@@ -186,10 +200,11 @@ pub struct EarlyRefusals {
 }
 
 impl EarlyRefusals {
-    /// A batch was refused. Whoever notes it looks afterwards whether the replica has come meanwhile, and then calls
-    /// [`hand_over`](Self::hand_over): one of the two finds the other's work.
+    /// Records a rejected batch. The caller must then check whether the replica was created
+    /// meanwhile, and if so call [`hand_over`](Self::hand_over). Either that call or the creator's
+    /// sees the entry.
     pub fn note(&self, topic: NamedTopic, partition: i32, batch: ProducerBatch, error: ReplicaError) {
-        // No replica will come for a name that no topic can have, and what a client sends has no other bound.
+        // An illegal name never gets a replica, and nothing else bounds its length.
         let may_come = !matches!(&topic, NamedTopic::Name(name) if !is_legal_topic_name(name));
         if !batch.is_idempotent() || !may_come {
             return;
@@ -207,7 +222,7 @@ impl EarlyRefusals {
         self.batches.lock().len()
     }
 
-    /// The replica of this partition is there, and leads nothing yet.
+    /// Moves a partition's entries to its new replica, before that replica leads.
     pub fn hand_over(&self, (id, name): (TopicId, &str), partition: i32, to: &RefusedProducers) {
         if !self.any.load(Ordering::Acquire) {
             return;
@@ -228,7 +243,7 @@ impl EarlyRefusals {
     }
 }
 
-/// Whether the same batch may be taken up later: it is not the batch's fault.
+/// Whether the error is transient, so that a retry of the same batch can succeed.
 fn passes(error: &ReplicaError) -> bool {
     use ReplicaError as E;
     matches!(
@@ -309,7 +324,7 @@ mod tests {
         assert_eq!(refused.refusal_before(batch(1, 0, i32::MAX - 1), || log.clone()), None);
     }
 
-    /// Two batches waited when the leadership ended with the tail of the log: the first was on disk, the second was not.
+    /// The leadership ends while two batches wait. The first is on disk, and the second is lost.
     #[test]
     fn a_batch_lost_with_the_tail_left_what_follows_it_to_be_judged_by_its_sequence() {
         let (refused, log) = (RefusedProducers::default(), log());
@@ -320,7 +335,8 @@ mod tests {
         assert_eq!(refused.refusal_before(batch(1, 0, 1), || log.clone()), None, "tried again");
     }
 
-    /// The first batch waited when the second was refused; then its wait ended, and it stayed in the log.
+    /// The second batch is rejected while the first waits. The first then fails, but stays in the
+    /// log.
     #[test]
     fn the_end_of_an_earlier_wait_made_a_refused_batch_forgotten() {
         let (refused, log) = (RefusedProducers::default(), log());
@@ -331,7 +347,8 @@ mod tests {
         assert_eq!(refused.refusal_before(batch(1, 0, 1), || log.clone()), None, "tried again");
     }
 
-    /// The first of three was refused, and the second because of it; then the first came by replication.
+    /// The first of three batches is rejected, and the second with it. The first is then
+    /// replicated.
     #[test]
     fn a_batch_that_shared_a_refusal_was_forgotten_with_it() {
         let (refused, log) = (RefusedProducers::default(), log());
@@ -342,8 +359,7 @@ mod tests {
         assert_eq!(refused.refusal_before(batch(1, 0, 1), || log.clone()), None, "tried again");
     }
 
-    /// The refused batch went to another leader, and this replica leads again: seen with a producer whose later batches
-    /// were refused until it heard of a gap.
+    /// Another leader accepts the rejected batch, and this replica leads again.
     #[test]
     fn a_refused_batch_that_came_by_replication_held_up_what_follows_it() {
         let (refused, log) = (RefusedProducers::default(), log());

@@ -1,19 +1,25 @@
-//! Producers of which the log knows nothing, and that do not begin with sequence 0.
+//! Decides whether to accept a batch above sequence 0 from a producer that the log does not know.
 //!
-//! That is right for one that has expired, or whose topic was made anew: it has to go on. It is wrong for one whose first batch went to the
-//! leader of before, as the Java client's may, which sends to a new leader while the old one has not answered. If the log took the second batch, the
-//! first could only follow it, in a new producer epoch: out of order. (Apache Kafka does so: KAFKA-15591.)
+//! If the producer's state has expired or the topic was recreated, the batch must be accepted. But
+//! the producer's first batch may instead be in flight to the previous leader: the Java client
+//! sends to a new leader before the old one has responded. If the log accepted the second batch,
+//! the first could only follow it in a new producer epoch, out of order. (Apache Kafka has this
+//! bug: KAFKA-15591.)
 //!
-//! Nothing in the batch tells the two apart, but the client does: it sends again from its oldest unacknowledged batch on. So the batch is refused
-//! once, as by one that does not lead, and taken when it comes again. Whoever had an earlier batch has brought that first, and is known by then.
+//! The batch does not show which case applies, but a retry does, because a client resends from its
+//! oldest unacknowledged batch. So the leader rejects the batch once with NOT_LEADER_OR_FOLLOWER,
+//! and accepts its retry. A producer with an earlier batch has sent that first, and is known by
+//! then.
 //!
-//! Only a young leadership does so. Later no client is still at the leader of before, and a cluster that is well should not make anybody try again:
-//! KafkaJS numbers its records anew when it does.
+//! Only a recently elected leader does this. Later, no client still uses the previous leader, and a
+//! healthy cluster should cause no retries: KafkaJS assigns new sequences when it retries.
 //!
 //! # Invariant
 //!
-//! For [`YOUNG_FOR`] of a term, the first batch that a log takes of a producer has sequence 0, or was refused in that term. What is forgotten (by a restart, or beyond
-//! [`BATCHES_MAX`]) costs one more try, never the order. The lock is held for a look-up, with no other inside it.
+//! During the first [`YOUNG_FOR`] of a leader epoch, the first batch that a log accepts from a
+//! producer has sequence 0, or was rejected earlier in that epoch. Losing an entry (by a restart,
+//! or beyond [`BATCHES_MAX`]) costs another retry but never reorders. The lock is held for a
+//! lookup, and no other is taken inside it.
 
 use super::refused::ProducerBatch;
 use crate::planted::planted;
@@ -21,14 +27,14 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Above the age of a client's metadata and the life of a batch together: 5 and 2 minutes in the Java client's defaults.
+/// Longer than the Java client's default metadata age plus delivery timeout (5 and 2 minutes).
 const YOUNG_FOR: Duration = Duration::from_mins(10);
-/// Remembered per partition. More producers than that take turns.
+/// The limit on entries per partition. Further producers retry until an entry is free.
 const BATCHES_MAX: usize = 1000;
-/// A batch keeps its place for so long at least: longer than clients wait before they try again.
+/// The minimum age for evicting an entry; longer than clients' retry backoff.
 const KEPT_FOR: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// One partition's batches that were rejected once, and are accepted when retried.
 #[derive(Debug, Default)]
 pub struct UnknownProducers {
     /// With the time of the refusal, oldest first.
@@ -36,7 +42,7 @@ pub struct UnknownProducers {
 }
 
 impl UnknownProducers {
-    /// Whether an unknown producer may begin with this batch, in a term that `began` then.
+    /// Whether to accept an unknown producer's batch. `began` is the start of the leader epoch.
     pub fn admit(&self, batch: ProducerBatch, began: Duration, now: Duration) -> bool {
         if began + YOUNG_FOR < now {
             return true;

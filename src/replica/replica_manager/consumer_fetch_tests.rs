@@ -40,7 +40,7 @@ fn once(asked: &[(&str, i64)]) -> FetchContext {
 
 type Told = Result<(i64, i64), i16>;
 
-/// What the client hears, by topic: as the handler of Fetch has it.
+/// The partitions that the Fetch handler would include in its response.
 fn heard(context: &FetchContext, answer: &ConsumerFetchAnswer) -> Vec<(NamedPartition, Told, Option<i64>)> {
     let mut heard = Vec::new();
     for read in &answer.reads {
@@ -61,7 +61,7 @@ fn heard(context: &FetchContext, answer: &ConsumerFetchAnswer) -> Vec<(NamedPart
     heard
 }
 
-/// Consumers that read slowly held as many answers as there were consumers, and fetches that waited held what they had found so far.
+/// Otherwise memory would grow with the number of slow or waiting consumers.
 #[tokio::test]
 async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none() {
     let (store, mut log) = (store(), Log::new());
@@ -171,7 +171,7 @@ async fn an_idle_session_reads_nothing_until_a_partition_calls() {
     assert_eq!(waiting.await.unwrap(), [(named("u"), Ok((1, 0)), Some(1))]);
 }
 
-/// Nothing tells that a lease has run out: time does it.
+/// No event signals that a lease has expired.
 #[tokio::test]
 async fn a_leader_that_nobody_confirms_says_so_of_partitions_without_news() {
     let (store, mut log, clock) = (store(), Log::new(), Arc::new(TestClock::default()));
@@ -199,7 +199,7 @@ async fn a_leader_that_nobody_confirms_says_so_of_partitions_without_news() {
 
 const TOPICS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// A broker that all kinds of things happen to, and a consumer with a session.
+/// A broker with random appends, deletions and elections, and a consumer with a session.
 struct World {
     random: StdRng,
     store: Arc<MemoryStore>,
@@ -210,9 +210,9 @@ struct World {
     ids: u128,
     cache: FetchSessionCache,
     turn: (i32, i32),
-    /// Where the consumer reads on, and what it heard last.
+    /// The consumer's position and last response, by topic.
     consumer: BTreeMap<&'static str, (i64, Option<Told>)>,
-    /// What the next fetch mentions.
+    /// The topics that the next fetch lists.
     changed: BTreeSet<&'static str>,
 }
 
@@ -270,7 +270,7 @@ impl World {
         }
     }
 
-    /// The consumer takes what comes, or leaves it for later. Whether it heard anything new.
+    /// Fetches, and advances the positions if `takes`. Returns whether the response was new.
     async fn fetch(&mut self, max_bytes: usize, takes: bool) -> bool {
         let asked: Vec<(&str, i64)> = self.changed.iter().map(|name| (*name, self.consumer[name].0)).collect();
         let context = begin(&mut self.cache, self.turn, &asked);
@@ -305,14 +305,14 @@ impl World {
                 self.fetch(max_bytes, takes).await;
             }
         }
-        // One answer may be full of what the consumer has not taken before.
+        // One response may be filled by records that the consumer did not take before.
         while self.fetch(200, true).await || self.fetch(200, true).await {}
         let asked: Vec<(&str, i64)> = self.consumer.iter().map(|(name, (offset, _))| (*name, *offset)).collect();
         let all = once(&asked);
         let answer = self.manager.consumer_fetch(&all, within(Duration::ZERO)).await;
         for (name, told, end) in heard(&all, &answer) {
             let (_, last) = self.consumer.iter().find(|(topic, _)| named(topic) == name).expect("asked for").1;
-            // Of the log start a client hears with the next news.
+            // A new log start is reported only with the partition's next change.
             let high_watermark = |told: Told| told.map(|(high_watermark, _)| high_watermark);
             assert_eq!((Some(high_watermark(told)), end), (last.map(high_watermark), None), "{name:?}");
         }

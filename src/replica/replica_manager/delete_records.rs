@@ -1,8 +1,10 @@
-//! DeleteRecords: leaders move their log starts, and say so to the client when every live replica has followed.
+//! DeleteRecords: each leader advances its log start, and responds once every live replica has done
+//! the same.
 //!
-//! Kafka keeps such requests in a purgatory (`DelayedDeleteRecords`); here each partition is a future that watches the low watermark of its
-//! term. Followers hear of a new log start at once, since somebody waits for it, and say their own only when it is on their disk: what was
-//! answered is gone for good, whichever of them leads next.
+//! Kafka keeps such requests in a purgatory (`DelayedDeleteRecords`). Here each partition has a
+//! future that watches the low watermark during the leader epoch. Because a client is waiting, the
+//! leader sends its followers the new log start at once. They report their own only when it is on
+//! disk, so a confirmed deletion holds whichever of them leads next.
 
 use crate::replica::error::ReplicaError;
 use crate::replica::leader::replica_service::FollowerSessions;
@@ -16,12 +18,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// What became of the records of one partition.
+/// The result of DeleteRecords for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordsDeleted {
-    /// Below it no live replica has records any more; −1 where that is not known.
+    /// No live replica has records below this offset; -1 if unknown.
     pub low_watermark: i64,
-    /// Why they are not deleted everywhere, if they are not.
+    /// Set unless all live replicas have deleted the records.
     pub error: Option<ReplicaError>,
 }
 
@@ -96,7 +98,8 @@ mod tests {
     const LIFE: BrokerEpoch = BrokerEpoch(2);
     const TIMEOUT: Duration = Duration::from_secs(30);
 
-    /// The follower's fetch: it has three records, and its log starts there.
+    /// The fetch of a follower whose log ends at offset 3. Without `log_start` it lists no
+    /// partition.
     fn fetch(session: SessionTurn, log_start: Option<i64>) -> ReplicaFetchRequest {
         let changed = log_start.map(|log_start| FetchPartition {
             id: P,
@@ -153,7 +156,7 @@ mod tests {
         assert_eq!(deleted, gone(2));
         assert_eq!(manager.delete_records(vec![(P, 1)], TIMEOUT).await, gone(2), "it starts above that already");
 
-        // The follower is silent; but what its leader has deleted is deleted.
+        // The follower is silent. The request times out, but the leader has deleted the records.
         let late = vec![RecordsDeleted { low_watermark: 2, error: Some(ReplicaError::RequestTimedOut) }];
         assert_eq!(manager.delete_records(vec![(P, -1)], TIMEOUT).await, late);
         assert_eq!(manager.partition(P).unwrap().log().offsets().log_start, 3);

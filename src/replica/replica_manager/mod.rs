@@ -130,17 +130,17 @@ use tokio_util::sync::CancellationToken;
 pub struct ReplicaManagerConfig {
     /// This broker.
     pub node: NodeId,
-    /// Of each replica.
+    /// The settings that all replicas share.
     pub replica: ReplicaConfig,
-    /// Of fetching from leaders.
+    /// The settings for fetching from leaders.
     pub fetcher: FetcherConfig,
-    /// What topics' configs are on this broker.
+    /// Resolves topic configs with this broker's defaults.
     pub topic_configs: Arc<TopicConfigs>,
     /// `log.retention.check.interval.ms`.
     pub retention_interval: Duration,
-    /// What this broker's own configs are.
+    /// Resolves this broker's configs.
     pub broker_configs: Arc<BrokerConfigs>,
-    /// Of the scrub.
+    /// The settings of the scrub.
     pub scrub: ScrubConfig,
 }
 
@@ -467,7 +467,7 @@ impl ReplicaManager {
         self.maintenance.checkpoint();
     }
 
-    /// See [`Retention::shrink_producer_state`]. **Blocks.**
+    /// Expires producers, and trims the state of those idle for `idle_ms`. **Blocks.**
     pub(super) fn shrink_producer_state(&self, idle_ms: i64) {
         self.maintenance.retention.shrink_producer_state(idle_ms);
     }

@@ -1,4 +1,5 @@
-//! Consumers who catch up, on a broker without a tail cache. A disk that refuses all reads shows what was read before.
+//! Consumers that catch up on a broker without a tail cache. Failing all disk reads reveals which
+//! records were read ahead.
 
 use super::consumer_fetch::FetchBounds;
 use super::*;
@@ -32,7 +33,7 @@ impl Behind {
         Self { store, log, manager, batch_bytes: batch(&[1000]).len() }
     }
 
-    /// The offsets in the answer to a fetch of so many batches, once all is done that it has begun.
+    /// Fetches up to `batches` batches, waits for the read-ahead, and returns their offsets.
     async fn fetch(&self, offset: i64, batches: usize) -> Result<Vec<i64>, ReplicaError> {
         self.fetch_at_least(offset, batches, 1).await
     }
@@ -45,7 +46,7 @@ impl Behind {
         let fetch = sessions.begin((0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7).unwrap();
         let bounds = FetchBounds { max_wait: KEPT / 2, min_bytes, max_bytes: 1 << 20 };
         let read = self.manager.consumer_fetch(&fetch, bounds).await.reads.remove(0).read;
-        // A paused clock goes on only when no thread works for the runtime.
+        // A paused clock advances only when no blocking task is running.
         tokio::time::sleep(Duration::from_millis(1)).await;
         Ok(read?.batches.iter().map(|batch| RecordBatchHeader::parse(batch).unwrap().last_offset()).collect())
     }

@@ -1,48 +1,53 @@
-//! Damaged data is mended from other replicas.
+//! Repairs damaged data from other replicas.
 //!
-//! | what is damaged | found by | what is done |
+//! | damage | found by | action |
 //! |---|---|---|
-//! | a batch below the high watermark | any read, the scrub | fetched from another replica and written under its own key |
-//! | a batch at or above it, on a follower | the same | nothing until the high watermark has passed it, or a truncation removes it. (Cutting it away would take back what this replica has said it has synced, and the leader may have counted it by now.) |
-//! | a batch at or above it, on a leader, and not in memory | the same | after `replica.lag.time.max.ms` the log is **given up**: followers cannot get over it, and another replica has to lead |
-//! | what an open or a truncation has to read: the last chunk, a producer snapshot, the batch that spans the new end | the open, the truncation | the log is given up |
-//! | the same, where this broker has the only replica | | the replica is offline; a person decides |
-//! | nothing, but the disk does not give back what a truncation or a new log start has to read, and the store goes on | the fetch from the leader, which is tried again | after `replica.lag.time.max.ms` the log is given up; until then it is as it was, and may be elected |
-//! | a batch of which no replica has a sound copy | every replica that was asked | told in log, health and metric, asked again from time to time; its readers get CORRUPT_MESSAGE there, and go on behind it |
-//! | keys in a block of a table, a block that cannot be taken apart | a read, the scrub | the log is given up; where this broker has the only replica its readers get CORRUPT_MESSAGE there |
-//! | any block of a table | the same, or a compaction | its column family is compacted no more, which is told (`src/storage/rocksdb/store.rs`) |
-//! | a table's own index or footer, the metadata of partitions | an open | nothing here: the directory does not open; a person moves the store away, and the replicas are copied anew |
+//! | a batch below the high watermark | any read, the scrub | fetch it from another replica and overwrite it |
+//! | an uncommitted batch on a follower | the same | wait until it is committed or truncated; removing it would retract a synced offset that the leader may have counted |
+//! | an uncommitted batch on a leader, not in memory | the same | **fail the log** after `replica.lag.time.max.ms`: followers cannot fetch past it, so another replica must lead |
+//! | the last chunk, a producer snapshot, or the batch at a truncation point | opening or truncating the log | fail the log |
+//! | the same, on the only replica | the same | the replica stays offline until an operator acts |
+//! | an I/O error in a truncation or a change of log start, with the store still online | the follower's fetch, which is retried | fail the log after `replica.lag.time.max.ms`; until then it is unchanged and can be elected |
+//! | a batch of which no replica has an intact copy | requests to all replicas | report it in the log, health and metrics, and retry periodically; readers get CORRUPT_MESSAGE and can seek past it |
+//! | the keys or the structure of a table block | any read, the scrub | fail the log; on the only replica, readers get CORRUPT_MESSAGE |
+//! | any table block | the same, or a RocksDB compaction | the store stops compacting that column family, and reports it |
+//! | a table's index or footer, or partition metadata | opening the store | none: the open fails, an operator moves the store away, and its replicas are copied again |
 //!
-//! # How a batch is fetched
+//! # Fetching a batch
 //!
-//! One at a time, from the leader first, then the ISR, then the other replicas. The request names both epochs like a fetch: whoever answers must have a
-//! replica in that **leader epoch** (leading or following), know the asking **broker epoch** as the present one of a replica, and the batch
-//! as below its own high watermark. The answer is checked again here, under the role lock of the same leader epoch, against this replica's high
-//! watermark and by the log itself ([`PartitionLog::repair`](crate::storage::PartitionLog::repair)). The high watermark on both sides: what is below it is
-//! in every log for good, so neither a truncation nor another leader can make of it the copy of another record.
+//! Batches are fetched one at a time: from the leader first, then the ISR, then the other replicas.
+//! A request is fenced like a fetch. The peer must lead or follow in the request's **leader
+//! epoch**, know the requester as a replica with that **broker epoch**, and have the batch below
+//! its own high watermark. The requester checks the response under the role lock, in the same
+//! leader epoch, against its own high watermark and its log
+//! ([`PartitionLog::repair`](crate::storage::PartitionLog::repair)). The batch is thus committed on
+//! both sides, so no truncation or leader change can have put different records at its offsets.
 //!
 //! Replicas of a compacted log can hold different versions of a batch. Both messages carry the
 //! sender's compaction state, and the log decides whether a version is safe. A peer that has
 //! cleaned too little starts a pass. If in-sync replicas offer only unsafe versions for
-//! [`INCOMPATIBLE_MAX`], the log is marked failed and copied again.
+//! `INCOMPATIBLE_MAX`, the log is marked failed and copied again.
 //!
-//! # How a log is given up
+//! # Replacing a failed log
 //!
-//! | replica | becomes | when |
-//! |---|---|---|
-//! | leader, follower | given up | see above ([`Partition::give_up`]): offline, resigned, its log takes and tells nothing any more |
-//! | given up | replaced | the metadata have a **newer leader epoch** than the last one in which it took part, in which another leads and this replica is in neither ISR nor ELR: the log is deleted, and an empty one follows |
+//! 1. [`Partition::give_up`] marks the log as failed. The replica goes offline, resigns, and
+//!    neither accepts records nor reports positions.
+//! 2. The broker reports it ([`LogNews`]) until the metadata shows the result. The controller
+//!    removes the replica from the ISR and ELR, and sets its directory to [`DirectoryId::LOST`],
+//!    which excludes it from the ISR and from all elections, even unclean ones.
+//! 3. The controller also bumps the leader epoch, even if the leader stays. That invalidates every
+//!    position that the old log reported, and every ISR proposal based on one.
+//! 4. The broker replaces the log with an empty one once the metadata has a **newer leader epoch**
+//!    than the log's last, another broker leads, and this replica is in neither ISR nor ELR. So
+//!    only the new log reports positions in that epoch. If no other replica can lead, the old log
+//!    stays, because it may be the last copy.
+//! 5. The broker reports the new log until the metadata assigns it a directory again. The replica
+//!    rejoins the ISR when it has caught up.
 //!
-//! The broker reports the damage to the controller ([`LogNews`]) until the metadata shows it. The
-//! controller removes the replica from the ISR, the ELR and its directory:
-//! that is [`DirectoryId::LOST`] then, in which no election takes it, not even an unclean one, and no ISR. And it
-//! gives the partition a new leader epoch also where the leader stays. So whatever the leader had heard of the old log, and
-//! every proposal built on it, is of an older epoch and counts no more; in the new one this replica speaks only with its empty log. That it has
-//! begun one is told as well, until the metadata have it in a directory again; it counts once it has caught up. Where nobody else can lead the
-//! old log stays: it may be the last copy. (A registration puts the replica into the broker's directory too, as one without data; a log
-//! that is found damaged again is given up again.)
+//! A broker registration also assigns the directory again, and treats the replica as having no
+//! data. If the log is then still damaged, it is marked failed again.
 //!
-//! # Who changes what
+//! # Ownership
 //!
 //! One task repairs. The reconciler replaces logs, as it makes every change to the table. Only the
 //! logs know what is damaged; this module only remembers how long each batch has waited.
@@ -68,9 +73,9 @@ use tokio::sync::{Semaphore, watch};
 
 /// The kind of a request for one committed batch on the lane `Replication`.
 pub const KIND_BATCH: u16 = 3;
-/// How long another replica may take to read it.
+/// The timeout of a batch request.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// Between two rounds while something is damaged, and while no replica has a sound copy of it.
+/// The pause between repair rounds. The longer one applies if no replica has an intact copy.
 const AGAIN: Duration = Duration::from_secs(1);
 const AGAIN_NOWHERE: Duration = Duration::from_secs(30);
 /// How long a repair waits for a peer whose compacted copy fits.
@@ -83,11 +88,11 @@ const BATCHES_MAX: usize = 2;
 pub struct DamageCounts {
     /// Batches known to be damaged.
     pub batches: usize,
-    /// Of them, those of which no replica has a sound copy.
+    /// Damaged batches of which no replica has an intact copy.
     pub nowhere_sound: usize,
-    /// One of these.
+    /// A description of one batch that has no intact copy.
     pub example: Option<String>,
-    /// Replicas whose log was given up and not replaced yet.
+    /// Replicas whose log is marked failed and has not been replaced yet.
     pub given_up: usize,
 }
 
@@ -105,17 +110,17 @@ struct Wait {
     incompatible_since: Option<Duration>,
 }
 
-/// What the controller does not know yet of logs that were given up.
+/// Failed and replaced logs that the metadata does not show yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogNews {
-    /// Replicas that it still counts on, or may.
+    /// Replicas with a failed log that the controller or the leader may still rely on.
     pub lost: Vec<TopicIdPartition>,
-    /// Replicas that it does not count on although they have begun another log.
+    /// Replicas that have a new log but are still marked as lost.
     pub renewed: Vec<TopicIdPartition>,
 }
 
 impl LogNews {
-    /// Whether there is nothing to tell.
+    /// Whether there is nothing to report.
     pub fn is_empty(&self) -> bool {
         self.lost.is_empty() && self.renewed.is_empty()
     }
@@ -124,9 +129,9 @@ impl LogNews {
 enum Mended {
     /// Nothing is left to do.
     Done,
-    /// Not now.
+    /// Retry in the next round.
     Later,
-    /// No replica has a sound copy.
+    /// No replica has an intact copy.
     Nowhere,
 }
 
@@ -165,7 +170,7 @@ impl Repair {
         }
     }
 
-    /// Mends what is damaged, for ever.
+    /// Runs repair rounds until the future is dropped.
     pub(super) async fn run(&self) {
         let mut waiting = Waiting::default();
         loop {
@@ -178,7 +183,7 @@ impl Repair {
         }
     }
 
-    /// One round over everything that is damaged; when to try again, if something is left.
+    /// Tries once to repair all known damage. If some remains, returns the pause before a retry.
     pub(super) async fn mend(&self, waiting: &mut Waiting) -> Option<Duration> {
         let mut pause: Option<Duration> = None;
         let mut sooner = |at: Duration| pause = Some(pause.map_or(at, |pause: Duration| pause.min(at)));
@@ -231,7 +236,8 @@ impl Repair {
         pause
     }
 
-    /// What cannot be read cannot be mended in its place either.
+    /// Fails a log with an unreadable block, which cannot be repaired in place, unless it is the
+    /// only copy.
     fn give_up_unreadable(&self, partition: &Partition) {
         let log = partition.log();
         let Some(what) = log.unreadable() else { return };
@@ -284,7 +290,7 @@ impl Repair {
                         _ => somewhere = true,
                     }
                 }
-                // It has none either.
+                // That replica has no intact copy either.
                 Some(Err(CORRUPT_MESSAGE | OFFSET_OUT_OF_RANGE)) => {}
                 Some(Err(_)) | None => somewhere = true,
             }
@@ -330,7 +336,7 @@ impl Repair {
         }
     }
 
-    /// Who may have a sound copy: the leader, the ISR, everybody else.
+    /// The replicas to try, in order: the leader, the ISR, the others.
     fn sources(&self, id: TopicIdPartition) -> Vec<NodeId> {
         let image = self.table.image.load();
         let Some(registration) = image.partition(id) else { return Vec::new() };
@@ -347,7 +353,7 @@ impl Repair {
         self.table.image.load().partition(id).is_some_and(|registration| self.has_other_copies(registration))
     }
 
-    /// Whether somebody else has what is here. Who is being added has hardly anything until it is in sync.
+    /// Whether another replica has this log. One that is being added counts once it is in sync.
     fn has_other_copies(&self, partition: &PartitionRegistration) -> bool {
         let has_copy = |r: &NodeId| !partition.adding.contains(r) || partition.isr.contains(r);
         partition.replicas.iter().any(|r| *r != self.context.node && has_copy(r))
@@ -395,7 +401,7 @@ impl Repair {
         partition.batch_for_peer(request.leader_epoch, request.last_offset)
     }
 
-    /// What is damaged now.
+    /// Counts the known damage.
     pub fn damage(&self) -> DamageCounts {
         let mut counts = DamageCounts::default();
         for (id, partition) in self.table.load().iter() {
@@ -418,14 +424,14 @@ impl Repair {
         counts
     }
 
-    // ---- logs that were given up ----
+    // ---- failed logs ----
 
     /// Marked when there may be [`log_news`](Self::log_news).
     pub fn given_up(&self) -> watch::Receiver<()> {
         self.given_up.subscribe()
     }
 
-    /// What the controller has to be told of logs that were given up, and of those that followed them.
+    /// The failed and the replaced logs that must be reported to the controller.
     pub fn log_news(&self) -> LogNews {
         let (image, mut news) = (self.table.image.load(), LogNews::default());
         for (id, partition) in self.table.load().iter() {
@@ -434,11 +440,11 @@ impl Repair {
             };
             let is_marked = registration.directory_of(self.context.node) == Some(DirectoryId::LOST);
             match partition.given_up() {
-                // Marked for an earlier log: the present leader may have heard of this one.
+                // The mark is for an earlier log, and the leader may have a position from this one.
                 Some(since) if is_marked && registration.has_leader() && registration.leader_epoch <= since => {
                     news.lost.push(*id);
                 }
-                // One that is out already, and led by another, is about to be replaced.
+                // A replaceable log needs no report, because it is about to be replaced.
                 Some(since) if !is_marked && !self.is_replaceable(registration, since) => news.lost.push(*id),
                 None if is_marked => news.renewed.push(*id),
                 _ => {}
@@ -447,7 +453,8 @@ impl Repair {
         news
     }
 
-    /// Whether another leads, and nobody counts on what this replica has said up to an epoch.
+    /// Whether another broker leads, and nothing relies on the positions that this replica reported
+    /// up to the leader epoch `since`.
     fn is_replaceable(&self, registration: &PartitionRegistration, since: LeaderEpoch) -> bool {
         let me = self.context.node;
         let counts = registration.isr.contains(&me) || registration.elr.contains(&me) || registration.leader == me;

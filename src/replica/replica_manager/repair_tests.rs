@@ -1,4 +1,4 @@
-//! Two brokers with the same three batches on disk; some of them go bad.
+//! Two brokers with the same three batches on disk, some of which get damaged.
 
 use super::repair::Waiting;
 use super::*;
@@ -63,7 +63,7 @@ impl Broker {
         self.store.commit();
     }
 
-    /// Its leader answers with these batches, and this high watermark.
+    /// Applies a fetch response with these batches and this high watermark.
     fn bring(&self, leader_epoch: LeaderEpoch, batches: &[Bytes], high_watermark: i64) {
         let (partition, asked) = (self.partition(), self.partition().log().end());
         partition.append_as_follower(leader_epoch, asked, batches, high_watermark).unwrap();
@@ -115,7 +115,7 @@ impl Pair {
         }
     }
 
-    /// The follower says that it has synced everything below an offset, and hears of the high watermark.
+    /// The follower reports `synced`, and receives it back as the high watermark.
     fn commit(&self, synced: i64) {
         let (_, leader_epoch) = self.leader.partition().role();
         let asked = FetchPartition {
@@ -179,7 +179,7 @@ async fn a_batch_that_is_sound_nowhere_is_told_and_never_invented() {
     assert_eq!((damage.batches, damage.nowhere_sound), (1, 1));
     assert!(damage.example.is_some());
     assert_eq!(stored(&pair.leader.store), damaged);
-    // The follower has noted its own by then. Its disk reads again what was written:
+    // The follower has found its own damage by now. Flipping the byte again restores its copy.
     assert_eq!(pair.follower.manager.damage().batches, 1);
     pair.follower.corrupt(1);
     pair.leader.mend().await;
@@ -227,7 +227,7 @@ async fn nobody_gets_a_batch_in_other_epochs_or_one_that_is_not_committed() {
     assert_eq!(ask.error, 74, "an earlier term");
 }
 
-/// What was fetched in one term is not written in the next: a truncation may have come between.
+/// A copy from an earlier leader epoch is unsafe, because the log may have been truncated since.
 #[tokio::test]
 async fn a_copy_that_comes_after_a_change_of_leaders_is_not_written() {
     let mut pair = Pair::new();
@@ -321,7 +321,7 @@ async fn a_log_with_a_key_that_cannot_be_read_stayed_an_error_for_ever() {
     assert!(stored(&pair.follower.store).is_empty(), "copied anew");
     assert_eq!(pair.follower.manager.damage(), DamageCounts::default());
 
-    // A leader as well: others have to lead.
+    // A leader's log fails too, so that another replica takes over.
     pair.leader.store.corrupt_key(LocalPartitionId(0), LogClass::Hours256, 2);
     pair.leader.scrub().await;
     pair.leader.mend().await;
@@ -358,12 +358,12 @@ async fn the_controller_was_never_told_that_a_lost_replica_had_begun_another_log
     pair.follower.mend().await;
     assert!(stored(&pair.follower.store).is_empty());
     assert_eq!(pair.follower.manager.log_news(), LogNews { lost: vec![], renewed: vec![P] });
-    // Given up once more before that was told: what the leader of this epoch has heard of the second log counts no more either.
+    // The new log fails before it was reported. Its positions must be invalidated too.
     pair.follower.partition().give_up("again");
     assert_eq!(pair.follower.manager.log_news(), LogNews { lost: vec![P], renewed: vec![] });
 }
 
-/// The same term may hold what the leader has heard of the old log.
+/// In that leader epoch, the leader may still count the old log's position.
 #[tokio::test]
 async fn a_log_is_not_replaced_in_the_term_in_which_it_took_part() {
     let mut pair = Pair::new();
@@ -394,7 +394,7 @@ async fn a_leader_whose_uncommitted_batch_is_damaged_gives_its_log_up_after_a_wh
     assert_eq!(pair.leader.manager.log_news().lost, [P]);
 }
 
-/// A disk that does not give back what a truncation has to read, under a store that goes on.
+/// A truncation's reads fail while the store stays online.
 #[tokio::test]
 async fn a_replica_whose_truncation_could_not_read_was_offline_until_a_restart() {
     let mut pair = Pair::new();
@@ -410,7 +410,7 @@ async fn a_replica_whose_truncation_could_not_read_was_offline_until_a_restart()
     assert!(!partition.give_up_unreadable(&error, Duration::from_secs(1)), "it may come round");
     assert_eq!(partition.follower_position(LeaderEpoch(1)).unwrap().wanted, 3);
 
-    // Elected meanwhile, it has all it said that it has.
+    // If it is elected meanwhile, it still has every record that it has reported.
     pair.tell(&[isr(2, OTHER, &[ME, OTHER])]);
     assert_eq!(partition.role(), (Role::Leader, LeaderEpoch(2)));
     pair.tell(&[isr(3, ME, &[ME, OTHER])]);
@@ -431,7 +431,7 @@ async fn a_replica_whose_truncation_could_not_read_was_offline_until_a_restart()
     assert_eq!(pair.follower.manager.damage(), DamageCounts::default());
 }
 
-/// The error that a failed store gives for every log is not the log's own.
+/// A failed store returns errors for all logs, which does not mean that they are damaged.
 #[tokio::test]
 async fn a_store_that_has_failed_is_opened_anew_and_no_log_of_it_is_given_up() {
     let pair = Pair::new();

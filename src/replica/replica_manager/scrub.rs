@@ -1,15 +1,19 @@
-//! The scrub: reads everything that is stored, now and then, so that damage is found while other replicas can still mend it.
+//! The scrub periodically reads all stored batches, to find damage while other replicas can still
+//! repair it.
 //!
-//! | scrub | becomes | when |
+//! | state | becomes | when |
 //! |---|---|---|
-//! | idle | under way | `log.scrub.interval.ms` after the last pass ended, or after the first start, by the wall clock; or it was asked for |
-//! | under way | idle | every log has been read to the end that it had when its turn came |
+//! | idle | running | on request, or `log.scrub.interval.ms` (wall clock) after the last pass or the first start |
+//! | running | idle | every log has been read to the end that it had when its turn came |
 //!
-//! It reads at most `log.scrub.io.max.bytes.per.second`, and nothing while the disk is busy (a commit takes long) or short of space. It only reads and
-//! notes: see [`damage`](crate::storage::PartitionLog::scrub), and [`super::repair`] for what follows. Where it is, is written down once in a
-//! while, so that a node that is restarted often comes to an end as well; that file is a hint, and without it the pass begins anew.
+//! It reads at most `log.scrub.io.max.bytes.per.second`, and pauses while commits are slow or the
+//! disk is short of space. It only records damage
+//! ([`PartitionLog::scrub`](crate::storage::PartitionLog::scrub)); [`super::repair`] acts on it. It
+//! saves its position periodically, so that a pass completes even on a node that restarts often.
+//! That file is only a hint: without it, the pass starts over.
 //!
-//! `GET /admin/v1/scrub` shows where it is, what holds it up, and what the last whole pass found; so do the metrics `rookery_storage_scrub_*`.
+//! `GET /admin/v1/scrub` and the metrics `rookery_storage_scrub_*` show its progress, why it is
+//! paused, and the result of the last complete pass.
 
 use super::logs::Logs;
 use crate::replica::context::ReplicaContext;
@@ -24,26 +28,25 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-/// How the scrub reads.
+/// The settings of the scrub.
 #[derive(Debug, Clone, Default)]
 pub struct ScrubConfig {
-    /// `log.scrub.io.max.bytes.per.second`; 0 is as fast as the disk.
+    /// `log.scrub.io.max.bytes.per.second`; 0 is unlimited.
     pub bytes_per_second: u64,
-    /// `log.scrub.interval.ms`; zero: only when asked for.
+    /// `log.scrub.interval.ms`; zero runs a pass only on request.
     pub interval: Duration,
-    /// Where it writes down how far it is.
+    /// The file in which the scrub saves its position.
     pub progress: Option<PathBuf>,
 }
 
-/// Read at once.
 const STEP_BYTES: usize = 1 << 20;
-/// A commit that is older holds the scrub up.
+/// The scrub pauses while a commit has been running for longer than this.
 const BUSY: Duration = Duration::from_millis(100);
-/// Between two looks at a disk that is busy or short of space.
+/// How often a paused scrub checks the disk.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Between two looks at the time.
+/// How often an idle scrub checks whether a pass is due.
 const IDLE: Duration = Duration::from_secs(60);
-/// Progress is written down once in so many bytes.
+/// The bytes read between two saves of the position.
 const WRITTEN_DOWN_BYTES: u64 = 256 << 20;
 
 /// What a pass has read.
@@ -52,15 +55,15 @@ const WRITTEN_DOWN_BYTES: u64 = 256 << 20;
 pub struct ScrubFound {
     /// Batches read.
     pub batches: u64,
-    /// Their bytes.
+    /// Bytes read.
     pub bytes: u64,
-    /// Damaged ones among them.
+    /// Damaged batches found.
     pub damaged: u64,
     /// Logs that could not be read to their end.
     pub logs_unread: u64,
 }
 
-/// How far the scrub is.
+/// The scrub's progress and findings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrubStatus {
     /// Whether a pass is under way.
@@ -68,15 +71,15 @@ pub struct ScrubStatus {
     /// What this pass has found so far, or the last one.
     #[serde(flatten)]
     pub found: ScrubFound,
-    /// When the last whole pass ended (or the first start was, before there is one), in milliseconds since 1970.
+    /// When the last complete pass ended, or else the node first started, in Unix milliseconds.
     pub finished_ms: i64,
     /// What the last whole pass found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<ScrubFound>,
-    /// Why nothing is read now, while a pass is under way.
+    /// Why the running pass is paused, if it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_up: Option<String>,
-    /// Where the pass under way is.
+    /// The position of the running pass.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<ScrubPosition>,
 }
@@ -122,12 +125,11 @@ impl Scrub {
         }
     }
 
-    /// How far the scrub is.
     pub fn status(&self) -> ScrubStatus {
         self.status.lock().clone()
     }
 
-    /// Begin a pass now, unless one is under way; whether it was not.
+    /// Starts a pass. Returns false if one is already running.
     pub fn request_pass(&self) -> bool {
         let begins = {
             let mut status = self.status.lock();
@@ -141,7 +143,7 @@ impl Scrub {
         begins
     }
 
-    /// Scrubs whenever it is time, for ever.
+    /// Runs each pass when it is due, until the future is dropped.
     pub(super) async fn run(&self) {
         let is_new = *self.status.lock() == ScrubStatus::default();
         if is_new && !self.config.interval.is_zero() {
@@ -168,13 +170,14 @@ impl Scrub {
         }
     }
 
-    /// From where it is to the end.
+    /// Scrubs from the saved position to the end of the last log.
     pub(super) async fn pass(&self) {
         self.show_scrub();
         let from = self.status.lock().at;
         let from = from.map(|at| (TopicIdPartition { topic_id: at.topic_id, partition: at.partition }, at.offset));
         let mut unwritten = 0;
-        // Of the directory, not of the table: a start resumes a pass before it has caught up with the metadata.
+        // Use the directory, not the partition table: after a restart, a pass resumes before the
+        // broker has caught up with the metadata.
         let logs: Vec<TopicIdPartition> =
             self.logs.directory().logs().iter().map(|log| log.topic_id_partition()).collect();
         for id in logs.into_iter().filter(|id| from.is_none_or(|(at, _)| *id >= at)) {
@@ -246,7 +249,7 @@ impl Scrub {
         self.status.lock().held_up = None;
     }
 
-    /// For metrics: when the last pass ended, and what it found.
+    /// Updates the gauges.
     fn show_scrub(&self) {
         let status = self.status.lock();
         metrics::gauge!("rookery_storage_scrub_running").set(f64::from(u8::from(status.running)));

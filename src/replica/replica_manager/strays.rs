@@ -1,50 +1,54 @@
-//! Stray logs: on this disk, of no replica of this broker. Pure.
+//! Identifies stray logs: logs on this disk that belong to no replica of this broker. No I/O.
 //!
-//! A topic that is deleted, or a replica that is moved away, while this node is down leaves its log behind: the delta that
-//! said so belongs to no life of this process. So logs are also compared with the image as a whole, when a store has been
-//! opened and when it refused a deletion.
+//! If a topic is deleted or a replica is reassigned while this node is down, no incarnation of the
+//! broker sees that delta, and the log remains. So the logs are also compared with the whole image,
+//! after the store is opened and after a deletion fails.
 //!
-//! # When absence means deleted
+//! # Why a missing partition is a deleted one
 //!
-//! A log goes only by an image that holds **the registration that this process knows as its own**
-//! ([`ReplicaManager`](super::ReplicaManager) acts on no other). In such an image absence is never "not yet loaded":
+//! A log is deleted only according to an image that contains **this process's own broker
+//! registration**; [`ReplicaManager`](super::ReplicaManager) acts on no other. A partition cannot
+//! be missing from such an image merely because it is not loaded yet:
 //!
-//! 1. A log of partition `p` is made by one line only, upon an image that has `p` and names this broker a replica: an image
-//!    of committed entries up to some index `i`, seen by this life or an earlier one of this directory.
-//! 2. An earlier life ended before this one asked for its registration (the directory is locked), hence `i` was committed
-//!    before the registration was proposed, and the registration's entry lies above `i`. (In this life images only grow.)
-//! 3. An image is a prefix of the log, without gaps, also when it was read from a snapshot. One that holds the registration
-//!    holds everything up to `i`: `p` was in it.
-//! 4. Topic ids are random and never used twice. If `p` is not there now, an entry above `i` removed it, and no later one
-//!    can bring it back.
+//! 1. The log of partition `p` is created in one place, and only for an image that assigns `p` to
+//!    this broker. That image covers the committed metadata up to some offset `i`. It was seen by
+//!    this incarnation, or by an earlier one with the same data directory.
+//! 2. The directory is locked, so an earlier incarnation ended before this one registered. Hence
+//!    `i` was committed before the registration was proposed, and the registration is above `i`.
+//!    (Within one incarnation, images only move forward.)
+//! 3. An image covers a prefix of the metadata log without gaps, even if it was loaded from a
+//!    snapshot. One that contains the registration covers `i`, and so the creation of `p`.
+//! 4. Topic ids are random and never reused. If `p` is missing now, a record above `i` removed it,
+//!    and no later record can restore it.
 //!
 //! Step 2 fails if the quorum was rolled back. So the controller registers a broker only if its
 //! history contains the store's stamp, which is at or above `i`. A recovery waives that check, and
 //! no log is deleted until the operator finishes it.
 //!
-//! A replica that was moved away may be moved back by an entry that is not applied here yet. That is safe as well: ISR and ELR
-//! hold replicas only, so nobody counts on what this disk holds of it, and a replica that is added begins outside both.
+//! A record that is not applied here yet may reassign a removed replica back to this broker.
+//! Deleting its log is still safe: the ISR and ELR contain only assigned replicas, and an added
+//! replica starts outside both, so nothing relies on the old log.
 //!
-//! The directory belongs to one cluster (it is bound to its id before the store opens), so the image is not another
-//! cluster's. A registration that this broker lost (a new epoch is on its way) stops deletion until the image has the new one.
+//! The image cannot be another cluster's, because the directory is bound to a cluster id before the
+//! store opens. If this broker loses its registration, deletion stops until the image contains the
+//! new one.
 //!
-//! Kafka does the same when its `BrokerMetadataPublisher` loads the first image, which it does only after catching up to the
-//! registration; it renames such logs to `-stray` first.
+//! Kafka does the same when its `BrokerMetadataPublisher` loads the first image, which it does only
+//! after catching up to the registration; it renames such logs to `-stray` first.
 
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 
-/// Why a log is nobody's.
+/// Why a log is a stray.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stray {
-    /// The topic is gone.
     TopicDeleted,
-    /// The partition has other replicas.
+    /// The partition is not assigned to this broker.
     NoReplica,
 }
 
 impl Stray {
-    /// For people.
+    /// The reason, for log messages.
     pub fn as_str(self) -> &'static str {
         match self {
             Stray::TopicDeleted => "its topic was deleted",
@@ -53,7 +57,7 @@ impl Stray {
     }
 }
 
-/// Whether the log of `id` on the disk of `node` is a stray one by this image, and why.
+/// Why the log of `id` on `node` is a stray according to `image`, or `None` if it is not.
 pub(super) fn stray(image: &MetadataImage, node: NodeId, id: TopicIdPartition) -> Option<Stray> {
     match image.partition(id) {
         None => Some(Stray::TopicDeleted),

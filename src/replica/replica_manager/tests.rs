@@ -52,7 +52,7 @@ async fn a_log_of_a_replica_that_was_moved_away_while_the_node_was_down_stayed_o
     assert_eq!(on_disk(&store), []);
 }
 
-/// Replay after a start shows images from before the topic was made, and from before this life.
+/// After a restart, the replay yields images that predate the topic and this incarnation.
 #[tokio::test]
 async fn an_image_that_is_behind_deletes_nothing() {
     let (store, mut log) = (store(), Log::new());
@@ -75,7 +75,7 @@ async fn an_image_that_is_behind_deletes_nothing() {
     log.tell(&second_life, &[registration(ME, 5)]);
     assert_eq!(on_disk(&store), [P], "the topic is there");
 
-    // Its next registration is on the way: what the image says now may be what the last one missed.
+    // The broker re-registers. Until the image has the new epoch, it may be out of date.
     second_life.registered(BrokerEpoch(9));
     second_life.reconciler.unfinished.lock().strays = true;
     second_life.directory().get_or_create(Q, LogClass::of(false, -1, -1)).unwrap();
@@ -85,7 +85,7 @@ async fn an_image_that_is_behind_deletes_nothing() {
     assert_eq!(on_disk(&store), [P]);
 }
 
-/// A client that has seen newer metadata than this broker sends several batches ahead; the topic came between the first and the second.
+/// A client with newer metadata pipelines batches. The replica is created between the first two.
 #[tokio::test]
 async fn a_producers_second_batch_was_taken_before_its_first_that_came_too_early() {
     let (store, mut log) = (store(), Log::new());
@@ -106,7 +106,7 @@ async fn a_producers_second_batch_was_taken_before_its_first_that_came_too_early
         manager.refused_without_replica(topic, 0, &of_producer(0), ReplicaError::UnknownTopicOrPartition);
     };
     refuse(NamedTopic::Name("t".into()));
-    // It would keep up to 100 MB for each partition that a request names.
+    // Storing illegal names could cost up to 100 MB for each partition in a request.
     refuse(NamedTopic::Name("x".repeat(250).into()));
     refuse(NamedTopic::Id(OTHER_TOPIC));
     assert_eq!(manager.reconciler.early_refusals.len(), 2);
@@ -116,7 +116,7 @@ async fn a_producers_second_batch_was_taken_before_its_first_that_came_too_early
         assert_eq!(append(id, 1), Err(ReplicaError::UnknownTopicOrPartition), "it waits for the first");
         assert_eq!((append(id, 0), append(id, 1)), (Ok(0), Ok(1)));
     }
-    // The replica came between the look and the note.
+    // The replica is created after the handler's lookup, but before the rejection is recorded.
     log.tell(&manager, &[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
     log.tell(&manager, &alone("t", THIRD_TOPIC));
     refuse(NamedTopic::Name("t".into()));
@@ -125,7 +125,7 @@ async fn a_producers_second_batch_was_taken_before_its_first_that_came_too_early
     assert_eq!((append(id, 0), append(id, 1)), (Ok(0), Ok(1)));
 }
 
-/// It waited on until its client's time was over, although the same records would have been refused.
+/// It must not wait for its timeout, since a new produce would be rejected at once.
 #[tokio::test]
 async fn a_produce_that_waited_when_min_insync_replicas_rose_was_left_behind() {
     let (store, mut log) = (store(), Log::new());
@@ -231,7 +231,7 @@ async fn a_store_that_failed_and_reopened_leads_in_the_next_term_only() {
     assert_eq!(manager.counts().offline, 0);
 }
 
-/// Found by the simulation of moves: the one write that failed was that of a log whose replica had been moved away.
+/// The only write that fails belongs to a deleted replica, so no partition reports it.
 #[tokio::test]
 async fn a_store_that_failed_under_a_replica_that_had_left_was_never_opened_again() {
     let (store, mut log) = (store(), Log::new());
@@ -290,7 +290,7 @@ async fn retention_never_deletes_committed_offsets() {
     assert_eq!([P, Q].map(|id| manager.partition(id).unwrap().log().offsets().log_start), [1, 0]);
 }
 
-/// A leader that was paused, or cut off for a moment, may not speak until its standing is confirmed again.
+/// A leader that was paused or briefly cut off rejects produces until its lease is renewed.
 #[tokio::test]
 async fn a_producer_heard_of_a_gap_behind_a_batch_that_was_refused_for_a_moment() {
     let (store, mut log, clock) = (store(), Log::new(), Arc::new(TestClock::default()));
@@ -378,7 +378,7 @@ async fn a_store_that_was_not_reopened_whole_counted_as_online() {
     store.commit();
     store.reopen().unwrap();
     let directory = open(&store);
-    // The log was never written: it has to be made anew, and the store does not take that.
+    // The log was never written, so it must be created again, and the store rejects that write.
     store.set_queued_bytes_max(0);
     assert!(manager.store_reopened(directory).is_err());
     assert!(matches!(*manager.store_failure().borrow(), Some(StorageError::DiskFull(_))), "as it failed first");
@@ -392,7 +392,7 @@ async fn a_store_that_was_not_reopened_whole_counted_as_online() {
     assert_eq!(append(&manager, P, 2), Ok(0));
 }
 
-/// Partitions come in the order of their ids: as long as one was copied, what producers waited for behind it was not even sent.
+/// In order of ids, a catching-up partition would starve the in-sync ones after it.
 #[tokio::test]
 async fn copies_came_before_what_producers_wait_for() {
     assert_eq!(two_answers(1, 1 << 20), [vec![Q], vec![P]]);
@@ -406,7 +406,7 @@ async fn a_copy_with_batches_above_its_portion_waited_until_nobody_produced() {
 #[tokio::test]
 async fn each_further_broker_added_its_fetches_to_the_memory_budget() {
     assert_eq!(two_answers_among(2, 1 << 20, 1 << 20), [vec![Q, P], vec![]]);
-    // 64 MiB for 1,000 answers: two batches of 50 kB do not fit into one.
+    // 64 MiB for 1,000 responses: two batches of 50 kB do not fit into one.
     assert_eq!(two_answers_among(501, 1 << 20, 1 << 20), [vec![Q], vec![P]]);
 }
 
@@ -414,7 +414,7 @@ fn two_answers(max_bytes: u32, of_partition: u32) -> [Vec<TopicIdPartition>; 2] 
     two_answers_among(2, max_bytes, of_partition)
 }
 
-/// Of which partitions they bring records to a follower that copies `P` and is in sync for `Q`.
+/// The partitions with records in two responses to a follower that is in sync only for `Q`.
 fn two_answers_among(brokers: i32, max_bytes: u32, of_partition: u32) -> [Vec<TopicIdPartition>; 2] {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
@@ -450,7 +450,7 @@ async fn a_full_answer_to_a_follower_went_on_to_read_a_batch_of_every_partition(
     }
 }
 
-/// Of which of these partitions they bring records to a follower that has none.
+/// The partitions with records in the first two responses to a follower with empty logs.
 fn first_answers(
     manager: &Arc<ReplicaManager>,
     log: &Log,

@@ -1,4 +1,4 @@
-//! The metadata log: the shipped controller decides, and each of its decisions is the next entry.
+//! The metadata log. Each decision of the production controller becomes its next entry.
 
 use super::world::PARTITION;
 use crate::replica::leader::isr_task::{Consequence, consequence};
@@ -124,7 +124,7 @@ impl Controller {
         }
     }
 
-    /// Whether the last copy of something committed could be among what this broker would lose.
+    /// Whether another replica has all committed records, so that this broker may lose its disk.
     pub fn can_spare(&self, id: NodeId) -> bool {
         let now = self.now();
         now.state.isr.union(&now.elr).any(|other| *other != id)
@@ -175,7 +175,7 @@ impl Controller {
     }
 
     fn heartbeat_at(&mut self, id: NodeId, epoch: BrokerEpoch, applied_offset: MetadataOffset) {
-        // One of an earlier life is refused, which is as it should be.
+        // The controller rightly rejects the request of an earlier incarnation.
         let _ = self.ask(ControllerRequest::BrokerHeartbeat(BrokerHeartbeatRequest {
             id,
             epoch,
@@ -187,7 +187,7 @@ impl Controller {
         }));
     }
 
-    /// A new life of a broker.
+    /// Registers a new incarnation of a broker.
     pub fn register(&mut self, id: NodeId, directory: DirectoryId, state: DirectoryState) -> BrokerEpoch {
         let request = RegisterBrokerRequest {
             cluster_id: CLUSTER,
@@ -214,7 +214,7 @@ impl Controller {
         }
     }
 
-    /// A running broker's store went offline, or was opened anew.
+    /// Reports that a running broker's store went offline, or was reopened.
     pub fn update_directory(&mut self, id: NodeId, epoch: BrokerEpoch, directory: DirectoryId, online: bool) {
         let state = if online { DirectoryState::Online } else { DirectoryState::Offline };
         let request = UpdateDirectoriesRequest {
@@ -225,11 +225,11 @@ impl Controller {
             lost: Vec::new(),
             renewed: Vec::new(),
         };
-        // One of an earlier life is refused, which is as it should be.
+        // The controller rightly rejects the request of an earlier incarnation.
         let _ = self.ask(ControllerRequest::UpdateDirectories(request));
     }
 
-    /// `Err(true)`: refused, and the proposal is to be taken back. `Err(false)`: newer metadata decides.
+    /// `Err(true)`: the leader must roll back the proposal. `Err(false)`: it stays pending.
     pub fn alter_partition(&mut self, from: NodeId, epoch: BrokerEpoch, proposal: &IsrProposal) -> Result<(), bool> {
         let change = IsrChange {
             partition: PARTITION,

@@ -1,4 +1,4 @@
-//! One replica that is elected.
+//! The behaviour of a newly elected or deposed leader.
 
 use super::controller::Controller;
 use super::races::Leader;
@@ -10,8 +10,8 @@ use crate::storage::AppendError;
 use rookery_raft::ids::{LeaderEpoch, NodeId, PartitionEpoch};
 use std::time::Duration;
 
-/// It had heard of the commit of a record that it had not on its disk, and was elected all the same, from outside the ISR: consumers
-/// saw the record until a crash took it away.
+/// A replica outside the ISR knows that a record is committed, but has not synced it. If consumers
+/// could read it after the election, a crash would lose a record that they have seen.
 #[test]
 fn a_leader_elected_uncleanly_showed_what_it_had_not_on_disk() {
     let (leader, me) = (NodeId(1), NodeId(2));
@@ -31,7 +31,7 @@ fn a_leader_elected_uncleanly_showed_what_it_had_not_on_disk() {
     assert_eq!(node.partition.high_watermark(), 0);
 }
 
-/// A client that was acknowledged by its successor, and whose metadata were older than that, sent the next batch here.
+/// The successor acknowledges a batch, and the client, with stale metadata, sends the next here.
 #[test]
 fn a_deposed_leader_called_a_gap_what_its_successor_had_taken() {
     let (me, other) = (NodeId(1), NodeId(2));
@@ -49,7 +49,7 @@ fn a_deposed_leader_called_a_gap_what_its_successor_had_taken() {
     assert!(matches!(third(), Err(ReplicaError::Append(AppendError::OutOfOrderSequence { expected: 1, .. }))));
 }
 
-/// Its process was stopped, another one led, and what it found in its sockets when it went on was of before.
+/// A leader is paused and deposed. When it resumes, the fetches in its sockets are old.
 #[test]
 fn a_fetch_that_had_waited_for_a_stopped_leader_confirmed_it() {
     let mut leader = Leader::new();

@@ -1,4 +1,4 @@
-//! One follower, and what a stream that has ended left behind.
+//! A follower receives calls that a dropped fetch stream has left behind.
 
 use super::controller::Controller;
 use super::world::Lone;
@@ -16,8 +16,8 @@ fn record(offset: i64, epoch: LeaderEpoch) -> Bytes {
     record.into()
 }
 
-/// A broker registered anew while a truncation waited for a thread. The next stream cut and filled the log, and its leader counted that; then the
-/// first truncation came. Records that were acknowledged were on one disk less.
+/// A broker re-registers while a truncation waits for a thread. The next stream truncates and
+/// refills the log, and the leader counts it. The late call would remove acknowledged records.
 #[test]
 fn a_truncation_of_an_ended_stream_cut_what_the_next_one_had_synced() {
     let (leader, me) = (NodeId(1), NodeId(2));
@@ -45,7 +45,7 @@ fn a_truncation_of_an_ended_stream_cut_what_the_next_one_had_synced() {
     assert_eq!(node.partition.restart(LeaderEpoch(1), asked, 9), refused);
     assert_eq!(node.partition.append_as_follower(LeaderEpoch(1), asked, &[], 3), refused, "its high watermark neither");
     assert_eq!((node.partition.log().offsets().synced_end, node.partition.high_watermark()), (3, 1));
-    // What the leader has deleted stays deleted.
+    // A late change of the log start is harmless.
     node.partition.follow_log_start(LeaderEpoch(1), 9).expect("up to the high watermark");
     assert_eq!((node.partition.log().offsets().log_start, node.partition.log().end()), (1, end));
 }

@@ -1,12 +1,17 @@
 //! Replication of one partition over three brokers, on virtual time, from a seed.
 //!
-//! The shipped types run: `Partition`, `Fetcher`, `ReplicaService`, the messages through their bytes, the storage room's log over its
-//! twin in memory, and the controller with everything that it decides. Replaced are the clock, the network (drops, delays, reorders), the disk (commits
-//! when told, crashes drop or keep what was not synced, an fsync fails, a disk is lost or wiped) and the metadata log, to which the controller's
-//! decisions are appended without a quorum. No threads, but in `races`.
+//! The production code runs: `Partition`, `Fetcher`, `ReplicaService`, the message codecs, the log
+//! (on the in-memory store) and the controller's decisions. These parts are simulated:
 //!
-//! The invariants are those of [`crate::simulation::invariants`]. A failing seed is printed; `ROOKERY_SIM_SEED` runs one,
-//! `ROOKERY_SIM_SEEDS` sets how many.
+//! * the clock, and the network, which drops, delays and reorders;
+//! * the disk, which commits on demand, may lose unsynced writes in a crash, fails fsyncs, and can
+//!   be replaced or wiped;
+//! * the metadata log, which takes the controller's decisions without a quorum.
+//!
+//! Only `races` uses threads.
+//!
+//! The invariants are those of [`crate::simulation::invariants`]. A failing seed is printed;
+//! `ROOKERY_SIM_SEED` runs one, `ROOKERY_SIM_SEEDS` sets how many.
 
 mod controller;
 mod elections;
@@ -28,7 +33,7 @@ pub(crate) fn run(seed: u64) -> Result<world::Seen, Violation> {
     run_with(seed, |_| {})
 }
 
-/// The same, and replicas that are proposed for the ISR begin another life before the controller hears of it (KIP-903).
+/// Like [`run`], but replicas restart while the proposal to add them is in flight (KIP-903).
 pub(crate) fn run_lives(seed: u64) -> Result<(), Violation> {
     run_with(seed, World::overtake_proposal).map(drop)
 }

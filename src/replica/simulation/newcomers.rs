@@ -1,7 +1,7 @@
-//! Producers that are new to the partition, and whose first batches go to different brokers while everything else happens.
+//! New producers whose first batches go to different brokers, amid the world's other faults.
 //!
-//! They send as the Java client does: a batch goes to whoever seems to lead, also while earlier ones wait elsewhere; it is sent again
-//! only when it is the oldest one without an acknowledgement.
+//! They behave like the Java client: a batch goes to the presumed leader even while earlier ones
+//! are in flight elsewhere, and is retried only when it is the oldest unacknowledged one.
 
 use super::world::World;
 use crate::replica::ReplicaError;
@@ -14,7 +14,7 @@ use crate::storage::AppendError;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// Of each: as many as it may have in flight at two brokers.
+/// Batches per producer: the most that it can have in flight to two brokers.
 const BATCHES: i32 = 10;
 /// Above the ids and the values of the world's own producers.
 const FIRST: u64 = 1 << 32;
@@ -22,11 +22,11 @@ const FIRST: u64 = 1 << 32;
 struct Newcomer {
     /// Also the value of its first batch.
     id: u64,
-    /// Who seems to lead.
+    /// The presumed leader.
     to: usize,
     sent: i32,
     acknowledged: i32,
-    /// For the oldest batch without an acknowledgement.
+    /// The pending produce of the oldest unacknowledged batch.
     waiting: Option<DelayedProduce>,
 }
 
@@ -54,7 +54,7 @@ impl Newcomer {
         }
         match world.send(self.to, batch(self.id as i64, sequence, self.id + sequence as u64)) {
             Ok(AckWait::Committed(wait)) if sequence == self.acknowledged => self.waiting = Some(wait),
-            // The log has it, and does not know it again.
+            // The log has this batch, but fails to recognize the duplicate.
             Err(error @ ReplicaError::Append(AppendError::OutOfOrderSequence { expected, .. }))
                 if expected > sequence =>
             {
@@ -66,7 +66,7 @@ impl Newcomer {
     }
 }
 
-/// One run: how many of them had everything acknowledged.
+/// Runs one seed. Returns how many producers had all their batches acknowledged.
 pub(crate) fn run(seed: u64) -> Result<u64, Violation> {
     let (mut world, mut rng) = (World::new(seed), StdRng::seed_from_u64(seed ^ FIRST));
     let mut newcomer = Newcomer::new(FIRST);

@@ -3,7 +3,7 @@
 use super::races::Leader;
 use crate::replica::leader::replica_service::Collected;
 
-/// The follower has everything below `end` and starts at `log_start`: how many batches it gets, and where the leader's log starts.
+/// Fetches for a log of `log_start..end`. Returns the number of batches and the leader's log start.
 fn fetch(leader: &mut Leader, (log_start, end): (i64, i64), max_bytes: u32) -> Vec<(usize, i64)> {
     let mut request = leader.next_fetch(end, end);
     (request.changed[0].log_start, request.changed[0].max_bytes) = (log_start, max_bytes);

@@ -1,7 +1,7 @@
-//! Two threads at one partition: what a simulation without threads cannot show.
+//! Races between two threads on one partition, which the single-threaded simulation cannot show.
 //!
-//! Each round brings the high watermark as far as the two together allow, in whatever order they come. Nothing else happens in a
-//! round, so one that missed the other leaves it behind for good.
+//! In each round the two operations together must advance the high watermark, in either order.
+//! Nothing else happens in a round, so if each misses the other, the high watermark stays behind.
 
 use super::controller::{Controller, MIN_INSYNC};
 use super::world::{Lone, PARTITION};
@@ -72,7 +72,7 @@ impl Leader {
     }
 }
 
-/// Runs both at the same moment; from round to round the other begins a little later, so that they meet at every step of theirs.
+/// Runs both concurrently. The delay of `other` varies by round, to cover all interleavings.
 fn meet(round: u32, one: impl FnOnce() + Send, other: impl FnOnce() + Send) {
     let start = Barrier::new(2);
     thread::scope(|scope| {

@@ -38,7 +38,7 @@ use uuid::Uuid;
 
 pub(super) const PARTITION: TopicIdPartition = TopicIdPartition { topic_id: TopicId(Uuid::from_u128(7)), partition: 0 };
 const PRODUCERS: usize = 3;
-/// Batches that a producer sends before it has an answer to the first.
+/// The most batches that a producer has in flight.
 const IN_FLIGHT: usize = 4;
 
 struct SimClock(AtomicU64);
@@ -95,7 +95,7 @@ struct Parked {
     slot: Arc<SessionSlot>,
 }
 
-/// What a broker has to tell of its store.
+/// A change of a store that its broker must report to the controller.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Untold {
     Offline,
@@ -107,11 +107,10 @@ struct Node {
     up: bool,
     /// The store under a running broker has failed and waits to be reopened.
     failed: bool,
-    /// What the controller has not been told of it.
     untold: Option<Untold>,
-    /// Which of its disks it has.
+    /// Incremented when the broker's disk is replaced.
     disk_number: u32,
-    /// Its last try to change the ISR.
+    /// The number of its latest AlterPartition request.
     submission: u64,
     broker_epoch: BrokerEpoch,
     store: Arc<MemoryStore>,
@@ -121,15 +120,15 @@ struct Node {
     events: Arc<Events>,
     fetchers: BTreeMap<NodeId, Fetcher>,
     in_flight: BTreeMap<NodeId, u64>,
-    /// Answers that their fetch task has taken, and not brought to the log yet: it does nothing else meanwhile.
+    /// Responses that a fetch task has received but not applied. It does nothing else meanwhile.
     taken: BTreeMap<NodeId, Vec<(FetchEvent, CompactionState)>>,
-    /// What streams that have ended left on their blocking threads: it comes to the log beside all that follows.
+    /// Calls that dropped streams have left on blocking threads. They can run at any later time.
     left_behind: Vec<(FetchEvent, CompactionState)>,
     parked: Vec<Parked>,
     applied: usize,
-    /// What is on its disk, kept while nothing can change there.
+    /// A cache of the synced end and the records on its disk.
     disk: Option<(i64, Vec<Record>)>,
-    /// What went with its last disk: it was there when the broker said so.
+    /// The records of its lost disk. They count as copies, because they existed when reported.
     gone: Vec<Record>,
 }
 
@@ -163,7 +162,7 @@ enum Packet {
         submission: u64,
         proposal: IsrProposal,
     },
-    /// What an earlier life had to tell of its store.
+    /// A delayed store report from an earlier incarnation.
     Directory {
         from: NodeId,
         epoch: BrokerEpoch,
@@ -172,18 +171,19 @@ enum Packet {
     },
 }
 
-/// An idempotent client with several batches in flight on one connection. What failed is sent again in order, before anything new, once
-/// no answer is waited for.
+/// An idempotent client with several batches in flight on one connection. Once no response is
+/// outstanding, it resends failed batches in order, before any new one.
 struct Producer {
     id: i64,
     next_sequence: i32,
     /// Not acknowledged, in order.
     window: Vec<InFlight>,
-    /// Where the connection leads.
+    /// The index of the connected broker.
     to: usize,
-    /// Batches of the window that are on the wire and will arrive there, whatever becomes of those before.
+    /// The number of batches that were sent and will arrive, even if earlier ones fail.
     on_the_wire: usize,
-    /// The newest leader epoch that took something: a client does not go back to an earlier one (KIP-320).
+    /// The newest leader epoch that accepted a batch. A client never returns to an earlier one
+    /// (KIP-320).
     leader_epoch: LeaderEpoch,
     /// The last value that was acknowledged.
     acked: Option<u64>,
@@ -218,14 +218,14 @@ impl Producer {
         self.window.iter().any(|batch| matches!(batch.state, Flight::Waiting(..)))
     }
 
-    /// The connection broke, or was given up: what became of the batches is not known.
+    /// Closes the connection, which leaves the outcome of all batches unknown.
     fn disconnect(&mut self) {
         self.on_the_wire = 0;
         self.window.iter_mut().for_each(|batch| batch.state = Flight::Failed);
     }
 }
 
-/// What happened in a run: a schedule without faults shows nothing.
+/// Counts events, to check that the runs had both faults and progress.
 #[derive(Debug, Default, Clone)]
 pub struct Seen {
     acks: u64,
@@ -273,7 +273,7 @@ impl Seen {
 
 pub struct World {
     rng: StdRng,
-    /// For what changes nothing where all is well: it leaves the schedule of a seed as it is.
+    /// A second generator for events that should be harmless. It leaves a seed's schedule intact.
     aside: StdRng,
     clock: Arc<SimClock>,
     nodes: Vec<Node>,
@@ -317,7 +317,7 @@ fn open(
     (partition, context, events, service)
 }
 
-/// One broker's replica by itself.
+/// One replica without a cluster around it.
 pub(super) struct Lone {
     pub store: Arc<MemoryStore>,
     pub partition: Arc<Partition>,
@@ -344,18 +344,18 @@ impl Lone {
         Self { partition, service, context, ..self }
     }
 
-    /// Milliseconds pass; the time then.
+    /// Advances the clock, and returns the new time.
     pub fn pass(&self, millis: u64) -> Duration {
         self.clock.0.fetch_add(millis, Ordering::Relaxed);
         self.clock.now()
     }
 
-    /// The controller has answered the heartbeat that was sent then.
+    /// Confirms the heartbeat that was sent at `sent`.
     pub fn confirm(&self, sent: Duration) {
         self.context.heartbeat_answered(sent);
     }
 
-    /// A client's batch comes, acks=all.
+    /// Offers a client's batch with acks=all.
     pub fn try_append(&self, records: Bytes) -> Result<AppendOutcome, ReplicaError> {
         self.partition.append_as_leader(records, by_client())
     }
@@ -459,7 +459,7 @@ impl World {
         id.0 as usize - 1
     }
 
-    /// One thing happens.
+    /// Runs one random event.
     pub fn step(&mut self) {
         self.steps += 1;
         let ms = self.rng.random_range(0..5);
@@ -517,11 +517,11 @@ impl World {
         self.arrive(at);
     }
 
-    /// A client sends what failed, and news if there is room, without waiting for answers.
+    /// Pipelines a producer's failed batches, and new ones if its window allows.
     fn fill_the_wire(&mut self, at: usize) {
         let (to, count) = (self.rng.random_range(0..3), self.rng.random_range(1..=IN_FLIGHT));
         let producer = &mut self.producers[at];
-        // As clients do: nothing so new that the broker could have forgotten the oldest (it knows the last five).
+        // Like real clients, stay within the five batches that the broker remembers.
         let newest = producer.window.first().map_or(producer.next_sequence, |oldest| oldest.sequence) + 4;
         while producer.window.len() < count && producer.next_sequence <= newest {
             let (sequence, value) = (producer.next_sequence, self.next_value);
@@ -565,7 +565,7 @@ impl World {
         }
     }
 
-    /// A batch of somebody else's reaches a broker; what its acknowledgement waits for, if it is taken.
+    /// Delivers a batch of the caller's own producer. Returns what its acknowledgement waits for.
     pub fn send(&mut self, to: usize, records: Bytes) -> Result<AckWait, ReplicaError> {
         let node = Some(&self.nodes[to]).filter(|node| node.up).ok_or(ReplicaError::NotLeaderOrFollower)?;
         node.context.heartbeat_answered(node.context.clock.now());
@@ -593,7 +593,7 @@ impl World {
         let at = self.rng.random_range(0..self.network.len());
         self.seen.lost_packets += 1;
         let packet = self.network.swap_remove(at);
-        // Not lost: held up in some queue until long after its sender has given up.
+        // The packet may instead be delayed until long after its sender's timeout.
         let late = match &packet {
             Packet::Fetch { from, to, request, bytes } => {
                 Some(Packet::Fetch { from: *from, to: *to, request: *request, bytes: bytes.clone() })
@@ -611,7 +611,7 @@ impl World {
             Packet::Fetch { from, to, request, .. } => self.fetch_failed(from, to, request),
             Packet::Answer { from, to, request, .. } => self.fetch_failed(to, from, request),
             Packet::Progress { from, to, bytes } => self.progress_lost(from, to, bytes),
-            // The leader asks again until it hears of a newer registration.
+            // The leader retries until it sees a newer partition epoch.
             Packet::Alter { .. } | Packet::Refused { .. } | Packet::Directory { .. } => {}
         }
     }
@@ -675,8 +675,8 @@ impl World {
 
     fn submit(&mut self, at: usize, proposal: IsrProposal) {
         let (from, epoch) = (self.nodes[at].id, self.nodes[at].broker_epoch);
-        // The channel's promise: a later submission leaves no earlier one behind.
-        // What an earlier life has sent it has no power over.
+        // The channel guarantees that no request arrives after a later one. That does not cover the
+        // requests of an earlier incarnation.
         let earlier =
             |packet: &Packet| matches!(packet, Packet::Alter { from: f, epoch: e, .. } if (*f, *e) == (from, epoch));
         self.network.retain(|packet| !earlier(packet));
@@ -722,7 +722,7 @@ impl World {
             }
             Packet::Refused { to, epoch, submission, proposal } => {
                 let node = &self.nodes[Self::index(to)];
-                // An answer belongs to the last submission, or it is not listened to.
+                // Only the response to the latest request counts.
                 if node.up && node.broker_epoch == epoch && node.submission == submission {
                     node.partition.proposal_refused(proposal.leader_epoch, proposal.partition_epoch);
                 }
@@ -730,14 +730,14 @@ impl World {
         }
     }
 
-    /// The controller has acted on something that names this life of a broker.
+    /// Checks that the controller has acted only on a broker's current epoch.
     fn took_effect(&mut self, id: NodeId, epoch: BrokerEpoch) {
         if let Err(violation) = present_life(id, epoch, self.controller.now().brokers[&id].epoch) {
             self.violation.get_or_insert(violation);
         }
     }
 
-    /// A broker that is to join the ISR dies, and is in service again while that proposal is under way; perhaps with an empty disk.
+    /// Restarts a broker, perhaps with an empty disk, while the proposal to add it is in flight.
     pub fn overtake_proposal(&mut self) {
         let isr = &self.controller.now().state.isr;
         let joining = self.network.iter().find_map(|packet| match packet {
@@ -799,7 +799,7 @@ impl World {
             return;
         }
         node.in_flight.remove(&source);
-        // What follows may cut the log and fill it again up to the same end.
+        // The log may be truncated and refilled to the same end, so drop the cache.
         if !node.failed {
             node.disk = None;
         }
@@ -812,7 +812,7 @@ impl World {
         }
     }
 
-    /// What the fetch tasks have taken comes to the log.
+    /// Applies the responses that the fetch tasks have received.
     fn bring_taken(&mut self, at: usize) {
         let now = self.clock.now();
         if !self.nodes[at].failed {
@@ -823,7 +823,7 @@ impl World {
         {
             self.leave_behind(at, &event, state);
             let node = &mut self.nodes[at];
-            // A stream that has ended brings nothing any more.
+            // A dropped stream applies nothing more.
             let Some(fetcher) = node.fetchers.get_mut(&source) else { continue };
             let (id, epoch, moved) = match event {
                 FetchEvent::Records { id, leader_epoch, asked, batches, high_watermark, .. } => {
@@ -832,7 +832,7 @@ impl World {
                 }
                 FetchEvent::Diverged { id, leader_epoch, asked, diverging } => {
                     self.seen.truncations += 1;
-                    // A truncation that its disk fails in the middle is as if it had not been tried.
+                    // A truncation whose read fails midway must leave the log unchanged.
                     let reads = Some(self.aside.random_range(0..4));
                     node.store.set_reads_left(reads);
                     let mut first = node.partition.resolve_divergence(leader_epoch, asked, diverging, state);
@@ -861,7 +861,7 @@ impl World {
         }
     }
 
-    /// A stream may end while its truncation waits for a thread, and the next one hears the same.
+    /// A stream may end while its truncation waits for a thread; the next gets the same response.
     fn leave_behind(&mut self, at: usize, event: &FetchEvent, state: CompactionState) {
         let cuts = matches!(event, FetchEvent::Diverged { .. } | FetchEvent::OutOfRange { .. });
         if cuts && self.aside.random_range(0..100) < 30 {
@@ -877,7 +877,7 @@ impl World {
         let node = &mut self.nodes[at];
         let next = self.aside.random_range(0..node.left_behind.len());
         let before = node.partition.log().offsets().log_end;
-        // Nobody asks what came of it.
+        // The stream is gone, so the result is ignored.
         let (event, state) = node.left_behind.swap_remove(next);
         match event {
             FetchEvent::Diverged { leader_epoch, asked, diverging, .. } => {
@@ -906,7 +906,7 @@ impl World {
         let entry = self.controller.log[to - 1].clone();
         let node = &mut self.nodes[at];
         node.applied = to;
-        // Metadata from before the own registration is not acted on.
+        // Metadata from before the broker's own registration is not applied.
         if entry.brokers[&node.id].epoch != node.broker_epoch {
             return;
         }
@@ -919,7 +919,7 @@ impl World {
                 self.seen.elections += 1;
                 node.fetchers.values_mut().for_each(|fetcher| fetcher.stop(PARTITION));
                 let disk = self.disk(at);
-                // One that learns of its election when others have been elected since commits nothing.
+                // A leader that is already deposed when it learns of its election commits nothing.
                 let current = self.controller.now().state.leader_epoch == entry.state.leader_epoch;
                 let complete = candidate(&self.invariants, self.nodes[at].id, "elected", &disk);
                 if let (true, Err(violation)) = (current, complete) {
@@ -980,7 +980,7 @@ impl World {
         node.in_flight.clear();
         node.taken.clear();
         node.left_behind.clear();
-        // Its connections break, and whoever waits for an answer learns it.
+        // Its connections break, which fails all outstanding requests.
         let parked = std::mem::take(&mut node.parked);
         node.disk = None;
         let clock = Arc::clone(&self.clock);
@@ -997,7 +997,7 @@ impl World {
         }
     }
 
-    /// A dead process starts again, or a running one reopens its failed store; both register anew.
+    /// Restarts and registers a dead broker, or lets a running one report or reopen its store.
     fn restart(&mut self, at: usize) {
         let id = self.nodes[at].id;
         if !self.nodes[at].up {
@@ -1015,8 +1015,8 @@ impl World {
         }
     }
 
-    /// Now and then a dead broker comes back with an empty disk, if nothing committed goes with it: the old one under its id, which
-    /// has lost what was synced, or another one.
+    /// Sometimes gives a dead broker an empty disk, unless it has the last copy of a committed
+    /// record. The disk is either wiped and keeps its id, or is a new one.
     fn lose_disk(&mut self, at: usize) -> DirectoryState {
         let id = self.nodes[at].id;
         if self.healing || !self.chance(25) || !self.controller.can_spare(id) {
@@ -1037,7 +1037,7 @@ impl World {
         MemoryStore::new(DirectoryId::NONE, ClusterId::NONE, Arc::new(move || clock.now()))
     }
 
-    /// As the store keeper does.
+    /// Reports the store's state to the controller, as the store keeper does.
     fn tell(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         if let Some(untold) = node.untold.take() {
@@ -1055,7 +1055,7 @@ impl World {
         node.partition.store_reopened(log);
         node.disk = None;
         (node.failed, node.untold) = (false, Some(Untold::Reopened));
-        // Metadata known so far is applied again; the registration follows when it follows.
+        // Apply the known metadata again. The controller may learn of the reopen later.
         let applied = node.applied;
         if applied > 0 {
             self.apply(at, applied);
@@ -1073,7 +1073,7 @@ impl World {
         let node = &mut self.nodes[at];
         (node.broker_epoch, node.untold) = (epoch, None);
         node.context.set_broker_epoch(epoch);
-        // Fetchers speak under the epoch they were made with.
+        // A fetcher keeps the broker epoch that it was created with.
         node.fetchers.clear();
         node.in_flight.clear();
         node.taken.clear();
@@ -1098,7 +1098,7 @@ impl World {
         self.nodes[at].store.commit();
     }
 
-    /// Everything that follows at once: events, acknowledgements.
+    /// Processes all pending events and acknowledgements.
     fn settle(&mut self) {
         let held = self.nodes.iter().find(|node| node.partition.log().held_from().is_some());
         if let Some(node) = held.filter(|_| !self.has_rolled_back) {
@@ -1183,7 +1183,7 @@ impl World {
         disk
     }
 
-    /// What must hold after every step.
+    /// Checks the invariants that must hold after every step.
     pub fn check(&mut self) -> Result<(), Violation> {
         if let Some(violation) = self.violation.take() {
             return Err(violation);
@@ -1237,7 +1237,7 @@ impl World {
         all.collect()
     }
 
-    /// Everything works from now on: all must come together again, and every producer must get its answer.
+    /// Ends all faults. The replicas must converge, and every produce must be acknowledged.
     pub fn heal(&mut self) -> Result<(), Violation> {
         self.healing = true;
         let news = self.next_value;
@@ -1258,7 +1258,7 @@ impl World {
                 self.tick(at);
                 self.nodes[at].store.commit();
                 self.settle();
-                // Never by time: nothing that a follower knows may wait until the leader's patience ends.
+                // Never force a response: progress must not depend on a long poll's timeout.
                 self.answer_parked(at, false);
             }
             while !self.network.is_empty() {
@@ -1266,7 +1266,7 @@ impl World {
                 self.settle();
             }
             self.check()?;
-            // Whatever was begun before the healing is acknowledged, and one more each.
+            // Each producer must complete its earlier batches, and one new batch.
             if self.producers.iter().any(|producer| producer.acked < Some(news)) {
                 self.produce();
             } else if self.is_whole() {
