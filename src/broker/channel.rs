@@ -1,11 +1,10 @@
-//! Brings a request to the active controller.
+//! Sends requests to the active controller, on this node or another.
 //!
-//! The controller moves; so a request is tried until its time is over: here if this node is active, else at the node
-//! that this one believes to be. A request whose outcome became unknown (the connection closed after it was sent) is
-//! tried again only if doing it twice is the same as doing it once; otherwise the caller is told that it timed out.
+//! The controller can change, so a request is retried until its timeout. If its outcome is unknown
+//! (the connection closed after sending), only an idempotent request is retried. Others time out.
 //!
-//! What a client changed, the next request to the same node sees: such a request is answered after the change was applied here,
-//! or when its time is over.
+//! A client's change returns only once this node has applied it, or at the timeout, so that the
+//! client's next request to this node sees it.
 
 use super::Metadata;
 use super::service::{Answer, KIND_COMMAND, KIND_CONTROLLER, decode_answer, encode_request};
@@ -26,10 +25,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// Why the controller has not done what was asked.
+/// Why a request to the controller failed.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum ChannelError {
-    /// It said no.
+    /// The controller refused it.
     #[error(transparent)]
     Refused(#[from] ControllerError),
     /// No controller answered in time, or the outcome is not known.
@@ -40,7 +39,7 @@ pub enum ChannelError {
     TimedOut(String),
 }
 
-/// A cheap handle, shared by every room that asks the controller.
+/// A cheap handle for sending requests to the active controller.
 #[derive(Clone)]
 pub struct ControllerChannel {
     me: NodeId,
@@ -48,14 +47,15 @@ pub struct ControllerChannel {
     pool: PeerPool,
 }
 
-/// An election takes a few hundred milliseconds: short enough to be there when it is over.
+/// Short compared with an election, which takes a few hundred milliseconds.
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(200);
-/// One try of a request that may be repeated: a controller that hangs must not hold it for its whole time.
+/// The limit of one attempt of an idempotent request, so that a hung controller leaves time to
+/// retry.
 const TRY_MAX: Duration = Duration::from_secs(2);
 
 impl ControllerChannel {
-    /// Over this node's metadata and its connections.
+    /// Creates a channel over this node's metadata and connections.
     pub fn new(me: NodeId, metadata: Arc<dyn Metadata>, pool: PeerPool) -> Self {
         Self { me, metadata, pool }
     }
@@ -65,13 +65,13 @@ impl ControllerChannel {
         self.pool.stalls()
     }
 
-    /// Ask on the lane of ordinary requests.
+    /// Sends a request on the controller lane.
     pub async fn ask(&self, request: ControllerRequest, timeout: Duration) -> Result<ControllerResponse, ChannelError> {
         self.ask_on(Lane::Controller, request, timeout).await.map(|(_, answer)| answer)
     }
 
-    /// Ask on a lane of its own (heartbeats: the end of their connection is evidence), and hear how far whoever answered had applied
-    /// the log by then.
+    /// Sends a request on `lane`, and also returns the controller's applied offset. Heartbeats use
+    /// their own lane, because the end of its connection is evidence of a failure.
     pub async fn ask_on(
         &self,
         lane: Lane,
@@ -129,7 +129,7 @@ impl ControllerChannel {
                     let tried = tokio::select! {
                         biased;
                         tried = self.try_once(lane, node, &request, (until, deadline)) => tried,
-                        // A controller that hangs answers nobody, and its successor is known.
+                        // Stop waiting for a hung controller once its successor is known.
                         () = self.metadata.another_controller(node), if repeatable => {
                             Tried::Again(format!("node {node} is no longer the controller"))
                         }
@@ -179,7 +179,7 @@ impl ControllerChannel {
                 }
                 Ok((applied, answer)) => {
                     if request.awaits_local_apply() {
-                        // A node that lags for longer than the client waits answers all the same: it is done.
+                        // The change is committed, so report success even if this node lags.
                         let _ = timeout_at(deadline, self.metadata.applied(applied)).await;
                     }
                     Tried::Answered(applied, answer)
@@ -215,7 +215,7 @@ impl IsrChannel for ControllerChannel {
                 Ok(ControllerResponse::AlterPartition(results)) => {
                     Some(results.into_iter().map(|result| result.map(drop)).collect())
                 }
-                // The whole request was refused, for instance for its broker epoch: that holds for each part.
+                // A refusal of the whole request, such as a stale epoch, applies to each partition.
                 Err(ChannelError::Refused(error)) => Some(vec![Err(error); count]),
                 _ => None,
             }
@@ -262,15 +262,15 @@ impl Call for ControllerCommand {
 }
 
 enum Tried<T> {
-    /// By somebody who had applied the log up to there.
+    /// With the controller's applied offset.
     Answered(MetadataOffset, Answer<T>),
-    /// Not done; try again.
+    /// The request had no effect, and can be retried.
     Again(String),
-    /// Perhaps done.
+    /// The request may have taken effect.
     Unknown(String),
 }
 
-/// Whether a client asked for it, and will look for it.
+/// Whether this is a client's change, which the client expects to see afterwards.
 fn is_change_of_clients(request: &ControllerRequest) -> bool {
     use ControllerRequest::*;
     match request {
@@ -282,12 +282,12 @@ fn is_change_of_clients(request: &ControllerRequest) -> bool {
     }
 }
 
-/// Whether doing it twice is the same as doing it once.
+/// Whether the request is idempotent.
 fn is_repeatable(request: &ControllerRequest) -> bool {
     use ControllerRequest::*;
     match request {
         Form(_) | RegisterBroker(_) | BrokerHeartbeat(_) | UpdateDirectories(_) | FenceBroker { .. } => true,
-        // Epochs refuse the second one; a block of ids more or less is nothing; the topic exists or does not.
+        // A repeat fails its epoch check, wastes a block of ids, or finds the topic created.
         AlterPartition(_) | AllocateProducerIds { .. } | EnsureInternalTopic(_) | ExpireSessions | RebalanceLeaders => {
             true
         }

@@ -1,21 +1,23 @@
-//! Brokers that have just gone, as this node noticed it: for clients that ask in that very moment.
+//! Tracks brokers that have just failed, to give clients useful metadata during a failover.
 //!
-//! A client whose connection to a leader breaks asks another broker at once where the leader is now. The metadata log does not know
-//! yet: the verdict takes milliseconds, an election of the controller first some hundred. The old leader's name would send the
-//! client back to a dead process, and then it waits for a timer of its own (librdkafka looks again once in a second, franz-go five
-//! seconds after its last look). So two things are known here:
+//! A client that loses its leader requests metadata from another broker at once. The metadata has
+//! not changed yet: fencing takes milliseconds, or several hundred if a controller must be elected
+//! first. Naming the old leader would send the client back to a dead process, and into a backoff (1
+//! s in librdkafka, 5 s in franz-go). So this module tracks two states:
 //!
-//! - **doubted**: the last open connection with that life of the broker ended without a goodbye, a moment ago, and none has been
-//!   opened since. An answer that would name it as a leader is worth waiting for, at most [`PATIENCE`] from the loss. One that
-//!   came back is not doubted again for [`REMEMBERED_FOR`]: a link that flaps must not hold every answer. The first connection
-//!   that ends so raises the doubt already, for [`OTHERS_FOLLOW`]: a client that asks within a millisecond must not be faster than
-//!   the others of a dead process.
-//! - **just fenced**: fenced within [`LISTED_FOR`]. Metadata lists it still, though it names it as the leader of nothing. librdkafka
-//!   (2.10 and later) drops a broker that an answer no longer lists before it reads who leads in the same answer; its partitions
-//!   then have no broker until its next look, a second later.
+//! - **doubted**: the last connection with the broker's incarnation has just ended abruptly, and
+//!   none has opened since. A response that would name it as a leader waits, for at most
+//!   [`PATIENCE`] from the loss. A broker that returns is not doubted again for [`REMEMBERED_FOR`],
+//!   so that a flapping link does not delay every response. The first lost connection already
+//!   counts for [`OTHERS_FOLLOW`], because a client's request can arrive before the other
+//!   connections close.
+//! - **just fenced**: fenced within [`LISTED_FOR`]. Metadata responses still list the broker,
+//!   though not as a leader. librdkafka 2.10 and later drops an unlisted broker before it reads the
+//!   new leaders, which leaves its partitions without a broker until the next refresh, a second
+//!   later.
 //!
-//! Only what clients are told, and when, hangs on this; who leads is in the metadata log alone. One lock protects the tables; it
-//! is held for arithmetic only.
+//! This affects only responses to clients, never leadership. One lock protects the tables, and is
+//! held only briefly.
 
 use crate::peer::{ClosedReason, Lane, PeerEvent};
 use parking_lot::Mutex;
@@ -30,18 +32,19 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Longer than a fail-over of controller and leader on a busy machine; a cluster that cannot decide answers with what it has.
+/// Longer than a controller and leader failover on a busy machine. Then the response is sent
+/// anyway.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
-/// Long enough for a client's first questions after the loss.
+/// Covers a client's first Metadata requests after the failure.
 const LISTED_FOR: Duration = Duration::from_secs(10);
-/// The kernel closes all connections of a dead process at once; this is for us to notice.
+/// The time to notice that all connections of a dead process have closed.
 const OTHERS_FOLLOW: Duration = Duration::from_millis(50);
-/// After that a loss says nothing about now: the verdict has long been found.
+/// After this time the controller has long decided, so the loss is irrelevant.
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);
-/// Node ids come from peers: so many are remembered.
+/// Bounds the table of losses, because node ids come from peers.
 const LOST_MAX: usize = 4096;
 
-/// Who has just gone.
+/// The brokers that have just failed or been fenced.
 pub struct Departures {
     tables: Mutex<Tables>,
     /// Changes whenever a doubt arises or ends.
@@ -50,13 +53,13 @@ pub struct Departures {
 
 #[derive(Default)]
 struct Tables {
-    /// How many connections there are with each life, in either direction.
+    /// The number of connections with each incarnation, in either direction.
     open: BTreeMap<(NodeId, IncarnationId), usize>,
     lost: BTreeMap<NodeId, Loss>,
     fenced: BTreeMap<NodeId, (BrokerEpoch, Instant)>,
 }
 
-/// A connection with that life ended without a goodbye.
+/// A connection with this incarnation ended abruptly.
 struct Loss {
     incarnation: IncarnationId,
     at: Instant,
@@ -67,12 +70,12 @@ struct Loss {
 }
 
 impl Departures {
-    /// Nobody has gone yet.
+    /// Starts with no known failures.
     pub fn new() -> Arc<Self> {
         Arc::new(Self { tables: Mutex::default(), changed: watch::Sender::new(()) })
     }
 
-    /// Follow this node's connections with others until told to stop.
+    /// Tracks this node's peer connections until `stop`.
     pub async fn follow(self: Arc<Self>, mut connections: broadcast::Receiver<PeerEvent>, stop: CancellationToken) {
         loop {
             let event = tokio::select! {
@@ -82,7 +85,7 @@ impl Departures {
             };
             match event {
                 Ok(event) => self.on_connection(&event, Instant::now()),
-                // What was counted is wrong from here on: nobody is doubted for it.
+                // Missed events make the counts wrong, so discard them.
                 Err(RecvError::Lagged(_)) => self.tables.lock().forget_connections(),
                 Err(RecvError::Closed) => return,
             }
@@ -102,19 +105,19 @@ impl Departures {
         }
     }
 
-    /// Lives whose last connection with this node ended without a goodbye, a moment ago.
+    /// The incarnations whose last connection with this node has just ended abruptly.
     pub fn lost(&self) -> Vec<(NodeId, IncarnationId)> {
         let tables = self.tables.lock();
         let recent = tables.lost.iter().filter(|(_, l)| l.complete && !l.back && l.at.elapsed() < REMEMBERED_FOR);
         recent.map(|(id, loss)| (*id, loss.incarnation)).collect()
     }
 
-    /// Told whenever a doubt arises or ends.
+    /// Signals whenever a doubt arises or ends.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// Until when an answer that names one of these brokers as a leader is worth waiting for; `None`: it is not.
+    /// How long to delay a response that names these `leaders`. `None` if none of them is doubted.
     pub fn doubted_until(&self, image: &MetadataImage, leaders: impl Fn() -> BTreeSet<NodeId>) -> Option<Instant> {
         let now = Instant::now();
         let until: BTreeMap<NodeId, Instant> = {
@@ -196,7 +199,7 @@ impl MetadataPublisher for Departures {
         tables.fenced.retain(|_, (_, at)| at.elapsed() < LISTED_FOR);
         for (id, before, after) in delta.cluster.changed() {
             match (before, after) {
-                // Also by a new registration of a process that has come back at once.
+                // This includes a broker that restarted and registered again at once.
                 (Some(before), Some(after)) if !before.fenced && after.fenced => {
                     tables.fenced.insert(id, (after.epoch(), Instant::now()));
                 }
@@ -238,7 +241,7 @@ mod tests {
         }
     }
 
-    /// Registers the broker in its life 1, and what else is given; tells the publisher of all but the first.
+    /// Registers incarnation 1 of the broker, then replays and publishes `then`.
     fn replay(departures: &Departures, then: &[MetadataRecord]) -> Arc<MetadataImage> {
         let first = [
             MetadataRecord::Formation(Formation { cluster_id: ClusterId::NONE, voters: vec![] }),
@@ -313,7 +316,7 @@ mod tests {
         departures.on_connection(&closed(life(1), Lane::Control, ClosedReason::Lost), now);
         assert!(departures.doubted_until(&image, || BTreeSet::from([NODE])).expect("doubted") > soon);
         assert_eq!(departures.lost(), [(NODE, life(1))]);
-        // Another life's connection says nothing of this one.
+        // A connection with another incarnation does not end the doubt.
         let other = PeerEvent::Opened { peer: peer(life(2)), lane: Lane::Control, direction: Direction::Inbound };
         departures.on_connection(&other, now);
         assert!(is_doubted(&departures, &image));

@@ -1,16 +1,15 @@
-//! The failure watcher's hands: it pings, it proposes fences, it hears heartbeats.
+//! Drives the pure [`FailureWatcher`]: feeds it evidence, sends its pings and proposes fencing.
 //!
-//! What it all means is decided by the pure [`FailureWatcher`]; here are the clock, the connections and the queue around
-//! it. It watches the brokers only while this node is the active controller: a new watch begins with each activation, because what
-//! an earlier one had heard is stale. One that has lost its lease for a moment watches on afterwards, and leaves that moment out. What it begins with is known beforehand: the connections that have ended by then
-//! ([`Departures`]), whom gossip suspects, and who led the quorum before, whom the voters have waited for in vain if it did
-//! not hand its office over. A node that is not active watches the leader that it follows ([`LeaderWatch`]).
+//! Brokers are watched only while this node is the active controller. Each activation starts a new
+//! watcher, because earlier heartbeat times are stale; a brief lapse of the lease only pauses it. A
+//! new watcher starts with the connections that have ended ([`Departures`]), gossip's suspects, and
+//! the previous quorum leader. A standby node watches its leader instead ([`LeaderWatch`]).
 //!
-//! One lock protects both; it is held for arithmetic only, never over a ping or a proposal.
+//! One lock protects both watchers. It is never held across a ping or a proposal.
 //!
-//! What it saw is counted (`rookery_broker_failure_findings_total`) and handed to the controller for the event log, with each tick and
-//! before each verdict: at most one submission for each of these, however much there was to see. The active controller also counts what happens in the cluster
-//! (`rookery_cluster_events_total`); the sum over all nodes is the cluster's.
+//! Findings are counted (`rookery_broker_failure_findings_total`) and passed to the event log, in
+//! at most one submission per tick and per fencing. Only the active controller counts cluster
+//! events (`rookery_cluster_events_total`), so the sum over all nodes is the cluster's total.
 
 use super::{Departures, MetadataQuorum};
 use crate::gossip::{GossipEvent, Liveness};
@@ -32,13 +31,13 @@ use tokio::sync::{broadcast, mpsc};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Finer than any deadline of a case.
+/// Shorter than every timeout of a suspicion.
 const TICK: Duration = Duration::from_millis(20);
 /// While no node is overdue, one tick per heartbeat interval is enough. But the watchers measure
 /// their own pauses from tick to tick, so after a late tick they get every [`TICK`] for this long.
 const ALERT_AFTER_PAUSE: Duration = Duration::from_secs(2);
 
-/// A process that is being torn down still takes connections for a moment, and drops them: ask again after this.
+/// The delay before repeating a ping: a dying process briefly accepts and then drops connections.
 const ASK_AGAIN: Duration = Duration::from_millis(5);
 const ASK_AGAIN_MAX: u32 = 10;
 
@@ -54,16 +53,15 @@ pub struct FailureWatch {
 
 struct Watching {
     leader: LeaderWatch,
-    /// While this node is in office.
+    /// Set while this node is the active controller, or paused without its lease.
     brokers: Option<FailureWatcher>,
-    /// In which term.
     term: u64,
-    /// Since when it is in office without its lease: it refuses heartbeats, and judges nobody.
+    /// When the lease lapsed. The controller then refuses heartbeats, so the watcher is not ticked.
     stands_by: Option<Duration>,
 }
 
 impl FailureWatch {
-    /// Watches nobody yet.
+    /// Creates the watch. [`Self::run`] drives it.
     pub fn new(me: NodeId, heartbeat_interval: Duration, pool: PeerPool, departures: Arc<Departures>) -> Arc<Self> {
         let config = FailureWatcherConfig { heartbeat_interval, ..Default::default() };
         let leader = LeaderWatch::new(config.clone(), Duration::ZERO);
@@ -78,7 +76,7 @@ impl FailureWatch {
         }
     }
 
-    /// Watch until told to stop.
+    /// Watches until `stop`.
     pub async fn run(
         self: Arc<Self>,
         quorum: MetadataQuorum,
@@ -99,7 +97,7 @@ impl FailureWatch {
         let mut counted = images.borrow().events.next_number();
         loop {
             let verdicts = tokio::select! {
-                // The clock before what others can make come often.
+                // The timer comes first, so that frequent events cannot starve it.
                 biased;
                 () = stop.cancelled() => return,
                 () = &mut tick => {
@@ -158,7 +156,7 @@ impl FailureWatch {
                     None => { gossip_open = false; Vec::new() }
                 },
             };
-            // The event may have opened a case.
+            // The event may have started a suspicion.
             let next_tick = tick.deadline().min(Instant::now() + TICK);
             tick.as_mut().reset(next_tick);
             for verdict in verdicts {
@@ -183,7 +181,7 @@ impl FailureWatch {
         }
         let followed = heard.and_then(|(id, at)| {
             let broker = image.cluster.broker(id)?;
-            // No second look at the clock: the same message came at the same time at every tick.
+            // Independent of `now`, so that one message has the same time at every tick.
             Some(Followed { id, epoch: broker.epoch(), heard: at.saturating_duration_since(self.began) })
         });
         let ping = watching.leader.tick(followed, now);
@@ -195,7 +193,7 @@ impl FailureWatch {
         (ping.into_iter().collect(), is_idle)
     }
 
-    /// How a ping went.
+    /// Records the result of a ping.
     fn on_ping(&self, evidence: Evidence) -> Vec<Verdict> {
         let now = self.began.elapsed();
         let mut watching = self.watching.lock();
@@ -220,7 +218,7 @@ impl FailureWatch {
         }
     }
 
-    /// Every node has the same events; the one that decides counts them.
+    /// Every node has the same events, so only the active controller counts them.
     fn count_events(&self, events: &EventsImage, counted: &mut u64) {
         let before = std::mem::replace(counted, events.next_number());
         if self.watching.lock().brokers.is_none() {
@@ -262,7 +260,7 @@ impl FailureWatch {
         known.into_iter().chain(self.on_departures(quorum)).collect()
     }
 
-    /// Not one connection is left with some lives, and none ended with a goodbye: the kernel of a dead process closes them all.
+    /// Reports the incarnations whose connections have all ended abruptly, as when a process dies.
     fn on_departures(&self, quorum: &MetadataQuorum) -> Vec<Verdict> {
         let (lost, image) = (self.departures.lost(), quorum.image());
         if let Some((leader, _)) = quorum.leader_heard()
@@ -306,7 +304,7 @@ impl FailureWatch {
                         {
                             Some(Evidence::PingAnswered { id, incarnation: identity.incarnation })
                         }
-                        // Silence, and failures of our own, are what the watcher's deadline is for.
+                        // The watcher's timeout covers silence and local errors.
                         _ => None,
                     };
                     let Some(evidence) = evidence else { return };
@@ -316,7 +314,7 @@ impl FailureWatch {
                 });
             }
             Verdict::Fence { id, epoch, why } => {
-                // In the event log what spoke against it comes before the verdict.
+                // The event log shows the evidence before the fencing.
                 self.tell_findings(&quorum);
                 metrics::counter!("rookery_broker_failure_verdicts_total", "why" => why.name()).increment(1);
                 tracing::warn!(node = id.0, epoch = epoch.0, %why, "broker declared dead; fencing it");
@@ -341,12 +339,12 @@ fn accusation(id: NodeId, incarnation: IncarnationId, liveness: Liveness) -> Evi
     }
 }
 
-/// What is known on the day this node becomes the active controller.
+/// The evidence gathered before this node becomes the active controller.
 #[derive(Default)]
 struct Before {
     /// Which other node led the quorum last.
     leader: Option<NodeId>,
-    /// Whom gossip accuses, and of what.
+    /// The nodes that gossip reports as suspect or down.
     suspects: BTreeMap<NodeId, (IncarnationId, Liveness)>,
 }
 
@@ -365,7 +363,8 @@ impl Before {
     }
 }
 
-/// The session of a broker whose heartbeat connection has ended without a goodbye is not waited for.
+/// Reports a lost heartbeat connection, so that a restarted broker need not wait for its old
+/// session.
 fn tell_of_heartbeats(quorum: &MetadataQuorum, event: &PeerEvent) {
     if let PeerEvent::Closed {
         peer,

@@ -1,24 +1,26 @@
-//! A broker's life: it registers, says that it lives, and leaves.
+//! A broker's registration, heartbeats and controlled shutdown.
 //!
-//! ```text
-//!            cluster id known        registered             caught up, unfenced
-//!  Starting ────────────────► Registering ─────► Fenced ◄───────────────────────► Running
-//!                                  ▲                │  epoch refused                 │
-//!                                  └────────────────┴────────────────────────────────┤ stop asked      (Unheard: Fenced or Running
-//!                                                                                    ▼                  without an answer)
-//!                                                               Leaving ──────► Left (or its time is over)
-//! ```
+//! | from | to | when |
+//! |---|---|---|
+//! | `Starting` | `Registering` | the cluster id is known |
+//! | `Registering` | `Fenced` | the controller grants an epoch |
+//! | registered | `Fenced` or `Running` | a heartbeat response says so |
+//! | registered | `Unheard` | no response arrives for a session timeout |
+//! | registered | `Registering` | the epoch is refused or void |
+//! | registered | `Leaving`, then `Left` | a stop is requested; the shutdown completes or times out |
 //!
-//! What the broker may *do* follows from the image, never from this state: a heartbeat's answer only paces the next
-//! heartbeat and tells operators, and it confirms that this broker may speak as a leader, but only once the image here holds all that
-//! the controller's held when it answered ([`Confirmations`]): a broker that does not hear of the log any more does not know whether it leads,
-//! however well its heartbeats are answered. An epoch that the controller no longer knows means that this broker was registered anew
-//! or forgotten: it registers again, and the new registration gives every partition it leads a new leader epoch. So it does when its store was
-//! opened anew and synced data is missing: what leaders have heard of its logs holds no more, and is refused for its old epoch.
+//! What the broker may *do* follows from the image, never from this state. A heartbeat response
+//! also confirms that the broker may act as a leader, but only once the local image has reached the
+//! controller's offset at that response ([`Confirmations`]). A broker that receives no metadata
+//! cannot know whether it still leads, even if its heartbeats succeed.
 //!
-//! A registration that is refused for what this process *is* (its cluster, its version, its directories, a node id that another live
-//! process holds) ends the process: trying on would not change it. The process before this one may seem alive for a session time-out,
-//! so a node id counts as used twice only after [`DUPLICATE_MIN`] and two session time-outs.
+//! If the controller refuses its epoch, the broker registers again, which gives every partition
+//! that it leads a new leader epoch. It does the same when its reopened store lacks synced data:
+//! the fetch positions that leaders recorded are then wrong, and are refused under the old epoch.
+//!
+//! A permanent refusal ends the process: a wrong cluster, version or directory, or a node id that
+//! another live process holds. The previous process may seem alive for a session timeout, so a node
+//! id counts as a duplicate only after both [`DUPLICATE_MIN`] and two session timeouts.
 
 use super::{ChannelError, ControllerChannel, Metadata};
 use crate::peer::{Lane, LocalIdentity};
@@ -39,27 +41,27 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Where a broker is in its life.
+/// The state of this broker's lifecycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BrokerState {
     /// Its cluster is not known yet.
     Starting,
     /// It asks the controller for an epoch.
     Registering,
-    /// Registered; catching up, or barred.
+    /// Registered, but fenced or still catching up.
     Fenced,
     /// It can lead and serve.
     Running,
-    /// It was registered, and for a session time-out no controller has answered its heartbeats.
+    /// Registered, but without a heartbeat response for a session timeout.
     Unheard,
     /// Leadership is being handed over.
     Leaving,
-    /// It may end.
+    /// The process may exit.
     Left,
 }
 
 impl BrokerState {
-    /// For people.
+    /// A description for operators.
     ///
     /// These are the values of `state` in `/admin/v1/cluster`, so they never change.
     pub fn describe(self) -> &'static str {
@@ -86,7 +88,7 @@ pub struct Registration {
     pub epoch: BrokerEpoch,
 }
 
-/// Times of a life.
+/// The lifecycle's intervals and timeouts.
 #[derive(Debug, Clone)]
 pub struct LifecycleConfig {
     /// `broker.heartbeat.interval.ms`.
@@ -106,26 +108,27 @@ pub enum RegistrationRefused {
          stop the other process; if one is a copy, `rookery restore --new-cluster` makes it a separate cluster"
     )]
     NodeIdUsedTwice(NodeId),
-    /// What it registered is not acceptable.
+    /// The controller rejects the registration permanently.
     #[error("the controller refuses to register this broker: {0}")]
     Refused(ControllerError),
 }
 
-/// What the lifecycle tells the rest of the node, and asks of it. Called in its task: must be short.
+/// The lifecycle's calls into the rest of the node. They run in its task, so they must be short.
 pub trait BrokerHooks: Send + Sync + 'static {
-    /// For how long this broker's disks have not finished the commit they are at.
+    /// The age of the oldest running commit on this broker's disks.
     fn oldest_unfinished_commit(&self) -> Duration;
-    /// How much room they have.
+    /// The free space of the data directory.
     fn disk_space(&self) -> DiskSpace;
     /// The state of this broker's directories now, for a registration.
     fn directories(&self) -> Vec<Directory>;
-    /// Replicas that may lack records which had counted: the machine went down before they were synced. Asked after `directories`.
+    /// Replicas that may have lost acknowledged, unsynced records. Called after `directories`.
     fn in_doubt(&self) -> Vec<TopicIdPartition>;
-    /// The controller took the registration: this is the epoch, and what was reported is in the log.
+    /// The registration with the `reported` directories is committed, under `epoch`.
     fn registered(&self, epoch: BrokerEpoch, reported: &[Directory]);
-    /// Ends when what this broker has said under its epoch is void: it needs another one.
+    /// Completes when the broker has lost data, and so needs a new epoch.
     fn is_void(&self) -> BoxFuture<'_, ()>;
-    /// The controller confirmed the heartbeat that was **sent** at this moment, and what it knew then is known here.
+    /// The controller accepted the heartbeat **sent** at this time, and its metadata is applied
+    /// here.
     fn confirmed(&self, sent: Instant);
     /// The stamp that the store has synced.
     #[doc(hidden)]
@@ -134,10 +137,10 @@ pub trait BrokerHooks: Send + Sync + 'static {
     }
 }
 
-/// Answers to heartbeats, until the image here holds what the controller's held when it gave them.
+/// Heartbeat responses that wait for the local image to reach the controller's offset.
 ///
-/// Offsets and moments rise from each to the next: an answer makes those before it needless that want as much of the image. So there
-/// are no more than heartbeats that met another offset within a session; one of before that confirms nothing any more.
+/// Offsets and times both increase along the queue, because a response replaces earlier ones with
+/// the same or a higher offset. Responses older than a session confirm nothing and are dropped.
 #[derive(Debug)]
 struct Confirmations {
     session: Duration,
@@ -149,20 +152,20 @@ impl Confirmations {
         Self { session, waiting: VecDeque::new() }
     }
 
-    /// A heartbeat sent at `sent` was answered by a controller that had applied the log up to `there`.
+    /// Records the response to the heartbeat sent at `sent`. `there` is the controller's offset.
     fn answered(&mut self, sent: Instant, there: MetadataOffset) {
         while self.waiting.pop_front_if(|(_, earlier)| sent.duration_since(*earlier) > self.session).is_some() {}
         while self.waiting.pop_back_if(|(earlier, _)| *earlier >= there).is_some() {}
         self.waiting.push_back((there, sent));
     }
 
-    /// The log is applied here up to `here`: when the newest heartbeat was sent that is confirmed by that.
+    /// The send time of the newest heartbeat that the local offset `here` confirms.
     fn covered(&mut self, here: MetadataOffset) -> Option<Instant> {
         let covered = self.waiting.partition_point(|(there, _)| *there <= here);
         self.waiting.drain(..covered).next_back().map(|(_, sent)| sent)
     }
 
-    /// The controller holds the broker for fenced: what it said before is over.
+    /// Drops the waiting responses, because the broker is fenced.
     fn withdraw(&mut self) {
         self.waiting.clear();
     }
@@ -172,13 +175,12 @@ impl Confirmations {
 /// observer's voter is cut off from the controller, the observer's partitions stall meanwhile.
 const STANDSTILL: Duration = Duration::from_millis(500);
 
-/// Since when the image here has stood still, and where, while the controller's was further on.
+/// The offset at which the local image has been stuck behind the controller's, and since when.
 #[derive(Debug, Default)]
 struct Standstill(Option<(MetadataOffset, Instant)>);
 
 impl Standstill {
-    /// The controller answered at `now` that it had applied the log up to `there`: whether the image has stood still at `here`, behind
-    /// that, for [`STANDSTILL`] since it began to or since this said so.
+    /// Returns `true` once per [`STANDSTILL`] while the image stays at `here`, behind `there`.
     fn lasts(&mut self, now: Instant, here: MetadataOffset, there: MetadataOffset) -> bool {
         let since = self.0.and_then(|(at, since)| (at == here).then_some(since));
         let lasts = there > here && since.is_some_and(|since| now.duration_since(since) >= STANDSTILL);
@@ -187,13 +189,13 @@ impl Standstill {
     }
 }
 
-/// A broker, from its registration to its end.
+/// The task that registers a broker, sends its heartbeats and shuts it down.
 pub struct Lifecycle {
     config: LifecycleConfig,
     metadata: Arc<dyn Metadata>,
     channel: ControllerChannel,
     identity: LocalIdentity,
-    /// Everything of a registration but what only the moment knows: cluster id, previous epoch and directories.
+    /// The fixed fields of a registration.
     template: RegisterBrokerRequest,
     hooks: Arc<dyn BrokerHooks>,
     state: watch::Sender<BrokerState>,
@@ -205,7 +207,7 @@ const WARN_EVERY: Duration = Duration::from_secs(5);
 const DUPLICATE_MIN: Duration = Duration::from_secs(8);
 
 impl Lifecycle {
-    /// A broker that has not begun.
+    /// Starts in [`BrokerState::Starting`].
     pub fn new(
         config: LifecycleConfig,
         metadata: Arc<dyn Metadata>,
@@ -232,12 +234,13 @@ impl Lifecycle {
         Work::new(Kind::Metadata, "register with the controller")
     }
 
-    /// Where the broker is in its life.
+    /// Watches the broker's state.
     pub fn state(&self) -> watch::Receiver<BrokerState> {
         self.state.subscribe()
     }
 
-    /// Live until a stop is asked for, then leave in order; fails when this process cannot be a broker.
+    /// Runs until `stop`, then does a controlled shutdown. Fails if registration is refused for
+    /// good.
     pub async fn run(self, stop: CancellationToken) -> Result<(), RegistrationRefused> {
         let Some(cluster_id) = self.wait_for_cluster(&stop).await else {
             self.enter(BrokerState::Left);
@@ -264,7 +267,8 @@ impl Lifecycle {
 
     async fn wait_for_cluster(&self, stop: &CancellationToken) -> Option<ClusterId> {
         loop {
-            // The image's formation record, not only the quorum's: registering needs a controller that has one.
+            // The image's formation record, not only the quorum's: registering needs a controller
+            // that has one.
             if let Some(id) = self.metadata.image().cluster.cluster_id().or_else(|| self.metadata.cluster_id()) {
                 self.identity.set_cluster_id(id);
                 return Some(id);
@@ -283,8 +287,8 @@ impl Lifecycle {
         stop: &CancellationToken,
     ) -> Result<Option<Registration>, RegistrationRefused> {
         let mut warned: Option<Instant> = None;
-        // Who has said so, and since when without anything else in between: a new controller believes for a while that the
-        // process before this one still lives.
+        // The controller that reports a duplicate, and since when without interruption. The wait
+        // restarts with a new controller, which at first takes the previous process for alive.
         let mut duplicate: Option<(Option<NodeId>, Instant)> = None;
         let mut stall = self.channel.stalls().guard(Self::registration_work());
         loop {
@@ -308,7 +312,7 @@ impl Lifecycle {
                 Ok(ControllerResponse::RegisterBroker { epoch }) => {
                     let registration = Registration { id: self.template.id, epoch };
                     self.identity.set_broker_epoch(epoch);
-                    // The replicas know before anyone acts on it, and before the first heartbeat.
+                    // The replicas learn the epoch first, and before the first heartbeat.
                     blocking(|| self.hooks.registered(epoch, &directories));
                     self.registration.send_replace(Some(registration));
                     tracing::info!(node = registration.id.0, epoch = epoch.0, "registered with the controller");
@@ -426,7 +430,7 @@ impl Lifecycle {
         }
     }
 
-    /// The answer, and how far the controller had applied the log when it gave it.
+    /// Sends one heartbeat. Returns the controller's applied offset and its response.
     async fn beat(
         &self,
         at: Registration,
@@ -459,7 +463,7 @@ impl Lifecycle {
 mod tests {
     use super::*;
 
-    /// It had lost its leaderships in entries that never came to it, and went on for as long as its heartbeats were answered.
+    /// The broker may have lost its leaderships in entries that it has not received.
     #[test]
     fn a_leader_that_heard_no_metadata_any_more_was_confirmed_by_its_heartbeats() {
         let (mut confirmations, began) = (Confirmations::new(Duration::from_secs(3)), Instant::now());
@@ -494,7 +498,7 @@ mod tests {
         assert!(!lasts(95, 9, 10), "it begins when the controller is seen to be ahead");
     }
 
-    /// Of a heartbeat every 20 ms the last 64 were kept: what lay more than 1.3 s behind was never confirmed.
+    /// A queue of fixed length would drop each response before a lagging image reaches it.
     #[test]
     fn a_leader_that_applies_the_log_late_was_not_confirmed_where_heartbeats_are_frequent() {
         let (mut confirmations, began) = (Confirmations::new(Duration::from_secs(3)), Instant::now());

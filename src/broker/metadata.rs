@@ -1,7 +1,7 @@
-//! The metadata log as this node has it: as a voter of the quorum, or as an observer of it.
+//! This node's access to the metadata log, as a voter or an observer.
 //!
-//! Rooms that need metadata exist before the log is opened (the log tells them what to do from its first entry on), so
-//! they hold a [`MetadataCell`]: empty metadata until [`MetadataCell::open`] is called, once.
+//! Publishers must exist before the log is opened, so the modules that need metadata hold a
+//! [`MetadataCell`]. It serves an empty image until [`MetadataCell::open`] is called.
 
 use super::{FailureWatch, Metadata};
 use futures_util::FutureExt;
@@ -32,7 +32,7 @@ pub type MetadataQuorum = rookery_raft::quorum::MetadataQuorum<Runtime>;
 /// The handle of a node that has no vote.
 pub type MetadataObserver = rookery_raft::quorum::MetadataObserver<Runtime>;
 
-/// How this node takes part.
+/// This node's role in the quorum.
 pub enum LocalMetadata {
     /// It votes, and may be the active controller.
     Voter {
@@ -40,24 +40,23 @@ pub enum LocalMetadata {
         quorum: MetadataQuorum,
         /// Hears the heartbeats that the controller accepts.
         watch: Arc<FailureWatch>,
-        /// Who may be the controller, while this node has no vote and Raft does not tell it.
+        /// Finds the controller while Raft does not name it.
         candidates: ControllerCandidates,
     },
     /// It follows.
     Observer {
         /// Its handle.
         observer: MetadataObserver,
-        /// Who may be the controller.
+        /// Finds the controller.
         candidates: ControllerCandidates,
     },
 }
 
-/// A voter whose disk has not answered for so long may not hear of a new controller.
+/// A voter whose disk is stalled for this long may not learn of a new controller.
 const HANGS: Duration = Duration::from_millis(500);
 
 impl LocalMetadata {
-    /// Who may be the controller, where this node has to try: it has no vote, or hears nothing from those who have. What it was told
-    /// before may be long over.
+    /// The nodes to try as the controller, if this node has no vote or its Raft state may be stale.
     fn candidates(&self) -> Option<&ControllerCandidates> {
         match self {
             LocalMetadata::Observer { candidates, .. } => Some(candidates),
@@ -79,7 +78,7 @@ impl LocalMetadata {
         }
     }
 
-    /// For how long the disk of this node's metadata log has not answered; nothing where there is none.
+    /// The age of the metadata disk's current operation; zero on an observer.
     pub fn disk_stall(&self) -> Duration {
         match self {
             LocalMetadata::Voter { quorum, .. } => quorum.disk_stall(),
@@ -87,7 +86,7 @@ impl LocalMetadata {
         }
     }
 
-    /// Asks the node at this address who it is to the quorum.
+    /// Requests the identity and formation state of the node at this address.
     pub async fn identify(&self, node: NodeId, address: &QuorumNode) -> Option<Report> {
         match self {
             LocalMetadata::Voter { quorum, .. } => quorum.identify(node, address).await,
@@ -96,17 +95,17 @@ impl LocalMetadata {
     }
 }
 
-/// Nodes that may be the active controller: one is believed to be until it is found wrong, then the next.
+/// The nodes that may be the active controller. One is used until it fails, then the next.
 pub struct ControllerCandidates {
     me: NodeId,
-    /// As the settings have them: all there is before the metadata say who votes.
+    /// The configured voters, used until the metadata lists the voters.
     listed: BTreeSet<NodeId>,
     believed: AtomicUsize,
     has_moved: AtomicBool,
 }
 
 impl ControllerCandidates {
-    /// The first one is believed; never this node itself.
+    /// Starts with the first listed node other than `me`.
     pub fn new(me: NodeId, listed: BTreeSet<NodeId>) -> Self {
         Self { me, listed, believed: AtomicUsize::new(0), has_moved: AtomicBool::new(false) }
     }
@@ -135,12 +134,12 @@ impl ControllerCandidates {
     }
 }
 
-/// Metadata that is there later than those who need it.
+/// A handle to the metadata that can be created before the log is opened.
 #[derive(Clone, Default)]
 pub struct MetadataCell(Arc<OnceLock<LocalMetadata>>);
 
 impl MetadataCell {
-    /// The log is open.
+    /// Sets the opened log. Panics if called twice.
     pub fn open(&self, metadata: LocalMetadata) {
         assert!(self.0.set(metadata).is_ok(), "the metadata log is opened once in a node's life");
     }
@@ -225,7 +224,7 @@ impl Metadata for MetadataCell {
     fn stands_still(&self) {
         match self.get() {
             Some(LocalMetadata::Observer { observer, .. }) => observer.ask_another(),
-            // One that votes takes the log from whoever leads it.
+            // This affects only the standby observer; a voter follows its leader.
             Some(LocalMetadata::Voter { quorum, .. }) => quorum.ask_another(),
             None => {}
         }

@@ -1,18 +1,17 @@
-//! This node as a broker of its cluster: registration, heartbeats, what it asks of the controller.
+//! This node as a broker: registration, heartbeats, and requests to the controller.
 //!
-//! In: settings, the metadata image, answers of the controller. Out: requests to the controller (wherever it is), the
-//! broker's state. Never: a decision that is the controller's; what a broker may do follows from the image alone.
+//! This module never makes the controller's decisions. What a broker may do follows from the image.
 //!
-//! - [`Metadata`]: the metadata log as this node has it, as a voter or as an observer; the server room provides it
-//! - [`ControllerChannel`]: brings a request to the active controller, through fail-overs
-//! - [`ControllerService`]: the other end of it
-//! - [`MetadataCell`], [`QuorumLane`]: the quorum of this node and its way to the others
-//! - [`Departures`]: brokers that have just gone, for what clients are told meanwhile
-//! - [`FailureWatch`]: evidence about other brokers, and verdicts, while this node is the active controller
-//! - [`Lifecycle`]: registers, heartbeats, leaves
+//! - [`Metadata`]: this node's access to the metadata log, as a voter or an observer
+//! - [`ControllerChannel`]: sends requests to the active controller, across failovers
+//! - [`ControllerService`]: serves those requests
+//! - [`MetadataCell`], [`QuorumLane`]: this node's quorum handle and its transport
+//! - [`Departures`]: brokers that have just failed, for Metadata responses during a failover
+//! - [`FailureWatch`]: detects dead brokers while this node is the active controller
+//! - [`Lifecycle`]: registration, heartbeats and controlled shutdown
 //! - `links`, `connectivity`: partial network failures, and what an isolated broker advertises
 //! - [`ProducerIds`]: blocks of producer ids
-//! - [`topics`]: internal topics, and topics that clients ask for
+//! - [`topics`]: internal topics and automatic topic creation
 
 mod channel;
 mod connectivity;
@@ -61,23 +60,23 @@ use tokio::time::Instant;
 
 /// The metadata log as this node has it.
 pub trait Metadata: Send + Sync + 'static {
-    /// Everything applied here.
+    /// The current image.
     fn image(&self) -> Arc<MetadataImage>;
     /// Every new image; intermediate ones may be skipped.
     fn images(&self) -> watch::Receiver<Arc<MetadataImage>>;
-    /// Ends when everything up to this offset has been applied here.
+    /// Completes when this node has applied `offset`.
     fn applied(&self, offset: MetadataOffset) -> BoxFuture<'static, ()>;
     /// The active controller, as far as this node knows.
     fn controller(&self) -> Option<NodeId>;
-    /// Ends when this node knows another one than that to be the active controller.
+    /// Completes when this node learns of a controller other than `than`.
     fn another_controller(&self, than: NodeId) -> BoxFuture<'static, ()>;
-    /// That node said that it is not the controller, or did not answer.
+    /// Reports that `node` is not the controller, or did not respond.
     fn controller_was_wrong(&self, node: NodeId);
-    /// The image has stood still for a while and is known to be behind the controller's: who gives this node the log may be cut off.
+    /// Reports that the image is stuck behind the controller's, so its source may be cut off.
     fn stands_still(&self);
     /// The cluster's id once this node has joined or formed one.
     fn cluster_id(&self) -> Option<ClusterId>;
-    /// Ask this node's own controller; [`ControllerError::NotController`] unless it is active.
+    /// Submits to this node's controller; [`ControllerError::NotController`] unless it is active.
     fn submit(&self, request: ControllerRequest) -> BoxFuture<'static, Result<ControllerResponse, ControllerError>>;
     /// [`Self::submit`] for a command. By default, this node is not the controller.
     fn submit_command(&self, _: ControllerCommand) -> BoxFuture<'static, Result<CommandResponse, ControllerError>> {
@@ -85,11 +84,11 @@ pub trait Metadata: Send + Sync + 'static {
     }
 }
 
-/// What the rooms above share of this broker.
+/// The broker's state and services that the higher layers share.
 pub struct Broker {
     /// All settings.
     pub config: Arc<ServerConfig>,
-    /// Who votes on metadata, and how that is changed.
+    /// Describes and changes the quorum's voters.
     pub quorum: QuorumAdmin,
     metadata: Arc<dyn Metadata>,
     channel: ControllerChannel,
@@ -102,7 +101,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// A broker over its metadata and its way to the controller.
+    /// Assembles the broker from its parts.
     pub fn new(
         config: Arc<ServerConfig>,
         quorum: QuorumAdmin,
@@ -125,7 +124,7 @@ impl Broker {
         })
     }
 
-    /// Everything applied here.
+    /// The current image.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.metadata.image()
     }
@@ -135,8 +134,8 @@ impl Broker {
         self.metadata.images()
     }
 
-    /// Everything applied here, once none of the leaders that the caller is going to name has gone without a word just now: a moment
-    /// later the log says who leads in its place ([`Departures`] has the why and the bound).
+    /// The current image, after a bounded wait for a failover if one of the `leaders` has just
+    /// failed ([`Departures`]).
     pub async fn settled_image(&self, leaders: impl Fn(&MetadataImage) -> BTreeSet<NodeId>) -> Arc<MetadataImage> {
         let (mut images, mut doubts) = (self.metadata.images(), self.departures.changes());
         let bound = Instant::now() + departures::PATIENCE;
@@ -152,7 +151,7 @@ impl Broker {
             if !std::mem::replace(&mut is_held, true) {
                 metrics::counter!("rookery_broker_answers_held_total").increment(1);
             }
-            // Further losses meanwhile do not hold this answer any longer.
+            // Further failures do not extend the wait.
             let until = until.min(bound);
             tokio::select! {
                 changed = images.changed() => if changed.is_err() { return image },
@@ -162,7 +161,7 @@ impl Broker {
         }
     }
 
-    /// Whether clients are told a broker's address: also a moment after it was fenced.
+    /// Whether Metadata responses list the broker, as they still do just after its fencing.
     pub fn is_listed(&self, broker: &BrokerRegistration) -> bool {
         !broker.fenced || self.departures.is_just_fenced(broker)
     }
@@ -172,7 +171,7 @@ impl Broker {
         self.metadata.controller()
     }
 
-    /// Ask the active controller, wherever it is.
+    /// Sends a request to the active controller.
     pub async fn ask_controller(
         &self,
         request: ControllerRequest,
@@ -195,12 +194,12 @@ impl Broker {
         self.producer_ids.next().await
     }
 
-    /// Create topics that a client asked for by name; for each, what to tell the client now.
+    /// Creates topics automatically. Returns the client's error code for each.
     pub async fn create_asked_topics(&self, names: Vec<SmolStr>) -> Vec<ErrorCode> {
         self.asked_topics.create(names, &self.config.topics).await
     }
 
-    /// Begin to create `__consumer_offsets`, unless that is under way; the caller's client asks again.
+    /// Starts creating `__consumer_offsets` in the background. The client retries meanwhile.
     pub fn create_group_metadata_topic(&self) {
         self.ensure_internal_topic(&topics::InternalTopic::group_metadata(&self.config.groups));
     }

@@ -1,7 +1,7 @@
-//! Producer ids come from the controller in blocks (KIP-730): producers start without asking it.
+//! Hands out producer ids from blocks that the controller allocates (KIP-730).
 //!
-//! There is always a block in reserve, taken as soon as this broker is registered: losing the controller quorum keeps no producer
-//! from starting before a whole block is used up.
+//! The broker keeps a block in reserve from its registration on. So after a loss of the quorum,
+//! producers can still start until a whole block is used up.
 
 use super::{ChannelError, ControllerChannel, Registration};
 use crate::stalls::{Kind, Work};
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 pub struct ProducerIds {
     channel: ControllerChannel,
     registration: watch::Receiver<Option<Registration>>,
-    // Held while somebody waits for a block, so that waiting producers share it. An async lock: that is what it is for.
+    // An async lock, held while fetching a block, so that waiting producers share one request.
     stock: Mutex<Stock>,
     taken: Notify,
 }
@@ -33,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(1);
 
 impl ProducerIds {
-    /// Asks as the broker that `registration` says this is.
+    /// Requests blocks under the current `registration`.
     pub fn new(channel: ControllerChannel, registration: watch::Receiver<Option<Registration>>) -> Arc<Self> {
         Arc::new(Self { channel, registration, stock: Mutex::default(), taken: Notify::new() })
     }
@@ -52,11 +52,11 @@ impl ProducerIds {
         id.ok_or_else(|| ChannelError::TimedOut("the controller returned an empty block of producer ids".to_owned()))
     }
 
-    /// Keep a block in reserve until told to stop.
+    /// Keeps a block in reserve until `stop`.
     pub async fn keep_reserve(self: Arc<Self>, stop: CancellationToken) {
         let mut registration = self.registration.clone();
         let keeping = async {
-            // A sender that is gone registers nobody any more.
+            // The lifecycle has ended without a registration.
             if registration.wait_for(Option::is_some).await.is_err() {
                 return;
             }
@@ -64,7 +64,7 @@ impl ProducerIds {
             loop {
                 if self.stock.lock().await.reserve.is_empty() {
                     match self.fetch().await {
-                        // Producers go on with what there is while the controller is asked.
+                        // The lock is free during the request, so producers keep getting ids.
                         Ok(block) => self.stock.lock().await.reserve = block,
                         Err(error) => {
                             tracing::debug!(%error, "cannot prefetch producer ids");

@@ -1,4 +1,4 @@
-//! How the quorum's voters are, and the changes of them that an operator asks for, carried to the active controller.
+//! Reports the voters' state, and forwards an operator's voter changes to the active controller.
 
 use super::{LocalMetadata, Metadata, MetadataCell, MetadataQuorum};
 use crate::peer::{Lane, PeerAddress, PeerError, PeerIdentity, PeerPool, PeerService, ProbeOutcome, ServiceFuture};
@@ -18,22 +18,22 @@ pub const KIND_CHANGE_VOTERS: u16 = 2;
 /// Another active controller.
 pub const KIND_TRANSFER_CONTROLLER: u16 = 3;
 const TIMEOUT: Duration = Duration::from_secs(75);
-/// A controller that is away for longer is not elected by waiting.
+/// How long to wait for a controller. An election takes less, unless the majority is lost.
 const ELECTION_MAX: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(200);
-/// A voter that takes longer to say who it is does not take part in an election either.
+/// A voter that responds more slowly cannot take part in an election either.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// What the controller answers when nothing had to be done.
 const KEPT: &[u8] = &[1];
 
-/// How a voter answered when it was asked who it is.
+/// A voter's state, from its response to a status request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VoterState {
-    /// As the voter that the quorum knows.
+    /// It has the identity that the quorum lists.
     Votes,
     /// Without a vote: its disk was replaced or its metadata log rebuilt.
     NoVote,
-    /// Not at all.
+    /// It did not respond.
     Unreachable,
 }
 
@@ -45,18 +45,18 @@ impl VoterState {
     }
 }
 
-/// A change of the voters, as an operator asks for it. A directory that is not named ([`DirectoryId::NONE`]) is whichever the node has.
+/// An operator's change of the voters. [`DirectoryId::NONE`] matches any directory of the node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VoterChange {
-    /// A node becomes a voter; if it was one, its new identity takes the place of the one whose disk is gone. It is looked for at this peer address, or
-    /// where it is known to be.
+    /// Adds a voter, replacing an earlier directory id of that node. The peer address is needed
+    /// only if the cluster does not know it.
     Add(QuorumNodeId, Option<String>),
-    /// A voter votes no more.
+    /// Removes a voter.
     Remove(QuorumNodeId),
 }
 
 impl VoterChange {
-    /// Whose vote it is about.
+    /// The node to add or remove.
     pub fn node(&self) -> NodeId {
         match self {
             VoterChange::Add(id, _) | VoterChange::Remove(id) => id.node_id,
@@ -70,12 +70,12 @@ impl VoterChange {
     }
 }
 
-/// What became of a change.
+/// The outcome of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Changed {
-    /// The voters are others now.
+    /// The voters have changed.
     Done,
-    /// It was so already.
+    /// The voters were already as requested.
     NotNeeded,
 }
 
@@ -85,10 +85,10 @@ pub enum QuorumChangeError {
     /// There is no such voter.
     #[error("node {0} is not a voter of the metadata quorum")]
     NoVoter(NodeId),
-    /// Nobody can do it now.
+    /// No active controller is reachable.
     #[error("no active controller can be reached: {0}")]
     NoController(String),
-    /// The controller was lost in the middle: what it was to do may be done.
+    /// The controller was lost during the request, so the outcome is unknown.
     #[error(
         "lost the active controller during the request ({0}), so the outcome is unknown; `rookery cluster` shows the \
          current voters"
@@ -126,14 +126,14 @@ impl QuorumChangeError {
 #[derive(Clone)]
 pub struct QuorumAdmin {
     me: NodeId,
-    /// As the settings have them.
+    /// The configured voters.
     listed: Arc<ArcSwap<BTreeMap<NodeId, QuorumNode>>>,
     metadata: MetadataCell,
     pool: PeerPool,
 }
 
 impl QuorumAdmin {
-    /// Of this node.
+    /// `listed` are the configured voters.
     pub fn new(me: NodeId, listed: BTreeMap<NodeId, QuorumNode>, metadata: MetadataCell, pool: PeerPool) -> Self {
         Self { me, listed: Arc::new(ArcSwap::from_pointee(listed)), metadata, pool }
     }
@@ -143,7 +143,7 @@ impl QuorumAdmin {
         self.listed.store(Arc::new(listed));
     }
 
-    /// Every voter, asked now.
+    /// Polls every voter for its state.
     pub async fn voters(&self) -> BTreeMap<NodeId, VoterState> {
         let Some(metadata) = self.metadata.get() else { return BTreeMap::new() };
         let image = self.metadata.image();
@@ -151,7 +151,7 @@ impl QuorumAdmin {
         let mut members: Vec<(NodeId, Option<QuorumNodeId>, QuorumNode)> =
             known.map(|v| (v.id.node_id, Some(v.id), QuorumNode { address: v.address.clone() })).collect();
         if members.is_empty() {
-            // Before the metadata are here there are only the settings.
+            // Without metadata, use the configured voters.
             members = self.listed.load().iter().map(|(id, node)| (*id, None, node.clone())).collect();
         }
         let asked = members.into_iter().map(|(node, expected, address)| async move {
@@ -175,7 +175,7 @@ impl QuorumAdmin {
         join_all(probes).await.into_iter().flatten().collect()
     }
 
-    /// Have the voters changed. A new controller goes on where the one before it was.
+    /// Changes the voters, retrying across controller failovers.
     pub async fn change_voters(&self, change: VoterChange) -> Result<Changed, QuorumChangeError> {
         let began = Instant::now();
         let was_voter = self.metadata.image().cluster.voters().iter().any(|voter| change.names(voter.id));
@@ -189,7 +189,7 @@ impl QuorumAdmin {
                 Err(QuorumChangeError::NoController(_)) if without_controller.elapsed() < ELECTION_MAX => {
                     sleep(RETRY).await;
                 }
-                // An earlier try has done it, and its answer was lost.
+                // An earlier attempt succeeded, but its response was lost.
                 Ok(_) if was_tried => return Ok(Changed::Done),
                 Err(QuorumChangeError::NoVoter(_)) if was_tried && was_voter => return Ok(Changed::Done),
                 outcome => return outcome,
@@ -213,8 +213,8 @@ impl QuorumAdmin {
         }
     }
 
-    /// Make another voter the active controller, the one that is furthest; which node that is. Where there is none, one that
-    /// is elected soon is asked.
+    /// Makes the voter with the longest log the active controller, and returns it. Waits for an
+    /// election if there is no controller.
     pub async fn transfer_controller(&self) -> Result<NodeId, QuorumChangeError> {
         let began = Instant::now();
         loop {
@@ -240,7 +240,7 @@ impl QuorumAdmin {
         }
     }
 
-    /// Only one that is no controller, or cannot be reached, makes this node look for another.
+    /// Tries another node next time only if this one is unreachable or not the controller.
     fn refused_by(&self, controller: NodeId, error: &PeerError, node: NodeId) -> QuorumChangeError {
         let refusal = QuorumChangeError::from_service(error, node);
         if matches!(refusal, QuorumChangeError::NoController(_) | QuorumChangeError::Interrupted(_)) {
@@ -277,7 +277,7 @@ impl QuorumAdmin {
         Ok(quorum)
     }
 
-    /// Goes on when nobody waits for it any more: it has several steps.
+    /// Runs in its own task, so that a caller's timeout cannot interrupt it between two steps.
     async fn change_here(&self, change: &VoterChange) -> Result<Changed, QuorumChangeError> {
         let (this, change) = (self.clone(), change.clone());
         let changed = tokio::spawn(async move { this.change_now(&change).await }).await;
@@ -304,7 +304,7 @@ impl QuorumAdmin {
     ) -> Result<bool, QuorumChangeError> {
         let (node, image) = (asked.node_id, quorum.image());
         let voter = image.cluster.voters().iter().find(|voter| voter.id.node_id == node);
-        // What a broker registers is as it is now.
+        // A broker's registration has its current address.
         let registered = image.cluster.broker(node).map(|broker| broker.record.peer_address.to_string());
         let known = registered.or_else(|| address.map(str::to_owned)).or_else(|| voter.map(|v| v.address.clone()));
         let address = known.ok_or_else(|| {
@@ -317,7 +317,7 @@ impl QuorumAdmin {
         if node == self.me || before.as_deref().is_some_and(is_known) {
             return self.add_at(quorum, asked, QuorumNode { address }).await;
         }
-        // Where nobody fitting answers the book stays as it is: the node may be a voter that is well.
+        // Probe before changing the address book: a wrong address could cut off a healthy voter.
         let there = self.pool.probe_at(node, &address, ANSWER_MAX).await;
         if !matches!(there, ProbeOutcome::Answered { identity, .. } if identity.node_id == node) {
             return Err(no_answer(node, &address));
@@ -347,7 +347,7 @@ impl QuorumAdmin {
         quorum.add_voter(report.id, place).await.map_err(failed)
     }
 
-    /// What an operator should know of `controller.quorum.voters`: with a new disk this node would not find the cluster.
+    /// A warning if `controller.quorum.voters` would not find the cluster after a disk replacement.
     pub fn outdated_settings(&self) -> Option<String> {
         let image = self.metadata.image();
         let others: Vec<_> = image.cluster.voters().iter().filter(|voter| voter.id.node_id != self.me).collect();
@@ -378,7 +378,7 @@ fn failed(error: QuorumError) -> QuorumChangeError {
     }
 }
 
-/// Where the quorum's own log does not say whom to expect, a node says itself whether it was taken in.
+/// Without an `expected` identity from the metadata, the node's own report decides.
 fn state(expected: Option<QuorumNodeId>, report: Option<&Report>) -> VoterState {
     match report {
         None => VoterState::Unreachable,

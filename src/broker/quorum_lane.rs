@@ -1,4 +1,4 @@
-//! The quorum's messages over the connections between nodes: a lane of their own, so that nothing stands before a vote.
+//! Carries quorum messages on their own lane, so that no other traffic delays a vote.
 
 use super::metadata::{LocalMetadata, MetadataCell};
 use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
@@ -34,7 +34,7 @@ impl QuorumTransport for QuorumLane {
         request: Bytes,
     ) -> BoxFuture<'a, Result<Bytes, TransportError>> {
         async move {
-            // What a node registered is newer than what the voters were formed with.
+            // A registered address is newer than the one in Raft's membership.
             self.pool.book().set_if_unknown(node_id, &node.address);
             let sent = self.pool.call(node_id, Lane::Control, KIND_QUORUM, vec![request], CALL_MAX).await;
             sent.map_err(|error| match error {
@@ -63,7 +63,7 @@ impl PeerService for QuorumService {
         Box::pin(async move {
             match self.metadata.get() {
                 Some(LocalMetadata::Voter { quorum, .. }) => Ok(vec![quorum.handle(body).await]),
-                // Not open yet, or never a voter: to the other end the same as nobody serving this.
+                // The log is not open yet, or this node is an observer.
                 _ => Err(PeerError::UnknownKind(kind)),
             }
         })

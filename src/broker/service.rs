@@ -1,9 +1,9 @@
 //! The controller's end of a [`super::ControllerChannel`]: MessagePack in, MessagePack out.
 //!
-//! An answer carries how far the controller had applied the log when it gave it: the request's own entry is among that.
+//! Each response carries the controller's applied offset, which includes the request's own entry.
 //!
-//! A broker speaks for itself only: a request that names its broker must come from that node's own session. (Two nodes with
-//! one id, or a broker that is wrong about its own, could otherwise fence each other or change ISRs they do not lead.)
+//! A request about a broker must come from that broker's connection. Otherwise a node with a wrong
+//! id could fence another broker, or change ISRs that it does not lead.
 
 use super::Metadata;
 use crate::peer::{PeerIdentity, PeerService, ServiceFuture};
@@ -71,7 +71,7 @@ fn wrong_sender(from: &PeerIdentity) -> ControllerError {
     ControllerError::InvalidRequest(format!("node {} may not send requests on behalf of another broker", from.node_id))
 }
 
-/// Requests that only the node itself makes are not taken from others.
+/// Whether other nodes may send this request.
 fn is_from_outside(request: &ControllerRequest) -> bool {
     use ControllerRequest::*;
     !matches!(request, Form(_) | FenceBroker { .. } | ExpireSessions | RebalanceLeaders)

@@ -1,4 +1,4 @@
-//! Topics that exist because a client asked for them, and the cluster's own.
+//! Automatic topic creation, and the creation of internal topics.
 
 use super::{ChannelError, ControllerChannel};
 use crate::config::server::{GroupSettings, TopicDefaults};
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// A cluster that has too few brokers yet is not asked again for every client that waits.
+/// Limits the requests for an internal topic while clients wait for enough brokers.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// A topic that holds a coordinator's state. A broker creates it when a client first needs it.
@@ -57,7 +57,7 @@ impl InternalTopic {
     }
 }
 
-/// Creates what clients ask for.
+/// Creates topics on demand.
 pub struct AskedTopics {
     channel: ControllerChannel,
     /// When each internal topic was last requested from the controller.
@@ -65,12 +65,13 @@ pub struct AskedTopics {
 }
 
 impl AskedTopics {
-    /// Through this node's way to the controller.
+    /// Sends its requests through `channel`.
     pub fn new(channel: ControllerChannel) -> Self {
         Self { channel, last_requested: Mutex::default() }
     }
 
-    /// Create topics with the defaults. A created one answers LEADER_NOT_AVAILABLE, as Kafka does: the client asks again.
+    /// Creates topics with the defaults. As in Kafka, success is LEADER_NOT_AVAILABLE: clients
+    /// retry.
     pub async fn create(&self, names: Vec<SmolStr>, defaults: &TopicDefaults) -> Vec<ErrorCode> {
         let topics = names
             .iter()
