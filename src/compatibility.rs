@@ -6,7 +6,7 @@ mod checks;
 mod tools;
 mod unit_tests;
 
-use crate::config::definitions::{OWN, remark};
+use rookery_base::config::definitions::{OWN, remark};
 use rookery_protocol::messages::ApiKey;
 use rookery_protocol::versions;
 use rookery_raft::image::config_def::{

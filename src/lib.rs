@@ -70,41 +70,16 @@
 //! 5. When the ISR has synced them, the high watermark advances and the broker responds.
 #![warn(missing_docs)]
 
-pub mod admin;
-mod balancer;
-pub mod broker;
 pub mod cli;
-pub mod client;
 #[cfg(test)]
 mod compatibility;
-pub mod config;
-pub mod coordinator;
-mod encoding;
-mod envelope;
-pub mod gossip;
 pub mod handlers;
-pub mod memory;
 pub mod net;
-pub mod peer;
-mod planted;
-pub mod principal;
-mod quota;
-mod reassignment;
-pub mod replica;
-#[cfg(test)]
-mod scenario;
-mod scheduling;
-mod secret;
-mod security;
+mod reexports;
 pub mod server;
-mod share;
 #[cfg(test)]
 mod simulation;
-mod stalls;
-pub mod state_budget;
-pub mod storage;
-pub mod telemetry;
-pub mod text;
 
+pub use reexports::*;
 #[doc(hidden)]
-pub use balancer::benchmark::{BenchmarkBalancer, BenchmarkRound};
+pub use rookery_balancer::benchmark::{BenchmarkBalancer, BenchmarkRound};

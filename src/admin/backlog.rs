@@ -3,8 +3,8 @@
 
 use super::kafka::Kafka;
 use super::positions::{Positions, offsets_at};
-use crate::client::group_description::GroupDescription;
-use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST, NAMED_TOPICS_VERSION_MAX, now_ms, skip_invisible};
+use rookery_client::group_description::GroupDescription;
+use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST, NAMED_TOPICS_VERSION_MAX, now_ms, skip_invisible};
 use rookery_protocol::messages::FetchRequest;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
 use rookery_raft::ids::{NodeId, TopicPartition};
@@ -99,7 +99,7 @@ pub async fn skip_markers(kafka: &Kafka, positions: &mut Positions) -> Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::positions::Position;
+    use crate::positions::Position;
 
     #[test]
     fn deleted_and_recent_records_are_not_counted() {

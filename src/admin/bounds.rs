@@ -11,14 +11,14 @@
 
 use super::memory::{BODY_COST, Held, Memory};
 use super::{Caller, Problem};
-use crate::encoding::bom_length;
-use crate::storage::open_files::ListenerShares;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
+use rookery_base::encoding::bom_length;
+use rookery_storage::open_files::ListenerShares;
 use std::time::Duration;
 use tokio::time::timeout;
 

@@ -5,7 +5,7 @@
 
 use super::pages::{Listing, SortKey, SummaryQuery};
 use super::{Api, Caller, Problem, named};
-use crate::admin::blocking::off_runtime;
+use crate::blocking::off_runtime;
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
@@ -150,7 +150,7 @@ fn describe(image: &MetadataImage, broker: NodeId, directories: &[DescribeLogDir
 mod tests {
     use super::HostedReplicaRole::{Follower, Leader, Offline, OutOfSync};
     use super::*;
-    use crate::scenario::Scenario;
+    use rookery_testing::scenario::Scenario;
 
     #[test]
     fn the_replicas_of_a_dead_broker_stay_listed() {

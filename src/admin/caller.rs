@@ -18,26 +18,26 @@ use super::live::LiveState;
 use super::producers::{ProducerLease, Producers};
 use super::recovery::rpc::RecoveryService;
 use super::{NodeActions, NodeServices, NodeView, Problem};
-use crate::balancer::Balancer;
-use crate::broker::ControllerChannel;
-use crate::client::ClientError;
-use crate::envelope::{HTTP_LISTENER, Origin};
-use crate::peer::PeerPool;
-use crate::principal::Principal;
-use crate::quota::{Client, QuotaKind};
-use crate::security::Security;
-use crate::security::acl::{Access, Action, Authorizer};
-use crate::security::http::HttpAuthentication;
-use crate::share::rpc::ShareRouter;
-use crate::telemetry::{self, TelemetryError};
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use parking_lot::Mutex;
+use rookery_balancer::Balancer;
+use rookery_base::principal::Principal;
+use rookery_base::quota::{Client, QuotaKind};
+use rookery_base::telemetry::{self, TelemetryError};
+use rookery_broker::ControllerChannel;
+use rookery_client::ClientError;
+use rookery_client::envelope::{HTTP_LISTENER, Origin};
+use rookery_peer::PeerPool;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{AclOperation, ResourceType};
+use rookery_security::Security;
+use rookery_security::acl::{Access, Action, Authorizer};
+use rookery_security::http::HttpAuthentication;
+use rookery_share::rpc::ShareRouter;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -330,13 +330,13 @@ impl Callers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::producers::NewRecord;
-    use crate::admin::tests::Fake;
-    use crate::client::mock::respond;
-    use crate::scenario::Scenario;
+    use crate::producers::NewRecord;
+    use crate::tests::Fake;
+    use rookery_client::mock::respond;
     use rookery_protocol::messages::ApiKey::{self, InitProducerId, Produce};
     use rookery_protocol::messages::produce::TopicProduceResponse;
     use rookery_protocol::messages::{InitProducerIdResponse, ProduceResponse, ResponseKind};
+    use rookery_testing::scenario::Scenario;
     use tokio::net::TcpListener;
 
     /// The requests that the mock broker has received, each with the number of its connection.

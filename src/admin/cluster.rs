@@ -36,6 +36,13 @@ pub struct ClusterStatus {
     pub unreachable: Vec<i32>,
 }
 
+impl ClusterStatus {
+    #[doc(hidden)]
+    pub fn new(view: ClusterView, unreachable: Vec<i32>) -> Self {
+        Self { view, unreachable }
+    }
+}
+
 /// The metadata quorum as one node sees it.
 #[derive(Debug, Clone, Default, Serialize, ToSchema)]
 pub struct QuorumSummary {
@@ -117,7 +124,7 @@ impl BrokerSummary {
                 listeners: record
                     .listeners
                     .iter()
-                    .map(|l| format!("{}://{}", l.name, crate::client::address(&l.host, l.port)))
+                    .map(|l| format!("{}://{}", l.name, rookery_client::address(&l.host, l.port)))
                     .collect(),
                 peer_address: record.peer_address.to_string(),
                 rack: record.rack.clone(),

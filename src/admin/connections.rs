@@ -6,12 +6,6 @@
 
 use super::access::ClientConnection;
 use super::bounds::{Bounds, only_probes};
-use crate::envelope::HTTP_LISTENER;
-use crate::security::Security;
-use crate::security::audit::Actor;
-use crate::security::http::HttpAuthentication;
-use crate::security::pending::{LoginCut, PendingLogin, PendingLogins};
-use crate::security::tls::Accepted;
 use axum::Router;
 use axum::middleware::from_fn;
 use axum::serve::Listener;
@@ -22,6 +16,12 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
+use rookery_client::envelope::HTTP_LISTENER;
+use rookery_security::Security;
+use rookery_security::audit::Actor;
+use rookery_security::http::HttpAuthentication;
+use rookery_security::pending::{LoginCut, PendingLogin, PendingLogins};
+use rookery_security::tls::Accepted;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,10 +179,11 @@ impl Drop for Open {
 #[cfg(test)]
 mod tests {
     use super::super::tests::{Fake, get_of, post_of};
-    use super::super::{router, scenario::Scenario, tests::config};
+    use super::super::{router, tests::config};
     use super::*;
     use axum::routing::post;
     use futures_util::FutureExt;
+    use rookery_testing::scenario::Scenario;
     use std::net::SocketAddr;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::time::sleep;

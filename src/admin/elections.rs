@@ -6,10 +6,10 @@
 use super::kafka::Kafka;
 use super::named::{self, topic};
 use super::{Api, Caller, Problem};
-use crate::broker::ChannelError;
-use crate::client::check;
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
+use rookery_broker::ChannelError;
+use rookery_client::check;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::elect_leaders::TopicPartitions;
@@ -203,9 +203,9 @@ fn new_leader(before: &MetadataImage, now: &MetadataImage, elected: &ElectedPart
 
 #[cfg(test)]
 mod tests {
-    use super::super::scenario::Scenario;
     use super::*;
     use rookery_protocol::messages::elect_leaders::{PartitionResult, ReplicaElectionResult};
+    use rookery_testing::scenario::Scenario;
 
     #[test]
     fn partitions_that_are_well_are_left_out_unless_they_were_named() {

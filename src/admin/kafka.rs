@@ -8,12 +8,12 @@
 
 use super::NodeView;
 use super::memory::FetchSource;
-use crate::client::group_description::{GroupDescription, GroupType};
-use crate::client::share_groups::{self, ShareOffsets};
-use crate::client::{ClientConfig, ClientError, Connections, address, ask_in_turn, check};
-use crate::coordinator::group::partition_of;
-use crate::envelope::{EnvelopeSender, Origin};
 use bytes::Bytes;
+use rookery_client::envelope::{EnvelopeSender, Origin};
+use rookery_client::group_description::{GroupDescription, GroupType};
+use rookery_client::share_groups::{self, ShareOffsets};
+use rookery_client::{ClientConfig, ClientError, Connections, address, ask_in_turn, check};
+use rookery_coordinator::group::partition_of;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_log_dirs::DescribeLogDirsResult;

@@ -1,7 +1,7 @@
 //! Sends one request to each leader of some partitions, and keeps their failures apart.
 
-use crate::client::ClientError;
 use futures_util::future::join_all;
+use rookery_client::ClientError;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{NodeId, TopicPartition};
 use rookery_raft::image::{MetadataImage, TopicImage};
@@ -94,7 +94,7 @@ pub fn partition_error(error: ErrorCode, topic: &str, partition: i32) -> ClientE
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Scenario;
+    use rookery_testing::scenario::Scenario;
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_or_missing_leader_fails_only_its_own_partitions() {

@@ -41,7 +41,7 @@
 //!    which Kafka has no sessionless API, is reached by peer requests.
 
 mod access;
-pub(crate) mod audit;
+pub mod audit;
 mod backlog;
 mod balancer;
 mod blocking;
@@ -53,13 +53,13 @@ mod connections;
 mod console;
 mod elections;
 pub mod events;
-pub(crate) mod groups;
+pub mod groups;
 mod guard;
 mod health;
-pub(crate) mod history;
+pub mod history;
 mod kafka;
 mod leaders;
-pub(crate) mod live;
+pub mod live;
 mod memory;
 mod moves;
 mod named;
@@ -71,10 +71,10 @@ mod producers;
 mod queues;
 mod quorum;
 mod record_reader;
-pub(crate) mod recovery;
-pub(crate) mod security;
+pub mod recovery;
+pub mod security;
 mod segment;
-pub(crate) mod stalls;
+pub mod stalls;
 mod storage;
 mod time;
 mod topics;
@@ -89,35 +89,33 @@ pub use cluster::{
     QuorumSummary, TopicTrouble, VoterSummary, VoterToAdd, VoterToRemove,
 };
 pub use guard::HostNames;
-pub(crate) use health::compaction::warnings as compaction_warnings;
-pub(crate) use health::queues::warning as queue_warning;
-pub(crate) use health::{ClusterHealth, HealthCheck, HealthStatus};
-pub(crate) use moves::PartitionToMove;
+pub use health::compaction::warnings as compaction_warnings;
+pub use health::queues::warning as queue_warning;
+pub use health::{ClusterHealth, HealthCheck, HealthStatus};
+pub use moves::PartitionToMove;
 pub use problem::Problem;
 pub use segment::segment;
 pub use time::parse_rfc3339;
-pub(crate) use time::rfc3339;
-pub(crate) use upgrade::{UpgradeState, UpgradeStatus};
+pub use time::rfc3339;
+pub use upgrade::{UpgradeState, UpgradeStatus};
 
-use crate::balancer::Balancer;
-use crate::broker::{ControllerChannel, VoterChange};
-use crate::envelope::EnvelopeSender;
-use crate::peer::PeerPool;
-use crate::replica::Unpackers;
-#[cfg(test)]
-use crate::scenario;
-use crate::security::Security;
-use crate::share::rpc::ShareRouter;
-use crate::storage::open_files::ListenerShares;
 use axum::{Router, middleware};
 use bounds::Bounds;
 use caller::{Caller, Callers};
 use futures_util::future::BoxFuture;
 use memory::Memory;
+use rookery_balancer::Balancer;
+use rookery_broker::{ControllerChannel, VoterChange};
+use rookery_client::envelope::EnvelopeSender;
+use rookery_peer::PeerPool;
 use rookery_raft::controller::VoterFeatures;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::topic_configs::TopicConfigs;
+use rookery_replica::Unpackers;
+use rookery_security::Security;
+use rookery_share::rpc::ShareRouter;
+use rookery_storage::open_files::ListenerShares;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, Semaphore};
@@ -195,7 +193,7 @@ pub struct AdminConfig {
 }
 
 /// The parts of a running node that routes use.
-pub(crate) struct NodeServices {
+pub struct NodeServices {
     pub security: Arc<Security>,
     pub envelopes: Arc<EnvelopeSender>,
     pub peers: PeerPool,
@@ -245,7 +243,7 @@ pub async fn serve(
 }
 
 /// [`serve`], with the node's security and the services that some routes need.
-pub(crate) async fn serve_in_node(
+pub async fn serve_in_node(
     listener: TcpListener,
     config: AdminConfig,
     view: Arc<dyn NodeView>,

@@ -6,14 +6,14 @@
 //! commands and the node's own metrics always pass.
 
 use super::Problem;
-use crate::memory::{self, Pool};
-use crate::principal::Principal;
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
 use parking_lot::Mutex;
+use rookery_base::memory::{self, Pool};
+use rookery_base::principal::Principal;
 use rookery_raft::ids::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

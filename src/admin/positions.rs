@@ -2,9 +2,9 @@
 
 use super::kafka::Kafka;
 use super::leaders::{ByLeader, PartitionResults, partition_error, within};
-use crate::client::share_groups::{ShareProgress, WITH_LAG};
-use crate::client::{ClientError, IsolationLevel, LATEST, check, groups};
 use futures_util::future::try_join_all;
+use rookery_client::share_groups::{ShareProgress, WITH_LAG};
+use rookery_client::{ClientError, IsolationLevel, LATEST, check, groups};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ListOffsetsRequest;
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};

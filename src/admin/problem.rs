@@ -3,15 +3,15 @@
 //! Each carries Kafka's name and number of the error where there is one, and `error_code` and `message` as clients of Confluent's REST
 //! API read them: the first is the HTTP status, or a longer number that begins with it.
 
-use crate::client::ClientError;
-use crate::encoding::WideEncoding;
-use crate::share::rpc::RpcError;
 use axum::extract::Request;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use rookery_base::encoding::WideEncoding;
+use rookery_client::ClientError;
 use rookery_protocol::error::ErrorCode;
+use rookery_share::rpc::RpcError;
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -5,8 +5,8 @@
 //! A producer is discarded when the outcome of one of its batches is unknown.
 
 use super::kafka::Kafka;
-use crate::client::{ClientError, check};
 use parking_lot::Mutex;
+use rookery_client::{ClientError, check};
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::InitProducerIdRequest;

@@ -2,15 +2,15 @@
 
 use super::record_reader::RecordReader;
 use super::{Caller, Problem, named};
-use crate::client::configs;
-use crate::client::share_groups::DEAD_LETTER_TOPIC;
-use crate::share::manager::{PartitionReport, RecordQuery};
-use crate::share::partition::{Holder, ORDERING_KEY_HEADER, Stall};
-use crate::text::escape_bytes;
 use futures_util::{StreamExt, stream};
+use rookery_base::text::escape_bytes;
+use rookery_client::configs;
+use rookery_client::share_groups::DEAD_LETTER_TOPIC;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_share::manager::{PartitionReport, RecordQuery};
+use rookery_share::partition::{Holder, ORDERING_KEY_HEADER, Stall};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 

@@ -6,8 +6,8 @@
 use super::events::set;
 use super::time::rfc3339;
 use super::{Api, Caller, Problem};
-use crate::broker::VoterState;
 use axum::Json;
+use rookery_broker::VoterState;
 use rookery_protocol::messages::describe_quorum::{ReplicaState, ResponsePartitionData};
 use rookery_raft::ids::DirectoryId;
 use serde::Serialize;

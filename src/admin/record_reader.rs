@@ -9,14 +9,13 @@ use super::kafka::{Kafka, Leader};
 use super::leaders::within;
 use super::memory::{Held, used_up};
 use super::{Api, Problem};
-use crate::client::{
+use axum::http::StatusCode;
+use bytes::Bytes;
+use rookery_base::memory;
+use rookery_client::{
     BatchFilter, ClientError, EARLIEST, IsolationLevel, NAMED_TOPICS_VERSION_MAX, Unpacked, check, size_in_memory,
     unpack_fetched,
 };
-use crate::memory;
-use crate::replica::Unpackers;
-use axum::http::StatusCode;
-use bytes::Bytes;
 use rookery_protocol::batch::{BatchError, Record, RecordBatch, RecordBatches};
 use rookery_protocol::codec::Records;
 use rookery_protocol::error::ErrorCode;
@@ -24,6 +23,7 @@ use rookery_protocol::messages::FetchRequest;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::image::MetadataImage;
+use rookery_replica::Unpackers;
 use std::ops::Range;
 use std::pin::pin;
 use std::time::Duration;

@@ -1,9 +1,9 @@
-use super::scenario::Scenario;
 use super::*;
-use crate::broker::VoterState;
-use crate::gossip::Liveness;
 use axum::http::StatusCode;
+use rookery_broker::VoterState;
+use rookery_gossip::Liveness;
 use rookery_raft::ids::{DirectoryId, QuorumNodeId};
+use rookery_testing::scenario::Scenario;
 use std::collections::BTreeSet;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -60,9 +60,13 @@ impl NodeActions for Fake {
     }
 }
 
-impl Scenario {
-    /// As node 1 sees it.
-    pub(super) fn scene(&self, liveness: &[(i32, Liveness)]) -> Scene {
+pub(super) trait AsScene {
+    /// The cluster as node 1 sees it.
+    fn scene(&self, liveness: &[(i32, Liveness)]) -> Scene;
+}
+
+impl AsScene for Scenario {
+    fn scene(&self, liveness: &[(i32, Liveness)]) -> Scene {
         Scene {
             node: NodeId(1),
             image: self.image.clone(),

@@ -4,8 +4,8 @@
 //! UpdateFeatures request, so the controller checks every node itself.
 
 use super::{Api, Caller, Problem};
-use crate::client::check;
 use axum::Json;
+use rookery_client::check;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::UpdateFeaturesRequest;
 use rookery_protocol::messages::update_features::FeatureUpdateKey;
@@ -28,7 +28,7 @@ pub fn routes() -> OpenApiRouter<Api> {
 
 /// The progress of an upgrade to the version of the responding node.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
-pub(crate) struct UpgradeStatus {
+pub struct UpgradeStatus {
     pub state: UpgradeState,
     /// Every feature that the responding node supports.
     pub features: Vec<FeatureStatus>,
@@ -44,7 +44,7 @@ pub(crate) struct UpgradeStatus {
 /// `blocked` while a node is outdated or a voter unreachable, then `ready` until it is `finalized`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum UpgradeState {
+pub enum UpgradeState {
     Blocked,
     Ready,
     Finalized,
@@ -52,7 +52,7 @@ pub(crate) enum UpgradeState {
 
 /// The levels of one feature (KIP-584).
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
-pub(crate) struct FeatureStatus {
+pub struct FeatureStatus {
     /// For example `metadata.version`.
     pub name: String,
     /// The level in use; 0 if the feature is off.

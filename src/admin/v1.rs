@@ -12,20 +12,20 @@ use super::{
     Api, BrokerSummary, Caller, ClusterStatus, ControllerSummary, Problem, VoterToAdd, VoterToRemove, elections,
     health, quorum, recovery, storage, upgrade,
 };
-use crate::broker::VoterChange;
-use crate::client::ClientError;
-use crate::client::group_description::{GroupDescription, GroupType};
-use crate::security::acl::Action;
-use crate::telemetry::TelemetryError;
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use rookery_base::telemetry::TelemetryError;
+use rookery_broker::VoterChange;
+use rookery_client::ClientError;
+use rookery_client::group_description::{GroupDescription, GroupType};
 use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId, TopicPartition};
 use rookery_raft::image::{EventsImage, MetadataImage};
 use rookery_raft::record::AclOperation;
+use rookery_security::acl::Action;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;

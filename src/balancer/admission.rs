@@ -2,7 +2,7 @@
 
 use super::config::Config;
 use super::copies::Copies;
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_raft::ids::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -3,11 +3,11 @@
 use super::engine::Engine;
 use super::planner::DiskLoad;
 use super::report::Report;
-use crate::replica::LeaderLoad;
 use rookery_raft::controller::balancer_control::BalancerCommand;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
+use rookery_replica::LeaderLoad;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -10,11 +10,11 @@ use super::config::Config;
 use super::history::History;
 use super::load::LoadTracker;
 use super::report::{Poll, Report};
-use crate::planted::planted;
-use crate::replica::CopyProgress;
+use rookery_base::planted::planted;
 use rookery_raft::controller::balancer_control::{MarkState, MoveMark, MoveReason};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_replica::CopyProgress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

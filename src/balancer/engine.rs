@@ -11,7 +11,7 @@ use super::load::LoadTracker;
 use super::planner::{self, Conditions, Goal, Input, Move, Obstacle, Plan, Triggers, WhatIf};
 use super::report::{Poll, Report};
 use super::{Mode, State, Status};
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_raft::controller::balancer_control::{
     BalancerCommand, BalancerResponse, MOVES_MAX, MarkState, MoveMark, MoveReason, ProposedMove, marks,
 };

@@ -7,19 +7,19 @@ use super::Status;
 use super::planner::{Plan, WhatIf};
 use super::report::{Poll, Report, Reporter};
 use super::task::Active;
-use crate::broker::{ChannelError, ControllerChannel, Metadata};
-use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
-use crate::replica::ReplicaManager;
-use crate::storage::blocking;
-use crate::storage::disk_space::SpaceReading;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_broker::{ChannelError, ControllerChannel, Metadata};
+use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
 use rookery_raft::controller::balancer_control::{BalancerCommand, BalancerResponse, ProposedMove, StopCheck};
 use rookery_raft::controller::{
     CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
 };
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use rookery_raft::record::FeatureLevel;
+use rookery_replica::ReplicaManager;
+use rookery_storage::blocking;
+use rookery_storage::disk_space::SpaceReading;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::ops::RangeInclusive;
@@ -32,7 +32,7 @@ const KIND_POLL: u16 = 0x300;
 const KIND_STATUS: u16 = 0x301;
 const KIND_DRY_RUN: u16 = 0x302;
 /// The balancer's request kinds on [`Lane::Replication`].
-pub(crate) const KINDS: RangeInclusive<u16> = KIND_POLL..=KIND_DRY_RUN;
+pub const KINDS: RangeInclusive<u16> = KIND_POLL..=KIND_DRY_RUN;
 
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,7 +46,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const VOTER_SILENCE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum BalancerError {
+pub enum BalancerError {
     #[error("the balancer is not available yet: upgrade all nodes, then run `rookery cluster finalize-upgrade`")]
     NotFinalized,
     #[error("the balancer is suspended until `rookery quorum recover --finish`")]
@@ -75,7 +75,7 @@ impl From<ChannelError> for BalancerError {
 
 /// A cheap handle.
 #[derive(Clone)]
-pub(crate) struct Balancer(Arc<Shared>);
+pub struct Balancer(Arc<Shared>);
 
 struct Shared {
     node: NodeId,
@@ -89,7 +89,7 @@ struct Shared {
 }
 
 impl Balancer {
-    pub(crate) fn new(node: NodeId, metadata: Arc<dyn Metadata>, pool: &PeerPool) -> Self {
+    pub fn new(node: NodeId, metadata: Arc<dyn Metadata>, pool: &PeerPool) -> Self {
         Self(Arc::new(Shared {
             node,
             channel: ControllerChannel::new(node, metadata.clone(), pool.clone()),
@@ -102,32 +102,32 @@ impl Balancer {
     }
 
     /// Starts to respond to load polls.
-    pub(crate) fn report_on(&self, replicas: Arc<ReplicaManager>, space: watch::Receiver<SpaceReading>) {
+    pub fn report_on(&self, replicas: Arc<ReplicaManager>, space: watch::Receiver<SpaceReading>) {
         self.0.reporter.get_or_init(|| Reporter::new(replicas, space));
     }
 
     /// Reflects the metadata that this node has, unless the balancer is busy with a long plan.
-    pub(crate) async fn status(&self) -> Result<Status, BalancerError> {
+    pub async fn status(&self) -> Result<Status, BalancerError> {
         self.call_controller(KIND_STATUS, encode(&self.0.metadata.image().offset), STATUS_TIMEOUT).await
     }
 
     /// A dry run for all goals, in any mode.
-    pub(crate) async fn plan(&self, what_if: WhatIf) -> Result<Plan, BalancerError> {
+    pub async fn plan(&self, what_if: WhatIf) -> Result<Plan, BalancerError> {
         self.call_controller(KIND_DRY_RUN, encode(&what_if), DRY_RUN_TIMEOUT).await
     }
 
     /// Queues all of the moves or none, in place of an earlier queue.
-    pub(crate) async fn apply(&self, moves: Vec<ProposedMove>) -> Result<(), BalancerError> {
+    pub async fn apply(&self, moves: Vec<ProposedMove>) -> Result<(), BalancerError> {
         self.command(BalancerCommand::Enqueue(moves)).await.map(drop)
     }
 
-    pub(crate) async fn can_stop(&self, broker: NodeId) -> Result<StopCheck, BalancerError> {
+    pub async fn can_stop(&self, broker: NodeId) -> Result<StopCheck, BalancerError> {
         let lagging_voters = self.lagging_voters().await?;
         self.stop_check(BalancerCommand::CanStop { broker, lagging_voters }).await
     }
 
     /// Maintenance has begun if `force` is set or the returned check is safe.
-    pub(crate) async fn begin_maintenance(
+    pub async fn begin_maintenance(
         &self,
         broker: NodeId,
         duration: Duration,
@@ -137,7 +137,7 @@ impl Balancer {
         self.stop_check(BalancerCommand::BeginMaintenance { broker, lagging_voters, duration, force }).await
     }
 
-    pub(crate) async fn end_maintenance(&self, broker: NodeId) -> Result<(), BalancerError> {
+    pub async fn end_maintenance(&self, broker: NodeId) -> Result<(), BalancerError> {
         self.command(BalancerCommand::EndMaintenance(broker)).await.map(drop)
     }
 

@@ -2,7 +2,7 @@
 
 use super::config::Config;
 use super::planner::Conditions;
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::{BrokerRegistration, MetadataImage, TopicsImage};

@@ -27,14 +27,16 @@
 //! - Nothing is sent before `metadata.version` 5. In mode `off` without moves, no timer runs.
 
 mod admission;
-pub(crate) mod benchmark;
+pub mod benchmark;
 mod config;
 mod copies;
 mod engine;
 mod handle;
 mod history;
 mod load;
-pub(crate) mod planner;
+#[cfg(test)]
+mod mutations;
+pub mod planner;
 mod report;
 mod status;
 mod task;
@@ -42,6 +44,7 @@ mod task;
 pub(crate) mod tests;
 
 pub(crate) use config::Mode;
-pub(crate) use handle::KINDS;
-pub(crate) use handle::{Balancer, BalancerError};
-pub(crate) use status::{RunningMove, State, Status};
+pub use handle::KINDS;
+pub use handle::{Balancer, BalancerError};
+pub(crate) use status::Status;
+pub use status::{RunningMove, State};

@@ -1,10 +1,10 @@
 //! The controller's load poll, and a broker's report. A broker has no timer for it.
 
 use super::planner::DiskLoad;
-use crate::replica::{CopyProgress, LeaderLoad, ProduceLatency, ReplicaManager};
-use crate::storage::disk_space::SpaceReading;
 use parking_lot::Mutex;
 use rookery_raft::controller::DiskSpace;
+use rookery_replica::{CopyProgress, LeaderLoad, ProduceLatency, ReplicaManager};
+use rookery_storage::disk_space::SpaceReading;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use rookery_raft::ids::NodeId;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum State {
+pub enum State {
     Idle,
     Moving,
     /// A goal is not reached, and no move can start.
@@ -15,7 +15,7 @@ pub(crate) enum State {
 }
 
 impl State {
-    pub(crate) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Idle => "idle",
             Self::Moving => "moving",
@@ -25,7 +25,7 @@ impl State {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Status {
+pub struct Status {
     pub controller: NodeId,
     pub mode: Mode,
     pub state: State,
@@ -47,7 +47,7 @@ pub(crate) struct Status {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct RunningMove {
+pub struct RunningMove {
     pub topic: String,
     pub partition: i32,
     pub from: Vec<NodeId>,

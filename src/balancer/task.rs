@@ -7,14 +7,14 @@ use super::engine::{Engine, Polls};
 use super::handle::Balancer;
 use super::planner::{Plan, WhatIf};
 use super::status::{Status, publish_metrics};
-use crate::broker::MetadataQuorum;
-use crate::storage::blocking;
 use futures_util::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
+use rookery_broker::MetadataQuorum;
 use rookery_raft::controller::{CommandResponse, ControllerCommand};
 use rookery_raft::ids::MetadataOffset;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::record::FeatureLevel;
+use rookery_storage::blocking;
 use std::future::ready;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub(super) struct Active {
 
 impl Balancer {
     /// Runs the balancer whenever this voter is the active controller.
-    pub(crate) async fn run(self, quorum: MetadataQuorum, configs: Arc<BrokerConfigs>) {
+    pub async fn run(self, quorum: MetadataQuorum, configs: Arc<BrokerConfigs>) {
         let mut leadership = quorum.leadership();
         let mut images = quorum.images();
         if images.wait_for(|image| image.features.is_finalized(FeatureLevel::METADATA_5)).await.is_err() {

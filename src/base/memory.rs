@@ -58,12 +58,14 @@ tokio::task_local! {
 }
 
 /// Runs `work` and attributes to it all bytes that it takes from any pool, until they are released.
-pub(crate) fn track_holdings<F: Future>(work: F) -> impl Future<Output = F::Output> {
+#[doc(hidden)]
+pub fn track_holdings<F: Future>(work: F) -> impl Future<Output = F::Output> {
     HOLDINGS.scope(Holdings::default(), work)
 }
 
 /// Whether the caller holds bytes of a pool that has a waiter. False outside [`track_holdings`].
-pub(crate) fn holdings_are_awaited() -> bool {
+#[doc(hidden)]
+pub fn holdings_are_awaited() -> bool {
     HOLDINGS.try_with(|pools| pools.lock().iter().any(Pool::is_awaited)).unwrap_or(false)
 }
 
@@ -119,7 +121,8 @@ impl Pool {
 
     /// Records that a caller made do with less because this pool was full. For a few seconds that
     /// counts like a waiter.
-    pub(crate) fn note_missed(&self) {
+    #[doc(hidden)]
+    pub fn note_missed(&self) {
         *self.0.missed_at.lock() = Some(Instant::now());
     }
 

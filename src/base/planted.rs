@@ -2,24 +2,26 @@
 //! `rookery_raft::planted`, production code checks `planted!(Name)`, which is `false` in releases.
 
 /// `true` while the named [`Mistake`](crate::planted::Mistake) is planted on this thread.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
+#[macro_export]
 macro_rules! planted {
     ($mistake:ident) => {
         $crate::planted::is($crate::planted::Mistake::$mistake)
     };
 }
-#[cfg(not(test))]
+#[cfg(not(any(test, feature = "testing")))]
+#[macro_export]
 macro_rules! planted {
     ($mistake:ident) => {
         false
     };
 }
-pub(crate) use planted;
+pub use planted;
 
-#[cfg(test)]
-pub(crate) use switch::*;
+#[cfg(any(test, feature = "testing"))]
+pub use switch::*;
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 mod switch {
     use std::cell::Cell;
 
@@ -27,11 +29,11 @@ mod switch {
         ($($(#[$doc:meta])* $mistake:ident,)*) => {
             /// The broker's mutations.
             #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-            pub(crate) enum Mistake { $($(#[$doc])* $mistake,)* }
+            pub enum Mistake { $($(#[$doc])* $mistake,)* }
 
             impl Mistake {
                 /// Every mutation.
-                pub(crate) const ALL: &[Mistake] = &[$(Mistake::$mistake,)*];
+                pub const ALL: &[Mistake] = &[$(Mistake::$mistake,)*];
             }
         };
     }
@@ -386,19 +388,19 @@ mod switch {
     }
 
     /// Whether this mutation is planted on this thread.
-    pub(crate) fn is(mistake: Mistake) -> bool {
+    pub fn is(mistake: Mistake) -> bool {
         PLANTED.with(|planted| planted[mistake as usize].get())
     }
 
     /// Plants a mutation on this thread, in addition to any others, until the guard is dropped.
     #[must_use]
-    pub(crate) fn plant(mistake: Mistake) -> Planted {
+    pub fn plant(mistake: Mistake) -> Planted {
         PLANTED.with(|planted| planted[mistake as usize].set(true));
         Planted(mistake)
     }
 
     /// Removes the mutation when dropped.
-    pub(crate) struct Planted(Mistake);
+    pub struct Planted(Mistake);
 
     impl Drop for Planted {
         fn drop(&mut self) {

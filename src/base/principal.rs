@@ -23,45 +23,54 @@ impl Principal {
     }
 
     /// The principal `User:NAME`. Names are case-sensitive.
-    pub(crate) fn user(name: &str) -> Self {
+    #[doc(hidden)]
+    pub fn user(name: &str) -> Self {
         Self { text: [USER_PREFIX, name].concat().into(), initiator: None }
     }
 
     /// A node of this cluster, which passes every ACL check. No login yields it, and
     /// [`parse`](Self::parse) refuses it, because its type is not `User`.
-    pub(crate) fn node() -> Self {
+    #[doc(hidden)]
+    pub fn node() -> Self {
         Self { text: NODE.into(), initiator: None }
     }
 
     /// A [`node`](Self::node) that performs a step of an operation that `initiator` may request.
-    pub(crate) fn node_for(initiator: Self) -> Self {
+    #[doc(hidden)]
+    pub fn node_for(initiator: Self) -> Self {
         Self { initiator: Some(Arc::new(initiator)), ..Self::node() }
     }
 
-    pub(crate) fn initiator(&self) -> Option<&Self> {
+    #[doc(hidden)]
+    pub fn initiator(&self) -> Option<&Self> {
         self.initiator.as_deref()
     }
 
-    pub(crate) fn is_node(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_node(&self) -> bool {
         &*self.text == NODE
     }
 
     /// Parses `User:NAME`. Returns `None` for another type or an empty name.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn parse(text: &str) -> Option<Self> {
         text.strip_prefix(USER_PREFIX).filter(|name| !name.is_empty()).map(Self::user)
     }
 
     /// The name, without `User:`.
-    pub(crate) fn name(&self) -> &str {
+    #[doc(hidden)]
+    pub fn name(&self) -> &str {
         self.text.strip_prefix(USER_PREFIX).unwrap_or(&self.text)
     }
 
     /// `User:NAME`.
-    pub(crate) fn as_str(&self) -> &str {
+    #[doc(hidden)]
+    pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    pub(crate) fn is_anonymous(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_anonymous(&self) -> bool {
         self.name() == ANONYMOUS
     }
 }

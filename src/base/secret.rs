@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 /// A password, key or token. It cannot be displayed or serialized, and is zeroed when dropped.
 #[derive(Clone, Default, serde::Deserialize)]
 #[serde(from = "String")]
-pub(crate) struct Secret(Zeroizing<String>);
+pub struct Secret(Zeroizing<String>);
 
 impl Secret {
     pub fn expose(&self) -> &str {
@@ -50,7 +50,7 @@ impl Eq for Secret {}
 
 /// A setting's value for display. If it is an HTTP URL, its user, password and query are hidden.
 /// The URL need not be valid, because errors quote it too.
-pub(crate) fn without_url_credentials(name: &str, value: &str) -> String {
+pub fn without_url_credentials(name: &str, value: &str) -> String {
     let (scheme, rest) = value.split_at(value.find("://").map_or(0, |at| at + "://".len()));
     if !name.ends_with(".url") && !["http://", "https://"].contains(&scheme) {
         return value.to_owned();

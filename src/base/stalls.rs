@@ -27,7 +27,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Longer than an election or a failover, whose failures need no attention.
-pub(crate) const SHOWN_AFTER: Duration = Duration::from_secs(10);
+pub const SHOWN_AFTER: Duration = Duration::from_secs(10);
 /// Longer than the retry backoff of the common Kafka clients.
 pub(crate) const EXPIRES_AFTER: Duration = Duration::from_secs(20);
 /// Longer than that backoff plus an attempt, which clients allow 30 to 60 s.
@@ -40,7 +40,7 @@ const UNGUARDED: u64 = 0;
 
 /// The area of a stall. Causes are listed before the symptoms that they produce.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// Replication of the metadata log, and requests to the controller.
     Metadata,
     /// Connections between nodes.
@@ -88,7 +88,7 @@ impl Kind {
 
 /// What fails. Equal values name the same stall.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Work {
+pub struct Work {
     pub kind: Kind,
     /// Completes "node 1 has failed to", and is followed by the partition if there is one.
     pub action: Cow<'static, str>,
@@ -117,7 +117,7 @@ impl Work {
 
 /// Work that has been failing for at least [`SHOWN_AFTER`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Stall {
+pub struct Stall {
     pub work: Work,
     /// The time since the first failure.
     pub age: Duration,
@@ -128,7 +128,7 @@ pub(crate) struct Stall {
 /// Records that a follower saved before it truncated them. This is no stall, but health and `why`
 /// gather it with them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct SavedTailNote {
+pub struct SavedTailNote {
     pub partition: TopicIdPartition,
     pub offsets: Range<i64>,
     pub has_committed_records: bool,
@@ -144,7 +144,7 @@ impl SavedTailNote {
 
 /// A handle to one node's stalls.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Stalls(Arc<Shared>);
+pub struct Stalls(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
@@ -270,7 +270,7 @@ impl Stalls {
 
 /// Reports the failures of one task. Dropping it ends the stall.
 #[derive(Debug)]
-pub(crate) struct StallGuard {
+pub struct StallGuard {
     stalls: Stalls,
     key: (Work, u64),
     /// Also kept here, because a full table may take the entry only later.
@@ -307,7 +307,7 @@ fn shorten(mut text: String) -> String {
     text
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Stalls {
     /// Waits on a paused clock until exactly these stalls are listed. Each text is the start of
     /// `action: cause`.

@@ -99,6 +99,13 @@ pub struct StateUsage {
     pub offsets: usize,
 }
 
+impl StateUsage {
+    #[doc(hidden)]
+    pub fn new(bytes: usize, entries: usize, offsets: usize) -> Self {
+        Self { bytes, entries, offsets }
+    }
+}
+
 /// The limit and the usage of one kind of state on one broker. Clones share them.
 #[derive(Debug, Clone)]
 pub struct StateBudget(Arc<Shared>);
@@ -188,7 +195,8 @@ impl StateBudget {
     }
 
     /// The bytes that [`admit`](Self::admit) would accept now.
-    pub(crate) fn headroom(&self, growth: Growth) -> usize {
+    #[doc(hidden)]
+    pub fn headroom(&self, growth: Growth) -> usize {
         let totals = self.0.totals.lock();
         totals.threshold(self.0.limit, growth).saturating_sub(totals.usage.bytes)
     }
@@ -294,7 +302,8 @@ impl Drop for StateAccount {
 }
 
 /// The memory that glibc's allocator uses for an allocation of `bytes`.
-pub(crate) const fn allocation_bytes(bytes: usize) -> usize {
+#[doc(hidden)]
+pub const fn allocation_bytes(bytes: usize) -> usize {
     match bytes {
         0 => 0,
         1..=24 => 32,
@@ -303,12 +312,14 @@ pub(crate) const fn allocation_bytes(bytes: usize) -> usize {
 }
 
 /// The memory of an `Arc<str>` with this text.
-pub(crate) const fn shared_text_bytes(text: &str) -> usize {
+#[doc(hidden)]
+pub const fn shared_text_bytes(text: &str) -> usize {
     allocation_bytes(2 * size_of::<usize>() + text.len())
 }
 
 /// The memory of one entry of a large `BTreeMap<K, V>`. Ascending keys fill 6 of a node's 11 slots.
-pub(crate) const fn map_entry_bytes<K, V>() -> usize {
+#[doc(hidden)]
+pub const fn map_entry_bytes<K, V>() -> usize {
     (size_of::<K>() + size_of::<V>()) * 11 / 6 + 8
 }
 

@@ -8,17 +8,17 @@
 
 use super::Metadata;
 use super::service::{Answer, KIND_COMMAND, KIND_CONTROLLER, decode_answer, encode_request};
-use crate::peer::{Lane, PeerError, PeerPool};
-use crate::replica::IsrChannel;
-use crate::stalls::Stalls;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use rookery_base::stalls::Stalls;
+use rookery_peer::{Lane, PeerError, PeerPool};
 use rookery_raft::controller::{
     AlterPartitionRequest, CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
     StampedRequest,
 };
 use rookery_raft::history::Stamp;
 use rookery_raft::ids::{MetadataOffset, NodeId};
+use rookery_replica::IsrChannel;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -61,7 +61,8 @@ impl ControllerChannel {
     }
 
     /// Where callers report requests that keep failing.
-    pub(crate) fn stalls(&self) -> &Stalls {
+    #[doc(hidden)]
+    pub fn stalls(&self) -> &Stalls {
         self.pool.stalls()
     }
 

@@ -6,7 +6,7 @@
 //! the client if they are stale.
 
 use super::Broker;
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::PartitionRegistration;
 
@@ -29,7 +29,7 @@ impl Connectivity {
 
 /// This broker's connectivity, fixed for one response.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Advertising {
+pub struct Advertising {
     me: NodeId,
     connectivity: Connectivity,
 }
@@ -60,7 +60,8 @@ impl Advertising {
 }
 
 impl Broker {
-    pub(crate) fn advertising(&self) -> Advertising {
+    #[doc(hidden)]
+    pub fn advertising(&self) -> Advertising {
         Advertising { me: self.config.node_id, connectivity: *self.connectivity.lock() }
     }
 }

@@ -19,8 +19,8 @@
 //! This affects only responses to clients, never leadership. One lock protects the tables, and is
 //! held only briefly.
 
-use crate::peer::{ClosedReason, Lane, PeerEvent};
 use parking_lot::Mutex;
+use rookery_peer::{ClosedReason, Lane, PeerEvent};
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::ids::{BrokerEpoch, IncarnationId, NodeId};
 use rookery_raft::image::{BrokerRegistration, MetadataImage};
@@ -215,7 +215,7 @@ impl MetadataPublisher for Departures {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::{Direction, PeerIdentity};
+    use rookery_peer::{Direction, PeerIdentity};
     use rookery_raft::ids::{ClusterId, DirectoryId, MetadataOffset};
     use rookery_raft::record::{Address, Formation, MetadataRecord, RegisterBroker};
     use uuid::Uuid;

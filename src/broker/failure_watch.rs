@@ -12,9 +12,9 @@
 //! events (`rookery_cluster_events_total`), so the sum over all nodes is the cluster's total.
 
 use super::{Departures, MetadataQuorum};
-use crate::gossip::{GossipEvent, Liveness};
-use crate::peer::{ClosedReason, Direction, Lane, PeerError, PeerEvent, PeerPool, ProbeOutcome};
 use parking_lot::Mutex;
+use rookery_gossip::{GossipEvent, Liveness};
+use rookery_peer::{ClosedReason, Direction, Lane, PeerError, PeerEvent, PeerPool, ProbeOutcome};
 use rookery_raft::control_runtime::until_tick;
 use rookery_raft::controller::ControllerRequest;
 use rookery_raft::controller::failure_watcher::{Evidence, FailureWatcher, FailureWatcherConfig, Verdict};

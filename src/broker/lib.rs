@@ -19,8 +19,8 @@ mod departures;
 mod failure_watch;
 mod internal_growth;
 mod lifecycle;
-pub(crate) mod links;
-pub(crate) mod log_reports;
+pub mod links;
+pub mod log_reports;
 mod metadata;
 mod producer_ids;
 mod quorum_admin;
@@ -29,7 +29,7 @@ mod service;
 pub mod topics;
 
 pub use channel::{ChannelError, ControllerChannel};
-pub(crate) use connectivity::Advertising;
+pub use connectivity::Advertising;
 pub use departures::Departures;
 pub use failure_watch::FailureWatch;
 pub use lifecycle::{BrokerHooks, BrokerState, Lifecycle, LifecycleConfig, Registration, RegistrationRefused};
@@ -41,10 +41,10 @@ pub use quorum_admin::{
 pub use quorum_lane::{KIND_QUORUM, QuorumLane, QuorumService};
 pub use service::{ControllerService, KIND_COMMAND, KIND_CONTROLLER};
 
-use crate::config::ServerConfig;
 use connectivity::Connectivity;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_base::config::ServerConfig;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::{
@@ -130,7 +130,8 @@ impl Broker {
     }
 
     /// Every new image; intermediate ones may be skipped.
-    pub(crate) fn images(&self) -> watch::Receiver<Arc<MetadataImage>> {
+    #[doc(hidden)]
+    pub fn images(&self) -> watch::Receiver<Arc<MetadataImage>> {
         self.metadata.images()
     }
 
@@ -205,7 +206,8 @@ impl Broker {
     }
 
     /// Begins to create an internal topic, or to add its missing replicas. Does not wait.
-    pub(crate) fn ensure_internal_topic(&self, topic: &topics::InternalTopic) {
+    #[doc(hidden)]
+    pub fn ensure_internal_topic(&self, topic: &topics::InternalTopic) {
         self.asked_topics.ensure_internal(topic);
     }
 }

@@ -23,9 +23,9 @@
 //! id counts as a duplicate only after both [`DUPLICATE_MIN`] and two session timeouts.
 
 use super::{ChannelError, ControllerChannel, Metadata};
-use crate::peer::{Lane, LocalIdentity};
-use crate::stalls::{Kind, Work};
 use futures_util::future::BoxFuture;
+use rookery_base::stalls::{Kind, Work};
+use rookery_peer::{Lane, LocalIdentity};
 use rookery_raft::control_runtime::{blocking, until_tick};
 use rookery_raft::controller::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, ControllerError, ControllerRequest, ControllerResponse, DiskSpace,
@@ -230,7 +230,8 @@ impl Lifecycle {
     }
 
     /// The stall that says why this broker is not registered.
-    pub(crate) fn registration_work() -> Work {
+    #[doc(hidden)]
+    pub fn registration_work() -> Work {
         Work::new(Kind::Metadata, "register with the controller")
     }
 

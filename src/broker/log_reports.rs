@@ -5,13 +5,13 @@
 //! While all partitions have one, this task sends nothing and runs no timer.
 
 use super::{ControllerChannel, Metadata, Registration};
-use crate::replica::ReplicaManager;
-use crate::stalls::{Kind, Work};
-use crate::storage::restore_marker::RestoreMarker;
+use rookery_base::stalls::{Kind, Work};
 use rookery_raft::controller::ControllerCommand;
 use rookery_raft::controller::log_election::{ElectionCommand, LogReport, REPORTS_MAX};
 use rookery_raft::ids::NodeId;
 use rookery_raft::record::FeatureLevel;
+use rookery_replica::ReplicaManager;
+use rookery_storage::restore_marker::RestoreMarker;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE_PER_REPLICA: Duration = Duration::from_micros(5);
 const PAUSE_PER_REPORT: Duration = Duration::from_micros(100);
 
-pub(crate) struct LogReporter {
+pub struct LogReporter {
     pub replicas: Arc<ReplicaManager>,
     pub metadata: Arc<dyn Metadata>,
     pub channel: ControllerChannel,
@@ -107,7 +107,7 @@ impl LogReporter {
 }
 
 /// Makes elections wait longer for this broker, until the future is dropped.
-pub(crate) async fn announce_start(channel: ControllerChannel, me: NodeId) -> Infallible {
+pub async fn announce_start(channel: ControllerChannel, me: NodeId) -> Infallible {
     loop {
         // Fails while there is no controller, and then there is no election either.
         let _ = channel.command(ControllerCommand::Election(ElectionCommand::Starting(me)), COMMAND_TIMEOUT).await;

@@ -19,18 +19,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// What the quorum runs on: tokio, and in this package's simulations its twin from a seed. Not so in the library that the binary and the integration
-/// tests have: what they drive is what ships.
-#[cfg(not(test))]
-type Runtime = rookery_raft::quorum::TokioRuntime;
-#[cfg(test)]
-type Runtime = rookery_raft::quorum::seeded_runtime::SeededRuntime;
-
 /// A voter's handle.
-pub type MetadataQuorum = rookery_raft::quorum::MetadataQuorum<Runtime>;
+pub type MetadataQuorum = rookery_raft::quorum::MetadataQuorum;
 
 /// The handle of a node that has no vote.
-pub type MetadataObserver = rookery_raft::quorum::MetadataObserver<Runtime>;
+pub type MetadataObserver = rookery_raft::quorum::MetadataObserver;
 
 /// This node's role in the quorum.
 pub enum LocalMetadata {
@@ -71,7 +64,8 @@ impl LocalMetadata {
     }
 
     /// Passes on the stamp with which the broker opened its store, as evidence of a rollback.
-    pub(crate) fn note_store(&self, incarnation: IncarnationId, directory: DirectoryId, stamp: Stamp) {
+    #[doc(hidden)]
+    pub fn note_store(&self, incarnation: IncarnationId, directory: DirectoryId, stamp: Stamp) {
         match self {
             LocalMetadata::Voter { quorum, .. } => quorum.note_store(incarnation, directory, stamp),
             LocalMetadata::Observer { observer, .. } => observer.note_store(stamp),
@@ -111,7 +105,8 @@ impl ControllerCandidates {
     }
 
     /// Sets whether this voter is registered under another address, where the leader dials it.
-    pub(crate) fn set_moved(&self, has_moved: bool) {
+    #[doc(hidden)]
+    pub fn set_moved(&self, has_moved: bool) {
         self.has_moved.store(has_moved, Ordering::Relaxed);
     }
 

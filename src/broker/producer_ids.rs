@@ -4,7 +4,7 @@
 //! producers can still start until a whole block is used up.
 
 use super::{ChannelError, ControllerChannel, Registration};
-use crate::stalls::{Kind, Work};
+use rookery_base::stalls::{Kind, Work};
 use rookery_raft::controller::{ControllerRequest, ControllerResponse};
 use std::ops::Range;
 use std::sync::Arc;

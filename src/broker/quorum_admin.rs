@@ -1,10 +1,10 @@
 //! Reports the voters' state, and forwards an operator's voter changes to the active controller.
 
 use super::{LocalMetadata, Metadata, MetadataCell, MetadataQuorum};
-use crate::peer::{Lane, PeerAddress, PeerError, PeerIdentity, PeerPool, PeerService, ProbeOutcome, ServiceFuture};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use rookery_peer::{Lane, PeerAddress, PeerError, PeerIdentity, PeerPool, PeerService, ProbeOutcome, ServiceFuture};
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
 use rookery_raft::quorum::{QuorumError, QuorumNode, Report, Standing};
 use serde::{Deserialize, Serialize};
@@ -167,7 +167,8 @@ impl QuorumAdmin {
     }
 
     /// Probes `nodes` concurrently and returns those that do not respond.
-    pub(crate) async fn unreachable(&self, nodes: Vec<NodeId>) -> Vec<NodeId> {
+    #[doc(hidden)]
+    pub async fn unreachable(&self, nodes: Vec<NodeId>) -> Vec<NodeId> {
         let probes = nodes.into_iter().map(|node| async move {
             let responded = matches!(self.pool.probe(node, ANSWER_MAX).await, ProbeOutcome::Answered { .. });
             (!responded).then_some(node)

@@ -1,10 +1,10 @@
 //! Carries quorum messages on their own lane, so that no other traffic delays a vote.
 
 use super::metadata::{LocalMetadata, MetadataCell};
-use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
 use rookery_raft::ids::NodeId;
 use rookery_raft::quorum::{QuorumNode, QuorumTransport, TransportError};
 use std::time::Duration;

@@ -6,8 +6,8 @@
 //! id could fence another broker, or change ISRs that it does not lead.
 
 use super::Metadata;
-use crate::peer::{PeerIdentity, PeerService, ServiceFuture};
 use bytes::Bytes;
+use rookery_peer::{PeerIdentity, PeerService, ServiceFuture};
 use rookery_raft::control_runtime::blocking;
 use rookery_raft::controller::{ControllerCommand, ControllerError, ControllerRequest};
 use rookery_raft::ids::MetadataOffset;

@@ -1,10 +1,10 @@
 //! Automatic topic creation, and the creation of internal topics.
 
 use super::{ChannelError, ControllerChannel};
-use crate::config::server::{GroupSettings, TopicDefaults};
-use crate::config::{ConfigError, Settings};
-use crate::stalls::{Kind, Work};
 use parking_lot::Mutex;
+use rookery_base::config::server::{GroupSettings, TopicDefaults};
+use rookery_base::config::{ConfigError, Settings};
+use rookery_base::stalls::{Kind, Work};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
@@ -22,7 +22,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// A topic that holds a coordinator's state. A broker creates it when a client first needs it.
 #[derive(Clone)]
-pub(crate) struct InternalTopic {
+#[doc(hidden)]
+pub struct InternalTopic {
     pub name: &'static str,
     pub partitions: i32,
     /// The target. A smaller cluster starts with fewer replicas and adds them as brokers join.

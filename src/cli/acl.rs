@@ -8,11 +8,11 @@ use super::exit::WrongUsage;
 use super::http::{HttpAddress, text};
 use super::output::{OutputArgument, counted, say, table};
 use super::tries::NotThere;
-use crate::client::ClientError;
-use crate::client::acls::{self, Acl, Filter, OPERATIONS};
-use crate::text::escape;
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
+use rookery_base::text::escape;
+use rookery_client::ClientError;
+use rookery_client::acls::{self, Acl, Filter, OPERATIONS};
 use rookery_raft::controller::security_control::CLUSTER_RESOURCE_NAME;
 use std::net::IpAddr;
 

@@ -6,9 +6,9 @@
 use super::client::KafkaClient;
 use super::client_properties::ClientProperties;
 use super::http::HttpAddress;
-use crate::client::Bootstrap;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use rookery_client::Bootstrap;
 use std::sync::Arc;
 
 /// Implements [`Args`] for a type that has `fn resolve(flags, &ArgMatches) -> Self`. A derived

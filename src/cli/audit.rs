@@ -3,12 +3,12 @@
 use super::exit::WrongUsage;
 use super::http::{CHANGE_MAX, HttpAddress};
 use super::output::{OutputArgument, say, table};
-use crate::admin::audit::views::{AuditPage, AuditVerification, ListedAuditEntry, VerifiedAuditLog};
-use crate::security::audit::verify_directory;
-use crate::security::secret::ClusterSecret;
-use crate::text::escape;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
+use rookery_admin::audit::views::{AuditPage, AuditVerification, ListedAuditEntry, VerifiedAuditLog};
+use rookery_base::text::escape;
+use rookery_security::audit::verify_directory;
+use rookery_security::secret::ClusterSecret;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -4,9 +4,9 @@
 use super::client_properties::ClientProperties;
 use super::output::{counted, say};
 use super::tries::{NotThere, Tries};
-use crate::client::{ClientConfig, ClientError, Cluster, Connections, Silence, configs};
 use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
+use rookery_client::{ClientConfig, ClientError, Cluster, Connections, Silence, configs};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::metadata::MetadataResponseTopic;
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use crate::client::{Bootstrap, check};
+pub use rookery_client::{Bootstrap, check};
 
 /// What this client calls itself.
 pub const CLIENT_ID: &str = "rookery-cli";

@@ -4,9 +4,9 @@
 //! and quote a name only if it has the form of a Kafka setting.
 
 use super::output::say;
-use crate::client::{Assignor, Bootstrap, ClientSecurity, IsolationLevel};
-use crate::config::jvm::{JvmProperties, names_truststore};
-use crate::config::{Settings, Source, jaas, properties, providers, read_text, unenforced};
+use rookery_base::config::jvm::{JvmProperties, names_truststore};
+use rookery_base::config::{Settings, Source, jaas, properties, providers, read_text, unenforced};
+use rookery_client::{Assignor, Bootstrap, ClientSecurity, IsolationLevel};
 use rookery_protocol::compression::Compression;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,11 +6,11 @@ use super::output::{OutputArgument, table};
 use super::quorum_rebuild::{self, RebuildArguments};
 use super::quorum_recover::{self, QuorumRecoverArguments};
 use super::upgrade::{self, FinalizeArguments};
-use crate::admin::why::{REGAIN_MAJORITY, regain_vote};
-use crate::admin::{UpgradeState, VoterToAdd, VoterToRemove};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use comfy_table::Table;
+use rookery_admin::why::{REGAIN_MAJORITY, regain_vote};
+use rookery_admin::{UpgradeState, VoterToAdd, VoterToRemove};
 use serde_json::{Value, json};
 use std::time::Duration;
 

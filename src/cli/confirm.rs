@@ -5,9 +5,9 @@
 //! leaves standard input unread.
 
 use super::output::say;
-use crate::text::escape;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use rookery_base::text::escape;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 

@@ -7,10 +7,10 @@
 use super::ClusterAddress;
 use super::client::CLIENT_ID;
 use super::http::{HttpAddress, Refusal, is_loopback};
-use crate::client::tunnel::Tunnel;
-use crate::client::{ClientError, check, configs};
-use crate::config::listeners::HostPort;
 use anyhow::{Context, Result, bail, ensure};
+use rookery_base::config::listeners::HostPort;
+use rookery_client::tunnel::Tunnel;
+use rookery_client::{ClientError, check, configs};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{DescribeConfigsRequest, MetadataRequest};
 use rookery_raft::ids::NodeId;

@@ -1,12 +1,12 @@
 //! Derives the Kafka address and the HTTP address from each other, so that a command that uses
 //! both reaches the same cluster whichever of the two is given.
 
-use crate::cli::HTTP_VARIABLE;
-use crate::cli::address::{ClusterAddress, args_from_flags, is_flag};
-use crate::cli::http::{HttpAddress, checked_url, rows, segment, text};
-use crate::client::address;
+use crate::HTTP_VARIABLE;
+use crate::address::{ClusterAddress, args_from_flags, is_flag};
+use crate::http::{HttpAddress, checked_url, rows, segment, text};
 use anyhow::{Result, anyhow};
 use clap::{ArgMatches, Args};
+use rookery_client::address;
 
 #[derive(Args)]
 struct DualFlags {

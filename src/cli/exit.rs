@@ -4,8 +4,8 @@
 
 use super::http::Refusal;
 use super::tries::{GaveUp, NotThere};
-use crate::client::ClientError;
-use crate::config::ConfigError;
+use rookery_base::config::ConfigError;
+use rookery_client::ClientError;
 use rookery_protocol::error::ErrorCode;
 use ureq::http::StatusCode;
 
@@ -79,8 +79,8 @@ impl Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::check;
     use anyhow::Context;
+    use rookery_client::check;
 
     #[test]
     fn an_error_keeps_its_code_behind_what_is_said_about_it() {

@@ -3,10 +3,10 @@
 use super::exit::{Failure, WrongUsage};
 use super::http::{HttpAddress, rows, text};
 use super::output::{OutputArgument, say, table};
-use crate::admin::{ClusterHealth, HealthStatus};
-use crate::text::escape;
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
+use rookery_admin::{ClusterHealth, HealthStatus};
+use rookery_base::text::escape;
 
 /// Check whether a node is ready or, with --cluster, whether the cluster is healthy
 #[derive(Args)]

@@ -5,24 +5,24 @@ mod tunnel;
 
 use super::address::{ClusterAddress, DiscoveryFlags, args_from_flags, is_flag};
 use super::discovery;
-use crate::admin::parse_rfc3339;
-use crate::client::tunnel::Tunnel;
-use crate::client::{ClientSecurity, now_ms};
-use crate::config::listeners::HostPort;
-use crate::security::tunnel::TunnelRequest;
-use crate::text::escape;
 use agent::agent;
 use anyhow::{Context, Result};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use rookery_admin::parse_rfc3339;
+use rookery_base::config::listeners::HostPort;
+use rookery_base::text::escape;
+use rookery_client::tunnel::Tunnel;
+use rookery_client::{ClientSecurity, now_ms};
+use rookery_security::tunnel::TunnelRequest;
 use serde_json::Value;
 use std::fmt;
 use std::sync::OnceLock;
 use std::time::Duration;
 use ureq::http::{StatusCode, Uri};
 
-pub use crate::admin::segment;
 pub use agent::is_loopback;
+pub use rookery_admin::segment;
 
 /// A node that hangs still accepts connections.
 pub const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -144,7 +144,7 @@ impl HttpAddress {
     pub fn of(listener: &HostPort, is_https: bool, security: &ClientSecurity) -> Self {
         let is_any = ["", "0.0.0.0", "::"].contains(&listener.host.as_str());
         let host = if is_any { "127.0.0.1" } else { &listener.host };
-        Self::new(&format!("{}://{}", scheme(is_https), crate::client::address(host, listener.port)), security)
+        Self::new(&format!("{}://{}", scheme(is_https), rookery_client::address(host, listener.port)), security)
     }
 
     /// The same port on another machine, where other nodes of the cluster mostly have their admin API.

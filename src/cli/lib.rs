@@ -55,13 +55,14 @@ mod upgrade;
 mod user;
 mod why;
 
+pub use server::{NodeRunner, NodeStart};
+
 use address::ClusterAddress;
 use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
 Run `rookery help COMMAND` for details and examples. Use --output json for machine-readable results.
@@ -147,20 +148,11 @@ const HTTP_VARIABLE: &str = "ROOKERY_HTTP";
 const DEFAULT_CONFIG_VARIABLE: &str = "ROOKERY_DEFAULT_CONFIG";
 const CONFIG_VARIABLE: &str = "ROOKERY_COMMAND_CONFIG";
 
-/// Parse the arguments of this process and do what they say.
-pub fn run() -> ExitCode {
-    ExitCode::from(execute())
-}
-
-/// Like [`run`], and ends the process in a way that is safe while storage threads still run.
-pub fn run_and_exit() -> ! {
-    crate::storage::exit_process(execute())
-}
-
-fn execute() -> u8 {
+/// Runs the command in the arguments of this process, and returns its exit code.
+pub fn execute(node: &dyn NodeRunner) -> u8 {
     let arguments = Arguments::parse();
     let result = match arguments.command {
-        Command::Server(arguments) => server::run(arguments),
+        Command::Server(arguments) => server::run(arguments, node),
         Command::Topic(arguments) => block_on(topic::run(arguments)),
         Command::Produce(arguments) => block_on(produce::run(arguments)),
         Command::Consume(arguments) => block_on(consume::run(arguments)),

@@ -1,9 +1,9 @@
 //! Splits the input of `rookery produce` into lines of bytes, and parses its separator flags.
 
-use crate::encoding::{bom_length, is_partial_bom};
 use anyhow::{Result, ensure};
 use bytes::{Buf, Bytes, BytesMut};
 use memchr::{memchr, memchr2, memmem};
+use rookery_base::encoding::{bom_length, is_partial_bom};
 use std::str::FromStr;
 
 /// The bytes that a separator flag stands for.

@@ -1,11 +1,11 @@
 //! Connects a command to peer ports, for repairs that cannot use the Kafka or HTTP listeners.
 
 use super::exit::WrongUsage;
-use crate::peer::{AddressBook, LocalIdentity, PeerConfig, PeerEvents, PeerIdentity, PeerPool, PeerSecurity};
-use crate::security::PeerMode;
-use crate::security::secret::ClusterSecret;
 use anyhow::Result;
+use rookery_peer::{AddressBook, LocalIdentity, PeerConfig, PeerEvents, PeerIdentity, PeerPool, PeerSecurity};
 use rookery_raft::ids::{BrokerEpoch, DirectoryId, IncarnationId, NodeId};
+use rookery_security::PeerMode;
+use rookery_security::secret::ClusterSecret;
 use std::path::Path;
 use std::sync::Arc;
 

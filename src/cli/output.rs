@@ -6,11 +6,11 @@
 //! Every line is escaped ([`escape`]). Newlines in a result are its layout, so values are escaped
 //! before they are laid out; `http::text` does that for values from the admin API.
 
-use crate::config::ConfigError;
-use crate::text::escape;
 use clap::{Args, ValueEnum};
 use comfy_table::Table;
 use indicatif::{ProgressBar, ProgressStyle};
+use rookery_base::config::ConfigError;
+use rookery_base::text::escape;
 use serde::Serialize;
 use std::fmt::Display;
 use std::future::pending;

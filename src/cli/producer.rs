@@ -6,9 +6,9 @@
 
 use super::client::{KafkaClient, check, partition_index};
 use super::tries::GaveUp;
-use crate::client::{ClientError, now_ms, partition_of_key};
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use rookery_client::{ClientError, now_ms, partition_of_key};
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatchBuilder, RecordHeader};
 use rookery_protocol::compression::Compression;
 use rookery_protocol::error::ErrorCode;

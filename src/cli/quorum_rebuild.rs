@@ -1,10 +1,10 @@
 //! `rookery quorum rebuild`: works on the data directory of a stopped node, not through its API.
 
 use super::output::OutputArgument;
-use crate::storage::quorum_rebuild::{Rebuilt, rebuild};
 use anyhow::{Result, anyhow};
 use clap::Args;
 use rookery_raft::ids::NodeId;
+use rookery_storage::quorum_rebuild::{Rebuilt, rebuild};
 use serde_json::json;
 use std::path::PathBuf;
 

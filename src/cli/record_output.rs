@@ -3,8 +3,8 @@
 use super::lines::Separator;
 use super::record_encoding::{Encoding, Encodings};
 use super::record_json;
-use crate::text::{escape, escape_bytes};
 use bytes::Bytes;
+use rookery_base::text::{escape, escape_bytes};
 use rookery_protocol::batch::Record;
 use rookery_raft::ids::TopicPartition;
 use std::str::FromStr;

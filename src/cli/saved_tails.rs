@@ -3,14 +3,14 @@
 use super::output::{OutputArgument, Results, counted, say, table};
 use super::record_encoding::Encodings;
 use super::record_json;
-use crate::client::{IsolationLevel, now_ms};
-use crate::storage::saved_tails::format::TailReader;
-use crate::storage::saved_tails::{DIRECTORY, SavedTails};
-use crate::text::escape;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use rookery_base::text::escape;
+use rookery_client::{IsolationLevel, now_ms};
 use rookery_protocol::batch::{RecordBatch, TransactionMarker};
+use rookery_storage::saved_tails::format::TailReader;
+use rookery_storage::saved_tails::{DIRECTORY, SavedTails};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
@@ -163,9 +163,9 @@ impl Outcomes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::testing::{P, batch, transactional_batch};
-    use crate::storage::saved_tails::format::{END, TailHeader, put_frame};
     use rookery_raft::ids::LeaderEpoch;
+    use rookery_replica::testing::{P, batch, transactional_batch};
+    use rookery_storage::saved_tails::format::{END, TailHeader, put_frame};
 
     #[test]
     fn an_export_skips_deleted_records_markers_and_transactions_that_did_not_commit() {

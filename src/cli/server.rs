@@ -2,23 +2,46 @@
 
 use super::exit::WrongUsage;
 use super::output::Results;
-use crate::config::listeners::HostPort;
-use crate::config::sources::variable_of;
-use crate::config::{ServerConfig, Settings, Source, definitions, memory};
-use crate::security::Security;
-use crate::server::{Node, data_runtime};
-use crate::storage::{allocator, open_files};
-use crate::telemetry::{self, LogFormat};
 use clap::Args;
+use futures_util::future::LocalBoxFuture;
+use metrics_exporter_prometheus::PrometheusHandle;
+use rookery_base::config::listeners::HostPort;
+use rookery_base::config::sources::variable_of;
+use rookery_base::config::{ServerConfig, Settings, Source, definitions, memory};
+use rookery_base::telemetry::{self, LogFormat};
 use rookery_raft::image::config_def::Effect;
+use rookery_security::Security;
+use rookery_storage::{allocator, open_files};
 use sd_notify::NotifyState;
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, oneshot};
+
+/// Runs a node. The root crate implements it, so that the commands do not depend on the server.
+pub trait NodeRunner {
+    /// Builds the runtime for requests and replication.
+    fn data_runtime(&self) -> std::io::Result<Runtime>;
+    /// Runs the node on `runtime` until it stops or fails.
+    fn run(&self, runtime: &Runtime, start: NodeStart) -> anyhow::Result<()>;
+}
+
+/// What `rookery server` prepares for a node.
+pub struct NodeStart {
+    pub config: ServerConfig,
+    pub security: Arc<Security>,
+    /// The runtime of the quorum and of gossip.
+    pub control: Handle,
+    pub prometheus: PrometheusHandle,
+    /// Resolves when the node should shut down.
+    pub stop: LocalBoxFuture<'static, ()>,
+    /// Called once the listeners are bound.
+    pub on_bound: fn(),
+}
 
 /// Settings come from flags, `--set NAME=VALUE`, environment variables, the config file or
 /// defaults.
@@ -87,11 +110,11 @@ impl ServerArguments {
 }
 
 /// Run a node until it is told to stop.
-pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
+pub fn run(arguments: ServerArguments, node: &dyn NodeRunner) -> anyhow::Result<()> {
     if arguments.help_settings {
         return print_settings();
     }
-    let runtime = data_runtime::build()?;
+    let runtime = node.data_runtime()?;
     let reload = Arc::new(Notify::new());
     // First, because reading the settings may wait for a name server.
     let stop = {
@@ -144,13 +167,14 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     let control = rookery_raft::control_runtime::build()?;
     // Waiting for the quorum would make `systemctl start` time out on the first node of a cluster.
     let on_bound = || notify_systemd(NotifyState::Ready);
-    let ended =
-        runtime.block_on(Node::run_with(config, security, control.handle().clone(), prometheus, stop, on_bound));
+    let start =
+        NodeStart { config, security, control: control.handle().clone(), prometheus, stop: Box::pin(stop), on_bound };
+    let ended = node.run(&runtime, start);
     // A commit that hangs in the kernel must not hold the process.
     for runtime in [control, runtime] {
         runtime.shutdown_timeout(Duration::from_secs(1));
     }
-    Ok(ended?)
+    ended
 }
 
 /// Does nothing unless `NOTIFY_SOCKET` is set.
@@ -190,7 +214,7 @@ fn told_to_stop() -> impl Future<Output = ()> {
                 Some(told) => drop(told.send(())),
                 None => {
                     tracing::warn!("received a second stop signal: exiting immediately without a controlled shutdown");
-                    crate::storage::exit_process(1);
+                    rookery_storage::exit_process(1);
                 }
             }
         }

@@ -1,8 +1,8 @@
 //! Trying again: for how long, and what the person who waits is told meanwhile.
 
 use super::output::say;
-use crate::client::ClientError;
 use anyhow::Result;
+use rookery_client::ClientError;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

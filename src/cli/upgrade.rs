@@ -4,10 +4,10 @@ use super::confirm::{Confirm, abridged};
 use super::exit::Failure;
 use super::http::{CHANGE_MAX, HttpAddress};
 use super::output::{OutputArgument, say};
-use crate::admin::security::status::SecurityStatus;
-use crate::admin::{UpgradeState, UpgradeStatus};
 use anyhow::{Result, bail};
 use clap::Args;
+use rookery_admin::security::status::SecurityStatus;
+use rookery_admin::{UpgradeState, UpgradeStatus};
 use serde_json::json;
 
 /// Switch to the new version's formats once every node runs it; this cannot be undone

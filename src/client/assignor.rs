@@ -6,29 +6,29 @@ use std::collections::BTreeMap;
 
 /// A `partition.assignment.strategy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Assignor {
+pub enum Assignor {
     Range,
     RoundRobin,
 }
 
 impl Assignor {
-    pub(crate) const ALL: [Self; 2] = [Self::Range, Self::RoundRobin];
+    pub const ALL: [Self; 2] = [Self::Range, Self::RoundRobin];
 
     /// The protocol name in JoinGroup.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Range => "range",
             Self::RoundRobin => "roundrobin",
         }
     }
 
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
 
     /// Gives each partition to one subscriber of its topic. `subscriptions` and the result have one
     /// entry per member, in the same order.
-    pub(crate) fn assign(
+    pub fn assign(
         self,
         subscriptions: &[Vec<SmolStr>],
         partition_counts: &BTreeMap<SmolStr, usize>,

@@ -3,9 +3,9 @@
 
 use super::ClientError;
 use super::security::{Lookup, basic_authorization};
-use crate::secret::Secret;
-use crate::security::tls::ClientTls;
 use parking_lot::Mutex;
+use rookery_base::secret::Secret;
+use rookery_security::tls::ClientTls;
 use serde::Deserialize;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -14,14 +14,14 @@ const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
-pub(crate) enum TokenSource {
+pub enum TokenSource {
     /// Read for every login, so that another program can renew it.
     File(PathBuf),
     Endpoint(Endpoint),
 }
 
 #[derive(Debug)]
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     url: String,
     authorization: Secret,
     scope: Option<String>,

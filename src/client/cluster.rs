@@ -55,7 +55,8 @@ impl Cluster {
         Self::over(bootstrap, Connections::new(config))
     }
 
-    pub(crate) fn over(bootstrap: Bootstrap, connections: Connections) -> Self {
+    #[doc(hidden)]
+    pub fn over(bootstrap: Bootstrap, connections: Connections) -> Self {
         Self { bootstrap, brokers: BTreeMap::new(), connections }
     }
 

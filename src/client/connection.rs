@@ -3,12 +3,12 @@
 use super::sasl::{RoundTrip, SaslSession};
 use super::stream::{self, CONNECT_MAX, Stream};
 use super::{ClientError, ClientSecurity};
-use crate::security::tunnel::{TunnelRequest, TunnelResponse};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use rookery_protocol::codec::Segments;
 use rookery_protocol::messages::header::read_response;
 use rookery_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Request, request_frame};
+use rookery_security::tunnel::{TunnelRequest, TunnelResponse};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -65,7 +65,8 @@ impl Connection<TcpStream> {
 impl Connection<Stream> {
     /// Connects, requests the broker's API versions and authenticates. The command line, the load
     /// tool and the HTTP API make all their connections here.
-    pub(crate) async fn connect(
+    #[doc(hidden)]
+    pub async fn connect(
         address: &str,
         client_id: &'static str,
         security: &ClientSecurity,
@@ -88,7 +89,8 @@ impl Connection<Stream> {
     }
 
     /// For a caller of [`Self::into_parts`], which must then re-authenticate by itself.
-    pub(crate) fn take_sasl(&mut self) -> Option<SaslSession> {
+    #[doc(hidden)]
+    pub fn take_sasl(&mut self) -> Option<SaslSession> {
         self.sasl.take()
     }
 }
@@ -192,7 +194,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RoundTrip for Framed<'_, S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::mock::{buffered_stream, respond};
+    use crate::mock::{buffered_stream, respond};
     use rookery_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
     use tokio::io::DuplexStream;
     use tokio::task::coop::{consume_budget, has_budget_remaining};

@@ -54,11 +54,13 @@ impl Connections {
         Self::secured(config, ClientSecurity::default())
     }
 
-    pub(crate) fn secured(config: ClientConfig, security: ClientSecurity) -> Self {
+    #[doc(hidden)]
+    pub fn secured(config: ClientConfig, security: ClientSecurity) -> Self {
         Self { config, security, relay: None, places: Mutex::default() }
     }
 
-    pub(crate) fn relayed(config: ClientConfig, relay: Box<dyn Relay>) -> Self {
+    #[doc(hidden)]
+    pub fn relayed(config: ClientConfig, relay: Box<dyn Relay>) -> Self {
         Self { relay: Some(relay), ..Self::new(config) }
     }
 
@@ -122,7 +124,7 @@ impl Connections {
 }
 
 /// [`Connections::ask_one_of`], with a pool for each address.
-pub(crate) async fn ask_in_turn<R: Request>(
+pub async fn ask_in_turn<R: Request>(
     brokers: &[(&Connections, &str)],
     request: &R,
 ) -> Result<R::Response, ClientError> {

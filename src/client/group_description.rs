@@ -52,7 +52,8 @@ pub struct GroupDescription {
 
 impl Connections {
     /// Describes those of the groups that exist, in no particular order.
-    pub(crate) async fn describe_groups(
+    #[doc(hidden)]
+    pub async fn describe_groups(
         &self,
         coordinator: &str,
         mut ids: Vec<SmolStr>,

@@ -56,7 +56,7 @@ pub fn skip_invisible(fetched: PartitionData) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::unpack_fetched;
+    use crate::unpack_fetched;
     use bytes::Bytes;
     use rookery_protocol::batch::RecordBatchBuilder;
 

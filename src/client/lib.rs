@@ -22,44 +22,46 @@
 //!
 //! The client never prints and never retries; the caller decides both.
 
-pub(crate) mod acls;
+pub mod acls;
 mod assignor;
 mod bearer;
 mod cluster;
 pub mod configs;
 mod connection;
 mod connections;
+pub mod envelope;
 mod error;
-pub(crate) mod group_description;
-pub(crate) mod groups;
+pub mod group_description;
+pub mod groups;
 mod isolation;
-#[cfg(test)]
-pub(crate) mod mock;
-pub(crate) mod offset_reset;
+#[cfg(any(test, feature = "testing"))]
+pub mod mock;
+pub mod offset_reset;
 mod partition;
 mod partitioner;
-pub(crate) mod quotas;
+pub mod quotas;
+pub mod reassignment;
 mod relay;
-pub(crate) mod sasl;
+pub mod sasl;
 mod security;
-pub(crate) mod share_groups;
+pub mod share_groups;
 mod stream;
-pub(crate) mod tunnel;
-pub(crate) mod users;
+pub mod tunnel;
+pub mod users;
 
-pub(crate) use assignor::Assignor;
+pub use assignor::Assignor;
 pub use cluster::{Bootstrap, Cluster};
 pub use connection::{Connection, FRAME_BYTES_MAX, Offered};
-pub(crate) use connections::ask_in_turn;
+pub use connections::ask_in_turn;
 pub use connections::{ClientConfig, Connections, Silence};
 pub use error::{ClientError, check};
-pub(crate) use isolation::{BatchFilter, IsolationLevel, skip_invisible};
+pub use isolation::{BatchFilter, IsolationLevel, skip_invisible};
 pub use partition::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, Unpacked, now_ms, unpack};
-pub(crate) use partition::{size_in_memory, unpack_fetched};
+pub use partition::{size_in_memory, unpack_fetched};
 pub use partitioner::partition_of_key;
 pub(crate) use relay::Relay;
-pub(crate) use security::ClientSecurity;
-pub(crate) use stream::Stream;
+pub use security::ClientSecurity;
+pub use stream::Stream;
 
 /// `HOST:PORT`; an IPv6 address gets its brackets.
 pub fn address(host: &str, port: impl std::fmt::Display) -> String {

@@ -1,4 +1,5 @@
 //! The broker's end of a connection, for tests of code that uses the client.
+#![allow(clippy::unwrap_used, reason = "only tests call it")]
 
 use super::Stream;
 use rookery_protocol::messages::api_versions::ApiVersion;
@@ -9,13 +10,13 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter, D
 
 /// An in-memory stream that, like TLS, holds writes back until a flush; and its other end.
 /// It carries a few bytes at a time, so every frame arrives in pieces.
-pub(crate) fn buffered_stream() -> (Stream, DuplexStream) {
+pub fn buffered_stream() -> (Stream, DuplexStream) {
     let (client, broker) = duplex(3);
     (Box::new(BufWriter::new(client)), broker)
 }
 
 /// Reads one request and writes its response. `handler` gets every API except ApiVersions.
-pub(crate) async fn respond(
+pub async fn respond(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     handler: impl FnOnce(ApiKey) -> ResponseKind,
 ) -> io::Result<()> {

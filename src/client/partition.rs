@@ -34,7 +34,8 @@ impl Connections {
     }
 
     /// Appends one batch. `acks` is -1 or 1, because the call waits for the response.
-    pub(crate) async fn produce_with_acks(
+    #[doc(hidden)]
+    pub async fn produce_with_acks(
         &self,
         leader: &str,
         topic: &str,
@@ -70,7 +71,8 @@ impl Connections {
     }
 
     /// Under `read_committed`, the partition ends at its last stable offset.
-    pub(crate) async fn list_offset_with_isolation(
+    #[doc(hidden)]
+    pub async fn list_offset_with_isolation(
         &self,
         leader: &str,
         topic: &str,
@@ -82,7 +84,8 @@ impl Connections {
     }
 
     /// The same for several partitions of one leader. The result has an offset for each of them.
-    pub(crate) async fn list_offsets(
+    #[doc(hidden)]
+    pub async fn list_offsets(
         &self,
         leader: &str,
         topic: &str,
@@ -136,7 +139,7 @@ pub fn unpack(batches: Bytes, offset: i64, records_max: usize, bytes_max: usize)
 }
 
 /// Like [`unpack`], but skips the aborted transactions that the response lists.
-pub(crate) fn unpack_fetched(
+pub fn unpack_fetched(
     fetched: PartitionData,
     offset: i64,
     records_max: usize,
@@ -177,7 +180,7 @@ pub(crate) fn unpack_fetched(
     Ok(unpacked)
 }
 
-pub(crate) fn size_in_memory(record: &Record) -> usize {
+pub fn size_in_memory(record: &Record) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let headers = record.headers.iter().map(|h| size_of::<RecordHeader>() + h.key.len() + length(&h.value));
     size_of::<Record>() + length(&record.key) + length(&record.value) + headers.sum::<usize>()

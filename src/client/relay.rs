@@ -9,7 +9,7 @@ use rookery_protocol::messages::{ApiVersionsRequest, Request, request_frame};
 use std::sync::OnceLock;
 
 /// Carries frames to one broker.
-pub(crate) trait Relay: Send + Sync {
+pub trait Relay: Send + Sync {
     /// Takes a request with its length prefix, and returns the response without one.
     fn exchange(&self, frame: Segments) -> BoxFuture<'_, Result<Bytes, ClientError>>;
 

@@ -2,11 +2,11 @@
 
 use super::security::Login;
 use super::{ClientError, check};
-use crate::security::sasl::client::ClientExchange;
 use bytes::Bytes;
 use rookery_protocol::codec::Segments;
 use rookery_protocol::messages::header::read_response;
 use rookery_protocol::messages::{Request, SaslAuthenticateRequest, SaslHandshakeRequest, request_frame};
+use rookery_security::sasl::client::ClientExchange;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,19 +14,20 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
 /// Marks the responses to SASL requests among pipelined ones.
-pub(crate) const SASL_CORRELATION_ID: i32 = -1;
+pub const SASL_CORRELATION_ID: i32 = -1;
 /// Of both SASL APIs: the first version with framed tokens and a session lifetime.
 const VERSION: i16 = 1;
 /// A re-authentication waits behind pipelined requests and throttling.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends a request frame and returns its response, without the length prefix.
-pub(crate) trait RoundTrip {
+pub trait RoundTrip {
+    #[allow(async_fn_in_trait, reason = "each caller knows the implementation")]
     async fn round_trip(&mut self, frame: Segments) -> io::Result<Bytes>;
 }
 
 /// The SASL state of one connection.
-pub(crate) struct SaslSession {
+pub struct SaslSession {
     login: Arc<Login>,
     address: String,
     client_id: &'static str,

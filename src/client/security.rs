@@ -4,12 +4,12 @@
 
 use super::ClientError;
 use super::bearer::TokenSource;
-use crate::secret::Secret;
-use crate::security::sasl::client::ClientCredentials;
-use crate::security::sasl::{Mechanism, jaas};
-use crate::security::tls::ClientTls;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use rookery_base::secret::Secret;
+use rookery_security::sasl::client::ClientCredentials;
+use rookery_security::sasl::{Mechanism, jaas};
+use rookery_security::tls::ClientTls;
 use std::sync::Arc;
 
 /// Looks up a property by name.
@@ -17,14 +17,14 @@ pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The default is `security.protocol=PLAINTEXT`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ClientSecurity {
+pub struct ClientSecurity {
     pub tls: Option<ClientTls>,
     pub login: Option<Arc<Login>>,
 }
 
 /// What a client authenticates with.
 #[derive(Debug)]
-pub(crate) enum Login {
+pub enum Login {
     Password { mechanism: Mechanism, user: String, password: Secret },
     DelegationToken { mechanism: Mechanism, id: String, hmac: Secret },
     Bearer(Box<TokenSource>),

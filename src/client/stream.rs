@@ -4,7 +4,7 @@
 //! buffer until they are flushed, and the socket is out of reach.
 
 use super::ClientError;
-use crate::security::tls::ClientTls;
+use rookery_security::tls::ClientTls;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,10 +17,10 @@ pub(super) const CONNECT_MAX: Duration = Duration::from_secs(3);
 const RESOLVE_MAX: Duration = Duration::from_secs(5);
 
 /// A stream to a broker, over any transport.
-pub(crate) type Stream = Box<dyn Transport>;
+pub type Stream = Box<dyn Transport>;
 
 /// What a [`Stream`] needs of its transport.
-pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
+pub trait Transport: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Transport for T {}
 

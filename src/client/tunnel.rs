@@ -1,7 +1,7 @@
 //! A blocking client for HTTP requests over a Kafka connection (`security/tunnel.rs`).
 
 use super::{ClientError, ClientSecurity, Connection, Stream};
-use crate::security::tunnel::{TunnelRequest, TunnelResponse};
+use rookery_security::tunnel::{TunnelRequest, TunnelResponse};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ struct Call {
 /// One connection, which reopens on demand. It has its own thread, because a caller may be inside
 /// a runtime.
 #[derive(Clone)]
-pub(crate) struct Tunnel(mpsc::Sender<Call>);
+pub struct Tunnel(mpsc::Sender<Call>);
 
 impl Tunnel {
     pub fn new(address: String, client_id: &'static str, security: ClientSecurity) -> std::io::Result<Self> {

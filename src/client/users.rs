@@ -5,8 +5,7 @@
 //! can be repeated after a failure between the two.
 
 use super::{ClientError, check};
-use crate::secret::Secret;
-use crate::security::sasl::scram::{ITERATIONS_MIN, random_salt, salted_password};
+use rookery_base::secret::Secret;
 use rookery_protocol::messages::alter_user_scram_credentials::{ScramCredentialDeletion, ScramCredentialUpsertion};
 use rookery_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, DescribeUserScramCredentialsRequest,
@@ -14,6 +13,7 @@ use rookery_protocol::messages::{
 };
 use rookery_raft::controller::security_control::SCRAM_ITERATIONS;
 use rookery_raft::record::ScramMechanism;
+use rookery_security::sasl::scram::{ITERATIONS_MIN, random_salt, salted_password};
 use std::collections::BTreeMap;
 
 /// SCRAM-SHA-512, which generated client configs use, is first: it survives an interrupted change.

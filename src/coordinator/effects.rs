@@ -13,13 +13,13 @@ use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 /// The event that delivers an effect's result.
-pub(crate) type Completion<S> = Box<dyn FnOnce(&mut S, Now, &mut ShardOutput<S>) + Send>;
+pub type Completion<S> = Box<dyn FnOnce(&mut S, Now, &mut ShardOutput<S>) + Send>;
 
 /// Work for a blocking thread.
-pub(crate) type Computation<S> = Box<dyn FnOnce() -> Completion<S> + Send>;
+pub type Computation<S> = Box<dyn FnOnce() -> Completion<S> + Send>;
 
 /// An effect that has not started.
-pub(crate) enum Effect<S: CoordinatorShard> {
+pub enum Effect<S: CoordinatorShard> {
     Compute(Computation<S>),
     Io(BoxFuture<'static, Completion<S>>),
 }

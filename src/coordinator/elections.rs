@@ -21,11 +21,11 @@
 //! coordinator, and a topic that the log names and the image lacks has been deleted.
 
 use super::{CoordinatorRuntime, CoordinatorShard, ReplicaLog};
-use crate::replica::ReplicaManager;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::topic_configs::TopicConfigs;
+use rookery_replica::ReplicaManager;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

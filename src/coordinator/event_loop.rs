@@ -41,9 +41,9 @@ use super::{
     Answer, Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, LiveKeys, Now, Output, RequestId,
     encode_batch,
 };
-use crate::memory::{Held, Pool};
-use crate::planted::planted;
 use bytes::Bytes;
+use rookery_base::memory::{Held, Pool};
+use rookery_base::planted::planted;
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -86,13 +86,15 @@ mod live_keys;
 mod loads;
 mod log;
 mod memory_log;
+#[cfg(test)]
+mod mutations;
 mod pending_writes;
 mod replica_log;
 mod runtime;
 mod shard;
 mod timers;
-pub(crate) mod transaction;
-pub(crate) mod wall_clock;
+pub mod transaction;
+pub mod wall_clock;
 
 pub use batch::{DecodedBatch, decode_batches, encode_batch};
 pub use effects::Effects;
@@ -107,8 +109,8 @@ pub use live_keys::{LiveKeys, RewriteLimits};
 pub use log::{AppendError, Appended, CoordinatorLog, LogBounds, ReadError};
 pub use memory_log::MemoryLog;
 pub use replica_log::ReplicaLog;
-#[cfg(test)]
-pub(crate) use runtime::REWRITE_EAGERLY;
+#[cfg(any(test, feature = "testing"))]
+pub use runtime::REWRITE_EAGERLY;
 pub use runtime::{CoordinatorRuntime, RuntimeConfig};
 pub use shard::{
     Answer, CoordinatorRecord, CoordinatorShard, DecodeError, Now, Output, RequestId, ShardFactory, ShardOutput,

@@ -30,9 +30,9 @@
 use super::CoordinatorRecord;
 use super::batch::{BatchKind, LogBatch};
 use super::pending_writes::{PendingWrite, PendingWrites};
-use crate::planted::planted;
-use crate::state_budget::{allocation_bytes, map_entry_bytes};
 use bytes::Bytes;
+use rookery_base::planted::planted;
+use rookery_base::state_budget::{allocation_bytes, map_entry_bytes};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

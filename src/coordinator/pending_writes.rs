@@ -8,8 +8,8 @@
 //! - `by_producer` indexes exactly the entries of `by_key`; neither holds an empty collection.
 //! - `bytes` is the sum of the entries' sizes.
 
-use crate::planted::planted;
-use crate::state_budget::{allocation_bytes, map_entry_bytes};
+use rookery_base::planted::planted;
+use rookery_base::state_budget::{allocation_bytes, map_entry_bytes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 

@@ -5,12 +5,12 @@
 
 use super::event_loop::DirectAppendError;
 use super::log::{AppendError, Appended, CoordinatorLog, LogBounds, ReadError};
-use crate::replica::{AppendRequest, Partition, ReplicaError, ReplicaManager, RequiredAcks};
-use crate::storage::{self, AppendOrigin, CheckedAppendError, ReadLimit, StorageError, TransactionCheck};
 use bytes::Bytes;
 use rookery_protocol::batch::TimestampType;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
+use rookery_replica::{AppendRequest, Partition, ReplicaError, ReplicaManager, RequiredAcks};
+use rookery_storage::{self as storage, AppendOrigin, CheckedAppendError, ReadLimit, StorageError, TransactionCheck};
 use std::sync::Arc;
 use tokio::sync::watch;
 

@@ -25,10 +25,10 @@ use super::loads::Loads;
 use super::{
     Access, CoordinatorError, CoordinatorLog, CoordinatorShard, EventLoop, LoopLimits, Now, ShardFactory, ShardOutput,
 };
-use crate::memory::Pool;
-use crate::stalls::Stalls;
 use parking_lot::Mutex;
 use partition_task::PartitionTask;
+use rookery_base::memory::Pool;
+use rookery_base::stalls::Stalls;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_raft::image::MetadataImage;
@@ -43,10 +43,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 thread_local! {
     /// Makes new runtimes on this thread rewrite their logs within the seconds of a simulation.
-    pub(crate) static REWRITE_EAGERLY: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+    pub static REWRITE_EAGERLY: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
 /// How the tasks run.
@@ -85,14 +85,14 @@ impl RuntimeConfig {
 
     /// How long a record stays in the log for its readers: five minutes by default.
     fn reader_grace(&self) -> Duration {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if REWRITE_EAGERLY.get() {
             return Duration::ZERO;
         }
         self.rewrite_interval.saturating_mul(10)
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     fn rewriting_eagerly(mut self) -> Self {
         self.rewrite_interval = Duration::from_millis(150);
         self.limits.rewrite.records_min = 10;
@@ -151,7 +151,7 @@ pub struct CoordinatorRuntime<S: CoordinatorShard, L> {
 impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
     /// Leads nothing yet.
     pub fn new(factory: impl ShardFactory<S>, config: RuntimeConfig) -> Self {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         let config = if REWRITE_EAGERLY.get() { config.rewriting_eagerly() } else { config };
         Self {
             factory: Arc::new(factory),

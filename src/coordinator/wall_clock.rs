@@ -3,15 +3,15 @@
 
 use std::time::SystemTime;
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 thread_local! {
     /// The simulated time on this thread, in milliseconds since 1970.
-    pub(crate) static SIMULATED_UNIX_MS: std::cell::Cell<Option<i64>> = const { std::cell::Cell::new(None) };
+    pub static SIMULATED_UNIX_MS: std::cell::Cell<Option<i64>> = const { std::cell::Cell::new(None) };
 }
 
 /// Milliseconds since 1970.
 pub(super) fn unix_ms() -> i64 {
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     if let Some(simulated) = SIMULATED_UNIX_MS.get() {
         return simulated;
     }

@@ -177,7 +177,7 @@ pub(super) mod tests {
     use foca::Codec;
     use proptest::prelude::*;
 
-    pub(in crate::gossip) fn identity(node: i32, generation: u64) -> Identity {
+    pub(crate) fn identity(node: i32, generation: u64) -> Identity {
         Identity {
             node_id: NodeId(node),
             generation,

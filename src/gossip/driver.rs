@@ -6,10 +6,10 @@
 use super::packet::{Dropped, PACKET_MAX};
 use super::swim::{Swim, SwimConfig};
 use super::{GossipEvent, GossipIdentity, GossipProfile, Liveness, MembershipView, Signatures};
-use crate::security::secret::TAG_BYTES;
 use metrics::{counter, gauge};
 use rookery_raft::control_runtime::until_tick;
 use rookery_raft::ids::{ClusterId, NodeId};
+use rookery_security::secret::TAG_BYTES;
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;
@@ -101,7 +101,8 @@ impl Gossip {
     }
 
     /// [`start`](Self::start) with authenticated datagrams.
-    pub(crate) fn start_signed(
+    #[doc(hidden)]
+    pub fn start_signed(
         config: GossipConfig,
         signatures: Signatures,
         seeds: watch::Receiver<BTreeMap<NodeId, String>>,
@@ -114,7 +115,8 @@ impl Gossip {
     }
 
     /// [`start`](Self::start) on any socket.
-    pub(crate) fn start_on<S: DatagramSocket>(
+    #[doc(hidden)]
+    pub fn start_on<S: DatagramSocket>(
         mut config: GossipConfig<S>,
         signatures: Signatures,
         seeds: watch::Receiver<BTreeMap<NodeId, String>>,

@@ -76,5 +76,5 @@ pub use identity::GossipIdentity;
 pub use membership::{GossipEvent, Liveness, MemberStatus, MembershipView};
 pub use packet::{Dropped, PACKET_MAX};
 pub use profile::GossipProfile;
-pub(crate) use signature::Signatures;
+pub use signature::Signatures;
 pub use swim::{MEMBERS_MAX, Swim, SwimConfig};

@@ -7,16 +7,16 @@
 //! A replayed datagram is a delayed duplicate, which SWIM tolerates. It can at most raise a
 //! suspicion, which the controller checks over an authenticated connection.
 
-use crate::security::PeerMode;
-use crate::security::secret::{ClusterSecret, Purpose, TAG_BYTES};
 use bytes::Bytes;
+use rookery_security::PeerMode;
+use rookery_security::secret::{ClusterSecret, Purpose, TAG_BYTES};
 use std::sync::Arc;
 
 const FLAGS_AT: usize = 3;
 const SIGNED: u8 = 1;
 
 /// Signs and verifies as `peer.security` demands.
-pub(crate) struct Signatures {
+pub struct Signatures {
     pub secret: Option<Arc<ClusterSecret>>,
     pub mode: PeerMode,
 }
@@ -50,7 +50,7 @@ impl Signatures {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gossip::packet::{self, Packet};
+    use crate::packet::{self, Packet};
     use rookery_raft::ids::ClusterId;
 
     fn node(mode: PeerMode, key: u8) -> Signatures {

@@ -3,8 +3,8 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::transactions::response_code;
-use crate::coordinator::group::partition_of;
-use crate::coordinator::transaction::{Producer, TransactionVersion};
+use rookery_coordinator::group::partition_of;
+use rookery_coordinator::transaction::{Producer, TransactionVersion};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;

@@ -6,7 +6,7 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::transactions::response_code;
-use crate::coordinator::transaction::{Producer, TransactionVersion};
+use rookery_coordinator::transaction::{Producer, TransactionVersion};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopic,

@@ -6,7 +6,7 @@ use super::Handlers;
 use super::context::RequestContext;
 use super::errors::quorum_code;
 use super::request::{bounded_timeout, is_other_cluster};
-use crate::broker::{Changed, VoterChange};
+use rookery_broker::{Changed, VoterChange};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};

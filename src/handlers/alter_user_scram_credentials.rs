@@ -5,7 +5,6 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::errors::channel_code;
-use crate::security::sasl::scram::{self, ScramKeys};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::alter_user_scram_credentials::{
@@ -15,6 +14,7 @@ use rookery_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScra
 use rookery_raft::controller::security_control::{ScramChange, SecurityCommand, SecurityResponse};
 use rookery_raft::controller::{CommandResponse, ControllerCommand};
 use rookery_raft::record::{ScramMechanism, UserScramCredential};
+use rookery_security::sasl::scram::{self, ScramKeys};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

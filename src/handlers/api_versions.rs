@@ -5,7 +5,7 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::outcome::Outcome;
-use crate::broker::Broker;
+use rookery_broker::Broker;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::api_versions::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};

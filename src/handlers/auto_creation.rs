@@ -3,9 +3,9 @@
 use super::context::RequestContext;
 use super::throttling::mutations::MutationQuota;
 use super::{Handlers, auditing};
-use crate::security::audit::AuditOutcome;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
+use rookery_security::audit::AuditOutcome;
 
 /// Returns the error to report for each name. A topic that is not admitted stays unknown.
 pub async fn create(handlers: &Handlers, context: &RequestContext, mut names: Vec<SmolStr>) -> Vec<ErrorCode> {

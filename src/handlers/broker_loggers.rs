@@ -5,8 +5,8 @@
 
 use super::Handlers;
 use super::config_changes::{Refusal, invalid};
-use crate::telemetry::{self, TelemetryError};
 use parking_lot::Mutex;
+use rookery_base::telemetry::{self, TelemetryError};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::{ConfigChange, ConfigOp};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! The error code of each partition of an OffsetCommit or TxnOffsetCommit.
 
-use crate::coordinator::group::PartitionErrors;
+use rookery_coordinator::group::PartitionErrors;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicName;
 use rookery_raft::image::TopicImage;

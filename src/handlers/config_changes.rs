@@ -6,8 +6,7 @@ use super::Handlers;
 use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
 use super::request::bounded_timeout;
-use crate::broker::ChannelError;
-use crate::share::policy::{OFFSET_RESET, OffsetReset};
+use rookery_broker::ChannelError;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, is_legal_topic_name};
@@ -15,6 +14,7 @@ use rookery_raft::controller::{
     CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
 };
 use rookery_raft::record::{ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel};
+use rookery_share::policy::{OFFSET_RESET, OffsetReset};
 use std::collections::BTreeMap;
 
 // The requests have no time-out of their own; clients wait 30 s or more.

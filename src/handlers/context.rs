@@ -3,7 +3,7 @@
 
 use super::memory::RequestMemory;
 use crate::net::{ConnectionInfo, Session};
-use crate::quota::ClientBuckets;
+use rookery_base::quota::ClientBuckets;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::ApiKey;
 use std::sync::Arc;

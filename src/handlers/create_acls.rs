@@ -3,12 +3,12 @@
 use super::Handlers;
 use super::acls::{AclError, parse_id, submit};
 use super::context::RequestContext;
-use crate::security::acl::parse_host;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_acls::{AclCreation, AclCreationResult};
 use rookery_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use rookery_raft::controller::security_control::{SecurityCommand, SecurityResponse};
 use rookery_raft::record::{AccessControlEntry, AclOperation, AclPermission, PatternType, ResourceType};
+use rookery_security::acl::parse_host;
 
 pub async fn handle(
     handlers: &Handlers,

@@ -3,8 +3,8 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::delegation_tokens::{self, NO_TIMESTAMP, USER};
-use crate::principal::Principal;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use rookery_base::principal::Principal;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use rookery_raft::controller::security_control::{NewToken, SecurityCommand};

@@ -4,10 +4,10 @@ use super::Handlers;
 use super::context::RequestContext;
 use super::errors::channel_code;
 use crate::net::LoginKind;
-use crate::security::token::TokenIssuer;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::security_control::{DelegationToken, SecurityCommand, SecurityResponse};
 use rookery_raft::controller::{CommandResponse, ControllerCommand};
+use rookery_security::token::TokenIssuer;
 use std::time::Duration;
 
 /// The only principal type.

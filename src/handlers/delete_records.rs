@@ -3,13 +3,13 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::request::bounded_timeout;
-use crate::replica::RecordsDeleted;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::delete_records::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use rookery_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::TopicIdPartition;
+use rookery_replica::RecordsDeleted;
 use std::collections::BTreeMap;
 
 pub async fn handle(

@@ -2,7 +2,7 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use crate::coordinator::group::GroupType;
+use rookery_coordinator::group::GroupType;
 use rookery_protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 
 pub async fn handle(

@@ -3,13 +3,13 @@
 use super::Handlers;
 use super::acls::{AclError, check_enabled, parse_filter};
 use super::context::RequestContext;
-use crate::storage::blocking;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::delete_acls::DeleteAclsFilter;
 use rookery_protocol::messages::describe_acls::{AclDescription, DescribeAclsResource};
 use rookery_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use rookery_raft::image::{AclFilter, AclsImage};
+use rookery_storage::blocking;
 use std::collections::BTreeMap;
 
 pub async fn handle(

@@ -5,8 +5,8 @@ use super::broker_loggers::{self, BROKER_LOGGER};
 use super::config_changes::{Refusal, invalid};
 use super::context::RequestContext;
 use super::request::source_number;
-use crate::config::{Source, definitions};
-use crate::secret::without_url_credentials;
+use rookery_base::config::{Source, definitions};
+use rookery_base::secret::without_url_credentials;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_configs::{

@@ -4,13 +4,13 @@ use super::Handlers;
 use super::authorization::in_handler::may_describe_token;
 use super::context::RequestContext;
 use super::delegation_tokens::{self, USER};
-use crate::security::token::TokenIssuer;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::describe_delegation_token::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
 use rookery_protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 use rookery_raft::controller::security_control::DelegationToken;
+use rookery_security::token::TokenIssuer;
 use std::collections::BTreeSet;
 
 pub async fn handle(

@@ -6,8 +6,6 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::request::log_dir;
-use crate::replica::Partition;
-use crate::storage::{self, disk_quota::space_of};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_log_dirs::{
@@ -16,6 +14,8 @@ use rookery_protocol::messages::describe_log_dirs::{
 use rookery_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
+use rookery_replica::Partition;
+use rookery_storage::{self as storage, disk_quota::space_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -2,8 +2,6 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use crate::replica::Role;
-use crate::storage::producer_state::ProducerEntry;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_producers::{PartitionResponse, ProducerState, TopicResponse};
@@ -11,6 +9,8 @@ use rookery_protocol::messages::{DescribeProducersRequest, DescribeProducersResp
 use rookery_protocol::topics::is_legal_topic_name;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::TopicImage;
+use rookery_replica::Role;
+use rookery_storage::producer_state::ProducerEntry;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub async fn handle(

@@ -2,8 +2,8 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use crate::coordinator::group::share::ShareOffset;
-use crate::coordinator::group::{GroupError, GroupType};
+use rookery_coordinator::group::share::ShareOffset;
+use rookery_coordinator::group::{GroupError, GroupType};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequestGroup as RequestedGroup, DescribeShareGroupOffsetsRequestTopic as RequestedTopic,

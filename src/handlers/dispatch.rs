@@ -18,15 +18,15 @@
 use super::context::{Order, RequestContext};
 use super::outcome::{Completion, Outcome};
 use super::{Handlers, api_versions, apis, authorization, memory, throttling, tunnel};
-use crate::memory::Held;
 use crate::net::{ConnectionInfo, Handled, Reply, RequestHandler, Session, refuse};
-use crate::security::tunnel::KEY_AND_VERSION;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use rookery_base::memory::Held;
 use rookery_protocol::codec::{DecodeError, DecodeLimits, Decoder, Segments};
 use rookery_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseKind, response_frame};
 use rookery_protocol::versions;
+use rookery_security::tunnel::KEY_AND_VERSION;
 use std::pin::pin;
 use std::sync::Arc;
 

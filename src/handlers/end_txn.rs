@@ -4,7 +4,7 @@ use super::Handlers;
 use super::context::RequestContext;
 use super::outcome::{Completion, Outcome};
 use super::transactions::response_code;
-use crate::coordinator::transaction::{Producer, Refusal, TransactionVersion};
+use rookery_coordinator::transaction::{Producer, Refusal, TransactionVersion};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{EndTxnRequest, EndTxnResponse};
 

@@ -1,6 +1,6 @@
 //! Which address of a broker a client is told: that of the listener it came through.
 
-use crate::broker::Advertising;
+use rookery_broker::Advertising;
 use rookery_protocol::codec::SmolStr;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::{BrokerRegistration, MetadataImage, PartitionRegistration};

@@ -1,6 +1,6 @@
 //! Errors of the rooms below as Kafka's error codes: the one place where they meet.
 
-use crate::broker::{ChannelError, QuorumChangeError};
+use rookery_broker::{ChannelError, QuorumChangeError};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::ControllerError;
 

@@ -5,13 +5,8 @@ use super::Handlers;
 use super::authorization::in_handler;
 use super::context::RequestContext;
 use super::endpoints::{alive_endpoint, leader_of};
-use crate::broker::Advertising;
-use crate::replica::fetch_session::{Asked, SessionClient};
-use crate::replica::{
-    ClientLocation, ConsumerFetch, FetchBounds, FetchNews, IsolatedRead, IsolationLevel, NamedPartition, NamedTopic,
-    PartitionResult,
-};
 use bytes::Bytes;
+use rookery_broker::Advertising;
 use rookery_protocol::batch::HEADER_BYTES;
 use rookery_protocol::codec::{Records, SmolStr};
 use rookery_protocol::error::ErrorCode;
@@ -23,6 +18,11 @@ use rookery_protocol::messages::{FetchRequest, FetchResponse};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::FeatureLevel;
+use rookery_replica::fetch_session::{Asked, SessionClient};
+use rookery_replica::{
+    ClientLocation, ConsumerFetch, FetchBounds, FetchNews, IsolatedRead, IsolationLevel, NamedPartition, NamedTopic,
+    PartitionResult,
+};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use uuid::Uuid;

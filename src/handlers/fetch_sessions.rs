@@ -1,7 +1,7 @@
 //! The broker's cache of incremental fetch sessions (KIP-227), shared by all connections.
 
-use crate::replica::FetchSessionCache;
 use parking_lot::Mutex;
+use rookery_replica::FetchSessionCache;
 use std::time::{Duration, Instant};
 
 /// Consumers' fetch sessions of this broker.

@@ -4,9 +4,9 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::endpoints::alive_endpoint;
-use crate::broker::Advertising;
-use crate::coordinator::group::partition_of;
 use crate::net::ConnectionInfo;
+use rookery_broker::Advertising;
+use rookery_coordinator::group::partition_of;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::find_coordinator::Coordinator;

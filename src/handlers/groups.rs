@@ -1,9 +1,9 @@
 //! What the group handlers share: text between the wire's form and the coordinator's.
 
 use super::Handlers;
-use crate::coordinator::CoordinatorError;
-use crate::coordinator::group::{GroupError, GroupType};
 use crate::net::ConnectionInfo;
+use rookery_coordinator::CoordinatorError;
+use rookery_coordinator::group::{GroupError, GroupType};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use std::collections::BTreeSet;

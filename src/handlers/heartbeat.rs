@@ -3,7 +3,7 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::groups::{code_of, shared, shared_option};
-use crate::coordinator::group::HeartbeatRequest as Heartbeat;
+use rookery_coordinator::group::HeartbeatRequest as Heartbeat;
 use rookery_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
 pub async fn handle(

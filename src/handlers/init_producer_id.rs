@@ -4,7 +4,7 @@ use super::Handlers;
 use super::context::RequestContext;
 use super::errors::channel_code;
 use super::transactions::response_code;
-use crate::coordinator::transaction::Producer;
+use rookery_coordinator::transaction::Producer;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 

@@ -3,7 +3,7 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::groups::{client_host, code_of, shared, shared_option, text, text_option};
-use crate::coordinator::group::{JoinGroupRequest as Join, JoinProtocol};
+use rookery_coordinator::group::{JoinGroupRequest as Join, JoinProtocol};
 use rookery_protocol::messages::join_group::JoinGroupResponseMember;
 use rookery_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 

@@ -3,8 +3,8 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::groups::{code_of, shared, shared_option, text, text_option};
-use crate::coordinator::CoordinatorError;
-use crate::coordinator::group::{LeaveGroupRequest as Leave, MemberIdentity};
+use rookery_coordinator::CoordinatorError;
+use rookery_coordinator::group::{LeaveGroupRequest as Leave, MemberIdentity};
 use rookery_protocol::messages::leave_group::MemberResponse;
 use rookery_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 

@@ -3,7 +3,7 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::groups::{code_of, text};
-use crate::coordinator::group::ListGroupsFilter;
+use rookery_coordinator::group::ListGroupsFilter;
 use rookery_protocol::messages::list_groups::ListedGroup;
 use rookery_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 

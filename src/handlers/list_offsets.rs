@@ -2,7 +2,6 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use crate::replica::{FoundOffset, IsolationLevel, OffsetSpec};
 use futures_util::future::join_all;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::list_offsets::{
@@ -10,6 +9,7 @@ use rookery_protocol::messages::list_offsets::{
 };
 use rookery_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
+use rookery_replica::{FoundOffset, IsolationLevel, OffsetSpec};
 
 /// Versions 4 and above carry leader epochs.
 const EPOCHS_FROM: i16 = 4;

@@ -2,13 +2,13 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use crate::coordinator::group::compile_pattern;
-use crate::coordinator::transaction::{TransactionMetadata, TransactionState};
-use crate::storage::blocking;
 use regex_lite::Regex;
+use rookery_coordinator::group::compile_pattern;
+use rookery_coordinator::transaction::{TransactionMetadata, TransactionState};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::list_transactions::TransactionState as Listing;
 use rookery_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
+use rookery_storage::blocking;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 

@@ -21,8 +21,8 @@
 //! A client that reads slowly holds its bytes until it is disconnected: after 30 s, if the pool has
 //! a waiter. Enough such clients delay requests of the same pool that long.
 
-use crate::config::memory::MemoryShares;
-use crate::memory::{Held, Pool};
+use rookery_base::config::memory::MemoryShares;
+use rookery_base::memory::{Held, Pool};
 use rookery_protocol::messages::{ApiKey, RequestKind};
 
 /// What one partition's append takes until it is answered: its place in the purgatory, its timer, its part of the answer.

@@ -6,8 +6,8 @@ use super::authorized_operations::{ON_CLUSTER, ON_TOPIC};
 use super::context::RequestContext;
 use super::endpoints::{alive_endpoint, endpoint, numbers, offline_replicas};
 use super::request::controller;
-use crate::broker::Broker;
 use crate::net::ConnectionInfo;
+use rookery_broker::Broker;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::metadata::{

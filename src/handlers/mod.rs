@@ -156,13 +156,13 @@ mod unregister_broker;
 mod update_features;
 mod write_txn_markers;
 
-use crate::broker::Broker;
-use crate::coordinator::ReplicaLog;
-use crate::coordinator::group::GroupCoordinator;
-use crate::coordinator::transaction::TransactionCoordinator;
-use crate::replica::{ProducerAdmission, ReplicaManager};
-use crate::security::Security;
-use crate::security::acl::Authorizer;
+use rookery_broker::Broker;
+use rookery_coordinator::ReplicaLog;
+use rookery_coordinator::group::GroupCoordinator;
+use rookery_coordinator::transaction::TransactionCoordinator;
+use rookery_replica::{ProducerAdmission, ReplicaManager};
+use rookery_security::Security;
+use rookery_security::acl::Authorizer;
 use std::sync::Arc;
 
 /// The broker's [`RequestHandler`](crate::net::RequestHandler), with the services that it calls.

@@ -4,7 +4,7 @@ use super::Handlers;
 use super::commit_outcomes::CommitOutcomes;
 use super::context::RequestContext;
 use super::groups::{shared, shared_option};
-use crate::coordinator::group::{CommittedPartition, CommittedTopic, OffsetCommitRequest as Commit, PartitionErrors};
+use rookery_coordinator::group::{CommittedPartition, CommittedTopic, OffsetCommitRequest as Commit, PartitionErrors};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::offset_commit::{
     OffsetCommitRequestTopic, OffsetCommitResponsePartition, OffsetCommitResponseTopic,

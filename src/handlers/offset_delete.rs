@@ -3,7 +3,7 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::groups::{code_of, shared};
-use crate::coordinator::group::OffsetDeleteRequest as Delete;
+use rookery_coordinator::group::OffsetDeleteRequest as Delete;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::offset_delete::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use rookery_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};

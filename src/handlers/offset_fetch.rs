@@ -8,7 +8,7 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::groups::{shared, shared_option, text};
-use crate::coordinator::group::{
+use rookery_coordinator::group::{
     FetchTopic, FetchedOffsets, FetchedTopic, FetchingMember, OffsetFetchRequest as FetchOffsets,
 };
 use rookery_protocol::codec::SmolStr;

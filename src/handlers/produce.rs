@@ -19,12 +19,10 @@ use super::outcome::{Completion, Outcome};
 use super::produce_config::ProduceConfig;
 use super::produce_verification::{Unverified, Verifications};
 use super::record_validation::{RecordRules, RecordValidator};
-use crate::broker::Broker;
-use crate::replica::{AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, ReplicaError, RequiredAcks};
-use crate::storage::{AppendInfo, AppendOrigin, CheckedAppendError, LeaderRecords, StorageError};
-use crate::telemetry::cached;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use rookery_base::telemetry::cached;
+use rookery_broker::Broker;
 use rookery_protocol::batch::{
     BatchError, InvalidRecords, ProduceRules, RECORD_ERRORS_MAX, RecordBatch, TimestampType,
 };
@@ -39,6 +37,8 @@ use rookery_protocol::messages::{ProduceRequest, ProduceResponse};
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::TopicImage;
+use rookery_replica::{AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, ReplicaError, RequiredAcks};
+use rookery_storage::{AppendInfo, AppendOrigin, CheckedAppendError, LeaderRecords, StorageError};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::oneshot;

@@ -122,8 +122,8 @@ impl ProduceConfigCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::testing::{Log, ME, OTHER, OTHER_TOPIC, TOPIC, alone, registration};
     use rookery_raft::record::{ConfigResource, MetadataRecord};
+    use rookery_replica::testing::{Log, ME, OTHER, OTHER_TOPIC, TOPIC, alone, registration};
 
     fn node_settings(limit: usize) -> Arc<TopicConfigs> {
         Arc::new(TopicConfigs::new(ME, [("message.max.bytes", limit.to_string())]))

@@ -5,15 +5,15 @@
 //! `storage/verification.rs` explains the guard.
 
 use super::Handlers;
-use crate::coordinator::transaction::{Producer, TransactionVersion, Verification};
-use crate::replica::{NamedTopic, Partition, ReplicaError};
-use crate::storage::{TransactionCheck, VerificationGuard};
+use rookery_coordinator::transaction::{Producer, TransactionVersion, Verification};
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ProduceRequest;
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
+use rookery_replica::{NamedTopic, Partition, ReplicaError};
+use rookery_storage::{TransactionCheck, VerificationGuard};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Version 11 and above knows TRANSACTION_ABORTABLE.

@@ -1,8 +1,8 @@
 //! Quotas as a client sees them. Each request of the fixture is on a new connection.
 
 use super::*;
-use crate::security::Security;
 use rookery_raft::record::QuotaEntity;
+use rookery_security::Security;
 use wire::describe_client_quotas::ComponentData;
 
 const EXCEEDED: i16 = ErrorCode::ThrottlingQuotaExceeded.code();

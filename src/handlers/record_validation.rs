@@ -5,9 +5,9 @@
 //! must keep their order.
 
 use super::produce_config::ProduceConfig;
-use crate::replica::Unpackers;
 use rookery_protocol::batch::{BatchError, InvalidRecords, ProduceRules, RecordBatch, TimestampType, ValidatedBatch};
 use rookery_protocol::compression::{Compression, DecompressionLimits};
+use rookery_replica::Unpackers;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The largest uncompressed batch that is validated on the connection's task.

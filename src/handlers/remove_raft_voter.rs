@@ -4,7 +4,7 @@ use super::Handlers;
 use super::context::RequestContext;
 use super::errors::quorum_code;
 use super::request::is_other_cluster;
-use crate::broker::VoterChange;
+use rookery_broker::VoterChange;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};

@@ -3,10 +3,10 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::share_delivery::{Acknowledgements, NO_LEADER_HINT, session_key};
-use crate::share::rpc::RpcError;
 use rookery_protocol::messages::share_acknowledge::{LeaderIdAndEpoch, PartitionData, ShareAcknowledgeTopicResponse};
 use rookery_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use rookery_raft::ids::{TopicId, TopicIdPartition};
+use rookery_share::rpc::RpcError;
 use std::collections::BTreeMap;
 
 pub async fn handle(

@@ -3,16 +3,16 @@
 use super::Handlers;
 use super::authorization::in_handler;
 use super::context::RequestContext;
-use crate::share::manager::{Claimant, ShareManager};
-use crate::share::partition::{Ack, AckKind};
-use crate::share::rpc::{RpcError, ShareRouter};
-use crate::share::session::{FINAL_EPOCH, SessionKey, ShareSessions};
 use futures_util::future::join_all;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::share_acknowledge::AcknowledgementBatch;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
+use rookery_share::manager::{Claimant, ShareManager};
+use rookery_share::partition::{Ack, AckKind};
+use rookery_share::rpc::{RpcError, ShareRouter};
+use rookery_share::session::{FINAL_EPOCH, SessionKey, ShareSessions};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

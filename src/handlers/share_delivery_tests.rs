@@ -1,15 +1,15 @@
 //! ShareFetch and ShareAcknowledge through their wire formats, and the router on one broker.
 
 use super::*;
-use crate::coordinator::group::share::{FencingToken, SharePartitionKey};
-use crate::peer::message::{decode, encode};
-use crate::peer::{PeerError, PeerService};
-use crate::share::dead_letter::{DeadLetter, DeadLetters};
-use crate::share::manager::{ShareManager, ShareManagerParts};
-use crate::share::rpc::{Disposition, KINDS, Receive, RpcError, ShareRouter, kind};
 use futures_util::future::{join_all, poll_immediate};
+use rookery_coordinator::group::share::{FencingToken, SharePartitionKey};
+use rookery_peer::message::{decode, encode};
+use rookery_peer::{PeerError, PeerService};
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::record::FeatureLevel;
+use rookery_share::dead_letter::{DeadLetter, DeadLetters};
+use rookery_share::manager::{ShareManager, ShareManagerParts};
+use rookery_share::rpc::{Disposition, KINDS, Receive, RpcError, ShareRouter, kind};
 use wire::share_acknowledge::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch};
 use wire::share_fetch::{FetchPartition, FetchTopic};
 use wire::{ShareAcknowledgeRequest, ShareFetchRequest};
@@ -55,8 +55,11 @@ async fn start_sharing() -> (Fixture, Arc<ShareRouter>) {
     (f, router)
 }
 
-fn client() -> crate::envelope::Origin {
-    crate::envelope::Origin { principal: crate::principal::Principal::anonymous(), address: [127, 0, 0, 1].into() }
+fn client() -> rookery_client::envelope::Origin {
+    rookery_client::envelope::Origin {
+        principal: rookery_base::principal::Principal::anonymous(),
+        address: [127, 0, 0, 1].into(),
+    }
 }
 
 fn receive(topics: &[TopicId], wait: Duration) -> Receive {

@@ -9,10 +9,6 @@ use super::authorization::in_handler;
 use super::context::RequestContext;
 use super::memory::ENTRY_BYTES;
 use super::share_delivery::{Acknowledgements, NO_LEADER_HINT, ShareDelivery, check_readable, invalid, session_key};
-use crate::share::manager::{Acquired, Fetched, ShareFetch};
-use crate::share::partition::Holder;
-use crate::share::rpc::RpcError;
-use crate::share::session::{INITIAL_EPOCH, SessionFetch, SessionKey, SessionUpdate};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::share_acknowledge::AcknowledgementBatch;
 use rookery_protocol::messages::share_fetch::{
@@ -20,6 +16,10 @@ use rookery_protocol::messages::share_fetch::{
 };
 use rookery_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use rookery_raft::ids::{TopicId, TopicIdPartition};
+use rookery_share::manager::{Acquired, Fetched, ShareFetch};
+use rookery_share::partition::Holder;
+use rookery_share::rpc::RpcError;
+use rookery_share::session::{INITIAL_EPOCH, SessionFetch, SessionKey, SessionUpdate};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};

@@ -4,7 +4,7 @@ use super::Handlers;
 use super::authorized_operations::ON_GROUP;
 use super::context::RequestContext;
 use super::groups::describe_each;
-use crate::coordinator::group::GroupType;
+use rookery_coordinator::group::GroupType;
 use rookery_protocol::messages::share_group_describe::DescribedGroup;
 use rookery_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 

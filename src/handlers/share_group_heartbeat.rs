@@ -3,7 +3,7 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::groups::client_host;
-use crate::coordinator::group::{GroupError, GroupType};
+use rookery_coordinator::group::{GroupError, GroupType};
 use rookery_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
 pub async fn handle(

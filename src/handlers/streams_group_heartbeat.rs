@@ -6,11 +6,11 @@ use super::errors::controller_code;
 use super::groups::client_host;
 use super::throttling::mutations::{EXCEEDED, MutationQuota};
 use super::{Handlers, auditing};
-use crate::coordinator::group::{GroupError, GroupType};
-use crate::security::audit::AuditOutcome;
+use rookery_coordinator::group::{GroupError, GroupType};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use rookery_raft::controller::{ControllerError, ControllerRequest, ControllerResponse, CreateTopicsRequest, NewTopic};
+use rookery_security::audit::AuditOutcome;
 use std::time::Duration;
 
 /// Short, because the member's session runs meanwhile. A later heartbeat retries.

@@ -3,8 +3,8 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::groups::{code_of, shared, shared_option, text_option};
-use crate::coordinator::group::SyncGroupRequest as Sync;
 use bytes::Bytes;
+use rookery_coordinator::group::SyncGroupRequest as Sync;
 use rookery_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
 pub async fn handle(

@@ -23,23 +23,21 @@ mod streams_group_tests;
 mod transaction_tests;
 
 use super::*;
-use crate::broker::{ControllerChannel, Departures, Metadata, MetadataCell, ProducerIds, QuorumAdmin, Registration};
-use crate::config::{ServerConfig, Settings};
-use crate::coordinator::group::GroupConfig;
-use crate::coordinator::transaction::{MarkerWriter, TransactionConfig};
-use crate::coordinator::{Elections, GroupElections};
 use crate::net::{ConnectionInfo, Handled, RequestBudget, RequestHandler};
-use crate::peer::{
-    AddressBook, ClosedReason, Direction, Lane, LocalIdentity, PeerConfig, PeerEvent, PeerEvents, PeerIdentity,
-    PeerPool,
-};
-use crate::replica::testing::*;
-use crate::state_budget::{StateBudget, StateKind};
-use crate::storage::MemoryStore;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, pending, ready};
 use parking_lot::Mutex;
+use rookery_base::config::{ServerConfig, Settings};
+use rookery_base::state_budget::{StateBudget, StateKind};
+use rookery_broker::{ControllerChannel, Departures, Metadata, MetadataCell, ProducerIds, QuorumAdmin, Registration};
+use rookery_coordinator::group::GroupConfig;
+use rookery_coordinator::transaction::{MarkerWriter, TransactionConfig};
+use rookery_coordinator::{Elections, GroupElections};
+use rookery_peer::{
+    AddressBook, ClosedReason, Direction, Lane, LocalIdentity, PeerConfig, PeerEvent, PeerEvents, PeerIdentity,
+    PeerPool,
+};
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder};
 use rookery_protocol::codec::{Records, SmolStr};
 use rookery_protocol::compression::Compression;
@@ -64,6 +62,8 @@ use rookery_raft::ids::{
 };
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{Address, ConfigResource, MetadataRecord};
+use rookery_replica::testing::*;
+use rookery_storage::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
@@ -199,7 +199,7 @@ struct Fixture {
     budget: RequestBudget,
     /// Limits the producers that markers add.
     producer_budget: StateBudget,
-    stalls: crate::stalls::Stalls,
+    stalls: rookery_base::stalls::Stalls,
     answered: Mutex<BTreeSet<(i16, i16)>>,
     _stop: DropGuard,
 }
@@ -248,7 +248,7 @@ impl Fixture {
         let departures = Departures::new();
         let broker = Broker::new(config, quorum, metadata.clone(), channel, producer_ids, departures.clone());
         let producer_budget = StateBudget::new(StateKind::Producers, 1 << 20);
-        let producers = Arc::new(crate::replica::ProducerAdmission::new(&producer_budget, &replicas.directory()));
+        let producers = Arc::new(rookery_replica::ProducerAdmission::new(&producer_budget, &replicas.directory()));
         let transactions = Arc::new(TransactionCoordinator::new(
             TransactionConfig::new(&broker.config).unwrap(),
             MarkerWriter { broker: broker.clone(), replicas: replicas.clone(), groups: groups.clone(), producers },

@@ -4,7 +4,7 @@
 mod offsets;
 
 use super::*;
-use crate::coordinator::transaction::Producer;
+use rookery_coordinator::transaction::Producer;
 use rookery_raft::record::FeatureLevel;
 use wire::add_partitions_to_txn::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
 use wire::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -272,7 +272,7 @@ async fn a_broker_at_its_producer_limit_refuses_only_new_transactional_ids() {
     let mut f = Fixture::with_transactions().await;
     assert_eq!(produce(&f, 12, init(&f, 5).await).await, OK);
     let budget = StateBudget::new(StateKind::Producers, 100);
-    let producers = crate::replica::ProducerAdmission::new(&budget, &f.handlers.replicas.directory());
+    let producers = rookery_replica::ProducerAdmission::new(&budget, &f.handlers.replicas.directory());
     f.handlers.producers = Some(Arc::new(producers));
     let new = InitProducerIdRequest { transactional_id: Some("new".into()), ..init_request() };
     assert_eq!(f.ask(5, &new).await.unwrap().error_code, ErrorCode::PolicyViolation.code());
@@ -286,7 +286,7 @@ async fn at_the_producer_limit_a_marker_waits_only_where_its_producer_is_unknown
     assert_eq!(produce(&f, 12, producer).await, OK);
     assert_eq!(add(&f, 4, producer, &["__consumer_offsets"]).await, [OK]);
     let mut others = f.producer_budget.account();
-    others.set(crate::state_budget::StateUsage { bytes: 2 << 20, ..Default::default() });
+    others.set(rookery_base::state_budget::StateUsage::new(2 << 20, 0, 0));
 
     assert_eq!(f.ask(5, &end(producer, true)).await.unwrap().error_code, OK);
     until(async || stable(&f).await.0 == 2).await;

@@ -1,7 +1,7 @@
 //! Shared by the handlers that take part in transactions.
 
 use super::Handlers;
-use crate::coordinator::transaction::{TransactionCoordinator, TransactionVersion, Verification, Verified};
+use rookery_coordinator::transaction::{TransactionCoordinator, TransactionVersion, Verification, Verified};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::record::FeatureLevel;
 

@@ -1,12 +1,12 @@
 //! Admits a request for the HTTP API that arrives on a Kafka listener (`security/tunnel.rs`).
 
 use super::Handlers;
-use crate::memory::Held;
 use crate::net::{ConnectionInfo, Handled, LoginKind, Reply, Session};
-use crate::security::acl::{Access, Action};
-use crate::security::tunnel::{TunnelRequest, TunnelResponse};
 use bytes::Bytes;
+use rookery_base::memory::Held;
 use rookery_raft::record::AclOperation::Alter;
+use rookery_security::acl::{Access, Action};
+use rookery_security::tunnel::{TunnelRequest, TunnelResponse};
 
 pub fn handle(
     handlers: &Handlers,

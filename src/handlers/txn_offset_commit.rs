@@ -7,12 +7,10 @@ use super::Handlers;
 use super::commit_outcomes::CommitOutcomes;
 use super::context::RequestContext;
 use super::groups::{shared, shared_option};
-use crate::coordinator::group::{
+use rookery_coordinator::group::{
     CommittedPartition, CommittedTopic, OffsetCommitRequest, PartitionErrors, TransactionalCommit,
 };
-use crate::coordinator::transaction::{Producer, TransactionVersion, Verification};
-use crate::replica::Partition;
-use crate::storage;
+use rookery_coordinator::transaction::{Producer, TransactionVersion, Verification};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequestTopic, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -20,6 +18,8 @@ use rookery_protocol::messages::txn_offset_commit::{
 use rookery_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::TopicImage;
+use rookery_replica::Partition;
+use rookery_storage as storage;
 
 const ADDS_PARTITION_FROM: i16 = 5;
 /// KIP-1319: topic ids, GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH.

@@ -4,7 +4,7 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use crate::coordinator::transaction::{Marker, Producer, TransactionVersion};
+use rookery_coordinator::transaction::{Marker, Producer, TransactionVersion};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::write_txn_markers::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,

@@ -13,9 +13,9 @@
 //! oldest login of the address with the most, once that has had [`LOGIN_GRACE`].
 
 use super::login::LOGIN_TIME_MAX;
-use crate::security::pending::{PendingLogin, PendingLogins};
-use crate::stalls::Stalls;
 use parking_lot::Mutex;
+use rookery_base::stalls::Stalls;
+use rookery_security::pending::{PendingLogin, PendingLogins};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;

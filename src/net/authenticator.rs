@@ -15,16 +15,16 @@
 //! 3. The first failure ends the connection, and is logged and audited once.
 
 use super::{ConnectionInfo, Handled, LoginKind, Reply, Session};
-use crate::principal::Principal;
-use crate::security::audit::{Actor, Audit};
-use crate::security::sasl::{AuthError, CredentialId, Exchange, Identity, Mechanism, SaslServer, Step};
 use bytes::Bytes;
+use rookery_base::principal::Principal;
 use rookery_protocol::codec::{Decoder, Encoder};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{
     ApiKey, RequestHeader, RequestKind, ResponseKind, SaslAuthenticateResponse, SaslHandshakeResponse, response_frame,
 };
 use rookery_protocol::versions;
+use rookery_security::audit::{Actor, Audit};
+use rookery_security::sasl::{AuthError, CredentialId, Exchange, Identity, Mechanism, SaslServer, Step};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;

@@ -13,7 +13,7 @@
 //! Whatever is in memory is counted. Who waits for the whole of a large frame holds its first step, and who has the whole waits for nothing: so nobody
 //! can wait in a circle.
 
-use crate::memory::{Held, Pool};
+use rookery_base::memory::{Held, Pool};
 
 /// A frame of more than this is a large one. Of a large one, so much must have arrived before there is room for the rest of it.
 pub(super) const FRAME_STEP_BYTES: usize = 1 << 20;

@@ -3,9 +3,9 @@
 use super::admission::Place;
 use super::connection::{self, ConnectionLimits};
 use super::{Admission, Backlog, ConnectionInfo, RequestBudget, RequestHandler, secured};
-use crate::scheduling::chained;
-use crate::security::Security;
-use crate::stalls::{Kind, Work};
+use rookery_base::scheduling::chained;
+use rookery_base::stalls::{Kind, Work};
+use rookery_security::Security;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -255,9 +255,9 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
-    use crate::memory::Held;
     use crate::net::Handled;
     use futures_util::future::BoxFuture;
+    use rookery_base::memory::Held;
 
     struct Unused;
 

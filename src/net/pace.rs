@@ -15,8 +15,8 @@
 //! writes: otherwise one byte now and then would hold memory forever.
 
 use super::budget::FRAME_STEP_BYTES;
-use crate::memory;
 use futures_util::future::poll_immediate;
+use rookery_base::memory;
 use std::pin::pin;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -90,7 +90,7 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::memory::Pool;
+    use rookery_base::memory::Pool;
     use std::future::pending;
     use tokio::time::sleep;
 

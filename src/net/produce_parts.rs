@@ -25,8 +25,8 @@
 use super::connection::{Client, ConnectionLimits, Ended};
 use super::oversized::FrameStream;
 use super::{Handled, Reply, RequestBudget, RequestHandler, Session, refusal};
-use crate::memory::Held;
 use bytes::Buf;
+use rookery_base::memory::Held;
 use rookery_protocol::batch::RECORD_ERRORS_MAX;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;

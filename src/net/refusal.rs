@@ -5,9 +5,9 @@
 //! error. The code is one that clients do not retry.
 
 use super::ConnectionInfo;
-use crate::stalls::{Kind, Stalls, Work};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_base::stalls::{Kind, Stalls, Work};
 use rookery_protocol::codec::{DecodeError, Decoder, SmolStr};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{self, ApiKey, RequestHeader, RequestKind, ResponseKind};

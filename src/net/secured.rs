@@ -2,10 +2,10 @@
 
 use super::ConnectionInfo;
 use super::login::Login;
-use crate::security::Security;
-use crate::security::audit::Actor;
-use crate::security::pending::PendingLogin;
-use crate::security::tls::{Accepted, Acceptor, HandshakeError, TlsStream};
+use rookery_security::Security;
+use rookery_security::audit::Actor;
+use rookery_security::pending::PendingLogin;
+use rookery_security::tls::{Accepted, Acceptor, HandshakeError, TlsStream};
 use tokio::net::TcpStream;
 
 pub(super) fn is_secured(security: &Security, listener: &str) -> bool {

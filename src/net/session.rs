@@ -5,9 +5,9 @@
 //! So no lock is needed, and a change applies to exactly the requests that are read after it.
 
 use super::ReadPause;
-use crate::principal::Principal;
-use crate::quota::QuotaCache;
-use crate::security::acl::Access;
+use rookery_base::principal::Principal;
+use rookery_base::quota::QuotaCache;
+use rookery_security::acl::Access;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 

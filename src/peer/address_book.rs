@@ -40,23 +40,27 @@ impl AddressBook {
     }
 
     /// Adds an address from stored state, unless the node has one or [`Self::restrict`] forbids it.
-    pub(crate) fn set_if_unknown(&self, node: NodeId, address: &str) {
+    #[doc(hidden)]
+    pub fn set_if_unknown(&self, node: NodeId, address: &str) {
         if self.get(node).is_none() && self.allowed.load().as_deref().is_none_or(|allowed| allowed.contains(address)) {
             self.set(node, address, None);
         }
     }
 
     /// Limits [`Self::set_if_unknown`] to these addresses. `None` allows all.
-    pub(crate) fn restrict(&self, allowed: Option<BTreeSet<String>>) {
+    #[doc(hidden)]
+    pub fn restrict(&self, allowed: Option<BTreeSet<String>>) {
         self.allowed.store(allowed.map(Arc::new));
     }
 
-    pub(crate) fn is_restricted(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_restricted(&self) -> bool {
         self.allowed.load().is_some()
     }
 
     /// A node's addresses, in the order in which they are dialled.
-    pub(crate) fn addresses(&self, node: NodeId) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn addresses(&self, node: NodeId) -> Vec<String> {
         let Some(entry) = self.get(node) else { return Vec::new() };
         std::iter::once(&entry.address).chain(&entry.other).map(ToString::to_string).collect()
     }

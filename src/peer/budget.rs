@@ -5,7 +5,7 @@
 //! of the metadata, or lists a hundred thousand partitions, and refusing it would stop the cluster for good.
 
 use super::Lane;
-use crate::memory::{Held, Pool};
+use rookery_base::memory::{Held, Pool};
 
 /// A request or answer of no more than this is a tiny one.
 const TINY_BYTES: usize = 4 << 10;

@@ -1,7 +1,7 @@
 //! Connections that opened and closed.
 
 use super::{Lane, PeerIdentity};
-use crate::stalls::Stalls;
+use rookery_base::stalls::Stalls;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
@@ -77,7 +77,8 @@ impl PeerEvents {
         self.0.subscribe()
     }
 
-    pub(crate) fn send(&self, event: PeerEvent) {
+    #[doc(hidden)]
+    pub fn send(&self, event: PeerEvent) {
         // No subscriber is no error: a node that is no controller has nobody to tell.
         let _ = self.0.send(event);
     }

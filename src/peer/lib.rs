@@ -55,7 +55,7 @@ mod hello;
 mod identity;
 mod inline;
 mod lane;
-pub(crate) mod message;
+pub mod message;
 mod metrics;
 mod pool;
 mod probe;
@@ -77,12 +77,12 @@ pub use events::{ClosedReason, Direction, PeerEvent, PeerEvents};
 pub use hello::{VERSION_MAX, VERSION_MIN};
 pub use identity::{LocalIdentity, PeerIdentity};
 pub use lane::Lane;
-#[cfg(test)]
-pub(crate) use pool::Carrier;
+#[cfg(any(test, feature = "testing"))]
+pub use pool::Carrier;
 pub use pool::{Jitter, PeerPool};
 pub use probe::ProbeOutcome;
-pub(crate) use retry::Retry;
-pub(crate) use secure::PeerSecurity;
-pub(crate) use server::PeerOverload;
+pub use retry::Retry;
+pub use secure::PeerSecurity;
+pub use server::PeerOverload;
 pub use server::PeerServer;
 pub use service::{KIND_PING, KIND_RESERVED_MIN, PeerService, PeerServices, ServiceFuture};

@@ -7,20 +7,20 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// One segment, so the frame's checksum covers all of it on every lane.
-pub(crate) fn encode(message: &impl Serialize) -> Vec<Bytes> {
+pub fn encode(message: &impl Serialize) -> Vec<Bytes> {
     vec![rmp_serde::to_vec_named(message).expect("a message is plain data").into()]
 }
 
-pub(crate) fn decode<M: DeserializeOwned>(body: &[u8]) -> Result<M, PeerError> {
+pub fn decode<M: DeserializeOwned>(body: &[u8]) -> Result<M, PeerError> {
     rmp_serde::from_slice(body).map_err(|_| invalid("malformed message"))
 }
 
 /// Refuses a request that no retry can make valid.
-pub(crate) fn invalid(message: &str) -> PeerError {
+pub fn invalid(message: &str) -> PeerError {
     PeerError::Service { code: ErrorCode::InvalidRequest.code().unsigned_abs(), message: message.into() }
 }
 
 /// A Kafka error code from a peer, which may know more codes than this node.
-pub(crate) fn error_code(code: i16) -> ErrorCode {
+pub fn error_code(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }

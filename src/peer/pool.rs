@@ -19,11 +19,11 @@ use super::probe::{self, ProbeOutcome};
 use super::service::KIND_PING;
 use super::threads::PeerThreads;
 use super::{AddressBook, Lane, LocalIdentity, PeerAddress, PeerConfig, PeerError, PeerEvents, PeerSecurity};
-use crate::stalls::Stalls;
 use bytes::Bytes;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_base::stalls::Stalls;
 use rookery_raft::ids::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,8 +38,8 @@ use tokio_util::task::TaskTracker;
 pub type Jitter = Arc<dyn Fn() -> f64 + Send + Sync>;
 
 /// What a simulation has in the place of sockets.
-#[cfg(test)]
-pub(crate) trait Carrier: Send + Sync {
+#[cfg(any(test, feature = "testing"))]
+pub trait Carrier: Send + Sync {
     /// One request and its response; the pool bounds the time.
     fn call(&self, node: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Result<Bytes, PeerError>>;
     /// Asks whether the node's process is there; the pool bounds the time.
@@ -67,7 +67,7 @@ struct Inner {
     abort: CancellationToken,
     tracker: TaskTracker,
     threads: PeerThreads,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     carrier: Option<Arc<dyn Carrier>>,
 }
 
@@ -107,7 +107,8 @@ impl PeerPool {
     }
 
     /// A pool that uses the cluster secret, if there is one.
-    pub(crate) fn secured(
+    #[doc(hidden)]
+    pub fn secured(
         identity: LocalIdentity,
         book: AddressBook,
         config: PeerConfig,
@@ -128,7 +129,7 @@ impl PeerPool {
                 abort: CancellationToken::new(),
                 tracker: TaskTracker::new(),
                 threads: PeerThreads::default(),
-                #[cfg(test)]
+                #[cfg(any(test, feature = "testing"))]
                 carrier: None,
             }),
             None,
@@ -137,19 +138,22 @@ impl PeerPool {
     }
 
     /// Where this node's components report work that keeps failing.
-    pub(crate) fn stalls(&self) -> &Stalls {
+    #[doc(hidden)]
+    pub fn stalls(&self) -> &Stalls {
         self.0.events.stalls()
     }
 
     /// A handle with its own connections and in-flight limits, so that its calls never wait behind
     /// the lane's other traffic. It shuts down with this pool.
-    pub(crate) fn dedicated(&self, purpose: &'static str) -> Self {
+    #[doc(hidden)]
+    pub fn dedicated(&self, purpose: &'static str) -> Self {
         Self(self.0.clone(), Some(purpose), None)
     }
 
     /// A [dedicated](Self::dedicated) handle whose connections run on the thread for `node`, and
     /// that thread's runtime. `None` without [`PeerConfig::runtimes`], or if no thread can start.
-    pub(crate) fn on_thread_for(&self, node: NodeId, purpose: &'static str) -> Option<(Self, Handle)> {
+    #[doc(hidden)]
+    pub fn on_thread_for(&self, node: NodeId, purpose: &'static str) -> Option<(Self, Handle)> {
         self.0.config.runtimes.as_ref()?;
         match self.0.threads.runtime(node) {
             Ok(runtime) => Some((Self(self.0.clone(), Some(purpose), Some(runtime.clone())), runtime)),
@@ -161,8 +165,9 @@ impl PeerPool {
     }
 
     /// A pool over something else than sockets.
-    #[cfg(test)]
-    pub(crate) fn carried_by(
+    #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
+    pub fn carried_by(
         identity: LocalIdentity,
         book: AddressBook,
         events: PeerEvents,
@@ -208,7 +213,7 @@ impl PeerPool {
     }
 
     async fn probe_entry(&self, node: NodeId, entry: &PeerAddress, timeout: Duration) -> ProbeOutcome {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if let Some(carrier) = &self.0.carrier {
             let asked = tokio::time::timeout(timeout, carrier.probe(node)).await;
             return asked.unwrap_or(ProbeOutcome::TimedOut);
@@ -259,7 +264,7 @@ impl PeerPool {
         kind: u16,
         segments: Vec<Bytes>,
     ) -> Result<Bytes, PeerError> {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if let Some(carrier) = &self.0.carrier {
             return carrier.call(node, lane, kind, segments.concat().into()).await;
         }

@@ -9,7 +9,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Paces attempts to reach a leader. New metadata ends a pause at once.
-pub(crate) struct Retry {
+pub struct Retry {
     images: watch::Receiver<Arc<MetadataImage>>,
     pause: Duration,
 }

@@ -20,10 +20,10 @@
 //! 3. A connection closes when the key of the other end's proof leaves the secret file.
 
 use super::hello::{self, Hello, HelloError, HelloReply};
-use crate::security::PeerMode;
-use crate::security::audit::{Actor, Audit};
-use crate::security::secret::{ClusterSecret, Purpose, TAG_BYTES};
-use crate::security::tls::{TlsStream, UnverifiedTls};
+use rookery_security::PeerMode;
+use rookery_security::audit::{Actor, Audit};
+use rookery_security::secret::{ClusterSecret, Purpose, TAG_BYTES};
+use rookery_security::tls::{TlsStream, UnverifiedTls};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ const SERVER: &[u8] = b"server";
 
 /// What a node with a cluster secret needs at both ends of its peer connections.
 #[derive(Clone)]
-pub(crate) struct PeerSecurity {
+pub struct PeerSecurity {
     secret: Arc<ClusterSecret>,
     pub(super) mode: PeerMode,
     tls: UnverifiedTls,

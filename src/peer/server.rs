@@ -13,10 +13,10 @@ use super::session::Session;
 use super::{
     Direction, Lane, LocalIdentity, PeerConfig, PeerEvent, PeerEvents, PeerIdentity, PeerServices, Refusal, socket,
 };
-use crate::scheduling::chained;
-use crate::security::PeerMode;
-use crate::security::pending::{LoginCut, PendingLogin, PendingLogins};
-use crate::stalls::{Kind, Work};
+use rookery_base::scheduling::chained;
+use rookery_base::stalls::{Kind, Work};
+use rookery_security::PeerMode;
+use rookery_security::pending::{LoginCut, PendingLogin, PendingLogins};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub(super) struct ServerShared {
 
 /// When the listener last refused a node because it had no connection left.
 #[derive(Clone, Default)]
-pub(crate) struct PeerOverload(Arc<parking_lot::Mutex<Option<Instant>>>);
+pub struct PeerOverload(Arc<parking_lot::Mutex<Option<Instant>>>);
 
 impl PeerOverload {
     /// A refused node tries again well within this time.
@@ -84,7 +84,8 @@ impl PeerServer {
     }
 
     /// [`bind`](Self::bind) with the cluster secret, if there is one.
-    pub(crate) fn bind_secured(
+    #[doc(hidden)]
+    pub fn bind_secured(
         address: SocketAddr,
         identity: LocalIdentity,
         services: PeerServices,
@@ -124,7 +125,8 @@ impl PeerServer {
         self.address
     }
 
-    pub(crate) fn overload(&self) -> PeerOverload {
+    #[doc(hidden)]
+    pub fn overload(&self) -> PeerOverload {
         self.shared.overload.clone()
     }
 
@@ -295,7 +297,7 @@ impl Handshake {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
-    use crate::peer::tests::{identity, loopback};
+    use crate::tests::{identity, loopback};
 
     #[tokio::test(start_paused = true)]
     async fn accept_errors_are_a_stall_while_they_recur() {

@@ -74,14 +74,16 @@ impl PeerServices {
     }
 
     /// Replaces each service with what `wrap` makes of it.
-    pub(crate) fn wrapped(mut self, wrap: impl Fn(Lane, Arc<dyn PeerService>) -> Arc<dyn PeerService>) -> Self {
+    #[doc(hidden)]
+    pub fn wrapped(mut self, wrap: impl Fn(Lane, Arc<dyn PeerService>) -> Arc<dyn PeerService>) -> Self {
         for ((lane, _), (_, service)) in &mut self.ranges {
             *service = wrap(*lane, service.clone());
         }
         self
     }
 
-    pub(crate) fn find(&self, lane: Lane, kind: u16) -> Option<&Arc<dyn PeerService>> {
+    #[doc(hidden)]
+    pub fn find(&self, lane: Lane, kind: u16) -> Option<&Arc<dyn PeerService>> {
         let ((found_lane, _), (last, service)) = self.ranges.range(..=(lane, kind)).next_back()?;
         (*found_lane == lane && kind <= *last).then_some(service)
     }

@@ -72,7 +72,7 @@ fn advance(pending: &mut VecDeque<Bytes>, mut written: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::frame::{self, Coverage, Role};
+    use crate::frame::{self, Coverage, Role};
     use std::pin::Pin;
     use std::task::{Context, Poll};
 

@@ -1,6 +1,6 @@
 //! The errors of replica operations, and their Kafka error codes.
 
-use crate::storage::{AppendError, StorageError};
+use rookery_storage::{AppendError, StorageError};
 
 /// Kafka's OFFSET_OUT_OF_RANGE: the one error of a fetch that a follower acts on.
 pub const OFFSET_OUT_OF_RANGE: i16 = 1;

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// From 32 µs to 33 s. The first and the last bucket also count what lies beyond them.
-pub(crate) const BUCKETS: usize = 40;
+pub const BUCKETS: usize = 40;
 const FIRST_EXPONENT: u32 = 5;
 
-pub(crate) struct LatencyHistogram([AtomicU32; BUCKETS]);
+pub struct LatencyHistogram([AtomicU32; BUCKETS]);
 
 impl Default for LatencyHistogram {
     fn default() -> Self {
@@ -18,7 +18,7 @@ impl Default for LatencyHistogram {
 }
 
 impl LatencyHistogram {
-    pub(crate) fn record(&self, latency: Duration) {
+    pub fn record(&self, latency: Duration) {
         let micros = (latency.as_micros() as u64).max(1 << FIRST_EXPONENT);
         let exponent = micros.ilog2();
         let upper_half = (micros >> (exponent - 1)) & 1;
@@ -27,13 +27,13 @@ impl LatencyHistogram {
     }
 
     /// The counts since the last call.
-    pub(crate) fn take(&self) -> [f32; BUCKETS] {
+    pub fn take(&self) -> [f32; BUCKETS] {
         self.0.each_ref().map(|count| count.swap(0, Relaxed) as f32)
     }
 }
 
 /// The `quantile` (0 to 1) of `counts`, interpolated within its bucket; `None` without requests.
-pub(crate) fn quantile_ms(counts: &[f32], quantile: f32) -> Option<f32> {
+pub fn quantile_ms(counts: &[f32], quantile: f32) -> Option<f32> {
     let start_ms = |bucket: usize| ((2 + bucket % 2) << (bucket / 2 + FIRST_EXPONENT as usize - 1)) as f32 / 1000.0;
     let mut rank = counts.iter().sum::<f32>() * quantile;
     for (bucket, count) in counts.iter().enumerate() {

@@ -36,10 +36,12 @@ pub mod consumer;
 mod context;
 pub mod error;
 pub mod follower;
-pub(crate) mod latency;
+pub mod latency;
 pub mod leader;
 mod load;
 pub mod message;
+#[cfg(test)]
+mod mutations;
 pub mod named_topic;
 pub mod partition;
 mod producer_admission;
@@ -49,8 +51,8 @@ mod replicas;
 #[cfg(test)]
 mod simulation;
 mod table;
-#[cfg(test)]
-pub(crate) mod testing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 pub mod traffic;
 mod unpackers;
 
@@ -60,39 +62,28 @@ pub use follower::{fetch_task, fetcher};
 pub use leader::{high_watermark, isr, isr_task, replica_service, replica_session};
 pub use partition::{consumer_read, leader_ops as partition_leader, purgatory};
 
-#[cfg(test)]
-pub(crate) use simulation::{
-    compacted::run as simulate_compacted, newcomers::run as simulate_newcomers, rollback::run as simulate_rollback,
-    run_lives as simulate_lives,
-};
-
-#[cfg(test)]
-pub(crate) fn simulate(seed: u64) -> Result<(), crate::simulation::invariants::Violation> {
-    simulation::run(seed).map(drop)
-}
-
 pub use answer_budget::AnswerBudget;
-pub(crate) use consumer::fetch::PartitionResult;
+pub use consumer::fetch::PartitionResult;
 pub use consumer::fetch::{ConsumerFetchAnswer, FetchBounds, PartitionRead};
-pub(crate) use consumer::replica_selector::ClientLocation;
+pub use consumer::replica_selector::ClientLocation;
 pub use consumer_read::{ConsumerRead, FoundOffset, OffsetSpec};
-pub(crate) use consumer_read::{IsolatedRead, IsolationLevel, VisibleOffsets};
+pub use consumer_read::{IsolatedRead, IsolationLevel, VisibleOffsets};
 pub use error::ReplicaError;
 pub use fetch_session::{ConsumerFetch, FetchContext, FetchNews, FetchSessionCache};
 pub use fetch_task::{KIND_FETCH, KIND_PROGRESS};
 pub use isr_task::IsrChannel;
-pub(crate) use load::{CopyProgress, LeaderLoad, ProduceLatency};
+pub use load::{CopyProgress, LeaderLoad, ProduceLatency};
 pub use named_topic::{NamedPartition, NamedTopic};
 pub use partition::{Clock, Partition, ReplicaConfig, Role};
 pub use partition_leader::{AppendOutcome, AppendRequest, RequiredAcks};
 pub use producer_admission::ProducerAdmission;
 pub use replica_lane::ReplicaLane;
-pub(crate) use replica_manager::cleaner::CompactionProblem;
+pub use replica_manager::cleaner::CompactionProblem;
 pub use replica_manager::delete_records::RecordsDeleted;
-pub(crate) use replica_manager::leader_epochs::KIND_DIVERGENCE;
-pub(crate) use replica_manager::links::ReplicaLinks;
+pub use replica_manager::leader_epochs::KIND_DIVERGENCE;
+pub use replica_manager::links::ReplicaLinks;
 pub use replica_manager::repair::{DamageCounts, KIND_BATCH, LogNews};
 pub use replica_manager::scrub::{ScrubConfig, ScrubStatus};
 pub use replica_manager::{ReplicaCounts, ReplicaManager, ReplicaManagerConfig};
-pub(crate) use unpackers::PLAIN_BYTES_MAX;
+pub use unpackers::PLAIN_BYTES_MAX;
 pub use unpackers::Unpackers;

@@ -15,7 +15,7 @@ const LATENCY_MAX: Duration = Duration::from_secs(1);
 
 /// A partition's client traffic since the last poll, or since this broker became its leader.
 #[derive(Default)]
-pub(crate) struct PartitionMeter {
+pub struct PartitionMeter {
     bytes_in: AtomicU64,
     bytes_out: AtomicU64,
     since_millis: AtomicU64,
@@ -26,7 +26,7 @@ impl PartitionMeter {
         self.bytes_in.fetch_add(bytes as u64, Relaxed);
     }
 
-    pub(crate) fn sent(&self, bytes: usize) {
+    pub fn sent(&self, bytes: usize) {
         self.bytes_out.fetch_add(bytes as u64, Relaxed);
     }
 
@@ -50,15 +50,15 @@ impl PartitionMeter {
 
 /// The time that produce requests have waited for their acknowledgement since the last poll.
 #[derive(Default)]
-pub(crate) struct LatencyMeter {
+pub struct LatencyMeter {
     requests: AtomicU64,
     micros: AtomicU64,
     /// The time of whole requests. The history reads and resets it, not the poll.
-    pub(crate) requests_by_time: LatencyHistogram,
+    pub requests_by_time: LatencyHistogram,
 }
 
 impl LatencyMeter {
-    pub(crate) fn record(&self, latency: Duration) {
+    pub fn record(&self, latency: Duration) {
         self.requests.fetch_add(1, Relaxed);
         self.micros.fetch_add(latency.min(LATENCY_MAX).as_micros() as u64, Relaxed);
     }
@@ -70,7 +70,7 @@ impl LatencyMeter {
 }
 
 #[derive(Clone, Copy, Default)]
-pub(crate) struct ProduceLatency {
+pub struct ProduceLatency {
     pub requests: u64,
     pub total: Duration,
 }
@@ -78,7 +78,7 @@ pub(crate) struct ProduceLatency {
 /// A partition that this broker leads, with the bytes of the last `millis` milliseconds.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(from = "CompactLoad", into = "CompactLoad")]
-pub(crate) struct LeaderLoad {
+pub struct LeaderLoad {
     pub partition: TopicIdPartition,
     pub size_bytes: u64,
     pub bytes_in: u64,
@@ -105,14 +105,14 @@ impl From<CompactLoad> for LeaderLoad {
 
 /// A replica that a reassignment is adding to this broker.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct CopyProgress {
+pub struct CopyProgress {
     pub partition: TopicIdPartition,
     pub size_bytes: u64,
     pub end_offset: i64,
 }
 
 #[derive(Default)]
-pub(crate) struct BrokerLoad {
+pub struct BrokerLoad {
     /// The size of all replicas.
     pub live_bytes: u64,
     pub leaders: Vec<LeaderLoad>,

@@ -16,16 +16,16 @@
 //! older batches of idle ones, which are most of their size.
 //!
 //! A producer that recently wrote to any partition of this broker is an existing client: its first
-//! write to another partition may use the [reserve](crate::state_budget).
+//! write to another partition may use the [reserve](rookery_base::state_budget).
 
 use super::partition::Partition;
 use super::replica_manager::ReplicaManager;
-use crate::state_budget::{Growth, StateAccount, StateBudget, StateUsage};
-use crate::storage::producer_state::NEW_PRODUCER_BYTES;
-use crate::storage::{self, LogDirectory};
 use parking_lot::Mutex;
+use rookery_base::state_budget::{Growth, StateAccount, StateBudget, StateUsage};
 use rookery_raft::control_runtime::until_tick;
 use rookery_raft::ids::LeaderEpoch;
+use rookery_storage::producer_state::NEW_PRODUCER_BYTES;
+use rookery_storage::{self as storage, LogDirectory};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -75,7 +75,8 @@ impl ProducerAdmission {
     }
 
     /// Like [`admit`](Self::admit), for a marker from a transaction coordinator.
-    pub(crate) fn admit_marker(&self, partition: &Partition, producer_id: i64) -> bool {
+    #[doc(hidden)]
+    pub fn admit_marker(&self, partition: &Partition, producer_id: i64) -> bool {
         partition.log().knows_producer(producer_id)
             || !partition.stands_in(LeaderEpoch::NONE)
             || self.reserve(Growth::Member, producer_id)
@@ -88,17 +89,19 @@ impl ProducerAdmission {
             return false;
         }
         let usage = account.usage();
-        account.set(StateUsage { bytes: usage.bytes + NEW_PRODUCER_BYTES, entries: usage.entries + 1, ..usage });
+        account.set(StateUsage::new(usage.bytes + NEW_PRODUCER_BYTES, usage.entries + 1, usage.offsets));
         true
     }
 
     /// Whether this broker may coordinate a transactional id that does not exist yet.
-    pub(crate) fn admit_transactional_id(&self, id: &str) -> bool {
+    #[doc(hidden)]
+    pub fn admit_transactional_id(&self, id: &str) -> bool {
         self.account.lock().budget().admit(Growth::New, NEW_PRODUCER_BYTES, &id)
     }
 
     /// Whether the usage is high enough for a warning.
-    pub(crate) fn is_near_limit(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_near_limit(&self) -> bool {
         self.account.lock().budget().warning().is_some()
     }
 

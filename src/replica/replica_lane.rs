@@ -9,8 +9,8 @@ use super::message::{
 use super::replica_manager::ReplicaManager;
 use super::replica_manager::leader_epochs::{self, KIND_DIVERGENCE};
 use super::replica_manager::repair::KIND_BATCH;
-use crate::peer::{PeerError, PeerIdentity, PeerService, ServiceFuture};
 use bytes::Bytes;
+use rookery_peer::{PeerError, PeerIdentity, PeerService, ServiceFuture};
 use std::sync::{Arc, OnceLock};
 
 /// Serves the lane `Replication`. It rejects requests until [`open`](Self::open) is called.
@@ -21,7 +21,8 @@ pub struct ReplicaLane {
 
 impl ReplicaLane {
     /// The replicas, once the broker has started.
-    pub(crate) fn manager(&self) -> Option<&Arc<ReplicaManager>> {
+    #[doc(hidden)]
+    pub fn manager(&self) -> Option<&Arc<ReplicaManager>> {
         self.manager.get()
     }
 

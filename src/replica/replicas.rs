@@ -4,7 +4,7 @@
 use super::follower::throttle::Throttle;
 use super::partition::Partition;
 use super::table::PartitionTable;
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_raft::controller::balancer_control::running_move;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;

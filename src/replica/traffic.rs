@@ -71,7 +71,7 @@ impl TopicTraffic {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::testing::{TOPIC, batch};
+    use crate::testing::{TOPIC, batch};
 
     #[test]
     fn a_topic_is_counted_by_bytes_and_records_until_it_is_deleted() {

@@ -12,14 +12,14 @@
 //!   bombs delay each other and not ordinary batches.
 //! - Work that holds a seat waits for no other memory.
 
-use crate::storage::blocking;
 use rookery_protocol::compression::DecompressionLimits;
+use rookery_storage::blocking;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 /// The most that one batch may decompress to. It bounds the time that a decompression bomb takes.
-pub(crate) const PLAIN_BYTES_MAX: usize = 1 << 30;
+pub const PLAIN_BYTES_MAX: usize = 1 << 30;
 /// The most that a stream may decompress to with one seat.
 const SEAT_PLAIN_BYTES: usize = 16 << 20;
 /// Bytes of memory per byte decompressed into memory: itself, and the codec's window or the result.
@@ -73,7 +73,8 @@ impl Unpackers {
     /// Like [`run`](Self::run), for `work` that decompresses as a stream. The second attempt may
     /// decompress [`PLAIN_BYTES_MAX`], with all seats but one. `first_attempt` is released before
     /// that, so that large work does not delay the others who wait for the caller's semaphore.
-    pub(crate) async fn stream<T: Send + 'static, E: Send + 'static>(
+    #[doc(hidden)]
+    pub async fn stream<T: Send + 'static, E: Send + 'static>(
         &self,
         first_attempt: Option<SemaphorePermit<'_>>,
         work: impl FnOnce(DecompressionLimits) -> Result<T, E> + Clone + Send + 'static,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a client that has left, or a denial, is still reported.
-pub(crate) const RECENT: Duration = Duration::from_secs(600);
+pub const RECENT: Duration = Duration::from_secs(600);
 /// Further addresses share one entry per listener.
 const ADDRESSES_MAX: usize = 64;
 
@@ -17,7 +17,7 @@ const ADDRESSES_MAX: usize = 64;
 type Source = (Arc<str>, Option<IpAddr>);
 
 #[derive(Default)]
-pub(crate) struct AnonymousClients(Mutex<BTreeMap<Source, Presence>>);
+pub struct AnonymousClients(Mutex<BTreeMap<Source, Presence>>);
 
 struct Presence {
     connections: usize,
@@ -31,7 +31,7 @@ impl Presence {
 }
 
 /// Counts a connection until it is dropped.
-pub(crate) struct AnonymousConnection<'a> {
+pub struct AnonymousConnection<'a> {
     clients: &'a AnonymousClients,
     source: Source,
 }

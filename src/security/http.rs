@@ -12,13 +12,13 @@
 //! | one has its own revocation list | takes no certificate without one | `http.ssl.crl.location` |
 
 use super::acl::parse_host;
-use crate::config::{ConfigError, SecurityProtocol, ServerConfig, Settings};
 use ipnet::IpNet;
+use rookery_base::config::{ConfigError, SecurityProtocol, ServerConfig, Settings};
 use std::net::IpAddr;
 
 const AUTHENTICATION: &str = "http.authentication";
 const CLIENT_AUTH: &str = "ssl.client.auth";
-pub(crate) const LOGINS_REFUSED: &str = "the HTTP port accepts no login, because the Kafka listeners require a client \
+pub const LOGINS_REFUSED: &str = "the HTTP port accepts no login, because the Kafka listeners require a client \
     certificate: set http.ssl.enable=true and http.ssl.client.auth=required, or waive it with \
     http.ssl.client.auth=none. rookery commands with --bootstrap need neither";
 const CRL: &str = "ssl.crl.location";
@@ -26,7 +26,7 @@ const PROXIES: &str = "http.trusted.proxies";
 
 /// `http.authentication`, from the weakest to the strictest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum HttpAuthentication {
+pub enum HttpAuthentication {
     /// Credentials are ignored, and every caller is anonymous.
     None,
     /// A caller without credentials is anonymous.
@@ -34,7 +34,7 @@ pub(crate) enum HttpAuthentication {
     Required,
 }
 
-pub(crate) struct HttpSettings {
+pub struct HttpSettings {
     pub authentication: HttpAuthentication,
     pub session_timeout_ms: i64,
     pub anonymous_needs_https: bool,

@@ -22,23 +22,23 @@
 //! 2. A reload replaces a listener's certificates, or the secret, completely or not at all.
 //! 3. No password or key appears in a log, an error or a metric.
 
-pub(crate) mod acl;
-pub(crate) mod anonymous;
-pub(crate) mod audit;
-pub(crate) mod http;
-pub(crate) mod oauth;
-pub(crate) mod pending;
+pub mod acl;
+pub mod anonymous;
+pub mod audit;
+pub mod http;
+pub mod oauth;
+pub mod pending;
 mod reload;
-pub(crate) mod sasl;
-pub(crate) mod secret;
-pub(crate) mod tls;
-pub(crate) mod token;
-pub(crate) mod tunnel;
+pub mod sasl;
+pub mod secret;
+pub mod tls;
+pub mod token;
+pub mod tunnel;
 
-pub(crate) use crate::config::PeerMode;
+pub use rookery_base::config::PeerMode;
 
-use crate::config::{ConfigError, ServerConfig};
-use crate::quota::Quotas;
+use rookery_base::config::{ConfigError, ServerConfig};
+use rookery_base::quota::Quotas;
 use rustls::pki_types::UnixTime;
 use secret::ClusterSecret;
 use std::path::Path;
@@ -49,7 +49,7 @@ use tokio::sync::Notify;
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The security components of one node. With default settings, all of them are off.
-pub(crate) struct Security {
+pub struct Security {
     pub tls: tls::Acceptors,
     pub secret: Option<Arc<ClusterSecret>>,
     pub peer_mode: PeerMode,

@@ -19,7 +19,7 @@ const LARGE_FRAMES_BYTES_MAX: usize = 4 << 20;
 
 /// Why a login was cut short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum LoginCut {
+pub enum LoginCut {
     #[error("the client did not authenticate in time")]
     TimedOut,
     #[error("too many connections are waiting to authenticate")]
@@ -28,7 +28,7 @@ pub(crate) enum LoginCut {
 
 /// The unauthenticated connections of a port, or of all Kafka listeners.
 #[derive(Debug)]
-pub(crate) struct PendingLogins {
+pub struct PendingLogins {
     max: usize,
     limit: Duration,
     table: Mutex<Table>,
@@ -107,7 +107,7 @@ impl PendingLogins {
 
 /// Counts one connection until it is dropped.
 #[derive(Debug)]
-pub(crate) struct PendingLogin {
+pub struct PendingLogin {
     logins: Arc<PendingLogins>,
     address: IpAddr,
     id: u64,

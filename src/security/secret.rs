@@ -12,22 +12,22 @@
 //! | retire | `NEW` | new | new |
 
 use super::reload::{self, ReloadStatus};
-use crate::config::{Secret, text};
 use aws_lc_rs::{constant_time, hkdf, hmac};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use rookery_base::config::{Secret, text};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 /// The length of a signature.
-pub(crate) const TAG_BYTES: usize = 32;
-pub(crate) const KEY_BYTES: usize = 32;
+pub const TAG_BYTES: usize = 32;
+pub const KEY_BYTES: usize = 32;
 
 /// What a signature is for. It is valid for no other purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     Peer,
     Gossip,
     HttpSession,
@@ -40,14 +40,14 @@ const LABELS: [&str; 5] = ["peer", "gossip", "http session", "audit", "scram sal
 
 /// The keys of a secret file, in base64.
 #[derive(PartialEq)]
-pub(crate) struct SecretFile {
+pub struct SecretFile {
     pub current: Secret,
     pub rotation: Option<Rotation>,
 }
 
 /// The key that verifies but does not sign.
 #[derive(PartialEq)]
-pub(crate) enum Rotation {
+pub enum Rotation {
     Next(Secret),
     Previous(Secret),
 }
@@ -124,7 +124,7 @@ impl KeyRing {
 }
 
 /// Signs and verifies with the current content of the secret file.
-pub(crate) struct ClusterSecret {
+pub struct ClusterSecret {
     path: PathBuf,
     ring: watch::Sender<KeyRing>,
     pub(super) status: ReloadStatus,
@@ -173,31 +173,31 @@ impl ClusterSecret {
     }
 }
 
+#[cfg(any(test, feature = "testing"))]
+fn key(seed: u8) -> String {
+    BASE64_STANDARD.encode([seed; KEY_BYTES])
+}
+
+#[cfg(any(test, feature = "testing"))]
+fn file(seeds: &[u8]) -> SecretFile {
+    SecretFile { current: key(seeds[0]).into(), rotation: seeds.get(1).map(|seed| Rotation::Next(key(*seed).into())) }
+}
+
+#[cfg(any(test, feature = "testing"))]
+impl ClusterSecret {
+    /// A secret that signs with the first seed's key, and also accepts the second one's.
+    pub fn of(seeds: &[u8]) -> Arc<Self> {
+        Self::new(PathBuf::new(), file(seeds))
+    }
+
+    pub fn change_to(&self, seeds: &[u8]) {
+        self.replace(file(seeds));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn key(seed: u8) -> String {
-        BASE64_STANDARD.encode([seed; KEY_BYTES])
-    }
-
-    fn file(seeds: &[u8]) -> SecretFile {
-        SecretFile {
-            current: key(seeds[0]).into(),
-            rotation: seeds.get(1).map(|seed| Rotation::Next(key(*seed).into())),
-        }
-    }
-
-    impl ClusterSecret {
-        /// A secret that signs with the first seed's key, and also accepts the second one's.
-        pub fn of(seeds: &[u8]) -> Arc<Self> {
-            Self::new(PathBuf::new(), file(seeds))
-        }
-
-        pub fn change_to(&self, seeds: &[u8]) {
-            self.replace(file(seeds));
-        }
-    }
 
     #[test]
     fn a_signature_is_bound_to_its_key_its_purpose_and_the_borders_of_its_parts() {

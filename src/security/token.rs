@@ -3,13 +3,13 @@
 //! A token's HMAC is HMAC-SHA-512 of its id under `delegation.token.secret.key`. It is computed
 //! when it is needed, so neither the metadata log nor the controller ever holds it.
 
-use crate::config::{ConfigError, Scope, Secret};
 use aws_lc_rs::hmac;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use rookery_base::config::{ConfigError, Scope, Secret};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::StateTable;
 
-pub(crate) struct TokenIssuer {
+pub struct TokenIssuer {
     key: hmac::Key,
     lifetime_max_ms: i64,
     renew_period_max_ms: i64,

@@ -15,20 +15,20 @@
 //!    Anonymous clients and delegation tokens never pass.
 //! 2. The request is authorized and audited as that principal, like one from the HTTP port.
 
-use crate::principal::Principal;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_base::principal::Principal;
 use rookery_protocol::codec::{Decoder, Encoder, Segments};
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 /// API key 32000, far above Kafka's, and version 0.
-pub(crate) const KEY_AND_VERSION: [u8; 4] = [0x7d, 0, 0, 0];
-pub(crate) const RESPONSE_BYTES_MAX: usize = 255 << 20;
+pub const KEY_AND_VERSION: [u8; 4] = [0x7d, 0, 0, 0];
+pub const RESPONSE_BYTES_MAX: usize = 255 << 20;
 const TARGET_BYTES_MAX: usize = 32 << 10;
 
-pub(crate) struct TunnelRequest {
+pub struct TunnelRequest {
     /// Such as `GET /admin/v1/events?limit=5`.
     pub target: String,
     /// JSON, or empty.
@@ -56,7 +56,7 @@ impl TunnelRequest {
     }
 }
 
-pub(crate) struct TunnelResponse {
+pub struct TunnelResponse {
     pub status: u16,
     /// The broker's clock.
     pub unix_ms: i64,
@@ -96,11 +96,11 @@ fn frame(head: Encoder, body: &Bytes) -> Segments {
 }
 
 /// Runs a request for a principal at an address.
-pub(crate) type Routes = dyn Fn(Principal, IpAddr, TunnelRequest) -> BoxFuture<'static, TunnelResponse> + Send + Sync;
+pub type Routes = dyn Fn(Principal, IpAddr, TunnelRequest) -> BoxFuture<'static, TunnelResponse> + Send + Sync;
 
 /// Where the Kafka handlers find the HTTP API, for as long as it runs.
 #[derive(Default)]
-pub(crate) struct Endpoint(Mutex<Option<Weak<Routes>>>);
+pub struct Endpoint(Mutex<Option<Weak<Routes>>>);
 
 impl Endpoint {
     pub fn open(&self, routes: &Arc<Routes>) {

@@ -16,8 +16,8 @@
 //! Invariant: if every controller has moved, no node sends a request or a datagram to a process
 //! that does not know the new addresses. An original never does, so its copy stays apart.
 
-use crate::peer::{AddressBook, PeerIdentity};
 use parking_lot::Mutex;
+use rookery_peer::{AddressBook, PeerIdentity};
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::ids::{IncarnationId, NodeId};
 use rookery_raft::image::MetadataImage;

@@ -1,6 +1,6 @@
 //! The node's clock.
 
-use crate::replica::Clock;
+use rookery_replica::Clock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
 
@@ -29,7 +29,7 @@ impl Clock for NodeClock {
 
     fn wall_ms(&self) -> i64 {
         #[cfg(test)]
-        if let Some(simulated) = crate::coordinator::wall_clock::SIMULATED_UNIX_MS.get() {
+        if let Some(simulated) = rookery_coordinator::wall_clock::SIMULATED_UNIX_MS.get() {
             return simulated;
         }
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

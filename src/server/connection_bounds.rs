@@ -2,11 +2,11 @@
 //! The limit on open files caps those settings.
 
 use crate::net::{Admission, ConnectionBounds};
-use crate::storage::open_files::ListenerShares;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::config_def::address_counts;
+use rookery_storage::open_files::ListenerShares;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -6,8 +6,8 @@
 //! metadata of a node that has just started is no older than that start.
 
 use super::metadata_stalls::MetadataStalls;
-use crate::broker::{ChannelError, ControllerChannel, Metadata, MetadataCell, QuorumAdmin, VoterState};
 use parking_lot::Mutex;
+use rookery_broker::{ChannelError, ControllerChannel, Metadata, MetadataCell, QuorumAdmin, VoterState};
 use rookery_raft::control_runtime::until_tick;
 use rookery_raft::controller::{ControllerRequest, ControllerResponse, LogProgress, QuorumDescription};
 use rookery_raft::ids::{MetadataOffset, NodeId};

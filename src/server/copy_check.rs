@@ -5,8 +5,8 @@
 
 use super::context::NodeContext;
 use super::error::StartError;
-use crate::config::ServerConfig;
-use crate::peer::{PeerIdentity, PeerPool};
+use rookery_base::config::ServerConfig;
+use rookery_peer::{PeerIdentity, PeerPool};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -3,8 +3,8 @@
 //! RocksDB aborts the process if it cannot start a thread. So a node that cannot start enough of
 //! them refuses to run, and the runtime leaves enough for the others.
 
-use crate::storage::open_files::user_processes_max;
 use parking_lot::RwLock;
+use rookery_storage::open_files::user_processes_max;
 use std::num::NonZero;
 use std::{fs, io, thread};
 use tokio::runtime::{Builder, Runtime};

@@ -1,7 +1,7 @@
 //! A voter without the broker role reports that, so that new topics do not wait for its broker.
 
 use super::context::NodeContext;
-use crate::broker::Metadata;
+use rookery_broker::Metadata;
 use rookery_raft::controller::ControllerCommand;
 use rookery_raft::image::MetadataImage;
 use std::sync::Arc;

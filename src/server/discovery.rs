@@ -14,10 +14,10 @@
 //! node that finds only itself is refused: the address may be a load balancer that leads every
 //! controller to itself. (A single node whose settings name that address skips discovery.)
 
-use crate::config::Voter;
-use crate::config::listeners::HostPort;
-use crate::peer::{PeerIdentity, PeerPool};
 use futures_util::future::join_all;
+use rookery_base::config::Voter;
+use rookery_base::config::listeners::HostPort;
+use rookery_peer::{PeerIdentity, PeerPool};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;

@@ -11,18 +11,18 @@ use super::room::{Room, Steps, until_there_is_room};
 use super::settings;
 use super::space_watch::SpaceWatch;
 use super::tasks::CLOSE_MAX;
-use crate::broker::log_reports::announce_start;
-use crate::config::ServerConfig;
-use crate::replica::Clock;
-use crate::storage::disk_space::Watermarks;
-use crate::storage::restore_marker::RestoreMarker;
-use crate::storage::{
-    DataDirectory, LogConfig, LogDirectory, LogStore, QuorumLog, RocksDbConfig, RocksDbStore, StorageError,
-};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rookery_base::config::ServerConfig;
+use rookery_broker::log_reports::announce_start;
 use rookery_raft::ids::ClusterId;
 use rookery_raft::quorum::{QuorumError, QuorumStorageError};
+use rookery_replica::Clock;
+use rookery_storage::disk_space::Watermarks;
+use rookery_storage::restore_marker::RestoreMarker;
+use rookery_storage::{
+    DataDirectory, LogConfig, LogDirectory, LogStore, QuorumLog, RocksDbConfig, RocksDbStore, StorageError,
+};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

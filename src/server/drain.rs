@@ -4,7 +4,7 @@ use super::broker_role::BrokerRole;
 use super::context::NodeContext;
 use super::metadata_role::MetadataRole;
 use super::tasks::CLOSE_MAX;
-use crate::gossip::Gossip;
+use rookery_gossip::Gossip;
 
 /// Hands this node's leaderships to other nodes and stops its tasks. The stores and the peer
 /// connections stay open. Every step has a timeout.

@@ -8,17 +8,17 @@ use super::metadata_role::MetadataRole;
 use super::peer_services::peer_services;
 use super::sockets::GossipSocket;
 use super::view::View;
-use crate::admin::live::LiveState;
-use crate::admin::{AdminConfig, HostNames, NodeServices};
-use crate::config::ServerConfig;
-use crate::envelope::EnvelopeSender;
-use crate::gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile, Signatures};
 use crate::net::{Backlog, BoundListener, ListenerError, NetConfig, RequestBudget};
-use crate::peer::{PeerConfig, PeerSecurity, PeerServer, Runtimes};
-use crate::replica::Clock;
-use crate::security::Security;
-use crate::storage::open_files::ListenerShares;
+use rookery_admin::live::LiveState;
+use rookery_admin::{AdminConfig, HostNames, NodeServices};
+use rookery_base::config::ServerConfig;
+use rookery_client::envelope::EnvelopeSender;
+use rookery_gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile, Signatures};
+use rookery_peer::{PeerConfig, PeerSecurity, PeerServer, Runtimes};
 use rookery_raft::ids::ClusterId;
+use rookery_replica::Clock;
+use rookery_security::Security;
+use rookery_storage::open_files::ListenerShares;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -105,7 +105,7 @@ impl HttpApi {
             live: LiveState::new(config.node_id, gossip),
         };
         let serving =
-            crate::admin::serve_in_node(listener, admin, view.clone(), view.clone(), Some(services), stop.clone());
+            rookery_admin::serve_in_node(listener, admin, view.clone(), view.clone(), Some(services), stop.clone());
         let task = tokio::spawn(node.tasks.vital.task("the HTTP admin API", async move {
             if let Err(error) = serving.await {
                 tracing::error!(%error, "the HTTP admin API failed");

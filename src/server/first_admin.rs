@@ -6,14 +6,14 @@
 use super::context::NodeContext;
 use super::error::StartError;
 use super::security_tasks::{RETRY_INTERVAL, SecurityChannel};
-use crate::broker::{ChannelError, Metadata};
-use crate::config::{ServerConfig, read_text};
-use crate::security::audit::Audit;
-use crate::security::sasl::scram::{new_credential, random_salt};
-use crate::stalls::{Kind, Work};
+use rookery_base::config::{ServerConfig, read_text};
+use rookery_base::stalls::{Kind, Work};
+use rookery_broker::{ChannelError, Metadata};
 use rookery_raft::controller::ControllerError;
 use rookery_raft::controller::security_control::{SCRAM_ITERATIONS, SecurityCommand, SecurityResponse, first_admin};
 use rookery_raft::record::{FeatureLevel, ScramMechanism, UserScramCredential};
+use rookery_security::audit::Audit;
+use rookery_security::sasl::scram::{new_credential, random_salt};
 use std::path::Path;
 use zeroize::Zeroizing;
 

@@ -1,16 +1,16 @@
 //! What the broker's life means for its store and its replicas.
 
 use super::NodeClock;
-use crate::broker::{BrokerHooks, LocalMetadata, MetadataCell};
-use crate::replica::ReplicaManager;
-use crate::storage::disk_space::SpaceReading;
-use crate::storage::{self, LogDirectory, LogStore, Loss, StoreGeneration, StoreHealth};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_broker::{BrokerHooks, LocalMetadata, MetadataCell};
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::history::Stamp;
 use rookery_raft::ids::{BrokerEpoch, TopicIdPartition};
 use rookery_raft::record::{Directory, DirectoryState};
+use rookery_replica::ReplicaManager;
+use rookery_storage::disk_space::SpaceReading;
+use rookery_storage::{self as storage, LogDirectory, LogStore, Loss, StoreGeneration, StoreHealth};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;

@@ -8,10 +8,10 @@
 //! end the others that meet it. Nor does it end where a voter that its metadata name still belongs to its cluster: then the settings are old, and who
 //! they name has founded another cluster on a new disk.
 
-use crate::broker::{Metadata, MetadataCell};
-use crate::config::Voter;
-use crate::peer::{PeerPool, ProbeOutcome, Refusal};
 use futures_util::future::join_all;
+use rookery_base::config::Voter;
+use rookery_broker::{Metadata, MetadataCell};
+use rookery_peer::{PeerPool, ProbeOutcome, Refusal};
 use rookery_raft::ids::{ClusterId, IncarnationId, NodeId};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -42,7 +42,7 @@ impl IsrRejoin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Scenario;
+    use rookery_testing::scenario::Scenario;
 
     #[test]
     fn waits_for_every_isr_and_ignores_later_shrinks() {

@@ -10,12 +10,12 @@ use super::context::NodeContext;
 use super::quorum_membership::Rejoin;
 use super::settings;
 use super::tasks::CLOSE_MAX;
-use crate::broker::{
+use rookery_base::config::ServerConfig;
+use rookery_broker::{
     ControllerCandidates, FailureWatch, LocalMetadata, Metadata, MetadataCell, MetadataQuorum, QuorumLane,
 };
-use crate::config::ServerConfig;
-use crate::gossip::GossipEvent;
-use crate::peer::PeerEvent;
+use rookery_gossip::GossipEvent;
+use rookery_peer::PeerEvent;
 use rookery_raft::controller::Controller;
 use rookery_raft::delta::MetadataPublisher;
 use rookery_raft::ids::{ClusterId, NodeId};

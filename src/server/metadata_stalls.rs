@@ -1,7 +1,7 @@
 //! Copies the quorum's replication stalls into the node's [`Stalls`], for health and `why`.
 
-use crate::broker::{LocalMetadata, MetadataCell};
-use crate::stalls::{Kind, StallGuard, Stalls, Work};
+use rookery_base::stalls::{Kind, StallGuard, Stalls, Work};
+use rookery_broker::{LocalMetadata, MetadataCell};
 use std::collections::BTreeMap;
 
 /// Why this node stays out of the quorum after a disk rollback, and the remedy.

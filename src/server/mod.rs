@@ -1,6 +1,6 @@
 //! Wires the other modules into a node, and starts and stops them in order.
 //!
-//! In: a [`ServerConfig`](crate::config::ServerConfig) and a stop signal. Out: a running node, or a
+//! In: a [`ServerConfig`](rookery_base::config::ServerConfig) and a stop signal. Out: a running node, or a
 //! [`StartError`]. This module handles no request itself.
 //!
 //! | file | job | also run by the cluster simulation |
@@ -59,7 +59,7 @@
 //!
 //! # Shutdown
 //!
-//! The node hands over its partition leaderships ([`crate::broker::Lifecycle`]), then the quorum's.
+//! The node hands over its partition leaderships ([`rookery_broker::Lifecycle`]), then the quorum's.
 //! It then stops coordinators, listeners, replicas, the store, gossip, the metadata log, peer
 //! connections and the HTTP API, in that order.
 

@@ -1,17 +1,17 @@
 //! What is measured when somebody asks for metrics, because it is in the metadata or in the replicas anyway.
 
 use super::view::View;
-use crate::admin::segment;
-use crate::broker::{LocalMetadata, Metadata};
-use crate::coordinator::group::{ListGroupsFilter, OffsetFetchRequest};
-use crate::replica::Role;
-use crate::state_budget::StateBudget;
-use crate::telemetry::catalogue::{Metric, ON_REQUEST};
-use crate::text::escape;
 use metrics::Gauge;
 use parking_lot::Mutex;
+use rookery_admin::segment;
+use rookery_base::state_budget::StateBudget;
+use rookery_base::telemetry::catalogue::{Metric, ON_REQUEST};
+use rookery_base::text::escape;
+use rookery_broker::{LocalMetadata, Metadata};
+use rookery_coordinator::group::{ListGroupsFilter, OffsetFetchRequest};
 use rookery_raft::ids::{NodeId, QuorumNodeId};
 use rookery_raft::quorum::QuorumStatus;
+use rookery_replica::Role;
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 

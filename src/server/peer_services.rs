@@ -4,23 +4,23 @@ use super::address_exchange::{AddressService, KIND_ADDRESSES};
 use super::context::NodeContext;
 use super::voter_admission::VoterAdmission;
 use super::voter_healing::{HealingService, KIND_MAY_REBUILD, KIND_REPLACE_VOTER};
-use crate::admin::audit::rpc::{AuditService, KIND_AUDIT};
-use crate::admin::groups::rpc::KIND_GROUP_SUMMARIES;
-use crate::admin::history::KIND_HISTORY;
-use crate::admin::recovery::rpc::{KIND_METADATA_STATE, RECOVERY_KINDS};
-use crate::admin::security::status::{KIND_SECURITY_STATUS, SecurityStatusService};
-use crate::admin::stalls::rpc::{KIND_STALLS, StallService};
-use crate::balancer;
-use crate::broker::links::probe::{FencingStatusService, KIND_FENCING_STATUS};
-use crate::broker::{
+use rookery_admin::audit::rpc::{AuditService, KIND_AUDIT};
+use rookery_admin::groups::rpc::KIND_GROUP_SUMMARIES;
+use rookery_admin::history::KIND_HISTORY;
+use rookery_admin::recovery::rpc::{KIND_METADATA_STATE, RECOVERY_KINDS};
+use rookery_admin::security::status::{KIND_SECURITY_STATUS, SecurityStatusService};
+use rookery_admin::stalls::rpc::{KIND_STALLS, StallService};
+use rookery_balancer as balancer;
+use rookery_broker::links::probe::{FencingStatusService, KIND_FENCING_STATUS};
+use rookery_broker::{
     ControllerService, KIND_CHANGE_VOTERS, KIND_COMMAND, KIND_CONTROLLER, KIND_QUORUM, KIND_TRANSFER_CONTROLLER,
     QuorumService,
 };
-use crate::coordinator::transaction::{KIND_MARKER, KIND_VERIFY};
-use crate::envelope::KIND_ENVELOPE;
-use crate::peer::{Lane, PeerServices};
-use crate::replica::{KIND_DIVERGENCE, KIND_FETCH};
-use crate::share;
+use rookery_client::envelope::KIND_ENVELOPE;
+use rookery_coordinator::transaction::{KIND_MARKER, KIND_VERIFY};
+use rookery_peer::{Lane, PeerServices};
+use rookery_replica::{KIND_DIVERGENCE, KIND_FETCH};
+use rookery_share as share;
 use std::sync::Arc;
 
 /// Every service. Only a moved node's announcement of its address needs no admission.

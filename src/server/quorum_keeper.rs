@@ -16,10 +16,10 @@
 
 use super::quorum_membership::rebuild_advice;
 use super::room::{Room, Steps, until_there_is_room};
-use crate::broker::MetadataQuorum;
-use crate::storage::{QuorumLog, SyncedCommit};
+use rookery_broker::MetadataQuorum;
 use rookery_raft::controller::{Controller, ControllerConfig};
 use rookery_raft::quorum::{QuorumError, QuorumStorageError};
+use rookery_storage::{QuorumLog, SyncedCommit};
 use std::future::pending;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -3,15 +3,15 @@
 
 use super::context::NodeContext;
 use super::voter_healing::{KIND_REPLACE_VOTER, ReplaceVoter};
-use crate::broker::{ControllerChannel, Metadata, MetadataCell, QuorumAdmin, VoterChange};
-use crate::peer::{Lane, PeerPool, message};
-use crate::stalls::{Kind, Stalls, Work};
-use crate::storage::quorum_rebuild::record_voters;
-use crate::storage::restore_marker::RestoreMarker;
+use rookery_base::stalls::{Kind, Stalls, Work};
+use rookery_broker::{ControllerChannel, Metadata, MetadataCell, QuorumAdmin, VoterChange};
+use rookery_peer::{Lane, PeerPool, message};
 use rookery_raft::controller::{ControllerRequest, ControllerResponse, QuorumDescription};
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::FeatureLevel;
+use rookery_storage::quorum_rebuild::record_voters;
+use rookery_storage::restore_marker::RestoreMarker;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ pub async fn keep_voters_recorded(data_dir: PathBuf, mut images: watch::Receiver
             images.borrow_and_update().cluster.voters().iter().map(|voter| voter.id.node_id).collect();
         if voters != recorded {
             let (path, written) = (data_dir.clone(), voters.clone());
-            if let Some(Err(error)) = crate::storage::blocking(move || record_voters(&path, &written)).await {
+            if let Some(Err(error)) = rookery_storage::blocking(move || record_voters(&path, &written)).await {
                 tracing::warn!(%error, "cannot record the voters in the data directory; retrying");
                 stall.failed(error);
                 sleep(WRITE_RETRY).await;

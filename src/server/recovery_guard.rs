@@ -12,11 +12,11 @@
 
 use super::context::NodeContext;
 use super::error::StartError;
-use crate::admin::recovery::rpc::{self, MetadataState};
-use crate::broker::{LocalMetadata, Metadata, MetadataQuorum};
-use crate::config::ServerConfig;
-use crate::peer::PeerPool;
 use futures_util::future::join_all;
+use rookery_admin::recovery::rpc::{self, MetadataState};
+use rookery_base::config::ServerConfig;
+use rookery_broker::{LocalMetadata, Metadata, MetadataQuorum};
+use rookery_peer::PeerPool;
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeSet;

@@ -1,8 +1,8 @@
 //! The room on the disk, as those see it who open stores there, and how long they wait before they try again.
 
-use crate::storage::disk_space::SpaceReading;
 use futures_util::future::BoxFuture;
 use rookery_raft::controller::DiskSpace;
+use rookery_storage::disk_space::SpaceReading;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;

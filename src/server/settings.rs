@@ -1,20 +1,20 @@
 //! Translates a [`ServerConfig`] into the configuration of each component that a role starts.
 
 use super::error::StartError;
-use crate::broker::LifecycleConfig;
-use crate::config::ServerConfig;
-use crate::config::listeners::HostPort;
-use crate::coordinator::group::{GroupConfig, ProtocolConfigs};
-use crate::replica::fetcher::FetcherConfig;
-use crate::replica::{AnswerBudget, ReplicaConfig, ReplicaManagerConfig, ScrubConfig, Unpackers};
-use crate::state_budget::{StateBudget, StateKind};
-use crate::storage::LogConfig;
-use crate::storage::tail_cache::TailCache;
+use rookery_base::config::ServerConfig;
+use rookery_base::config::listeners::HostPort;
+use rookery_base::state_budget::{StateBudget, StateKind};
+use rookery_broker::LifecycleConfig;
+use rookery_coordinator::group::{GroupConfig, ProtocolConfigs};
 use rookery_raft::controller::{ControllerConfig, RegisterBrokerRequest};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, IncarnationId, NodeId, QuorumNodeId};
 use rookery_raft::image::{MetadataImage, config_def, supported_features};
 use rookery_raft::quorum::{QuorumConfig, QuorumNode};
 use rookery_raft::record::{Address, ConfigResourceType, Listener};
+use rookery_replica::fetcher::FetcherConfig;
+use rookery_replica::{AnswerBudget, ReplicaConfig, ReplicaManagerConfig, ScrubConfig, Unpackers};
+use rookery_storage::LogConfig;
+use rookery_storage::tail_cache::TailCache;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -119,7 +119,7 @@ pub(crate) fn group_protocols(config: &ServerConfig) -> ProtocolConfigs {
 
 pub fn registration(config: &ServerConfig, cluster_id: ClusterId, incarnation: IncarnationId) -> RegisterBrokerRequest {
     let address = |a: &HostPort| Address { host: a.host.clone(), port: a.port };
-    let listener = |l: &crate::config::Listener| Listener {
+    let listener = |l: &rookery_base::config::Listener| Listener {
         name: l.name.clone(),
         host: l.advertised.host.clone(),
         port: l.advertised.port,
@@ -160,8 +160,8 @@ pub fn warn_of_overridden(config: &ServerConfig, image: &MetadataImage) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Settings, Source};
-    use crate::coordinator::RuntimeConfig;
+    use rookery_base::config::{Settings, Source};
+    use rookery_coordinator::RuntimeConfig;
 
     #[test]
     fn the_largest_offset_commit_is_that_of_the_first_release() {

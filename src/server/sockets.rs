@@ -5,9 +5,9 @@
 //! default one is in use. A port that is set, or that identifies a controller, never changes.
 
 use super::error::StartError;
-use crate::config::ServerConfig;
-use crate::config::listeners::HostPort;
 use crate::net::{BoundListener, ListenerError, listen};
+use rookery_base::config::ServerConfig;
+use rookery_base::config::listeners::HostPort;
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};

@@ -5,21 +5,21 @@
 //! ([`Room::met_the_end`]): the reserve is given free, and the space measured at once.
 //!
 //! The reserve is released by whoever needs it and made by this task alone, once there is room for it (see
-//! [`disk_reserve`](crate::storage::disk_reserve)). `gauge` is held over a measurement and its publication, so that an older one never
+//! [`disk_reserve`](rookery_storage::disk_reserve)). `gauge` is held over a measurement and its publication, so that an older one never
 //! replaces a newer.
 
 use super::room::Room;
-use crate::stalls::{Kind, Stalls, Work};
-use crate::storage::backup;
-use crate::storage::disk_quota::DiskQuota;
-use crate::storage::disk_reserve::DiskReserve;
-use crate::storage::disk_space::{FileSystemSpace, SpaceGauge, SpacePressure, SpaceReading, Watermarks};
-use crate::storage::{LogStore, RocksDbStore};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_base::stalls::{Kind, Stalls, Work};
 use rookery_raft::control_runtime::until_tick;
 use rookery_raft::controller::DiskSpace;
+use rookery_storage::backup;
+use rookery_storage::disk_quota::DiskQuota;
+use rookery_storage::disk_reserve::DiskReserve;
+use rookery_storage::disk_space::{FileSystemSpace, SpaceGauge, SpacePressure, SpaceReading, Watermarks};
+use rookery_storage::{LogStore, RocksDbStore};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -127,7 +127,7 @@ impl SpaceWatch {
                 *level != DiskSpace::Ample || space.available / 2 < self.watermarks.within(space.total).soft
             };
             let path = self.path.clone();
-            match crate::storage::blocking(move || backup::release_pins(&path, is_short)).await {
+            match rookery_storage::blocking(move || backup::release_pins(&path, is_short)).await {
                 Some(Err(error)) => stall.failed(error),
                 _ => stall.succeeded(),
             }

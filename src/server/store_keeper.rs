@@ -25,13 +25,13 @@
 
 use super::hooks::DirectoryReports;
 use super::room::{RETRY, Room, Steps, until_there_is_room};
-use crate::broker::{ControllerChannel, Registration};
-use crate::planted::planted;
-use crate::replica::{Clock, LogNews, ReplicaManager};
-use crate::stalls::{Kind, Work};
-use crate::storage::{self, LogConfig, LogDirectory, LogStore, StorageError};
+use rookery_base::planted::planted;
+use rookery_base::stalls::{Kind, Work};
+use rookery_broker::{ControllerChannel, Registration};
 use rookery_raft::controller::{ControllerRequest, UpdateDirectoriesRequest};
 use rookery_raft::image::MetadataImage;
+use rookery_replica::{Clock, LogNews, ReplicaManager};
+use rookery_storage::{self as storage, LogConfig, LogDirectory, LogStore, StorageError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;

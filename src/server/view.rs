@@ -9,35 +9,35 @@ use super::metadata_stalls::exclusion;
 use super::node_metrics;
 use super::quorum_membership::waiting_to_rejoin;
 use super::room::Room;
-use crate::admin::why::Scene;
-use crate::admin::{
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use metrics_exporter_prometheus::PrometheusHandle;
+use rookery_admin::why::Scene;
+use rookery_admin::{
     BrokerSummary, ClusterStatus, ClusterView, ControllerSummary, GossipSummary, NodeActions, NodeView,
     PartitionSummary, PartitionTrouble, Problem, QuorumSummary, TopicTrouble, VoterSummary, compaction_warnings,
     queue_warning,
 };
-use crate::broker::{
+use rookery_base::stalls::Stalls;
+use rookery_base::state_budget::StateBudget;
+use rookery_broker::{
     BrokerState, Changed, ControllerChannel, Lifecycle, LocalMetadata, Metadata, MetadataCell, QuorumAdmin,
     QuorumChangeError, VoterChange, VoterState,
 };
-use crate::coordinator::ReplicaLog;
-use crate::coordinator::group::GroupCoordinator;
-use crate::gossip::{Liveness, MembershipView};
-use crate::peer::PeerOverload;
-use crate::replica::ReplicaManager;
-use crate::security::Security;
-use crate::share::manager::ShareManager;
-use crate::stalls::Stalls;
-use crate::state_budget::StateBudget;
-use crate::storage::DataDirectory;
-use crate::storage::disk_space::SpaceReading;
-use crate::storage::open_files::ListenerShares;
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
-use metrics_exporter_prometheus::PrometheusHandle;
+use rookery_coordinator::ReplicaLog;
+use rookery_coordinator::group::GroupCoordinator;
+use rookery_gossip::{Liveness, MembershipView};
+use rookery_peer::PeerOverload;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::VoterFeatures;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
+use rookery_replica::ReplicaManager;
+use rookery_security::Security;
+use rookery_share::manager::ShareManager;
+use rookery_storage::DataDirectory;
+use rookery_storage::disk_space::SpaceReading;
+use rookery_storage::open_files::ListenerShares;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -330,7 +330,7 @@ impl NodeView for View {
             let brokers = scene.image.cluster.brokers().map(|broker| broker.id());
             let nodes: BTreeSet<NodeId> = brokers.chain(scene.voters.keys().copied()).collect();
             let unreachable = nodes.into_iter().filter(|id| scene.is_unreachable(*id)).map(|id| id.0).collect();
-            ClusterStatus { view, unreachable }
+            ClusterStatus::new(view, unreachable)
         }
         .boxed()
     }
@@ -356,7 +356,7 @@ impl NodeView for View {
     fn metrics(&self, of_partitions: bool) -> BoxFuture<'_, String> {
         async move {
             node_metrics::measure(self);
-            let mut text = crate::telemetry::render_metrics(&self.prometheus);
+            let mut text = rookery_base::telemetry::render_metrics(&self.prometheus);
             if of_partitions {
                 node_metrics::of_partitions(self, &mut text).await;
             }

@@ -16,12 +16,12 @@
 
 use super::addresses::Addresses;
 use super::context::NodeContext;
-use crate::broker::{Metadata, MetadataCell};
-use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ProbeOutcome, ServiceFuture};
-use crate::planted::planted;
-use crate::stalls::{Kind, Work};
 use bytes::Bytes;
 use parking_lot::RwLock;
+use rookery_base::planted::planted;
+use rookery_base::stalls::{Kind, Work};
+use rookery_broker::{Metadata, MetadataCell};
+use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ProbeOutcome, ServiceFuture};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{IncarnationId, NodeId, QuorumNodeId};
 use rookery_raft::record::FeatureLevel;

@@ -2,7 +2,7 @@
 //!
 //! In: share fetches, acknowledgements and the local logs. Out: locked records, state writes to the
 //! group's coordinator, and dead letters. Membership and the stored state belong to
-//! [`coordinator`](crate::coordinator); this module stores nothing itself.
+//! [`coordinator`](rookery_coordinator); this module stores nothing itself.
 //! `docs/internals/queues.md` has the design.
 //!
 //! | module | job |
@@ -14,9 +14,11 @@
 //! | [`rpc`] | requests between nodes: to the coordinator, and to a partition's leader |
 //! | [`dead_letter`] | builds the records of a dead-letter topic |
 
-pub(crate) mod dead_letter;
-pub(crate) mod manager;
-pub(crate) mod partition;
-pub(crate) mod policy;
-pub(crate) mod rpc;
-pub(crate) mod session;
+pub mod dead_letter;
+pub mod manager;
+#[cfg(test)]
+mod mutations;
+pub mod partition;
+pub mod policy;
+pub mod rpc;
+pub mod session;

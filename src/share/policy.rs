@@ -1,17 +1,17 @@
 //! The configs of a share group that govern delivery, parsed.
 
-use crate::coordinator::group::ProtocolConfigs;
+use rookery_coordinator::group::ProtocolConfigs;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 
 /// The name of the config that [`OffsetReset`] parses.
-pub(crate) const OFFSET_RESET: &str = "share.auto.offset.reset";
+pub const OFFSET_RESET: &str = "share.auto.offset.reset";
 /// Jitter lengthens a backoff by up to this fraction.
 const JITTER: f64 = 0.2;
 
 /// How one share group delivers records.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct SharePolicy {
+pub struct SharePolicy {
     pub lock_duration_ms: i64,
     /// The longest lock that an HTTP receiver may request.
     pub max_lock_duration_ms: i64,
@@ -33,14 +33,14 @@ pub(crate) struct SharePolicy {
 
 /// Where rejected records, and those at the delivery limit, are written (KIP-1191).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DeadLetterPolicy {
+pub struct DeadLetterPolicy {
     pub topic: String,
     pub copy_record: bool,
 }
 
 /// The wait before a redelivery.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Backoff {
+pub struct Backoff {
     pub initial_ms: i64,
     pub max_ms: i64,
     pub multiplier: f64,
@@ -48,7 +48,7 @@ pub(crate) struct Backoff {
 
 /// Where a share-partition without stored state starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OffsetReset {
+pub enum OffsetReset {
     Earliest,
     Latest,
     /// This many milliseconds before the first fetch (KIP-1106).
@@ -140,10 +140,10 @@ fn iso_duration_ms(text: &str) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Scenario;
     use rookery_raft::controller::{AlterConfigsRequest, ControllerRequest, ControllerResponse};
     use rookery_raft::ids::NodeId;
     use rookery_raft::record::{FeatureLevel, MetadataRecord};
+    use rookery_testing::scenario::Scenario;
 
     fn cluster_at(levels: &[FeatureLevel]) -> Scenario {
         let mut cluster = Scenario::with_brokers(1);

@@ -4,16 +4,16 @@
 //! direction that is cut holds what is sent until it is mended or the connection's patience is over; the end of a process ends its
 //! connections at once, if the news can travel. Each end is told of its connections by the peer room's own events.
 
-use crate::gossip::DatagramSocket;
-use crate::peer::{
-    Carrier, ClosedReason, Direction, Lane, PeerError, PeerEvent, PeerEvents, PeerIdentity, ProbeOutcome,
-};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rookery_gossip::DatagramSocket;
+use rookery_peer::{
+    Carrier, ClosedReason, Direction, Lane, PeerError, PeerEvent, PeerEvents, PeerIdentity, ProbeOutcome,
+};
 use rookery_raft::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;

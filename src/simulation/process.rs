@@ -4,29 +4,29 @@
 //! Dropping the process ends all its tasks. Only the disks outlive it.
 
 use super::network::{Arrived, Outbox, Sent, SimulatedCarrier, SimulatedSocket, address};
-use crate::broker::{Metadata, MetadataQuorum, VoterChange};
-use crate::config::{ServerConfig, Settings, Source};
-use crate::gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile, Signatures};
 use crate::handlers::Handlers;
-use crate::peer::{PeerIdentity, PeerPool, PeerServices};
-use crate::replica::ReplicaManager;
-use crate::security::Security;
 use crate::server::settings;
 use crate::server::simulated::{
     BrokerParts, BrokerRole, MetadataRole, NodeContext, Room, VoterParts, drain, peer_services,
 };
-use crate::storage::disk_space::SpaceReading;
-use crate::storage::{LogDirectory, MemoryStore};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rookery_base::config::{ServerConfig, Settings, Source};
+use rookery_broker::{Metadata, MetadataQuorum, VoterChange};
+use rookery_gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile, Signatures};
+use rookery_peer::{PeerIdentity, PeerPool, PeerServices};
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::seeded_runtime::paused_runtime;
 use rookery_raft::quorum::{MemoryDisk, MemorySnapshots, QuorumConfig, StorageExecution};
+use rookery_replica::ReplicaManager;
+use rookery_security::Security;
+use rookery_storage::disk_space::SpaceReading;
+use rookery_storage::{LogDirectory, MemoryStore};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
@@ -171,7 +171,7 @@ impl Process {
         self.runtime.spawn(async move {
             let result = match service {
                 Some(service) => service.call(from, kind, body).await.map(|segments| Bytes::from(segments.concat())),
-                None => Err(crate::peer::PeerError::UnknownKind(kind)),
+                None => Err(rookery_peer::PeerError::UnknownKind(kind)),
             };
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;

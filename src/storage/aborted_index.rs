@@ -8,7 +8,13 @@ use std::ops::Range;
 
 /// Entries that a log keeps in memory, besides those that are not synced yet. Unit tests keep few,
 /// so that they reach the store.
-pub(super) const CACHED_ENTRIES: usize = if cfg!(test) { 2 } else { 64 };
+pub(super) fn cached_entries() -> usize {
+    #[cfg(any(test, feature = "testing"))]
+    if cfg!(test) || super::inline::is_on() {
+        return 2;
+    }
+    64
+}
 
 /// One entry of the index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,7 +96,7 @@ impl AbortedCache {
 
     /// Adds the newest entry, and evicts old ones that the store has.
     pub fn push(&mut self, entry: AbortedTransaction, synced_end: i64) {
-        while self.entries.len() >= CACHED_ENTRIES
+        while self.entries.len() >= cached_entries()
             && let Some(evicted) = self.entries.pop_front_if(|oldest| oldest.marker_offset < synced_end)
         {
             self.start = evicted.marker_offset + 1;

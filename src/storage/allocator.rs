@@ -10,7 +10,7 @@ const KEPT_BYTES_MAX: u64 = 32 << 20;
 
 /// Returns freed buffers of more than a thirty-second of `memory.budget` to the system. Changes
 /// nothing from a budget of 1 GiB up.
-pub(crate) fn limit_kept_buffers(budget: u64) {
+pub fn limit_kept_buffers(budget: u64) {
     let bytes = budget / 32;
     if bytes < KEPT_BYTES_MAX {
         set_thresholds(bytes as i32);

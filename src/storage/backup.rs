@@ -2,15 +2,15 @@
 #![cfg_attr(not(feature = "rocksdb"), allow(dead_code))]
 
 #[cfg(feature = "rocksdb")]
-pub(crate) use super::rocksdb::backup::{create, make_new_cluster, release_pins, restore, verify};
+pub use super::rocksdb::backup::{create, make_new_cluster, release_pins, restore, verify};
 #[cfg(not(feature = "rocksdb"))]
-pub(crate) use super::without_rocksdb::no_backup::*;
+pub use super::without_rocksdb::no_backup::*;
 use rookery_raft::ids::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// What a backup holds. Part of the manifest's format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BackupSummary {
+pub struct BackupSummary {
     /// As Kafka prints it.
     pub cluster_id: String,
     pub node_id: NodeId,
@@ -27,25 +27,25 @@ pub(crate) struct BackupSummary {
 
 /// How far one step has come, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BackupProgress {
+pub struct BackupProgress {
     pub step: &'static str,
     pub done: u64,
     pub total: u64,
 }
 
 /// Receives progress about once per MiB. It may sleep to slow the work down.
-pub(crate) type OnProgress<'a> = &'a mut dyn FnMut(BackupProgress);
+pub type OnProgress<'a> = &'a mut dyn FnMut(BackupProgress);
 
 /// The node and cluster that a backup must be of. `None` accepts any.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ExpectedOrigin {
+pub struct ExpectedOrigin {
     pub node_id: Option<NodeId>,
     pub cluster_id: Option<ClusterId>,
 }
 
 /// The part that a copy takes in a new cluster.
 #[derive(Clone, Debug)]
-pub(crate) enum NewCluster {
+pub enum NewCluster {
     /// Supplies the metadata, as the first voter at this peer address.
     Found { peer: String },
     /// Keeps only its partitions, and joins the cluster that another copy has founded.
@@ -54,7 +54,7 @@ pub(crate) enum NewCluster {
 
 /// The identity of a directory that is ready to start.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RestoredNode {
+pub struct RestoredNode {
     pub node_id: NodeId,
     pub cluster_id: ClusterId,
 }

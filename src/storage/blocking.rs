@@ -4,8 +4,8 @@
 ///
 /// # Panics
 /// If `work` panics. The panic resumes in the caller, so that the bug is not hidden.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    #[cfg(test)]
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    #[cfg(any(test, feature = "testing"))]
     if inline::is_on() {
         return Some(work());
     }
@@ -18,8 +18,8 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
 
 /// Starts `work` on a blocking thread now. A spawned task that calls [`blocking`] would start it
 /// only after the caller yields, because tokio keeps a new task for the worker that spawned it.
-pub(crate) fn start_blocking(work: impl FnOnce() + Send + 'static) {
-    #[cfg(test)]
+pub fn start_blocking(work: impl FnOnce() + Send + 'static) {
+    #[cfg(any(test, feature = "testing"))]
     if inline::is_on() {
         tokio::spawn(async move { work() });
         return;
@@ -28,20 +28,20 @@ pub(crate) fn start_blocking(work: impl FnOnce() + Send + 'static) {
 }
 
 /// Runs blocking work on the calling thread: a simulation has one thread, and no real disk.
-#[cfg(test)]
-pub(crate) mod inline {
+#[cfg(any(test, feature = "testing"))]
+pub mod inline {
     use std::cell::Cell;
 
     thread_local! {
         static INLINE: Cell<bool> = const { Cell::new(false) };
     }
 
-    pub(super) fn is_on() -> bool {
+    pub(crate) fn is_on() -> bool {
         INLINE.get()
     }
 
     /// Enables inline execution for the current thread.
-    pub(crate) fn turn_on() {
+    pub fn turn_on() {
         INLINE.set(true);
     }
 }

@@ -10,7 +10,7 @@ const RANGES_MAX: usize = 32;
 
 /// How far a log is compacted: the part that replicas exchange.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct CompactionState {
+pub struct CompactionState {
     /// Below it, each key occurs at most once, and no data batch is aborted or transactional.
     pub clean_offset: i64,
     /// Tombstones and markers are removed only below it. The replica layer sets it.

@@ -32,7 +32,7 @@ static QUOTAS: Mutex<Vec<Weak<DiskQuota>>> = Mutex::new(Vec::new());
 
 /// The space at `path`, within the known quota of the data directory that contains it. Blocks.
 /// Callers ask for every piece of a file, so the directory's size may be that of a recent scan.
-pub(crate) fn space_of(path: &Path) -> io::Result<FileSystemSpace> {
+pub fn space_of(path: &Path) -> io::Result<FileSystemSpace> {
     let space = FileSystemSpace::of(path)?;
     Ok(quota_of(path)?.map_or(space, |quota| quota.limit(space, || quota.recent_size())))
 }
@@ -52,7 +52,7 @@ fn quota_of(path: &Path) -> io::Result<Option<Arc<DiskQuota>>> {
 }
 
 /// The quota of one data directory. All methods block.
-pub(crate) struct DiskQuota {
+pub struct DiskQuota {
     directory: PathBuf,
     known: Mutex<Option<Known>>,
     /// The directory's size, and until when [`space_of`] uses it.
@@ -75,7 +75,7 @@ impl DiskQuota {
     }
 
     /// A known quota that leaves `free` bytes. The file system does not enforce it.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn leaving(directory: &Path, free: u64) -> Arc<Self> {
         let quota = Self::new(directory.to_owned());
         let bytes = allocated_bytes(directory) + free;

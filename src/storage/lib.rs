@@ -49,15 +49,15 @@
 //! request frame of unknown size alive.
 
 mod aborted_index;
-pub(crate) mod allocator;
-pub(crate) mod backup;
+pub mod allocator;
+pub mod backup;
 mod batch_header;
 mod blocking;
 mod checksum;
 mod cleaner_meta;
 #[cfg(test)]
 pub(crate) mod compaction_model;
-pub(crate) mod disk_quota;
+pub mod disk_quota;
 pub mod disk_reserve;
 pub mod disk_space;
 pub mod error;
@@ -73,14 +73,16 @@ pub mod log_store;
 pub mod memory_store;
 #[cfg(test)]
 mod model_test;
+#[cfg(test)]
+mod mutations;
 pub mod open_files;
 pub mod partition_log;
 mod partition_meta;
 pub mod producer_state;
-pub(crate) mod restore_marker;
+pub mod restore_marker;
 #[cfg(feature = "rocksdb")]
 pub mod rocksdb;
-pub(crate) mod saved_tails;
+pub mod saved_tails;
 mod stamp;
 mod store_config;
 pub mod tail_cache;
@@ -92,14 +94,14 @@ mod without_rocksdb;
 #[cfg(feature = "rocksdb")]
 pub use self::rocksdb::{DataDirectory, QuorumLog, RocksDbStore, SyncedCommit};
 #[cfg(feature = "rocksdb")]
-pub(crate) use self::rocksdb::{commit_on_this_thread, exit_process, quorum_rebuild, quorum_recover};
+pub use self::rocksdb::{commit_on_this_thread, exit_process, quorum_rebuild, quorum_recover};
 #[cfg(not(feature = "rocksdb"))]
-pub(crate) use self::without_rocksdb::*;
+pub use self::without_rocksdb::*;
 pub use aborted_index::AbortedTransaction;
-#[cfg(test)]
-pub(crate) use blocking::inline;
-pub(crate) use blocking::{blocking, start_blocking};
-pub(crate) use cleaner_meta::CompactionState;
+#[cfg(any(test, feature = "testing"))]
+pub use blocking::inline;
+pub use blocking::{blocking, start_blocking};
+pub use cleaner_meta::CompactionState;
 pub use error::{AppendError, StorageError};
 pub use leader_epoch_cache::{EpochEndOffset, EpochEntry, LeaderEpochCache, OffsetAndEpoch};
 pub use log_class::LogClass;
@@ -112,7 +114,7 @@ pub use partition_log::{
     AppendInfo, AppendOrigin, Damage, LeaderAppend, LogListener, LogOffsets, LogRead, PartitionLog, ReadLimit,
     RepairError, Scrubbed, TimestampType,
 };
-pub(crate) use partition_log::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
-pub(crate) use partition_log::{LeaderRecords, PeerBatch, Repaired, TailCopy, TailCopyError};
+pub use partition_log::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
+pub use partition_log::{LeaderRecords, PeerBatch, Repaired, TailCopy, TailCopyError};
 pub use store_config::RocksDbConfig;
-pub(crate) use verification::{CheckedAppendError, MarkerRules, TransactionCheck, Verification, VerificationGuard};
+pub use verification::{CheckedAppendError, MarkerRules, TransactionCheck, Verification, VerificationGuard};

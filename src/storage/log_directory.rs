@@ -9,8 +9,8 @@ use super::log_class::LogClass;
 use super::log_store::{Durability, LogStore, Loss, StoreGeneration, StoredPartition};
 use super::partition_log::{PartitionLog, ProducerTotal};
 use super::stamp::StoreStamp;
-use crate::state_budget::StateUsage;
 use parking_lot::Mutex;
+use rookery_base::state_budget::StateUsage;
 use rookery_raft::ids::TopicIdPartition;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +58,8 @@ impl LogDirectory {
         self.generation
     }
 
-    pub(crate) fn stamp(&self) -> &StoreStamp {
+    #[doc(hidden)]
+    pub fn stamp(&self) -> &StoreStamp {
         &self.stamp
     }
 
@@ -111,7 +112,8 @@ impl LogDirectory {
     }
 
     /// The sum of [`PartitionLog::producer_usage`] over all logs, in constant time.
-    pub(crate) fn producer_usage(&self) -> StateUsage {
+    #[doc(hidden)]
+    pub fn producer_usage(&self) -> StateUsage {
         *self.producers.lock()
     }
 

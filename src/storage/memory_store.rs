@@ -207,14 +207,15 @@ impl MemoryStore {
     }
 
     /// Runs `hook` before every read, with no lock of the store held. Replaces the previous hook.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn before_each_read(&self, hook: impl Fn() + Send + Sync + 'static) {
         *self.before_read.lock() = Some(Arc::new(hook));
     }
 
     /// Runs `hook` once, before the next read. The hook may use the store.
-    #[cfg(test)]
-    pub(crate) fn before_next_read(&self, hook: impl FnOnce() + Send + 'static) {
+    #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
+    pub fn before_next_read(&self, hook: impl FnOnce() + Send + 'static) {
         let hook = Mutex::new(Some(hook));
         self.before_each_read(move || {
             let hook = hook.lock().take();
@@ -235,8 +236,9 @@ impl MemoryStore {
     }
 
     /// A separate store with what a snapshot of the volume would hold: the synced writes.
-    #[cfg(test)]
-    pub(crate) fn durable_copy(&self) -> Arc<Self> {
+    #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
+    pub fn durable_copy(&self) -> Arc<Self> {
         let store = Self::new(self.identity.directory_id, self.identity.cluster_id, self.clock.clone());
         let inner = self.inner.lock();
         let mut copy = store.inner.lock();

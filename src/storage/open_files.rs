@@ -9,7 +9,8 @@ pub fn most() -> Option<u64> {
 }
 
 /// The limit on the processes and threads of this user; `None` if none applies.
-pub(crate) fn user_processes_max() -> Option<u64> {
+#[doc(hidden)]
+pub fn user_processes_max() -> Option<u64> {
     getrlimit(Resource::Nproc).current.filter(|_| !getuid().is_root())
 }
 
@@ -28,7 +29,8 @@ pub fn allow_most() -> io::Result<()> {
 /// The store and the process keep 64 descriptors and a quarter of the limit, at most 2,048. An
 /// eighth of the rest is left for outgoing connections. The listeners have the shares below.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ListenerShares {
+#[doc(hidden)]
+pub struct ListenerShares {
     /// The limit that was divided.
     pub limit: usize,
     /// Connections of all Kafka listeners together.

@@ -8,12 +8,12 @@
 
 use super::blocking;
 use super::fs::remove_durably;
-use crate::stalls::{Kind, Stalls, Work};
+use rookery_base::stalls::{Kind, Stalls, Work};
 use std::path::{Path, PathBuf};
 
 pub(super) const RESTORED: &str = "restored.json";
 
-pub(crate) struct RestoreMarker(PathBuf);
+pub struct RestoreMarker(PathBuf);
 
 impl RestoreMarker {
     pub fn find(data_dir: &Path) -> Option<Self> {

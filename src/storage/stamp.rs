@@ -14,7 +14,7 @@ use rookery_raft::history::Stamp;
 use std::sync::Arc;
 
 /// The stamp of one store generation.
-pub(crate) struct StoreStamp {
+pub struct StoreStamp {
     store: Arc<dyn LogStore>,
     generation: StoreGeneration,
     queued: Mutex<Option<Stamp>>,

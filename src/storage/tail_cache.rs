@@ -12,9 +12,9 @@
 //! Each log's lock guards its tail, and [`TailCache`] has one lock for its eviction queue. The lock
 //! order is the cache, then a log.
 
-use crate::telemetry::cached;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_base::telemetry::cached;
 use std::collections::VecDeque;
 use std::sync::Weak;
 

@@ -15,15 +15,15 @@
 
 use super::error::{AppendError, StorageError};
 use super::producer_state::ProducerUpdate;
-use crate::planted::planted;
-use crate::state_budget::map_entry_bytes;
+use rookery_base::planted::planted;
+use rookery_base::state_budget::map_entry_bytes;
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
 use rookery_raft::ids::LeaderEpoch;
 use std::collections::BTreeMap;
 
 /// Where a leader's log ended before it sent a verification to the coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct VerificationGuard {
+pub struct VerificationGuard {
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) log_end: i64,
 }
@@ -37,7 +37,7 @@ impl VerificationGuard {
 
 /// A guard with the coordinator's confirmation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Verification {
+pub struct Verification {
     guard: VerificationGuard,
     coordinator_epoch: i32,
     bumps_epoch: bool,
@@ -45,14 +45,14 @@ pub(crate) struct Verification {
 
 /// What a leader must know of a marker besides its content.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct MarkerRules {
+pub struct MarkerRules {
     /// Transaction version 2: the marker's producer epoch is above that of its transaction.
     pub bumps_epoch: bool,
 }
 
 /// How an append relates to its producer's transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum TransactionCheck {
+pub enum TransactionCheck {
     /// Batches may open a transaction without a verification. Markers have the default rules.
     Trusted,
     /// A transactional batch continues an open transaction, or needs the verification.
@@ -68,7 +68,7 @@ impl TransactionCheck {
 
 /// An append error `E`, or a refusal for which the released error types have no variant.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum CheckedAppendError<E> {
+pub enum CheckedAppendError<E> {
     #[error("{0}")]
     Other(E),
     /// Kafka: INVALID_TXN_STATE (48).

@@ -120,11 +120,11 @@ impl LogStore for RocksDbStore {
 
 pub mod no_backup {
     use super::{NO_ENGINE, Path, io};
-    use crate::storage::backup::{BackupSummary, ExpectedOrigin, NewCluster, OnProgress, RestoredNode};
+    use crate::backup::{BackupSummary, ExpectedOrigin, NewCluster, OnProgress, RestoredNode};
 
     macro_rules! refused {
         ($(fn $name:ident($($parameter:ty),*) -> $result:ty;)*) => {
-            $(pub(crate) fn $name($(_: $parameter),*) -> io::Result<$result> {
+            $(pub fn $name($(_: $parameter),*) -> io::Result<$result> {
                 Err(io::Error::other(NO_ENGINE))
             })*
         };
@@ -212,7 +212,7 @@ pub mod quorum_recover {
     }
 }
 
-pub(crate) fn commit_on_this_thread<T>(append: impl FnOnce() -> T) -> T {
+pub fn commit_on_this_thread<T>(append: impl FnOnce() -> T) -> T {
     append()
 }
 

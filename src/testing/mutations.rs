@@ -1,26 +1,30 @@
 //! Mutation tests: each `planted!` mutation must break an invariant in some simulation.
 //!
-//! `mistakes.tsv` has a row for each mutation: the simulation and seed that catch it, and the
+//! Each crate with simulations has a `mutations.tsv`, and each mutation has a row in one of them.
+//! The row names the simulation and seed that catch the mutation, and the
 //! invariant that breaks (`panic` is an assertion of the production code). The same seed must pass
 //! without the mutation. Mutations that mask each other share a row, separated by spaces, and are
 //! enabled together. A seed of `-` means that no simulation catches the mutation.
 //!
 //! A code change may reorder the events of a seed. If the recorded seed misses, the test searches
-//! the first [`TRIES`] seeds and fails only if all miss. `ROOKERY_FIX_DOCS=1` records the seeds
+//! the first `TRIES` seeds and fails only if all miss. `ROOKERY_FIX_DOCS=1` records the seeds
 //! that it found. `ROOKERY_SIM_SEARCH=n` searches `n` seeds, also for rows without a seed.
 //! `ROOKERY_SIM_ONLY=a,b` runs only the rows of these simulations.
 
 use super::invariants::Violation;
-use super::{cluster, every_seed, number};
-use crate::planted;
+use super::{every_seed, number};
 use parking_lot::Mutex;
+use rookery_base::planted;
 use rookery_raft::planted as raft;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-const TABLE: &str = "src/simulation/mistakes.tsv";
+/// Runs one seed.
+pub type Simulation = fn(u64) -> Result<(), Violation>;
+
+const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Seeds that are tried of the simulation of one partition. A whole cluster costs as much as some ten runs of that.
 const TRIES: u64 = 2_500;
 
@@ -68,6 +72,7 @@ pub(super) fn plant_requested() -> impl Sized {
 struct Row {
     mistakes: Vec<String>,
     simulation: String,
+    simulate: Simulation,
     seed: Option<u64>,
 }
 
@@ -81,12 +86,14 @@ fn rewritten(line: &str, (seed, invariant): (u64, &str)) -> String {
 }
 
 impl Row {
-    fn parse(line: &str) -> Row {
+    fn parse(line: &str, simulations: &[(&str, Simulation)]) -> Row {
         let cells: Vec<&str> = line.split('\t').collect();
-        let [mistakes, simulation, seed, _, _] = cells[..] else { panic!("{TABLE}: expected five columns: {line}") };
+        let [mistakes, simulation, seed, _, _] = cells[..] else { panic!("expected five columns: {line}") };
+        let known = simulations.iter().find(|(name, _)| *name == simulation);
         Row {
             mistakes: mistakes.split(' ').map(str::to_owned).collect(),
             simulation: simulation.to_owned(),
+            simulate: known.unwrap_or_else(|| panic!("unknown simulation: {line}")).1,
             seed: (seed != "-").then(|| seed.parse().expect("a seed is a number or `-`")),
         }
     }
@@ -111,62 +118,7 @@ impl Row {
     }
 
     fn run(&self, seed: u64) -> Option<&'static str> {
-        let run = || match self.simulation.as_str() {
-            "replicas" => crate::replica::simulate(seed),
-            "newcomers" => crate::replica::simulate_newcomers(seed).map(drop),
-            "compacted" => crate::replica::simulate_compacted(seed).map(drop),
-            "diverged" => crate::replica::simulate_rollback(seed).map(drop),
-            "planner" => crate::balancer::planner::tests::simulation::simulate(seed),
-            "lives" => crate::replica::simulate_lives(seed),
-            "transaction_shard" => crate::coordinator::transaction::simulation::simulate(seed).map(drop),
-            "share_manager" => {
-                crate::share::manager::tests::run_scenario(seed);
-                Ok(())
-            }
-            "share_partition" => crate::share::partition::tests::simulation::simulate(seed).map(drop),
-            "log" => {
-                crate::storage::simulate_transactions(seed);
-                Ok(())
-            }
-            "share_members" => crate::coordinator::group::share::simulate_members(seed),
-            "share_state" => crate::coordinator::group::share::simulate_state(seed).map(drop),
-            "streams" => crate::coordinator::group::simulate_streams(seed).map(drop),
-            "cluster" => cluster::run(seed).map(drop),
-            "offsets" => crate::coordinator::group::simulate_offsets(seed).map(drop),
-            "balancer" => {
-                crate::balancer::tests::run_scenario(seed);
-                Ok(())
-            }
-            "healing" => cluster::balancing::healing(seed).map(drop),
-            "dead_target" => cluster::directed::move_to_dead_broker(seed).map(drop),
-            "lossy_reopen" => cluster::directed::lossy_reopen(seed).map(drop),
-            "power_cut" => cluster::directed::unsynced_power_cut(seed).map(drop),
-            "deposed_gap" => cluster::directed::gap_at_deposed_leader(seed).map(drop),
-            "rollback" => cluster::rollback::alone(seed).map(drop),
-            "rollback_outage" => cluster::rollback::outage(seed).map(drop),
-            "different_ages" => cluster::rollback::different_ages(seed).map(drop),
-            "older_metadata" => cluster::rollback::older_metadata(seed).map(drop),
-            "late_replica" => cluster::recovery::late_replica(seed).map(drop),
-            "forked_metadata" => cluster::recovery::forked_metadata(seed).map(drop),
-            "lost_majority" => cluster::recovery::lost_majority(seed).map(drop),
-            "cloned" => cluster::cloning::cloned(seed).map(drop),
-            "pending_offset" => cluster::schedules::pending_offset(seed).map(drop),
-            "majority" => cluster::schedules::without_majority(seed).map(drop),
-            "links" => cluster::links::long_cut(seed).map(drop),
-            "short_cut" => cluster::links::short_cut(seed).map(drop),
-            "follower_reads" => cluster::links::follower_reads(seed).map(drop),
-            "deposed" => cluster::schedules::deposed(seed).map(drop),
-            "cleaner" => crate::storage::compaction_model::simulate(seed),
-            "moves" => cluster::schedules::moving(seed).map(drop),
-            "exactly_once" => cluster::schedules::transactions(seed).map(drop),
-            "administration" => cluster::schedules::administration(seed).map(drop),
-            "queues" => cluster::schedules::queues(seed).map(drop),
-            "consumers" => crate::coordinator::group::simulate_consumers(seed).map(drop),
-            "voting" => cluster::schedules::voting(seed).map(drop),
-            "caching" => cluster::schedules::caching(seed).map(drop),
-            "quorum" => cluster::schedules::without_quorum(seed).map(drop),
-            other => panic!("there is no simulation {other}"),
-        };
+        let run = || (self.simulate)(seed);
         // An assertion of the shipped code itself is as good.
         let broken =
             catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(Violation::new("panic", String::new())));
@@ -188,18 +140,12 @@ impl Row {
     }
 }
 
-#[test]
-fn planted_mistakes_are_noticed() {
-    let table = fs::read_to_string(TABLE).expect("the table exists");
+/// Runs the rows of `src/FOLDER/mutations.tsv`, and panics if a simulation misses its mutation.
+pub fn check(folder: &str, simulations: &[(&str, Simulation)]) {
+    let path = format!("{SOURCES}/{folder}/mutations.tsv");
+    let table = fs::read_to_string(&path).expect("the table exists");
     let (header, body) = table.split_once('\n').expect("the table has a header");
-    let rows: Vec<Row> = body.lines().map(Row::parse).collect();
-    let named = |name: &String| rows.iter().any(|row| row.mistakes.contains(name));
-    let missing: Vec<String> = Mistake::all().map(Mistake::name).filter(|name| !named(name)).collect();
-    let known: Vec<String> = Mistake::all().map(Mistake::name).collect();
-    let unknown: Vec<&String> =
-        rows.iter().flat_map(|row| &row.mistakes).filter(|name| !known.contains(name)).collect();
-    assert!(missing.is_empty() && unknown.is_empty(), "not in the table: {missing:?}; no such mistakes: {unknown:?}");
-
+    let rows: Vec<Row> = body.lines().map(|line| Row::parse(line, simulations)).collect();
     let search = number("ROOKERY_SIM_SEARCH");
     let shown = every_seed(0..rows.len() as u64, |at| Ok((at, rows[at as usize].shown(search))));
     let shown: BTreeMap<u64, (u64, &str)> = shown.into_iter().filter_map(|(at, shown)| Some((at, shown?))).collect();
@@ -207,11 +153,11 @@ fn planted_mistakes_are_noticed() {
     let lines: Vec<String> = body.lines().zip(0..).map(updated).collect();
     let found = format!("{header}\n{}\n", lines.join("\n"));
     if std::env::var_os("ROOKERY_FIX_DOCS").is_some() {
-        fs::write(TABLE, &found).expect("the table can be written");
+        fs::write(&path, &found).expect("the table can be written");
     } else if found != table {
         // Not by `eprintln!`, of which nothing is seen where a test passes.
         let line = format!(
-            "{TABLE} names other seeds than were found: `ROOKERY_FIX_DOCS=1 scripts/sim mistakes` writes them\n"
+            "{path} names other seeds than were found: `ROOKERY_FIX_DOCS=1 scripts/sim mutations` writes them\n"
         );
         std::io::stderr().write_all(line.as_bytes()).expect("the terminal is there");
     }
@@ -219,4 +165,19 @@ fn planted_mistakes_are_noticed() {
         rows.iter().zip(0..).filter(|(row, at)| row.is_selected() && row.seed.is_some() && !shown.contains_key(at));
     let unnoticed: Vec<&Row> = unnoticed.map(|(row, _)| row).collect();
     assert!(unnoticed.is_empty(), "nothing notices {unnoticed:?}");
+}
+
+#[test]
+fn the_tables_list_exactly_the_mutations_that_exist() {
+    use std::collections::BTreeSet;
+    let mut listed = BTreeSet::new();
+    for folder in fs::read_dir(SOURCES).unwrap().map(|entry| entry.unwrap().path()) {
+        let Ok(table) = fs::read_to_string(folder.join("mutations.tsv")) else { continue };
+        assert!(folder.join("mutations.rs").exists(), "no test runs the table in {}", folder.display());
+        let names = table.lines().skip(1).flat_map(|line| line.split('\t').next().unwrap().split(' '));
+        listed.extend(names.map(str::to_owned));
+    }
+    let known: BTreeSet<String> = Mistake::all().map(Mistake::name).collect();
+    let differing: Vec<_> = listed.symmetric_difference(&known).collect();
+    assert!(differing.is_empty(), "in no table, or no mutation: {differing:?}");
 }

@@ -19,13 +19,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-pub(crate) struct Scenario {
+pub struct Scenario {
     controller: Controller,
-    pub(crate) image: Arc<MetadataImage>,
-    pub(crate) now: Duration,
+    pub image: Arc<MetadataImage>,
+    pub now: Duration,
     /// The Kafka port that the next broker to register advertises.
-    pub(crate) port: u16,
-    pub(crate) epochs: BTreeMap<NodeId, BrokerEpoch>,
+    pub port: u16,
+    pub epochs: BTreeMap<NodeId, BrokerEpoch>,
 }
 
 const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(42));
@@ -36,7 +36,7 @@ fn directory(id: i32, state: DirectoryState) -> Directory {
 
 impl Scenario {
     /// These brokers, from 1, in service. It is 12:00:00 on the first day of 1970 then.
-    pub(crate) fn with_brokers(brokers: i32) -> Self {
+    pub fn with_brokers(brokers: i32) -> Self {
         let now = Duration::from_secs(12 * 3600);
         let mut scenario = Self {
             controller: Controller::new(ControllerConfig::default(), [7; 32]),
@@ -53,13 +53,13 @@ impl Scenario {
         scenario
     }
 
-    pub(crate) fn ask(&mut self, request: ControllerRequest) -> ControllerResponse {
+    pub fn ask(&mut self, request: ControllerRequest) -> ControllerResponse {
         let decision = self.controller.decide(&self.image, &request, self.now);
         self.replay(&decision.records);
         decision.response.unwrap()
     }
 
-    pub(crate) fn command(&mut self, command: ControllerCommand) -> Result<CommandResponse, ControllerError> {
+    pub fn command(&mut self, command: ControllerCommand) -> Result<CommandResponse, ControllerError> {
         let author = Author { controller: NodeId::NONE, term: 1, unix_ms: self.now.as_millis() as i64 };
         let mut batch = Batch::new(author, self.image.clone());
         let response = self.controller.handle_command(&mut batch, command, self.now);
@@ -67,7 +67,7 @@ impl Scenario {
         response
     }
 
-    pub(crate) fn replay(&mut self, records: &[MetadataRecord]) {
+    pub fn replay(&mut self, records: &[MetadataRecord]) {
         if records.is_empty() {
             return;
         }
@@ -77,7 +77,7 @@ impl Scenario {
         self.image = Arc::new(delta.apply());
     }
 
-    pub(crate) fn register(&mut self, id: i32, state: DirectoryState) {
+    pub fn register(&mut self, id: i32, state: DirectoryState) {
         if let Some(epoch) = self.epochs.get(&NodeId(id)) {
             self.controller.heartbeat_connection_closed(NodeId(id), *epoch);
         }
@@ -106,12 +106,12 @@ impl Scenario {
         self.epochs.insert(NodeId(id), epoch);
     }
 
-    pub(crate) fn start(&mut self, id: i32) {
+    pub fn start(&mut self, id: i32) {
         self.register(id, DirectoryState::Online);
         self.beat(id, false);
     }
 
-    pub(crate) fn beat(&mut self, id: i32, want_shutdown: bool) {
+    pub fn beat(&mut self, id: i32, want_shutdown: bool) {
         self.ask(ControllerRequest::BrokerHeartbeat(BrokerHeartbeatRequest {
             id: NodeId(id),
             epoch: self.epochs[&NodeId(id)],
@@ -123,14 +123,14 @@ impl Scenario {
         }));
     }
 
-    pub(crate) fn kill(&mut self, id: i32) {
+    pub fn kill(&mut self, id: i32) {
         let (id, epoch) = (NodeId(id), self.epochs[&NodeId(id)]);
         let why = Conviction::ConnectionClosedAndRefused;
         self.ask(ControllerRequest::FenceBroker { id, epoch, why });
     }
 
     /// A topic of one partition on these brokers.
-    pub(crate) fn create(&mut self, name: &str, replicas: &[i32]) {
+    pub fn create(&mut self, name: &str, replicas: &[i32]) {
         let assignment = replicas.iter().copied().map(NodeId).collect();
         let topic = NewTopic {
             name: name.into(),
@@ -143,7 +143,7 @@ impl Scenario {
     }
 
     /// The leader asks for this ISR.
-    pub(crate) fn alter_isr(&mut self, topic: &str, isr: &[i32]) {
+    pub fn alter_isr(&mut self, topic: &str, isr: &[i32]) {
         let topic = self.image.topics.by_name(topic).unwrap();
         let p = topic.partitions[0].clone();
         let change = IsrChange {
@@ -157,7 +157,7 @@ impl Scenario {
         self.ask(ControllerRequest::AlterPartition(AlterPartitionRequest { broker, epoch, partitions: vec![change] }));
     }
 
-    pub(crate) fn elect_uncleanly(&mut self) {
+    pub fn elect_uncleanly(&mut self) {
         let election = ElectionRequest::Unclean;
         self.ask(ControllerRequest::ElectLeaders(ElectLeadersRequest { election, partitions: None }));
     }

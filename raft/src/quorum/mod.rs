@@ -87,6 +87,7 @@ pub mod recovery;
 mod restart_poll;
 mod rollback_guard;
 mod run;
+mod seedable;
 #[cfg(any(test, feature = "testing"))]
 pub mod seeded_runtime;
 mod service;

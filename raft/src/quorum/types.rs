@@ -108,7 +108,7 @@ impl<Rt: AsyncRuntime> RaftTypeConfig for TypeConfig<Rt> {
     type MembershipEdit = openraft::ChangeMembers<QuorumNodeId, QuorumNode>;
     type Payload = EntryPayload<Decision, MembershipConfig>;
     type Entry = LogEntry;
-    type AsyncRuntime = Rt;
+    type AsyncRuntime = super::seedable::Seedable<Rt>;
     type Responder<T>
         = OneshotResponder<Self, T>
     where

@@ -1,8 +1,8 @@
 //! Where a request comes from, and whether it was encrypted on its way.
 
-use crate::principal::Principal;
 use axum::http::HeaderMap;
 use parking_lot::Mutex;
+use rookery_base::principal::Principal;
 use std::net::{IpAddr, SocketAddr};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

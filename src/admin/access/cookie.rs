@@ -7,13 +7,13 @@
 //! A logout is stored in the metadata. The node that served it also remembers it, because the
 //! metadata cannot take it without a quorum or before `metadata.version` 7.
 
-use crate::security::secret::{ClusterSecret, Purpose};
 use aws_lc_rs::hmac;
 use axum::http::{HeaderMap, header};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use parking_lot::Mutex;
 use rookery_raft::image::Logouts;
+use rookery_security::secret::{ClusterSecret, Purpose};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

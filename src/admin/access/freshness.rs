@@ -3,7 +3,7 @@
 //! Until it has caught up with the controller, a node has no metadata, or only what it stored
 //! before its start. An empty list or "does not exist" would then mislead the caller.
 
-use crate::admin::{NodeView, Problem};
+use crate::{NodeView, Problem};
 use axum::http::StatusCode;
 
 /// The metadata that a route needs.

@@ -3,19 +3,19 @@
 
 use super::client::{ClientConnection, Remote};
 use super::cookie::{self, Cookies, Fingerprint};
-use crate::admin::Problem;
-use crate::admin::caller::Callers;
-use crate::client::now_ms;
-use crate::config::Secret;
-use crate::envelope::HTTP_LISTENER;
-use crate::principal::Principal;
-use crate::security::Security;
-use crate::security::audit::Actor;
-use crate::security::http::{HttpAuthentication, LOGINS_REFUSED};
+use crate::Problem;
+use crate::caller::Callers;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use rookery_base::config::Secret;
+use rookery_base::principal::Principal;
+use rookery_client::envelope::HTTP_LISTENER;
+use rookery_client::now_ms;
+use rookery_security::Security;
+use rookery_security::audit::Actor;
+use rookery_security::http::{HttpAuthentication, LOGINS_REFUSED};
 use serde::Serialize;
 use std::sync::Arc;
 use utoipa::ToSchema;

@@ -42,7 +42,6 @@ pub use operations::{authorized_operations, operations_on};
 
 use super::Problem;
 use super::caller::{Caller, Callers};
-use crate::security::acl::Action;
 use axum::RequestPartsExt;
 use axum::body::{Body, to_bytes};
 use axum::extract::{MatchedPath, RawPathParams, Request, State};
@@ -51,6 +50,7 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use freshness::Freshness;
+use rookery_security::acl::Action;
 use std::sync::Arc;
 use std::time::Duration;
 use table::{Need, Rule};

@@ -1,13 +1,13 @@
-//! The routes of the console's OpenID Connect login, which [`crate::security::oauth::oidc`]
+//! The routes of the console's OpenID Connect login, which [`rookery_security::oauth::oidc`]
 //! describes. They are public, so the cause of a failure goes only to the logs.
 
 use super::Authenticator;
-use crate::admin::{Api, Caller, Problem};
-use crate::security::oauth::oidc::{Callback, OidcClient, OidcError};
+use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use rookery_security::oauth::oidc::{Callback, OidcClient, OidcError};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

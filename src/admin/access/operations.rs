@@ -1,9 +1,9 @@
 //! Lists what the caller may do with a resource, so that a client can offer only that.
 
-use crate::admin::Caller;
-use crate::client::acls::OPERATIONS;
-use crate::security::acl::Action;
+use crate::Caller;
+use rookery_client::acls::OPERATIONS;
 use rookery_raft::record::{AclOperation, ResourceType};
+use rookery_security::acl::Action;
 
 /// The operations that apply to a type of resource.
 pub fn operations_on(resource_type: ResourceType) -> &'static [AclOperation] {

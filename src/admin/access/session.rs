@@ -2,19 +2,19 @@
 
 use super::cookie;
 use super::login::LoginMethod;
-use crate::admin::time::rfc3339;
-use crate::admin::{Api, Caller, Problem};
-use crate::broker::ChannelError;
-use crate::client::{acls, now_ms};
-use crate::security::acl::Action;
+use crate::time::rfc3339;
+use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::Path;
 use axum::extract::rejection::PathRejection;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use rookery_broker::ChannelError;
+use rookery_client::{acls, now_ms};
 use rookery_raft::controller::security_control::SecurityCommand;
 use rookery_raft::controller::{ControllerCommand, ControllerError};
 use rookery_raft::record::AclOperation::{Alter, AlterConfigs, Create, Describe, DescribeConfigs};
+use rookery_security::acl::Action;
 use serde::Serialize;
 use std::time::Duration;
 use utoipa::ToSchema;

@@ -2,8 +2,7 @@ use super::client::Remote;
 use super::cookie::Cookies;
 use super::login::{Authorization, parse_authorization};
 use super::*;
-use crate::admin::tests::Fake;
-use crate::security::secret::ClusterSecret;
+use crate::tests::Fake;
 use axum::Router;
 use axum::http::HeaderMap;
 use axum::routing::get;
@@ -11,6 +10,7 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use rand::prelude::*;
 use rookery_raft::ids::NodeId;
+use rookery_security::secret::ClusterSecret;
 use std::net::IpAddr;
 
 const PASSWORD: Option<[u8; 32]> = Some([7; 32]);
@@ -21,7 +21,7 @@ fn cookies(keys: &[u8]) -> Cookies {
 
 #[test]
 fn every_route_has_a_rule() {
-    let document = serde_json::to_value(crate::admin::openapi::document()).unwrap();
+    let document = serde_json::to_value(crate::openapi::document()).unwrap();
     for (route, item) in document["paths"].as_object().unwrap() {
         for method in item.as_object().unwrap().keys().filter(|key| *key != "parameters") {
             let rule = table::rule(&method.to_uppercase(), route);

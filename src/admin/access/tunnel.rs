@@ -1,15 +1,15 @@
 //! Runs a request that a Kafka listener has authenticated (`security/tunnel.rs`).
 
 use super::ClientConnection;
-use crate::principal::Principal;
-use crate::security::Security;
-use crate::security::tunnel::{RESPONSE_BYTES_MAX, Routes, TunnelRequest, TunnelResponse};
 use axum::Router;
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::http::{Request, header};
 use futures_util::FutureExt;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
+use rookery_base::principal::Principal;
+use rookery_security::Security;
+use rookery_security::tunnel::{RESPONSE_BYTES_MAX, Routes, TunnelRequest, TunnelResponse};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ async fn run(app: Router, principal: Principal, address: IpAddr, request: Tunnel
     let Ok(mut request) = head.extension(Arc::new(connection)).body(Body::from(request.body)) else {
         return TunnelResponse::error(400, "invalid method or path");
     };
-    crate::admin::segment::restore_dots(request.uri_mut());
+    crate::segment::restore_dots(request.uri_mut());
     let Ok(response) = TowerToHyperService::new(app).call(request).await;
     let status = response.status().as_u16();
     let limit = if response.body().size_hint().exact().is_some() { RESPONSE_BYTES_MAX } else { STREAM_BYTES_MAX };

@@ -1,10 +1,9 @@
 //! `/admin/v1/audit`: lists and verifies the audit logs of all nodes.
 
-pub(crate) mod rpc;
-pub(crate) mod views;
+pub mod rpc;
+pub mod views;
 
 use super::{Api, Caller, Problem};
-use crate::security::audit::{AuditKind, AuditOutcome, AuditQuery, SearchResult};
 use axum::Json;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
@@ -12,6 +11,7 @@ use futures_util::future::join_all;
 use rookery_raft::controller::security_control::AuditAnchor;
 use rookery_raft::ids::NodeId;
 use rookery_raft::record::FeatureLevel;
+use rookery_security::audit::{AuditKind, AuditOutcome, AuditQuery, SearchResult};
 use rpc::NodeAudit;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -166,7 +166,7 @@ fn merge(mut found: Vec<SearchResult>, mut cursor: Cursor, limit: usize) -> Audi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::audit::AuditEntry;
+    use rookery_security::audit::AuditEntry;
 
     #[test]
     fn pages_list_every_entry_once_in_order_of_time() {

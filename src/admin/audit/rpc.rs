@@ -1,18 +1,18 @@
 //! Searches and verifies the audit log of any node, so that one HTTP request covers the cluster.
 
 use super::DISABLED;
-use crate::peer::{Lane, PeerIdentity, PeerPool, PeerService, ServiceFuture};
-use crate::security::audit::{Audit, AuditQuery, AuditReport, SearchResult};
 use bytes::Bytes;
+use rookery_peer::{Lane, PeerIdentity, PeerPool, PeerService, ServiceFuture};
 use rookery_raft::controller::security_control::AuditAnchor;
 use rookery_raft::ids::NodeId;
+use rookery_security::audit::{Audit, AuditQuery, AuditReport, SearchResult};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// The request kind on [`LANE`], from `metadata.version` 5.
-pub(crate) const KIND_AUDIT: u16 = 0x600;
+pub const KIND_AUDIT: u16 = 0x600;
 /// The only lane that does not use the control runtime.
 const LANE: Lane = Lane::Replication;
 const SEARCH_MAX: Duration = Duration::from_secs(8);
@@ -65,7 +65,7 @@ async fn serve(audit: &Audit, request: Request) -> Bytes {
 }
 
 /// Serves this node's audit log to the other nodes.
-pub(crate) struct AuditService(pub Audit);
+pub struct AuditService(pub Audit);
 
 impl PeerService for AuditService {
     fn call(&self, _: PeerIdentity, _: u16, body: Bytes) -> ServiceFuture<'_> {

@@ -1,13 +1,13 @@
 //! The responses of the audit routes. Field names are part of the API.
 
-use crate::admin::time::rfc3339;
-use crate::security::audit::{AuditEntry, AuditEvent, AuditKind, AuditOutcome, AuditReport};
+use crate::time::rfc3339;
+use rookery_security::audit::{AuditEntry, AuditEvent, AuditKind, AuditOutcome, AuditReport};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// Audit entries, newest first.
 #[derive(Default, Serialize, Deserialize, ToSchema)]
-pub(crate) struct AuditPage {
+pub struct AuditPage {
     pub entries: Vec<ListedAuditEntry>,
     /// The `after` value for older entries. Null on the last page.
     pub next: Option<String>,
@@ -16,7 +16,7 @@ pub(crate) struct AuditPage {
 
 /// An audit entry. A text that does not apply is empty.
 #[derive(Serialize, Deserialize, ToSchema)]
-pub(crate) struct ListedAuditEntry {
+pub struct ListedAuditEntry {
     /// RFC 3339, in UTC.
     pub time: String,
     pub node: i32,
@@ -69,14 +69,14 @@ impl From<AuditEntry> for ListedAuditEntry {
 
 /// A node whose audit log could not be read.
 #[derive(Serialize, Deserialize, ToSchema)]
-pub(crate) struct UnavailableAuditLog {
+pub struct UnavailableAuditLog {
     pub node: i32,
     pub error: String,
 }
 
 /// The result of checking the audit logs.
 #[derive(Serialize, Deserialize, ToSchema)]
-pub(crate) struct AuditVerification {
+pub struct AuditVerification {
     /// Whether every log was checked and has no problem.
     pub intact: bool,
     pub logs: Vec<VerifiedAuditLog>,
@@ -91,7 +91,7 @@ impl AuditVerification {
 
 /// The result of checking one node's audit log.
 #[derive(Serialize, Deserialize, ToSchema)]
-pub(crate) struct VerifiedAuditLog {
+pub struct VerifiedAuditLog {
     pub node: Option<i32>,
     pub first_sequence: Option<u64>,
     pub last_sequence: Option<u64>,

@@ -1,8 +1,8 @@
 //! Maintenance mode, and the check whether a broker can stop.
 
-use crate::admin::moves::refuse_query;
-use crate::admin::named::number;
-use crate::admin::{Api, Caller, Problem};
+use crate::moves::refuse_query;
+use crate::named::number;
+use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection};
 use axum::extract::{Path, RawQuery};

@@ -13,7 +13,7 @@ mod plans;
 mod status;
 
 use super::{Api, Problem};
-use crate::balancer::BalancerError;
+use rookery_balancer::BalancerError;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
 use utoipa_axum::router::OpenApiRouter;

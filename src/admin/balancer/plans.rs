@@ -1,14 +1,14 @@
 //! Dry runs of the balancer, and applying their result.
 
 use super::ids;
-use crate::admin::moves::refuse_query;
-use crate::admin::{Api, Caller, Problem};
-use crate::balancer::BalancerError;
-use crate::balancer::planner::{BrokerChange, Metric, Move, Usage, WhatIf};
+use crate::moves::refuse_query;
+use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{Query, RawQuery};
 use axum::http::StatusCode;
+use rookery_balancer::BalancerError;
+use rookery_balancer::planner::{BrokerChange, Metric, Move, Usage, WhatIf};
 use rookery_raft::controller::balancer_control::{MoveReason, ProposedMove};
 use rookery_raft::ids::{NodeId, PartitionEpoch, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;

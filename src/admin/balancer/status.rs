@@ -1,15 +1,15 @@
 //! Shows and explains the balancer's state, and sets its mode.
 
 use super::ids;
-use crate::admin::moves::refuse_query;
-use crate::admin::why::{Reason, Why};
-use crate::admin::{Api, Caller, Problem};
-use crate::balancer::{RunningMove, State};
-use crate::client::configs;
+use crate::moves::refuse_query;
+use crate::why::{Reason, Why};
+use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::RawQuery;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
+use rookery_balancer::{RunningMove, State};
+use rookery_client::configs;
 use rookery_protocol::codec::SmolStr;
 use rookery_raft::record::ConfigResource;
 use serde::{Deserialize, Serialize};

@@ -10,9 +10,10 @@ use rust_embed::RustEmbed;
 use std::collections::BTreeMap;
 use std::io::Write;
 
-/// A release build contains the files. A debug build reads them from the source tree.
+/// A release build contains the files. A debug build reads them from the source tree. The folder
+/// links to the top-level `console/`, so that this crate's package contains the files.
 #[derive(RustEmbed)]
-#[folder = "console/"]
+#[folder = "console/assets/"]
 struct Sources;
 
 #[derive(Clone)]

@@ -1,5 +1,5 @@
 use super::*;
-use crate::admin::tests::{Fake, ask_of, get_of, post_of};
+use crate::tests::{Fake, ask_of, get_of, post_of};
 use axum::body::to_bytes;
 use axum::http::Request;
 use axum::http::request::Builder;

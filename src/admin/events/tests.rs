@@ -1,5 +1,5 @@
 use super::*;
-use crate::admin::scenario::Scenario;
+use rookery_testing::scenario::Scenario;
 
 fn numbers(page: &EventPage) -> Vec<u64> {
     page.events.iter().map(|event| event.number).collect()

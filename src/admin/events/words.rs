@@ -1,6 +1,6 @@
 //! Events in plain words.
 
-use crate::text::escape;
+use rookery_base::text::escape;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::events::{
     Bounded, ConfigValue, DirectoryTransition, Event, Happening, PartitionChangeKind, PartitionTransition, TopicSize,

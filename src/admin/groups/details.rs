@@ -1,17 +1,17 @@
 //! `GET /admin/v1/groups/{group}`: a group's members, and its lag in each partition.
 
 use super::{Group, GroupProtocol, PARTITION_BYTES};
-use crate::admin::access::authorized_operations;
-use crate::admin::positions::{Position, partial_offsets};
-use crate::admin::queues::dead_letter_topic;
-use crate::admin::v3::screaming;
-use crate::admin::{Api, Caller, Problem};
-use crate::client::group_description::{GroupDescription, GroupType};
-use crate::client::share_groups::WITH_LAG;
-use crate::client::{EARLIEST, LATEST};
+use crate::access::authorized_operations;
+use crate::positions::{Position, partial_offsets};
+use crate::queues::dead_letter_topic;
+use crate::v3::screaming;
+use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
+use rookery_client::group_description::{GroupDescription, GroupType};
+use rookery_client::share_groups::WITH_LAG;
+use rookery_client::{EARLIEST, LATEST};
 use rookery_protocol::messages::describe_groups::DescribedGroupMember;
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::record::ResourceType;

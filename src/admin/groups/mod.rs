@@ -14,20 +14,20 @@
 mod details;
 mod list;
 mod reset;
-pub(crate) mod rpc;
+pub mod rpc;
 
 use super::moves::refuse_query;
 use super::{Api, Caller, Problem, named};
-use crate::client::group_description::{GroupDescription, GroupType};
-use crate::client::{ClientError, check, groups};
-use crate::security::acl::Action;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery};
 use axum::http::StatusCode;
+use rookery_client::group_description::{GroupDescription, GroupType};
+use rookery_client::{ClientError, check, groups};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::DeleteGroupsRequest;
 use rookery_raft::ids::{NodeId, TopicPartition};
 use rookery_raft::record::AclOperation;
+use rookery_security::acl::Action;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;

@@ -11,22 +11,22 @@
 //! 4. It is recorded in the audit log with the old and the new offsets, or refused.
 
 use super::{Group, PARTITION_BYTES};
-use crate::admin::moves::refuse_query;
-use crate::admin::positions::{PartialOffsets, partial_offsets};
-use crate::admin::{Api, Caller, Problem, named};
-use crate::client::groups::NAMED_TOPICS_VERSION_MAX;
-use crate::client::offset_reset::{self, ResetInput, ResetTarget};
-use crate::client::share_groups::{self, WITHOUT_LAG};
-use crate::client::{ClientError, EARLIEST, LATEST};
-use crate::security::acl::Action;
+use crate::moves::refuse_query;
+use crate::positions::{PartialOffsets, partial_offsets};
+use crate::{Api, Caller, Problem, named};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection};
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
+use rookery_client::groups::NAMED_TOPICS_VERSION_MAX;
+use rookery_client::offset_reset::{self, ResetInput, ResetTarget};
+use rookery_client::share_groups::{self, WITHOUT_LAG};
+use rookery_client::{ClientError, EARLIEST, LATEST};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{AlterShareGroupOffsetsRequest, OffsetCommitRequest};
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::record::AclOperation;
+use rookery_security::acl::Action;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;

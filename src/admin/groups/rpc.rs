@@ -3,11 +3,11 @@
 //! A response is a small fraction of the shard's own memory. Its fields are encoded by position to
 //! keep it so; a change to them needs a new request kind. The service checks no ACL.
 
-use crate::coordinator::ReplicaLog;
-use crate::coordinator::group::GroupCoordinator;
-use crate::coordinator::group::summary::GroupSummary;
-use crate::peer::{Lane, PeerIdentity, PeerPool, PeerService, ServiceFuture};
 use bytes::Bytes;
+use rookery_coordinator::ReplicaLog;
+use rookery_coordinator::group::GroupCoordinator;
+use rookery_coordinator::group::summary::GroupSummary;
+use rookery_peer::{Lane, PeerIdentity, PeerPool, PeerService, ServiceFuture};
 use rookery_raft::ids::{NodeId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock, Weak};
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// The request kind on [`Lane::Replication`]. An older node responds with an error.
-pub(crate) const KIND_GROUP_SUMMARIES: u16 = 0x720;
+pub const KIND_GROUP_SUMMARIES: u16 = 0x720;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub(super) struct ShardRequest {
 type ShardResponse = Result<Vec<GroupSummary>, String>;
 
 /// Serves the groups of this node's coordinator, and requests those of the others.
-pub(crate) struct GroupSummaries {
+pub struct GroupSummaries {
     node: NodeId,
     coordinator: OnceLock<Weak<GroupCoordinator<ReplicaLog>>>,
 }

@@ -2,8 +2,8 @@
 
 use super::HealthStatus::{AtRisk, Degraded, Healthy, Unavailable};
 use super::{HealthCheck, list};
-use crate::admin::why::{Scene, broker_troubles, regain_vote};
-use crate::broker::VoterState;
+use crate::why::{Scene, broker_troubles, regain_vote};
+use rookery_broker::VoterState;
 use rookery_raft::ids::{DirectoryId, NodeId};
 use rookery_raft::record::FeatureLevel;
 use std::collections::{BTreeMap, BTreeSet};

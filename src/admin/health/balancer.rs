@@ -1,8 +1,8 @@
 //! Reports a stalled balancer.
 
 use super::{HealthCheck, HealthStatus};
-use crate::admin::Caller;
-use crate::balancer::State;
+use crate::Caller;
+use rookery_balancer::State;
 
 const NAME: &str = "balancer";
 

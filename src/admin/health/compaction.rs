@@ -2,12 +2,12 @@
 //! node, so both its own health and the cluster's `node` check show them.
 
 use super::list;
-use crate::replica::CompactionProblem;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_replica::CompactionProblem;
 use std::collections::BTreeMap;
 
-pub(crate) fn warnings(problems: &[(TopicIdPartition, CompactionProblem)], image: &MetadataImage) -> Vec<String> {
+pub fn warnings(problems: &[(TopicIdPartition, CompactionProblem)], image: &MetadataImage) -> Vec<String> {
     let mut held_back: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     let mut uncleanable = Vec::new();
     let mut first_error = None;
@@ -38,7 +38,7 @@ pub(crate) fn warnings(problems: &[(TopicIdPartition, CompactionProblem)], image
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::testing::{Log, ME, OTHER, P, Q, TOPIC, topic};
+    use rookery_replica::testing::{Log, ME, OTHER, P, Q, TOPIC, topic};
 
     #[test]
     fn warnings_name_the_partition_and_the_cause_and_skip_deleted_topics() {

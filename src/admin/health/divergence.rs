@@ -3,7 +3,7 @@
 //! Saved tails do not fail the check, because most contain no acknowledged record.
 
 use super::{HealthCheck, HealthStatus};
-use crate::admin::stalls::ClusterStalls;
+use crate::stalls::ClusterStalls;
 
 const NAME: &str = "divergence";
 const QUOTED_MAX: usize = 3;

@@ -1,12 +1,12 @@
 //! Reports the share-partitions that their leaders consider stalled.
 
 use super::{HealthCheck, HealthStatus};
-use crate::admin::Caller;
-use crate::share::manager::Stalled;
-use crate::text::escape;
+use crate::Caller;
 use futures_util::future::join_all;
+use rookery_base::text::escape;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::FeatureLevel;
+use rookery_share::manager::Stalled;
 use std::collections::BTreeSet;
 
 const NAME: &str = "queues";
@@ -34,7 +34,7 @@ pub async fn check(caller: &Caller) -> Option<HealthCheck> {
 }
 
 /// Names the first stalled share-partition, and counts the others.
-pub(crate) fn warning(stalled: &[Stalled], image: &MetadataImage) -> Option<String> {
+pub fn warning(stalled: &[Stalled], image: &MetadataImage) -> Option<String> {
     let (first, others) = stalled.split_first()?;
     let others =
         if others.is_empty() { String::new() } else { format!("; other stalled partitions: {}", others.len()) };

@@ -4,7 +4,7 @@
 //! never holds up a rolling restart.
 
 use super::{HealthCheck, HealthStatus, list};
-use crate::admin::stalls::ClusterStalls;
+use crate::stalls::ClusterStalls;
 use rookery_raft::image::MetadataImage;
 
 const NAME: &str = "stalls";

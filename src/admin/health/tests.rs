@@ -1,12 +1,13 @@
 use super::HealthStatus::{AtRisk, Degraded, Healthy, Unavailable};
 use super::*;
-use crate::admin::scenario::Scenario;
-use crate::admin::why;
-use crate::broker::VoterState;
-use crate::gossip::Liveness;
+use crate::tests::AsScene;
+use crate::why;
+use rookery_broker::VoterState;
+use rookery_gossip::Liveness;
 use rookery_raft::controller::{ControllerRequest, CreateTopicsRequest, EnsureInternalTopicRequest, NewTopic};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{Cause, Finding, MetadataRecord, Observation, Provenance};
+use rookery_testing::scenario::Scenario;
 use std::collections::BTreeMap;
 
 fn health(scene: &Scene) -> ClusterHealth {

@@ -2,8 +2,8 @@
 
 use super::HealthStatus::{AtRisk, Healthy};
 use super::{HealthCheck, NAMED_MAX, list};
-use crate::admin::why::Scene;
-use crate::broker::VoterState;
+use crate::why::Scene;
+use rookery_broker::VoterState;
 use rookery_protocol::topics::is_internal;
 use rookery_raft::image::MetadataImage;
 

@@ -1,7 +1,7 @@
 //! Reports transactions that keep `read_committed` consumers waiting.
 
 use super::{HealthCheck, HealthStatus};
-use crate::admin::transactions::{BlockingTransactions, Ownership};
+use crate::transactions::{BlockingTransactions, Ownership};
 use std::collections::BTreeSet;
 
 const NAME: &str = "transactions";

@@ -2,7 +2,7 @@
 
 use super::series::Rows;
 use super::store::{LAG_AT, LATENCY_AT, TOTALS};
-use crate::replica::latency::quantile_ms;
+use rookery_replica::latency::quantile_ms;
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -26,15 +26,15 @@ mod series;
 mod store;
 
 pub(super) use routes::routes;
-pub(crate) use rpc::KIND_HISTORY;
+pub use rpc::KIND_HISTORY;
 
 use super::memory::Memory;
 use super::{Caller, Problem};
-use crate::peer::PeerPool;
-use crate::replica::ReplicaManager;
 use parking_lot::Mutex;
+use rookery_peer::PeerPool;
 use rookery_raft::ids::{NodeId, TopicId};
 use rookery_raft::image::TopicImage;
+use rookery_replica::ReplicaManager;
 use rpc::{Gathering, Request};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +44,7 @@ use utoipa::ToSchema;
 
 /// A handle to this node's history. It stays empty on a node that is not a broker.
 #[derive(Clone)]
-pub(crate) struct History {
+pub struct History {
     node: NodeId,
     peers: PeerPool,
     limits: HistoryLimits,
@@ -54,7 +54,7 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub(crate) fn new(node: NodeId, peers: &PeerPool, memory_bytes: usize) -> Self {
+    pub fn new(node: NodeId, peers: &PeerPool, memory_bytes: usize) -> Self {
         let limits = HistoryLimits::within(memory_bytes);
         let store = Arc::new(Mutex::new(Store::new(node, limits)));
         Self { node, peers: peers.dedicated("http"), limits, store, replicas: Arc::default() }

@@ -2,17 +2,17 @@
 
 use super::History;
 use super::series::Span;
-use crate::admin::memory::{BODY_COST, Held, Memory};
-use crate::admin::{Caller, Problem};
-use crate::coordinator::group::GroupId;
-use crate::peer::{Lane, PeerError, PeerIdentity, PeerService, ServiceFuture, message};
-use crate::replica::Role;
+use crate::memory::{BODY_COST, Held, Memory};
+use crate::{Caller, Problem};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use rookery_coordinator::group::GroupId;
+use rookery_peer::{Lane, PeerError, PeerIdentity, PeerService, ServiceFuture, message};
 use rookery_raft::ids::{NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::FeatureLevel;
+use rookery_replica::Role;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 
 /// On [`Lane::Replication`], from `metadata.version` 5.
-pub(crate) const KIND_HISTORY: u16 = 0x700;
+pub const KIND_HISTORY: u16 = 0x700;
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 /// The topics or groups in one request.
 pub const NAMES_MAX: usize = 100;

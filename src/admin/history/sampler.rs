@@ -4,18 +4,18 @@ use super::History;
 use super::rpc::{Request, TIMEOUT};
 use super::series::{Rows, STEP_MS, Slot, Span};
 use super::store::{GroupSample, LagSample, Sample, TOTALS, TrafficRow};
-use crate::broker::{Metadata, MetadataCell};
-use crate::client::now_ms;
-use crate::client::share_groups::CURSOR_PREFIX;
-use crate::coordinator::ReplicaLog;
-use crate::coordinator::group::GroupCoordinator;
-use crate::coordinator::group::summary::{GroupSummary, PartitionProgress};
-use crate::replica::ReplicaManager;
-use crate::replica::traffic::Traffic;
 use futures_util::future::join_all;
+use rookery_broker::{Metadata, MetadataCell};
+use rookery_client::now_ms;
+use rookery_client::share_groups::CURSOR_PREFIX;
+use rookery_coordinator::ReplicaLog;
+use rookery_coordinator::group::GroupCoordinator;
+use rookery_coordinator::group::summary::{GroupSummary, PartitionProgress};
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::{NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_replica::ReplicaManager;
+use rookery_replica::traffic::Traffic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub const SETTLE_MS: i64 = 1000;
 
 impl History {
     /// Samples until the future is dropped.
-    pub(crate) async fn sample(
+    pub async fn sample(
         self,
         metadata: MetadataCell,
         replicas: Arc<ReplicaManager>,

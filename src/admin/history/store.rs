@@ -2,9 +2,9 @@
 
 use super::merge::add;
 use super::series::{Rows, Series, Slot, Span, Table};
-use crate::coordinator::group::GroupId;
-use crate::replica::latency::BUCKETS;
+use rookery_coordinator::group::GroupId;
 use rookery_raft::ids::{NodeId, TopicId, TopicIdPartition};
+use rookery_replica::latency::BUCKETS;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;

@@ -12,15 +12,15 @@ mod pings;
 
 use super::why::Scene;
 use super::{Api, Caller, Problem};
-use crate::admin::blocking::off_runtime;
-use crate::broker::VoterState;
-use crate::gossip::{Liveness, MembershipView};
-use crate::peer::PeerPool;
+use crate::blocking::off_runtime;
 use axum::http::header;
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use picture::LiveCluster;
 use pings::Pings;
+use rookery_broker::VoterState;
+use rookery_gossip::{Liveness, MembershipView};
+use rookery_peer::PeerPool;
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,7 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
 }
 
 /// What the route keeps between requests.
-pub(crate) struct LiveState {
+pub struct LiveState {
     node: NodeId,
     gossip: Box<dyn Fn() -> Arc<MembershipView> + Send + Sync>,
     pings: Pings,
@@ -53,7 +53,7 @@ struct Observation {
 
 impl LiveState {
     /// `gossip` returns the current membership, which is empty while gossip does not run.
-    pub(crate) fn new(node: NodeId, gossip: impl Fn() -> Arc<MembershipView> + Send + Sync + 'static) -> Self {
+    pub fn new(node: NodeId, gossip: impl Fn() -> Arc<MembershipView> + Send + Sync + 'static) -> Self {
         Self { node, gossip: Box::new(gossip), pings: Pings::default(), last: Arc::default() }
     }
 

@@ -1,7 +1,7 @@
 //! The response of `GET /admin/v1/live`, computed from a [`Scene`] in one pass over the partitions.
 
-use crate::admin::why::{Scene, broker_troubles};
-use crate::gossip::Liveness;
+use crate::why::{Scene, broker_troubles};
+use rookery_gossip::Liveness;
 use rookery_protocol::topics::is_internal;
 use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::ids::NodeId;

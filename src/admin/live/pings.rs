@@ -1,7 +1,7 @@
 //! Pings other nodes in the background, for as long as requests need the results.
 
-use crate::peer::{Lane, PeerError, PeerPool};
 use parking_lot::Mutex;
+use rookery_peer::{Lane, PeerError, PeerPool};
 use rookery_raft::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

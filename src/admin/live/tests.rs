@@ -1,5 +1,5 @@
 use super::*;
-use crate::scenario::Scenario;
+use rookery_testing::scenario::Scenario;
 use serde_json::{Value, json};
 
 /// Node 1's picture of three voters, of which node 3 was the controller.

@@ -4,15 +4,15 @@
 //! replicas while the others leave. Every step is safe to repeat.
 
 use super::requests::{rate, refuse_query};
-use crate::admin::kafka::Kafka;
-use crate::admin::named::broker;
-use crate::admin::{Api, Caller, Problem};
-use crate::client::{ClientError, check, configs};
-use crate::reassignment::{Executor, OnFailure};
+use crate::kafka::Kafka;
+use crate::named::broker;
+use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection};
 use axum::extract::{Path, RawQuery};
 use axum::http::StatusCode;
+use rookery_client::reassignment::{Executor, OnFailure};
+use rookery_client::{ClientError, check, configs};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::UnregisterBrokerRequest;
 use rookery_raft::controller::reassignment_plan::plan;

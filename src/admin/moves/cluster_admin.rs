@@ -1,8 +1,8 @@
 //! Sends the executor's requests as Kafka requests of the HTTP caller.
 
-use crate::admin::kafka::Kafka;
-use crate::client::{ClientError, check, configs};
-use crate::reassignment::{ClusterAdmin, ConfigUpdate, Refusals};
+use crate::kafka::Kafka;
+use rookery_client::reassignment::{ClusterAdmin, ConfigUpdate, Refusals};
+use rookery_client::{ClientError, check, configs};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
 use rookery_protocol::messages::{AlterPartitionReassignmentsRequest, IncrementalAlterConfigsRequest};

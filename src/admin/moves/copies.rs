@@ -1,8 +1,8 @@
 //! How far the copies are that a move makes: what new replicas have of their leaders' bytes, as each broker tells it (DescribeLogDirs).
 
 use super::super::kafka::Kafka;
-use crate::reassignment::Moving;
 use futures_util::future::join_all;
+use rookery_client::reassignment::Moving;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::DescribeLogDirsRequest;
 use rookery_protocol::messages::describe_log_dirs::DescribableLogDirTopic;
@@ -54,10 +54,10 @@ impl Sizes {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::scenario::Scenario;
     use super::super::tests::move_to;
     use super::*;
-    use crate::reassignment::moving;
+    use rookery_client::reassignment::moving;
+    use rookery_testing::scenario::Scenario;
 
     #[test]
     fn new_replicas_are_measured_by_their_leader() {

@@ -17,7 +17,7 @@
 //! | `copies` | the bytes that new replicas have copied |
 //! | `cluster_admin` | the executor's requests in Kafka's protocol |
 //!
-//! [`Executor`]: crate::reassignment::Executor
+//! [`Executor`]: rookery_client::reassignment::Executor
 
 mod brokers;
 mod cluster_admin;
@@ -28,7 +28,7 @@ mod routes;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use requests::PartitionToMove;
+pub use requests::PartitionToMove;
 pub(super) use requests::refuse_query;
 
 use super::Api;

@@ -3,11 +3,11 @@
 //! An absent list selects the whole cluster, so parsing is strict: `null` and unknown fields are
 //! errors, and never read as an absent list.
 
-use crate::admin::Problem;
-use crate::admin::kafka::Kafka;
-use crate::admin::named::{self, topic};
-use crate::client::ClientError;
+use crate::Problem;
+use crate::kafka::Kafka;
+use crate::named::{self, topic};
 use axum::extract::RawQuery;
+use rookery_client::ClientError;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::DescribeLogDirsRequest;
 use rookery_raft::controller::PartitionReassignment;
@@ -49,7 +49,7 @@ pub(super) struct MovesToBegin {
 /// The target replicas of a partition.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object with topic, partition and replicas")]
-pub(crate) struct PartitionToMove {
+pub struct PartitionToMove {
     /// The topic name.
     topic: String,
     /// The partition number.
@@ -82,7 +82,7 @@ pub(super) struct ReplicationFactorChange {
 }
 
 /// Ignoring `?dry_run=true` or `?topic=t` would change more than the caller intends.
-pub(in crate::admin) fn refuse_query(RawQuery(query): RawQuery) -> Result<(), Problem> {
+pub(crate) fn refuse_query(RawQuery(query): RawQuery) -> Result<(), Problem> {
     match query.filter(|query| !query.is_empty()) {
         Some(query) => Err(Problem::bad_request(format!("this request takes no query parameters: `{query}`"))),
         None => Ok(()),

@@ -1,7 +1,7 @@
 //! Reassignments and the executor's errors, as the HTTP API shows them.
 
-use crate::admin::Problem;
-use crate::reassignment::{ExecutionError, Moving, ReplicaChange};
+use crate::Problem;
+use rookery_client::reassignment::{ExecutionError, Moving, ReplicaChange};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
 use serde::Serialize;

@@ -3,14 +3,14 @@
 use super::copies::Sizes;
 use super::requests::{MovesToBegin, ReplicationFactorChange, rate, refuse_query};
 use super::responses::{Move, MovePage, Moves};
-use crate::admin::pages::{PageQuery, PartitionKey};
-use crate::admin::stalls::ClusterStalls;
-use crate::admin::{Api, Caller, Problem, named};
-use crate::reassignment::{ExecutionError, Executor, Moving, OnFailure, ReplicaChange, moving, throttle_rate};
+use crate::pages::{PageQuery, PartitionKey};
+use crate::stalls::ClusterStalls;
+use crate::{Api, Caller, Problem, named};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query, RawQuery};
 use axum::http::{HeaderMap, StatusCode, header};
+use rookery_client::reassignment::{ExecutionError, Executor, Moving, OnFailure, ReplicaChange, moving, throttle_rate};
 use rookery_raft::controller::PartitionReassignment;
 use rookery_raft::ids::{TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;

@@ -1,15 +1,15 @@
 //! The reassignment routes, up to the point where they change the cluster.
 
-use super::super::scenario::Scenario;
 use super::super::tests::{Fake, ask_of, get_of, post_of};
 use super::requests::MovesToBegin;
-use crate::admin::Problem;
-use crate::admin::pages::PageQuery;
-use crate::client::check;
-use crate::reassignment::{ExecutionError, Moving};
+use crate::Problem;
+use crate::pages::PageQuery;
+use rookery_client::check;
+use rookery_client::reassignment::{ExecutionError, Moving};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::{AlterPartitionReassignmentsRequest as Alter, ControllerRequest, PartitionReassignment};
 use rookery_raft::ids::{NodeId, TopicPartition};
+use rookery_testing::scenario::Scenario;
 use serde_json::{Value, json};
 
 fn fake(scenario: &Scenario) -> Fake {

@@ -1,13 +1,13 @@
 //! `/admin/v1/quorum/recovery`: lists and adopts the logs that recovered metadata lacks, and
 //! finishes the recovery. Starting one is an offline command (`cli::quorum_recover`).
 
-pub(crate) mod rpc;
+pub mod rpc;
 
 use super::{Api, Caller, Problem};
-use crate::broker::ChannelError;
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use futures_util::future::join_all;
+use rookery_broker::ChannelError;
 use rookery_raft::controller::ControllerCommand;
 use rookery_raft::controller::recovery_control::RecoveryCommand;
 use rookery_raft::ids::{NodeId, TopicId, TopicIdPartition};
@@ -29,7 +29,7 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
 
 /// What finishing a quorum recovery would delete or leave undone.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
-pub(crate) struct RecoveryStatus {
+pub struct RecoveryStatus {
     /// Whether a recovery is unfinished. If not, the other fields are empty.
     pub in_progress: bool,
     /// The logs that the metadata does not assign to their brokers, by topic.
@@ -42,7 +42,7 @@ pub(crate) struct RecoveryStatus {
 
 /// The unknown logs of one topic.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
-pub(crate) struct UnknownLogs {
+pub struct UnknownLogs {
     pub topic_id: String,
     /// Null if the metadata lacks the topic.
     pub topic: Option<String>,
@@ -58,7 +58,7 @@ pub(crate) struct UnknownLogs {
 /// The unknown logs to turn into partitions.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct LogsToAdopt {
+pub struct LogsToAdopt {
     pub topic_id: String,
     /// The name of the topic.
     pub topic: String,
@@ -67,7 +67,7 @@ pub(crate) struct LogsToAdopt {
 /// The request to finish a recovery.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct FinishRecovery {
+pub struct FinishRecovery {
     /// The brokers that need not respond. They delete their unknown logs if they return.
     #[serde(default)]
     pub without_brokers: Vec<i32>,

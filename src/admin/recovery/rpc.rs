@@ -2,26 +2,26 @@
 //!
 //! No request changes anything or needs a controller. An older node responds with an error.
 
-use crate::broker::{LocalMetadata, Metadata, MetadataCell};
-use crate::peer::message::{decode, encode};
-use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
-use crate::replica::ReplicaLane;
-use crate::storage::blocking;
 use bytes::Bytes;
+use rookery_broker::{LocalMetadata, Metadata, MetadataCell};
+use rookery_peer::message::{decode, encode};
+use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
 use rookery_raft::history::Stamp;
 use rookery_raft::ids::{MetadataOffset, NodeId, QuorumNodeId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, read_snapshot, write_snapshot};
 use rookery_raft::record::Voter;
+use rookery_replica::ReplicaLane;
+use rookery_storage::blocking;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// On [`Lane::Control`].
-pub(crate) const KIND_METADATA_STATE: u16 = 0x7c0;
+pub const KIND_METADATA_STATE: u16 = 0x7c0;
 const KIND_IMAGE: u16 = 0x7c1;
 const KIND_UNKNOWN_LOGS: u16 = 0x7c2;
 /// On [`Lane::Replication`].
-pub(crate) const RECOVERY_KINDS: RangeInclusive<u16> = KIND_IMAGE..=KIND_UNKNOWN_LOGS;
+pub const RECOVERY_KINDS: RangeInclusive<u16> = KIND_IMAGE..=KIND_UNKNOWN_LOGS;
 
 const LOGS_TIMEOUT: Duration = Duration::from_secs(5);
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,7 +30,7 @@ const IMAGE_BYTES_MAX: usize = 1 << 30;
 
 /// The position of a node's metadata.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct MetadataState {
+pub struct MetadataState {
     pub offset: MetadataOffset,
     pub stamp: Option<Stamp>,
     /// Where the last quorum recovery began.
@@ -68,7 +68,7 @@ struct ChunkRequest {
     position: usize,
 }
 
-pub(crate) async fn state(peers: &PeerPool, node: NodeId, timeout: Duration) -> Result<MetadataState, PeerError> {
+pub async fn state(peers: &PeerPool, node: NodeId, timeout: Duration) -> Result<MetadataState, PeerError> {
     decode(&peers.call(node, Lane::Control, KIND_METADATA_STATE, Vec::new(), timeout).await?)
 }
 
@@ -77,7 +77,7 @@ pub(super) async fn unknown_logs(peers: &PeerPool, node: NodeId) -> Result<Vec<U
 }
 
 /// Copies the image of a node, which must stay at `offset`.
-pub(crate) async fn image(peers: &PeerPool, node: NodeId, offset: MetadataOffset) -> Result<MetadataImage, PeerError> {
+pub async fn image(peers: &PeerPool, node: NodeId, offset: MetadataOffset) -> Result<MetadataImage, PeerError> {
     let mut bytes = Vec::new();
     while bytes.len() < IMAGE_BYTES_MAX {
         let request = encode(&ChunkRequest { offset, position: bytes.len() });
@@ -92,7 +92,7 @@ pub(crate) async fn image(peers: &PeerPool, node: NodeId, offset: MetadataOffset
 
 /// Serves these requests.
 #[derive(Clone)]
-pub(crate) struct RecoveryService {
+pub struct RecoveryService {
     pub metadata: MetadataCell,
     pub replicas: ReplicaLane,
     pub node: NodeId,

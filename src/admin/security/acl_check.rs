@@ -1,14 +1,14 @@
 //! Explains the authorizer's decision for any principal.
 
-use crate::admin::v3::AclBinding;
-use crate::admin::{Caller, Problem};
-use crate::client::acls::{Acl, OPERATIONS, RESOURCE_TYPES};
-use crate::principal::Principal;
-use crate::security::acl::Action;
+use crate::v3::AclBinding;
+use crate::{Caller, Problem};
 use axum::Json;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
+use rookery_base::principal::Principal;
+use rookery_client::acls::{Acl, OPERATIONS, RESOURCE_TYPES};
 use rookery_raft::record::{AclOperation, ResourceType};
+use rookery_security::acl::Action;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,16 +1,16 @@
 //! Lists what a principal may do: the authorizer's decisions for each pattern that its ACLs name.
 
-use crate::admin::access::operations_on;
-use crate::admin::blocking::off_runtime;
-use crate::admin::pages::{Listing, SortKey, SummaryQuery};
-use crate::admin::{Caller, Problem};
-use crate::client::acls::{OPERATIONS, PATTERN_TYPES, RESOURCE_TYPES};
-use crate::principal::Principal;
-use crate::security::acl::{Action, Authorizer, Decision};
+use crate::access::operations_on;
+use crate::blocking::off_runtime;
+use crate::pages::{Listing, SortKey, SummaryQuery};
+use crate::{Caller, Problem};
 use axum::Json;
+use rookery_base::principal::Principal;
+use rookery_client::acls::{OPERATIONS, PATTERN_TYPES, RESOURCE_TYPES};
 use rookery_raft::controller::security_control::CLUSTER_RESOURCE_NAME;
 use rookery_raft::image::AclsImage;
 use rookery_raft::record::{AclOperation, PatternType, ResourceType};
+use rookery_security::acl::{Action, Authorizer, Decision};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -11,7 +11,7 @@
 mod acl_check;
 mod effective;
 mod quotas;
-pub(crate) mod status;
+pub mod status;
 mod users;
 
 use super::Api;

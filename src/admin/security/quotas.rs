@@ -1,13 +1,13 @@
 //! Client quotas.
 
-use crate::admin::moves::refuse_query;
-use crate::admin::pages::PageQuery;
-use crate::admin::{Caller, Problem};
-use crate::client::quotas;
+use crate::moves::refuse_query;
+use crate::pages::PageQuery;
+use crate::{Caller, Problem};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{Query, RawQuery};
 use axum::http::StatusCode;
+use rookery_client::quotas;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;

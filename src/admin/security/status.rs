@@ -1,15 +1,15 @@
 //! How far each node is secured, and which clients would fail if it enforced logins and ACLs.
 
-use crate::admin::{Caller, Problem};
-use crate::peer::{Lane, PeerIdentity, PeerService, ServiceFuture, message};
-use crate::security::Security;
-use crate::security::anonymous::RECENT;
+use crate::{Caller, Problem};
 use axum::Json;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use rookery_peer::{Lane, PeerIdentity, PeerService, ServiceFuture, message};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{DeadLetterOwner, FeatureLevel};
+use rookery_security::Security;
+use rookery_security::anonymous::RECENT;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use std::time::Duration;
 use utoipa::ToSchema;
 
 /// On [`Lane::Replication`].
-pub(crate) const KIND_SECURITY_STATUS: u16 = 0x401;
+pub const KIND_SECURITY_STATUS: u16 = 0x401;
 const TIMEOUT: Duration = Duration::from_secs(3);
 const GROUPS_MAX: usize = 1000;
 
 /// The security state of the cluster.
 #[derive(Serialize, Deserialize, ToSchema)]
-pub(crate) struct SecurityStatus {
+pub struct SecurityStatus {
     /// By node id.
     pub nodes: BTreeMap<i32, NodeSecurity>,
     /// The nodes that did not respond, or all others until the upgrade is finalized.
@@ -51,7 +51,7 @@ impl SecurityStatus {
 
 /// The security state of one node.
 #[derive(Serialize, Deserialize, ToSchema)]
-pub(crate) struct NodeSecurity {
+pub struct NodeSecurity {
     /// `off`, `accept`, `send` or `require`.
     pub peer_security: String,
     /// `none`, `optional` or `required`.
@@ -92,7 +92,7 @@ impl NodeSecurity {
 }
 
 /// Reports this node's state to the others.
-pub(crate) struct SecurityStatusService(pub Arc<Security>);
+pub struct SecurityStatusService(pub Arc<Security>);
 
 impl PeerService for SecurityStatusService {
     fn call(&self, _: PeerIdentity, _: u16, _: Bytes) -> ServiceFuture<'_> {

@@ -1,13 +1,13 @@
 //! Users with SCRAM credentials.
 
-use crate::admin::pages::PageQuery;
-use crate::admin::{Caller, Problem};
-use crate::client::users;
-use crate::config::Secret;
+use crate::pages::PageQuery;
+use crate::{Caller, Problem};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
+use rookery_base::config::Secret;
+use rookery_client::users;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::AlterUserScramCredentialsRequest;
 use serde::{Deserialize, Serialize};

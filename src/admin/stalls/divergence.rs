@@ -1,8 +1,8 @@
 //! Puts held replicas and saved tails into words.
 
 use super::ClusterStalls;
-use crate::admin::time::rfc3339;
-use crate::stalls::Kind;
+use crate::time::rfc3339;
+use rookery_base::stalls::Kind;
 
 impl ClusterStalls {
     /// Only the replicas that hold their logs.

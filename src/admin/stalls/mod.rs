@@ -1,19 +1,19 @@
-//! Gathers the [stalls](crate::stalls) of several nodes, and puts them into words for health, `why`
+//! Gathers the [stalls](rookery_base::stalls) of several nodes, and puts them into words for health, `why`
 //! and the list of reassignments.
 //!
 //! Nodes are queried directly, so this works without a quorum.
 
 mod divergence;
-pub(crate) mod rpc;
+pub mod rpc;
 #[cfg(test)]
 mod tests;
 
 use super::Caller;
 use super::why::{Reason, Why};
-use crate::coordinator::group::partition_of;
-use crate::stalls::{Kind, SavedTailNote};
-use crate::text::escape;
 use futures_util::future::join_all;
+use rookery_base::stalls::{Kind, SavedTailNote};
+use rookery_base::text::escape;
+use rookery_coordinator::group::partition_of;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};

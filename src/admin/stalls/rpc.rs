@@ -1,14 +1,14 @@
 //! Reads the stalls of another node.
 
-use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
-use crate::stalls::{SavedTailNote, Stall, Stalls};
 use bytes::Bytes;
+use rookery_base::stalls::{SavedTailNote, Stall, Stalls};
+use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The request kind on [`Lane::Replication`]. An older node responds with an error.
-pub(crate) const KIND_STALLS: u16 = 0x740;
+pub const KIND_STALLS: u16 = 0x740;
 const TIMEOUT: Duration = Duration::from_secs(2);
 const REPORTS_MAX: usize = 200;
 const SAVED_TAILS_MAX: usize = 10;
@@ -75,7 +75,7 @@ pub(super) async fn read(peers: &PeerPool, node: NodeId, request: Request) -> Op
 }
 
 /// Serves this node's stalls to the other nodes.
-pub(crate) struct StallService(pub Stalls);
+pub struct StallService(pub Stalls);
 
 impl PeerService for StallService {
     fn call(&self, _: PeerIdentity, _: u16, body: Bytes) -> ServiceFuture<'_> {

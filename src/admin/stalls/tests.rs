@@ -1,7 +1,8 @@
 use super::*;
-use crate::admin::scenario::Scenario;
-use crate::admin::why;
-use crate::stalls::{SHOWN_AFTER, Stalls, Work};
+use crate::tests::AsScene;
+use crate::why;
+use rookery_base::stalls::{SHOWN_AFTER, Stalls, Work};
+use rookery_testing::scenario::Scenario;
 
 /// The responses of nodes that have each failed at some work for the shortest time that is shown.
 async fn reported(scenario: &Scenario, failures: Vec<(i32, Work, &str)>) -> ClusterStalls {

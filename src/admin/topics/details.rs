@@ -2,19 +2,19 @@
 
 use super::sizes::LogSizes;
 use super::summary::{ReplicationHealth, TopicSummary};
-use crate::admin::access::authorized_operations;
-use crate::admin::pages::{Listing, SortKey, SummaryQuery};
-use crate::admin::positions::{PartialOffsets, partial_offsets};
-use crate::admin::{Api, Caller, Problem, history, named};
-use crate::client::{EARLIEST, LATEST};
-use crate::security::acl::Action;
+use crate::access::authorized_operations;
+use crate::pages::{Listing, SortKey, SummaryQuery};
+use crate::positions::{PartialOffsets, partial_offsets};
+use crate::{Api, Caller, Problem, history, named};
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
+use rookery_client::{EARLIEST, LATEST};
 use rookery_raft::ids::{NodeId, TopicPartition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use rookery_raft::record::AclOperation::Delete;
 use rookery_raft::record::ResourceType;
+use rookery_security::acl::Action;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 

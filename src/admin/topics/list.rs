@@ -2,17 +2,17 @@
 
 use super::sizes::LogSizes;
 use super::summary::{ReplicationHealth, TopicSummary, replication_factor};
-use crate::admin::blocking::off_runtime;
-use crate::admin::history::{self, Rates, TopicRates};
-use crate::admin::pages::{Listing, SortKey, SummaryQuery};
-use crate::admin::{Api, Caller, Problem};
-use crate::security::acl::Action;
+use crate::blocking::off_runtime;
+use crate::history::{self, Rates, TopicRates};
+use crate::pages::{Listing, SortKey, SummaryQuery};
+use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::State;
 use rookery_protocol::topics::is_internal;
 use rookery_raft::image::{MetadataImage, TopicImage};
 use rookery_raft::record::AclOperation::{Create, Describe};
 use rookery_raft::record::ResourceType;
+use rookery_security::acl::Action;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::{IntoParams, ToSchema};

@@ -1,8 +1,8 @@
 //! The sizes of partitions, from one DescribeLogDirs request to each broker that hosts them.
 
-use crate::admin::Caller;
-use crate::admin::blocking::off_runtime;
-use crate::admin::memory::Memory;
+use crate::Caller;
+use crate::blocking::off_runtime;
+use crate::memory::Memory;
 use futures_util::future::join_all;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::DescribeLogDirsRequest;

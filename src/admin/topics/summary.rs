@@ -1,12 +1,12 @@
 //! A topic's health and counts, as this node's metadata shows them.
 
 use super::sizes::LogSizes;
-use crate::admin::Caller;
-use crate::admin::history::Rates;
-use crate::security::acl::Action;
+use crate::Caller;
+use crate::history::Rates;
 use rookery_protocol::topics::is_internal;
 use rookery_raft::image::{MetadataImage, PartitionRegistration, TopicImage};
 use rookery_raft::record::AclOperation::{DescribeConfigs, Read};
+use rookery_security::acl::Action;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -106,7 +106,7 @@ impl TopicSummary {
 #[cfg(test)]
 mod tests {
     use super::ReplicationHealth::{self, Healthy, Offline, UnderMinIsr, UnderReplicated};
-    use crate::scenario::Scenario;
+    use rookery_testing::scenario::Scenario;
 
     #[test]
     fn health_gets_worse_with_each_lost_replica() {

@@ -9,10 +9,10 @@
 //! transaction that is open in steps 2 and 4, but not listed in step 3, is hanging.
 
 use super::coordinators::{self, Transaction};
-use crate::admin::kafka::Kafka;
-use crate::admin::positions::list_offsets;
-use crate::client::{ClientError, IsolationLevel, LATEST, check};
+use crate::kafka::Kafka;
+use crate::positions::list_offsets;
 use futures_util::future::join_all;
+use rookery_client::{ClientError, IsolationLevel, LATEST, check};
 use rookery_protocol::messages::describe_producers::TopicRequest;
 use rookery_protocol::messages::{DescribeProducersRequest, ListTransactionsRequest};
 use rookery_raft::ids::{NodeId, TopicPartition};

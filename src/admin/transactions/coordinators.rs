@@ -1,8 +1,8 @@
 //! Requests to the transaction coordinators.
 
-use crate::admin::kafka::{Kafka, coordinator_in, refused};
-use crate::client::{ClientError, check, now_ms};
+use crate::kafka::{Kafka, coordinator_in, refused};
 use futures_util::future::try_join_all;
+use rookery_client::{ClientError, check, now_ms};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_transactions::TransactionState;
 use rookery_protocol::messages::{DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest};

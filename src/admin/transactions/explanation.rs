@@ -1,8 +1,8 @@
 //! Describes a blocking transaction to an operator: its owner, and how to end it.
 
 use super::{BlockingTransaction, BlockingTransactions, Ownership};
-use crate::admin::why::{Reason, Why};
-use crate::text::escape;
+use crate::why::{Reason, Why};
+use rookery_base::text::escape;
 
 /// The age from which a transaction is a problem: the producers' default `transaction.timeout.ms`.
 const OVERDUE_MS: i64 = 60_000;

@@ -2,13 +2,13 @@
 
 use super::resource::{List, Metadata, Page};
 use super::scope::Scope;
-use crate::admin::{Api, Problem, segment};
-use crate::client::acls::{self, Acl, Filter};
+use crate::{Api, Problem, segment};
 use axum::Json;
 use axum::extract::Query;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use rookery_client::acls::{self, Acl, Filter};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};

@@ -5,19 +5,19 @@ use super::super::pages::PartitionKey;
 use super::super::{Api, Problem, segment};
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
-use crate::client::group_description::{
-    CONSUMER_PROTOCOL, GroupDescription, GroupType, SHARE_PROTOCOL, STREAMS_PROTOCOL,
-};
-use crate::client::{ClientError, check};
-use crate::security::acl::Action;
 use axum::Json;
 use futures_util::future::try_join_all;
+use rookery_client::group_description::{
+    CONSUMER_PROTOCOL, GroupDescription, GroupType, SHARE_PROTOCOL, STREAMS_PROTOCOL,
+};
+use rookery_client::{ClientError, check};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ListGroupsRequest;
 use rookery_protocol::messages::describe_groups::DescribedGroupMember as Member;
 use rookery_raft::ids::NodeId;
 use rookery_raft::record::AclOperation;
+use rookery_security::acl::Action;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;

@@ -4,9 +4,9 @@
 //! hurt the next one.
 
 use super::super::Problem;
-use crate::encoding::{bom_length, is_partial_bom};
 use axum::http::StatusCode;
 use bytes::{Buf, Bytes, BytesMut};
+use rookery_base::encoding::{bom_length, is_partial_bom};
 
 /// Takes pieces as they come, gives whole objects.
 pub struct Objects {

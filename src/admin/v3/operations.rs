@@ -1,7 +1,7 @@
 //! What whoever asks may do with a topic, by Kafka's names. A broker says it, as it does to any client.
 
 use super::super::kafka::Kafka;
-use crate::client::{ClientError, check};
+use rookery_client::{ClientError, check};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::MetadataRequest;
 use rookery_protocol::messages::metadata::MetadataRequestTopic;

@@ -3,8 +3,8 @@
 use super::super::{Api, Problem};
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
-use crate::client::{EARLIEST, LATEST};
 use axum::Json;
+use rookery_client::{EARLIEST, LATEST};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::PartitionRegistration;
 use serde::Serialize;

@@ -3,13 +3,13 @@
 use super::super::kafka::listener;
 use super::super::{Api, Caller, Problem, named};
 use super::resource::{Link, Metadata};
-use crate::security::acl::Action;
 use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::header;
 use axum::http::request::Parts;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::{BrokerRegistration, MetadataImage, PartitionRegistration, TopicImage};
 use rookery_raft::record::AclOperation;
+use rookery_security::acl::Action;
 use std::fmt::Display;
 use std::sync::Arc;
 

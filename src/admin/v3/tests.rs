@@ -1,7 +1,7 @@
 //! What is answered from the metadata, and what is refused before any broker is asked. The rest needs brokers: `tests/it/http.rs`.
 
-use super::super::scenario::Scenario;
 use super::super::tests::{Fake, ask_of, get_of, post_of};
+use rookery_testing::scenario::Scenario;
 use serde_json::{Value, json};
 
 const JSON: &str = "content-type: application/json\r\n";

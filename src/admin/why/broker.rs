@@ -2,10 +2,10 @@
 
 use super::chain::{Chain, Found, clause};
 use super::{Scene, Why, regain_vote};
-use crate::admin::Problem;
-use crate::admin::events::{because, concerns_broker, what};
-use crate::admin::time::rfc3339;
-use crate::broker::VoterState;
+use crate::Problem;
+use crate::events::{because, concerns_broker, what};
+use crate::time::rfc3339;
+use rookery_broker::VoterState;
 use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::BrokerRegistration;

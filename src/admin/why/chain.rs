@@ -1,8 +1,8 @@
 //! The links of an answer: events in the order they happened, then what is the case now.
 
 use super::{Reason, Scene, Why};
-use crate::admin::events::{because, view, what};
-use crate::admin::time::rfc3339;
+use crate::events::{because, view, what};
+use crate::time::rfc3339;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::events::{Event, Happening};
 use rookery_raft::record::{Cause, Finding};
@@ -40,7 +40,7 @@ impl Scene {
     }
 
     /// What the broker's disk was last seen to do, if that is bad. A new controller sees anew what is bad then.
-    pub(in crate::admin) fn bad_disk(&self, id: NodeId) -> Option<(Found<'_>, Finding)> {
+    pub(crate) fn bad_disk(&self, id: NodeId) -> Option<(Found<'_>, Finding)> {
         let disk = |event: &Event| match &event.what {
             Happening::Observed(seen) if seen.finding == Finding::ControllerActivated => Some(Finding::DiskInOrder),
             Happening::Observed(seen) if seen.broker == id => Some(seen.finding).filter(|finding| is_of_disk(*finding)),

@@ -19,8 +19,8 @@ pub(super) use partition::partition_with_stalls;
 pub(super) use share_group::share_group;
 
 use super::events::{EventView, set};
-use crate::broker::VoterState;
-use crate::gossip::Liveness;
+use rookery_broker::VoterState;
+use rookery_gossip::Liveness;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use serde::Serialize;
@@ -84,23 +84,27 @@ pub struct Reason {
 }
 
 /// Advice for a quorum without a majority, in which no voter can be added.
-pub(crate) const REGAIN_MAJORITY: &str = "start more voters with their data directories, or restore the network to \
+#[doc(hidden)]
+pub const REGAIN_MAJORITY: &str = "start more voters with their data directories, or restore the network to \
     them; if most of those directories are lost for good, stop a voter that has one and run `rookery quorum recover \
     --data-dir DIR --dry-run`";
 
 /// Advice for a voter that responds under a new directory id, while the others have a majority.
 /// Below `metadata.version` 7, only a rebuilt log rejoins by itself.
-pub(crate) fn regain_vote(node: impl Display) -> String {
+#[doc(hidden)]
+pub fn regain_vote(node: impl Display) -> String {
     format!("`rookery quorum add {node}` restores its vote, unless it rejoins by itself first")
 }
 
 impl Scene {
     /// Whether gossip or a probe indicates that a node is down.
-    pub(crate) fn is_unreachable(&self, id: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn is_unreachable(&self, id: NodeId) -> bool {
         self.accused(id).is_some()
     }
 
-    pub(crate) fn has_lost_majority(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_lost_majority(&self) -> bool {
         VoterState::has_majority(&self.voters) == Some(false)
     }
 

@@ -3,9 +3,9 @@
 use super::broker::troubles;
 use super::chain::{Chain, Found};
 use super::{Scene, Why};
-use crate::admin::Problem;
-use crate::admin::events::{because, set, transition};
-use crate::admin::stalls::ClusterStalls;
+use crate::Problem;
+use crate::events::{because, set, transition};
+use crate::stalls::ClusterStalls;
 use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::controller::log_election::{WAIT_FOR_ABSENT, WAIT_FOR_RUNNING};
 use rookery_raft::ids::{DirectoryId, NodeId, TopicIdPartition};
@@ -18,7 +18,7 @@ pub fn partition(scene: &Scene, topic: &str, number: i32) -> Result<Why, Problem
 }
 
 /// The same, but a stalled replica is not said to be catching up.
-pub(in crate::admin) fn partition_with_stalls(
+pub(crate) fn partition_with_stalls(
     scene: &Scene,
     topic: &str,
     number: i32,

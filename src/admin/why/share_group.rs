@@ -5,19 +5,19 @@
 
 use super::chain::Chain;
 use super::{Scene, Why};
-use crate::admin::backlog::OVERDUE_MINUTES;
-use crate::admin::queues::{self, Report, describe_stall, holder_name, ordering_key, unread};
-use crate::admin::record_reader::RecordReader;
-use crate::admin::{Api, Caller, Problem};
-use crate::client::group_description::GroupDescription;
-use crate::client::now_ms;
-use crate::client::share_groups::WITHOUT_LAG;
-use crate::security::acl::Action;
-use crate::share::manager::PartitionReport;
-use crate::share::partition::{Counts, Holder, RecordState, RecordSummary, Stall};
-use crate::text::escape;
+use crate::backlog::OVERDUE_MINUTES;
+use crate::queues::{self, Report, describe_stall, holder_name, ordering_key, unread};
+use crate::record_reader::RecordReader;
+use crate::{Api, Caller, Problem};
+use rookery_base::text::escape;
+use rookery_client::group_description::GroupDescription;
+use rookery_client::now_ms;
+use rookery_client::share_groups::WITHOUT_LAG;
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::record::AclOperation;
+use rookery_security::acl::Action;
+use rookery_share::manager::PartitionReport;
+use rookery_share::partition::{Counts, Holder, RecordState, RecordSummary, Stall};
 use std::cmp::Reverse;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -45,7 +45,7 @@ struct PartitionFacts {
     next_age_ms: i64,
 }
 
-pub(in crate::admin) async fn share_group(
+pub(crate) async fn share_group(
     api: &Api,
     caller: &Caller,
     scene: &Scene,

@@ -1,9 +1,9 @@
 use super::*;
-use crate::admin::backlog::Backlog;
-use crate::admin::positions::Position;
-use crate::admin::scenario::Scenario;
-use crate::client::ClientError;
-use crate::coordinator::group::partition_of;
+use crate::backlog::Backlog;
+use crate::positions::Position;
+use crate::tests::AsScene;
+use rookery_client::ClientError;
+use rookery_coordinator::group::partition_of;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
 use rookery_raft::controller::{
@@ -11,6 +11,7 @@ use rookery_raft::controller::{
 };
 use rookery_raft::ids::{BrokerEpoch, TopicPartition};
 use rookery_raft::record::{Cause, DirectoryState, Finding, MetadataRecord, Observation, Provenance};
+use rookery_testing::scenario::Scenario;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

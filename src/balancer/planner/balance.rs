@@ -9,7 +9,7 @@ use super::ranking::Ranking;
 use super::shares::Shares;
 use super::triggers::{Imbalance, Imbalances, Side};
 use super::{Metric, Obstacle, Pause, Reason, Usage};
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use std::collections::{BTreeSet, BinaryHeap};
 
 /// A step for one metric can enable a step for another, so all metrics are repeated.

@@ -101,7 +101,7 @@ pub(crate) struct Conditions {
 
 /// Changes to the cluster that a dry run assumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct WhatIf {
+pub struct WhatIf {
     /// New brokers with their racks. Each has an empty disk of the mean capacity.
     pub joins: Vec<(NodeId, Option<String>)>,
     pub dies: BTreeSet<NodeId>,

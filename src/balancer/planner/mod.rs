@@ -39,8 +39,8 @@ mod shares;
 pub(crate) mod tests;
 mod triggers;
 
-pub(crate) use input::*;
-pub(crate) use output::*;
+pub use input::*;
+pub use output::*;
 pub(crate) use triggers::Triggers;
 
 use model::Model;

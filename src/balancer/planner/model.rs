@@ -3,7 +3,7 @@
 //! Brokers, racks and partitions are named by their index.
 
 use super::{BrokerChange, DiskLoad, Input, Metric, Move, Reason, Usage};
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_raft::controller::balancer_control::is_opted_out;
 use rookery_raft::ids::{NodeId, TopicIdPartition, TopicPartition};
 use rookery_raft::image::{PartitionRegistration, TopicImage};

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The goals, most important first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Goal {
+pub enum Goal {
     ReplicationFactor,
     Racks,
     Disk,
@@ -34,7 +34,7 @@ impl From<Goal> for MoveReason {
 
 /// A quantity that load balancing evens out, most important first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Metric {
+pub enum Metric {
     /// Bytes per second produced to and consumed from the partitions that a broker leads.
     LeaderTraffic,
     /// Bytes per second written to all replicas of a broker.
@@ -59,7 +59,7 @@ impl Metric {
 
 /// The planner's result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Plan {
+pub struct Plan {
     /// At most one per partition, most urgent first. Any subset is safe in any order.
     pub moves: Vec<Move>,
     /// The number of moves that a caller has cut off the list.
@@ -75,7 +75,7 @@ pub(crate) struct Plan {
 
 /// The reassignment of one partition. It keeps the replication factor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Move {
+pub struct Move {
     pub partition: TopicIdPartition,
     pub topic: TopicName,
     /// The epoch that the plan assumes. With any other the move is stale.
@@ -97,7 +97,7 @@ impl Move {
 
 /// Why a partition moves. If there are several reasons, this is the most important one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Reason {
+pub enum Reason {
     DeadBroker(NodeId),
     SharedRack(NodeId),
     FullDisk(NodeId),
@@ -106,7 +106,7 @@ pub(crate) enum Reason {
 }
 
 impl Reason {
-    pub(crate) fn goal(self) -> Goal {
+    pub fn goal(self) -> Goal {
         match self {
             Self::DeadBroker(_) => Goal::ReplicationFactor,
             Self::SharedRack(_) => Goal::Racks,
@@ -118,14 +118,14 @@ impl Reason {
 
 /// The cost of a plan, including the records that are produced while it runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Forecast {
+pub struct Forecast {
     pub bytes: u64,
     pub duration: Duration,
 }
 
 /// A broker's load now, and after the plan and all running reassignments.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BrokerChange {
+pub struct BrokerChange {
     pub broker: NodeId,
     pub capacity_bytes: Option<u64>,
     pub before: Usage,
@@ -134,7 +134,7 @@ pub(crate) struct BrokerChange {
 
 /// A value for each [`Metric`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Usage(pub(super) [i64; Metric::ALL.len()]);
+pub struct Usage(pub(super) [i64; Metric::ALL.len()]);
 
 impl std::ops::Index<Metric> for Usage {
     type Output = i64;
@@ -146,7 +146,7 @@ impl std::ops::Index<Metric> for Usage {
 
 /// Why a goal is not reached. It has no measurements, so it compares equal while its cause lasts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Obstacle {
+pub enum Obstacle {
     TooManyDown { down: usize, brokers: usize },
     Partitions { cause: Blocker, count: usize, first: TopicPartition },
     FullDisk(NodeId),
@@ -158,7 +158,7 @@ pub(crate) enum Obstacle {
 
 /// Why a partition cannot be repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Blocker {
+pub enum Blocker {
     NoLeader,
     TooFewBrokers,
     NoSpace,
@@ -169,7 +169,7 @@ pub(crate) enum Blocker {
 
 /// The state of a broker that pauses load balancing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Pause {
+pub enum Pause {
     Down,
     Maintenance,
     Returned,

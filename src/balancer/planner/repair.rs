@@ -4,7 +4,7 @@ use super::model::{Model, NO_RACK, Step};
 use super::ranking::Ranking;
 use super::shares::Shares;
 use super::{Blocker, Metric, Obstacle, Reason};
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

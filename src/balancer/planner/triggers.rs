@@ -10,7 +10,7 @@
 //! | due, stuck | absent | it is within the start threshold, and a plan has no move for it |
 
 use super::{Metric, Plan, Settings};
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_raft::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,11 +1,9 @@
 //! The real engine, planner and controller, with modelled brokers on virtual time.
 
-use crate::balancer::Status;
-use crate::balancer::engine::Engine;
-use crate::balancer::planner::DiskLoad;
-use crate::balancer::report::{Poll, Report};
-use crate::replica::{CopyProgress, LeaderLoad};
-use crate::scenario::Scenario;
+use crate::Status;
+use crate::engine::Engine;
+use crate::planner::DiskLoad;
+use crate::report::{Poll, Report};
 use rookery_raft::controller::balancer_control::{BalancerCommand, BalancerResponse, running_move};
 use rookery_raft::controller::{
     AlterPartitionReassignmentsRequest, CommandResponse, ControllerCommand, ControllerError, ControllerRequest,
@@ -15,6 +13,8 @@ use rookery_raft::ids::{NodeId, TopicIdPartition, TopicPartition};
 use rookery_raft::image::PartitionRegistration;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::record::{ConfigResource, METADATA_VERSION_FEATURE, MetadataRecord};
+use rookery_replica::{CopyProgress, LeaderLoad};
+use rookery_testing::scenario::Scenario;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,6 @@ mod operator;
 
 use super::State;
 use super::planner::{Obstacle, WhatIf};
-use crate::simulation::{every_seed, seeds};
 use fixture::{Cluster, HEAL_DELAY, MIB, RATE, SIZE, nodes};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -13,6 +12,7 @@ use rand::{RngExt, SeedableRng};
 use rookery_raft::controller::balancer_control::marks;
 use rookery_raft::ids::NodeId;
 use rookery_raft::record::ConfigResource;
+use rookery_testing::{every_seed, seeds};
 
 /// Runs one of the tests that catch a mutation. `mistakes.tsv` has its index as the seed.
 pub(crate) fn run_scenario(index: u64) {

@@ -2,7 +2,7 @@
 
 use super::fixture::{Cluster, HEAL_DELAY, nodes};
 use super::{healing, skewed};
-use crate::balancer::State;
+use crate::State;
 use rookery_raft::controller::ControllerError;
 use rookery_raft::controller::balancer_control::{
     BalancerCommand, BalancerResponse, MoveReason, ProposedMove, StopCheck, maintenance_deadline, running_move,

@@ -24,7 +24,7 @@ pub(super) fn class_of(mechanism: &str) -> Option<&'static str> {
 
 /// It has no `Debug`, because the options hold passwords.
 #[derive(Default)]
-pub(crate) struct LoginModule {
+pub struct LoginModule {
     pub class: String,
     pub options: BTreeMap<String, Zeroizing<String>>,
 }
@@ -74,7 +74,7 @@ impl JaasFile {
 }
 
 /// The error describes the expected syntax and never quotes `text`.
-pub(crate) fn parse(text: &str) -> Result<LoginModule, &'static str> {
+pub fn parse(text: &str) -> Result<LoginModule, &'static str> {
     let mut scanner = Scanner(text);
     scanner.module().filter(|_| scanner.is_at_end()).ok_or(SYNTAX)
 }

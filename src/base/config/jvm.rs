@@ -53,7 +53,7 @@ const TLS_RESTRICTIONS: &[(&str, &str)] = &[
 
 /// Each property's value, and the variable that set it.
 #[derive(Default)]
-pub(crate) struct JvmProperties(BTreeMap<String, (Secret, &'static str)>);
+pub struct JvmProperties(BTreeMap<String, (Secret, &'static str)>);
 
 impl JvmProperties {
     /// `get` returns an environment variable.
@@ -243,7 +243,7 @@ impl JvmProperties {
 }
 
 /// Whether a client setting of this name selects the trusted certificates.
-pub(crate) fn names_truststore(name: &str) -> bool {
+pub fn names_truststore(name: &str) -> bool {
     [TRUSTSTORE, "ssl.truststore.certificates", "ssl.ca.location"].contains(&name)
 }
 

@@ -83,24 +83,28 @@ impl MemoryShares {
 
     /// For the transaction coordinator's records, and as much again for other brokers' requests.
     /// They overlap the shares: groups keep all of `coordinators`, which limits an OffsetCommit.
-    pub(crate) fn transaction_coordinator(&self) -> usize {
+    #[doc(hidden)]
+    pub fn transaction_coordinator(&self) -> usize {
         self.coordinators / 8
     }
 
     /// Bytes for share sessions, their long polls and other brokers' share requests. Like the
     /// cleaner's, they overlap the shares.
-    pub(crate) fn share_groups(&self) -> usize {
+    #[doc(hidden)]
+    pub fn share_groups(&self) -> usize {
         usize::try_from(self.budget.saturating_sub(OWN) / 32).unwrap_or(usize::MAX)
     }
 
     /// Bytes for the last hour of throughput and lag. They also overlap the shares.
-    pub(crate) fn history(&self) -> usize {
+    #[doc(hidden)]
+    pub fn history(&self) -> usize {
         usize::try_from(self.budget.saturating_sub(OWN) / 64).unwrap_or(usize::MAX)
     }
 
     /// Bytes for the log cleaner's key maps and buffers. They come from the part of the budget that
     /// the default state limits leave.
-    pub(crate) fn cleaner(&self) -> usize {
+    #[doc(hidden)]
+    pub fn cleaner(&self) -> usize {
         usize::try_from(self.budget.saturating_sub(OWN) / 16).unwrap_or(usize::MAX)
     }
 

@@ -30,12 +30,15 @@ mod formerly_ignored;
 mod group_protocols;
 mod host;
 mod images;
-pub(crate) mod jaas;
-pub(crate) mod jvm;
+#[doc(hidden)]
+pub mod jaas;
+#[doc(hidden)]
+pub mod jvm;
 pub mod listeners;
 pub mod memory;
 pub mod properties;
-pub(crate) mod providers;
+#[doc(hidden)]
+pub mod providers;
 mod quorum;
 mod renewable;
 mod scope;
@@ -46,15 +49,22 @@ pub mod sources;
 #[cfg(test)]
 mod tests;
 pub mod text;
-pub(crate) mod unenforced;
+#[doc(hidden)]
+pub mod unenforced;
 
-pub(crate) use crate::secret::Secret;
-pub(crate) use file::read_text;
+#[doc(hidden)]
+pub use crate::secret::Secret;
+#[doc(hidden)]
+pub use file::read_text;
 pub use listeners::Listener;
-pub(crate) use renewable::RenewableSettings;
-pub(crate) use rookery_raft::record::SecurityProtocol;
-pub(crate) use scope::Scope;
-pub(crate) use security::PeerMode;
+#[doc(hidden)]
+pub use renewable::RenewableSettings;
+#[doc(hidden)]
+pub use rookery_raft::record::SecurityProtocol;
+#[doc(hidden)]
+pub use scope::Scope;
+#[doc(hidden)]
+pub use security::PeerMode;
 pub use server::{ServerConfig, Voter};
 pub use sources::{Settings, Source};
 

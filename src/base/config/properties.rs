@@ -7,7 +7,8 @@ pub fn parse(text: &str) -> Vec<(String, String)> {
 }
 
 /// Like [`parse`], with the number of the line on which each pair starts.
-pub(crate) fn parse_numbered(text: &str) -> Vec<(usize, String, String)> {
+#[doc(hidden)]
+pub fn parse_numbered(text: &str) -> Vec<(usize, String, String)> {
     let mut pairs = Vec::new();
     let mut lines = text.lines().map(str::trim_start).zip(1..);
     while let Some((first, number)) = lines.next() {

@@ -52,7 +52,7 @@ fn resolve_scoped(s: &mut Settings) -> Result<(), ConfigError> {
 }
 
 /// With `allows_literals`, a `${` that names no provider is text, as in a password or a pattern.
-pub(crate) fn substitute(s: &Settings, mut rest: &str, allows_literals: bool) -> Result<String, String> {
+pub fn substitute(s: &Settings, mut rest: &str, allows_literals: bool) -> Result<String, String> {
     let mut result = String::new();
     while let Some((before, after)) = rest.split_once("${") {
         if allows_literals && !after.split_once('}').is_some_and(|(reference, _)| reference.contains(':')) {

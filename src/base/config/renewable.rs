@@ -18,7 +18,7 @@ pub(super) fn keep_references(s: &mut Settings) {
     s.references.extend(found);
 }
 
-pub(crate) struct RenewableSettings {
+pub struct RenewableSettings {
     /// For the options of the providers.
     settings: Settings,
     initial: BTreeMap<&'static str, Secret>,

@@ -22,7 +22,7 @@ const CONDITIONAL: &[&str] = &[
 /// How a node protects its peer connections and gossip (`peer.security`). Nodes in adjacent modes
 /// work together, so a running cluster can move one step per rolling restart, in either direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum PeerMode {
+pub enum PeerMode {
     /// There is no cluster secret.
     Off,
     /// Sends plain traffic, and accepts both kinds.
@@ -35,11 +35,13 @@ pub(crate) enum PeerMode {
 
 impl Settings {
     /// The protocol of a listener. Settings that [`apply`] refuses give the strictest one.
-    pub(crate) fn security_protocol(&self, listener: &str) -> SecurityProtocol {
+    #[doc(hidden)]
+    pub fn security_protocol(&self, listener: &str) -> SecurityProtocol {
         protocol(self, listener).unwrap_or(SecurityProtocol::SaslSsl)
     }
 
-    pub(crate) fn peer_mode(&self) -> Result<PeerMode, ConfigError> {
+    #[doc(hidden)]
+    pub fn peer_mode(&self) -> Result<PeerMode, ConfigError> {
         let has_secret = !self.text("cluster.secret.file").is_empty();
         match self.text(PEER_SECURITY) {
             "" if !has_secret => Ok(PeerMode::Off),
@@ -87,7 +89,8 @@ impl Settings {
     }
 
     /// Whether the node encrypts, authenticates or authorizes any client traffic.
-    pub(crate) fn secures_clients(&self) -> bool {
+    #[doc(hidden)]
+    pub fn secures_clients(&self) -> bool {
         let is_on = |name: &&str| self.is_set(name) && !["", "false", "none"].contains(&self.text(name));
         self.listener_protocols().any(|protocol| protocol != SecurityProtocol::Plaintext)
             || ["authorizer.class.name", "http.ssl.enable", "http.authentication", "http.oidc.issuer"].iter().any(is_on)

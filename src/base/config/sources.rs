@@ -143,7 +143,8 @@ impl Settings {
     }
 
     /// Changes a value and keeps its source.
-    pub(crate) fn replace(&mut self, name: &str, value: &str) {
+    #[doc(hidden)]
+    pub fn replace(&mut self, name: &str, value: &str) {
         if let (Some(definition), Some(entry)) = (definitions::find(name), self.values.get_mut(name)) {
             entry.0 = definition.normalize(value);
         }
@@ -236,7 +237,8 @@ impl Settings {
 
     /// Applies the rules of `ROOKERY_DEFAULT_CONFIG`, after all sources have been read. `is_read`
     /// is false if `--config` has named another file.
-    pub(crate) fn apply_default_file(&mut self, path: &Path, is_read: bool) -> Result<(), ConfigError> {
+    #[doc(hidden)]
+    pub fn apply_default_file(&mut self, path: &Path, is_read: bool) -> Result<(), ConfigError> {
         let is_from_file = |settings: &Self, name| is_read && matches!(settings.source(name), Source::File(_));
         // The file's advertised addresses are those of its own listeners. A variable keeps them, as
         // it does with the image's default arguments, which name the file with `--config`.
@@ -311,7 +313,8 @@ impl Settings {
         HostPort::parse(self.text(name)).ok_or_else(|| self.invalid(name, "HOST:PORT"))
     }
 
-    pub(crate) fn is_set(&self, name: &str) -> bool {
+    #[doc(hidden)]
+    pub fn is_set(&self, name: &str) -> bool {
         self.values.get(name).is_some_and(|(_, source)| *source != Source::Default)
     }
 
@@ -403,20 +406,21 @@ fn describe_unknown(name: &str) -> Option<String> {
     ((is_plain && name.contains('.')) || name == "port").then(|| name.to_owned())
 }
 
+#[cfg(any(test, feature = "testing"))]
+impl Settings {
+    /// The defaults, with `pairs` set as flags.
+    pub fn of(pairs: &[(&str, &str)]) -> Self {
+        let mut settings = Self::default();
+        for (name, value) in pairs {
+            settings.set(name, *value, Source::Flag("--set".to_owned())).expect("valid test input");
+        }
+        settings
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    impl Settings {
-        /// The defaults, with `pairs` set as flags.
-        pub(crate) fn of(pairs: &[(&str, &str)]) -> Self {
-            let mut settings = Self::default();
-            for (name, value) in pairs {
-                settings.set(name, *value, Source::Flag("--set".to_owned())).unwrap();
-            }
-            settings
-        }
-    }
 
     #[test]
     fn later_sources_win_and_are_named() {

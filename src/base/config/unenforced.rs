@@ -85,7 +85,7 @@ fn refusal(name: &str, source: &Source, hint: &str) -> ConfigError {
 }
 
 /// Checks a setting that a command with TLS has no use for, in Java's or librdkafka's spelling.
-pub(crate) fn check_client_setting(name: &str, value: &str, place: &str) -> Result<(), String> {
+pub fn check_client_setting(name: &str, value: &str, place: &str) -> Result<(), String> {
     let is_refused = match name {
         "security.providers" | "ssl.curves.list" | "ssl.providers" | "ssl.sigalgs.list" => true,
         "ssl.ca.pem" => return Err(message(place, "use ssl.truststore.certificates")),

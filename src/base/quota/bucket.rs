@@ -18,7 +18,7 @@ const LABEL_CHARS_MAX: usize = 100;
 pub(super) const OTHER: &str = "(other)";
 
 /// The usage of one quota by the clients that share it.
-pub(crate) struct Bucket {
+pub struct Bucket {
     labels: Labels,
     rate: f64,
     burst_seconds: f64,

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 /// Part of a connection's session.
 #[derive(Default)]
-pub(crate) struct QuotaCache(Mutex<Option<Arc<ClientBuckets>>>);
+pub struct QuotaCache(Mutex<Option<Arc<ClientBuckets>>>);
 
 /// The buckets that a connection's requests are charged to.
-pub(crate) struct ClientBuckets {
+pub struct ClientBuckets {
     generation: u64,
     user: Box<str>,
     client_id: Box<str>,

@@ -22,9 +22,9 @@ mod cache;
 mod rule;
 mod table;
 
-pub(crate) use bucket::Bucket;
-pub(crate) use cache::{ClientBuckets, QuotaCache};
-pub(crate) use rookery_raft::controller::security_control::QuotaKind;
+pub use bucket::Bucket;
+pub use cache::{ClientBuckets, QuotaCache};
+pub use rookery_raft::controller::security_control::QuotaKind;
 
 use crate::config::{ConfigError, ServerConfig, Settings};
 use arc_swap::ArcSwap;
@@ -43,14 +43,14 @@ const CONNECTION_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The sender of a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Client<'a> {
+pub struct Client<'a> {
     /// The principal's name, without `User:`.
     pub user: &'a str,
     pub client_id: &'a str,
 }
 
 /// The quotas of one node.
-pub(crate) struct Quotas {
+pub struct Quotas {
     is_active: AtomicBool,
     /// Increases after each change of `image`.
     generation: AtomicU64,

@@ -75,7 +75,7 @@ enum Phase {
 
 /// Lets the task that awaits `future` run in chains. The task must be on the current runtime, and
 /// must poll the result whenever it is woken. Has no effect with one worker, as in simulations.
-pub(crate) fn chained<F: Future>(future: F) -> impl Future<Output = F::Output> {
+pub fn chained<F: Future>(future: F) -> impl Future<Output = F::Output> {
     let runtime = Handle::current();
     let future = Box::pin(future);
     match runtime.metrics().num_workers() {

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 /// Polls a future once, and then only after it was woken. It allocates, so it suits long-lived
 /// futures: each poll of `cancelled()`, for example, takes locks that all connections share.
-pub(crate) struct Gated<F> {
+pub struct Gated<F> {
     future: F,
     signal: Arc<Signal>,
     /// Wakes `signal`.
@@ -61,7 +61,7 @@ impl<F: Future + Unpin> Future for Gated<F> {
 ///
 /// A writer that is already woken runs first, so a reader that always spends the cooperative budget
 /// cannot starve it. The writer must run out of work without the reader.
-pub(crate) fn pipeline<R: Future + Unpin, W: Future + Unpin>(
+pub fn pipeline<R: Future + Unpin, W: Future + Unpin>(
     reader: R,
     writer: W,
 ) -> impl Future<Output = Either<R::Output, W::Output>> {

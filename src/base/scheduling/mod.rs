@@ -15,5 +15,5 @@
 mod chain;
 mod gate;
 
-pub(crate) use chain::chained;
-pub(crate) use gate::{Gated, pipeline};
+pub use chain::chained;
+pub use gate::{Gated, pipeline};

@@ -271,7 +271,7 @@ any node returns it at `GET /v3/clusters/{cluster_id}/consumer-groups/{group}/la
 ";
 
     fn root() -> PathBuf {
-        PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..")
     }
 
     /// Names of metrics in a text.
@@ -287,10 +287,10 @@ any node returns it at `GET /v3/clusters/{cluster_id}/consumer-groups/{group}/la
     fn sources(folder: &Path, text: &mut String) {
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
-            match path.extension() {
-                None => sources(&path, text),
-                Some(_) if path.ends_with("telemetry/catalogue.rs") => {}
-                Some(_) => *text += &read_to_string(path).unwrap(),
+            if path.is_dir() {
+                sources(&path, text);
+            } else if path.extension() == Some("rs".as_ref()) && !path.ends_with("telemetry/catalogue.rs") {
+                *text += &read_to_string(path).unwrap();
             }
         }
     }

@@ -6,6 +6,7 @@
 pub mod catalogue;
 mod escaping;
 mod histograms;
+mod targets;
 
 use escaping::{EscapedFields, EscapedLine};
 use histograms::{Histograms, SplitRecorder};
@@ -13,6 +14,7 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use parking_lot::Mutex;
 use std::sync::OnceLock;
 use std::time::Duration;
+use targets::PublicTarget;
 use tracing_subscriber::{EnvFilter, fmt, reload};
 
 /// Why the process's log could not be set up.
@@ -58,12 +60,14 @@ pub fn init_log(format: LogFormat, filter: &str) -> Result<(), TelemetryError> {
     let builder = fmt().with_env_filter(parsed(filter)?).with_writer(std::io::stderr).log_internal_errors(false);
     let (replace, result) = match format {
         LogFormat::Json => {
-            let builder = builder.json().flatten_event(true).map_event_format(EscapedLine).with_filter_reloading();
+            let line = |format| EscapedLine(PublicTarget { format, prefix: r#""target":""# });
+            let builder = builder.json().flatten_event(true).map_event_format(line).with_filter_reloading();
             (replacing(builder.reload_handle()), builder.try_init())
         }
         LogFormat::Text => {
             let color = std::io::IsTerminal::is_terminal(&std::io::stderr());
-            let builder = builder.with_ansi(color).fmt_fields(EscapedFields).with_filter_reloading();
+            let line = PublicTarget { format: fmt::format().with_ansi(color), prefix: "" };
+            let builder = builder.with_ansi(color).fmt_fields(EscapedFields).event_format(line).with_filter_reloading();
             (replacing(builder.reload_handle()), builder.try_init())
         }
     };
@@ -98,7 +102,8 @@ fn parsed(filter: &str) -> Result<EnvFilter, TelemetryError> {
     if let Some(unknown) = parts.iter().find(|part| !is_known(part)) {
         return Err(wrong(format!("unknown log level `{unknown}`: use off, error, warn, info, debug or trace")));
     }
-    EnvFilter::try_new(parts.join(",")).map_err(|e| wrong(e.to_string()))
+    let directives: Vec<String> = parts.into_iter().flat_map(targets::with_internal).collect();
+    EnvFilter::try_new(directives.join(",")).map_err(|e| wrong(e.to_string()))
 }
 
 fn replacing<S: 'static>(
@@ -112,13 +117,15 @@ fn replacing<S: 'static>(
 ///
 /// A handle that is first used before the recorder is installed never records. The server installs
 /// the recorder before it starts a node.
+#[macro_export]
 macro_rules! cached {
     ($kind:ident, $register:expr) => {{
         static HANDLE: std::sync::LazyLock<::metrics::$kind> = std::sync::LazyLock::new(|| $register);
         &*HANDLE
     }};
 }
-pub(crate) use cached;
+#[doc(hidden)]
+pub use cached;
 
 /// Seconds, from what a cache answers to what a person gives up on.
 const TIMES: [f64; 15] =
@@ -136,7 +143,8 @@ fn exporter() -> PrometheusBuilder {
 }
 
 /// Collects the server's metrics for [`render_metrics`]. Needs no background task.
-pub(crate) fn init_server_metrics() -> Result<PrometheusHandle, TelemetryError> {
+#[doc(hidden)]
+pub fn init_server_metrics() -> Result<PrometheusHandle, TelemetryError> {
     let recorder = SplitRecorder { exporter: exporter().build_recorder(), histograms: &HISTOGRAMS };
     let handle = recorder.exporter.handle();
     metrics::set_global_recorder(recorder).map_err(|e| TelemetryError::Twice(e.to_string()))?;
@@ -145,7 +153,8 @@ pub(crate) fn init_server_metrics() -> Result<PrometheusHandle, TelemetryError> 
 }
 
 /// The body of `GET /metrics`.
-pub(crate) fn render_metrics(handle: &PrometheusHandle) -> String {
+#[doc(hidden)]
+pub fn render_metrics(handle: &PrometheusHandle) -> String {
     let mut text = handle.render();
     HISTOGRAMS.render(&mut text);
     text

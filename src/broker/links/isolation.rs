@@ -10,8 +10,8 @@
 //! connection also counts as contact, so the last running node of a cluster is not isolated.
 
 use super::probe::Probed;
-use crate::broker::Connectivity;
-use crate::planted::planted;
+use crate::Connectivity;
+use rookery_base::planted::planted;
 use rookery_raft::ids::MetadataOffset;
 
 /// Longer than the controller's 400 ms, so that clients find new leaders when they are sent away.

@@ -19,18 +19,18 @@
 
 mod followers;
 mod isolation;
-pub(crate) mod probe;
+pub mod probe;
 
 use super::{Broker, Connectivity};
-use crate::peer::PeerPool;
-use crate::planted::planted;
-use crate::replica::ReplicaLinks;
 use followers::FollowerDetector;
 use isolation::IsolationDetector;
 use probe::{Probed, Prober};
+use rookery_base::planted::planted;
+use rookery_peer::PeerPool;
 use rookery_raft::control_runtime::until_tick;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
+use rookery_replica::ReplicaLinks;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -41,7 +41,7 @@ const TICK: Duration = Duration::from_millis(100);
 const NEIGHBOURS: usize = 3;
 
 /// The task that watches a broker's links to other nodes.
-pub(crate) struct LinkMonitor {
+pub struct LinkMonitor {
     broker: Arc<Broker>,
     replicas: ReplicaLinks,
     prober: Prober,

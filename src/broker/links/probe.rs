@@ -3,12 +3,12 @@
 //! The request is empty, because the connection identifies the broker. Before `metadata.version` 5
 //! it is a plain ping. It uses the probe lane, where no other traffic can delay it.
 
-use crate::broker::{Metadata, MetadataCell};
-use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture, message};
+use crate::{Metadata, MetadataCell};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture, message};
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::FeatureLevel;
@@ -18,7 +18,7 @@ use std::future::pending;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-pub(crate) const KIND_FENCING_STATUS: u16 = 0x500;
+pub const KIND_FENCING_STATUS: u16 = 0x500;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize, Deserialize)]
@@ -28,7 +28,7 @@ struct FencingStatus {
 }
 
 /// Serves probes from this node's metadata.
-pub(crate) struct FencingStatusService(pub MetadataCell);
+pub struct FencingStatusService(pub MetadataCell);
 
 impl PeerService for FencingStatusService {
     fn call(&self, from: PeerIdentity, _kind: u16, _body: Bytes) -> ServiceFuture<'_> {

@@ -4,13 +4,13 @@ mod origin;
 
 use super::confirm::Confirm;
 use super::output::{self, OutputArgument, counted};
-use crate::admin::rfc3339;
-use crate::storage::backup::{self, BackupProgress, BackupSummary, NewCluster, RestoredNode};
-use crate::storage::open_files;
 use anyhow::Result;
 use clap::{ArgGroup, Args};
 use indicatif::{BinaryBytes, ProgressBar};
+use rookery_admin::rfc3339;
 use rookery_raft::ids::ClusterId;
+use rookery_storage::backup::{self, BackupProgress, BackupSummary, NewCluster, RestoredNode};
+use rookery_storage::open_files;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -3,14 +3,14 @@
 //! No setting holds the cluster id, so it comes from the voters that are running.
 
 use super::RestoreArguments;
-use crate::cli::operator_pool::operator_pool;
-use crate::cli::output::say;
-use crate::cli::{DEFAULT_CONFIG_VARIABLE, block_on};
-use crate::config::Settings;
-use crate::storage::backup::ExpectedOrigin;
+use crate::operator_pool::operator_pool;
+use crate::output::say;
+use crate::{DEFAULT_CONFIG_VARIABLE, block_on};
 use anyhow::{Result, anyhow, ensure};
 use futures_util::future::join_all;
+use rookery_base::config::Settings;
 use rookery_raft::ids::{ClusterId, NodeId};
+use rookery_storage::backup::ExpectedOrigin;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf, absolute};
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! What can be asked for.
 
 use super::payload::{STAMP_BYTES, Shape};
-use crate::cli::client_properties::{acks, codec};
-use crate::cli::exit::WrongUsage;
-use crate::cli::output::Output;
+use crate::client_properties::{acks, codec};
+use crate::exit::WrongUsage;
+use crate::output::Output;
 use anyhow::{Result, bail};
 use clap::Args;
 use rookery_protocol::compression::Compression;

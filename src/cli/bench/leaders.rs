@@ -1,8 +1,8 @@
 //! Who leads which partition: asked at the start, and whenever a request says that something has changed.
 
 use super::super::client::{Bootstrap, KafkaClient};
-use crate::cli::ClusterAddress;
-use crate::cli::client_properties::ClientProperties;
+use crate::ClusterAddress;
+use crate::client_properties::ClientProperties;
 use anyhow::{Result, anyhow};
 use std::collections::BTreeMap;
 use std::sync::Arc;

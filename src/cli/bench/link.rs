@@ -3,12 +3,12 @@
 //!
 //! A send re-authenticates first if that is due, so the holder must keep reading meanwhile.
 
-use crate::cli::client_properties::ClientProperties;
-use crate::client::sasl::{RoundTrip, SASL_CORRELATION_ID, SaslSession};
-use crate::client::{Connection, FRAME_BYTES_MAX, Offered, Stream};
-use crate::net::Outgoing;
+use crate::client_properties::ClientProperties;
 use anyhow::{Context, Result, bail};
 use bytes::{Buf, Bytes, BytesMut};
+use rookery_base::outgoing::Outgoing;
+use rookery_client::sasl::{RoundTrip, SASL_CORRELATION_ID, SaslSession};
+use rookery_client::{Connection, FRAME_BYTES_MAX, Offered, Stream};
 use rookery_protocol::codec::Segments;
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
@@ -130,7 +130,7 @@ impl Answers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::mock::{buffered_stream, respond};
+    use rookery_client::mock::{buffered_stream, respond};
     use rookery_protocol::messages::{HeartbeatRequest, HeartbeatResponse, request_frame};
     use std::time::Duration;
     use tokio::time::timeout;

@@ -49,7 +49,7 @@ mod recorder;
 mod report;
 mod session;
 
-use crate::cli::output::Output;
+use crate::output::Output;
 use arguments::{CommonArguments, FetchArguments, LoadArguments};
 use clap::{Args, Subcommand};
 use report::Report;

@@ -3,7 +3,7 @@
 use super::pace::{Clock, Nanos};
 use super::processes::{self, Brokers, BrokersUsage, Usage};
 use super::recorder::Recorder;
-use crate::cli::output;
+use crate::output;
 use anyhow::Result;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use parking_lot::Mutex;

@@ -1,10 +1,10 @@
 //! The checks that show whether a cluster that is being secured can start to enforce.
 
 use super::{Finding, Verdict};
-use crate::admin::security::status::{NodeSecurity, SecurityStatus};
-use crate::cli::confirm::abridged;
-use crate::cli::exit::Failure;
-use crate::cli::http::HttpAddress;
+use crate::confirm::abridged;
+use crate::exit::Failure;
+use crate::http::HttpAddress;
+use rookery_admin::security::status::{NodeSecurity, SecurityStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(http: &HttpAddress) -> Vec<Finding> {

@@ -3,9 +3,9 @@
 //! Credentials are sent only over HTTPS or directly to a loopback address, and follow no redirect.
 //! A loopback address is never reached through a proxy.
 
-use crate::client::ClientSecurity;
-use crate::security::tls::ClientTls;
 use anyhow::{Result, anyhow};
+use rookery_client::ClientSecurity;
+use rookery_security::tls::ClientTls;
 use std::net::IpAddr;
 use std::time::Duration;
 use ureq::http::{HeaderValue, Request, Uri, header};

@@ -1,7 +1,7 @@
 //! An HTTP client whose requests travel over a Kafka connection.
 
-use crate::client::tunnel::Tunnel;
-use crate::security::tunnel::TunnelRequest;
+use rookery_client::tunnel::Tunnel;
+use rookery_security::tunnel::TunnelRequest;
 use std::io::{self, Read};
 use std::time::Duration;
 use ureq::http::{Request, Response};

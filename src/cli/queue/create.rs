@@ -2,17 +2,17 @@
 //! completes an interrupted run.
 
 use super::{DELAY_HEADER_ENABLE, milliseconds, no_such_queue};
-use crate::cli::address::ClusterAddress;
-use crate::cli::client::KafkaClient;
-use crate::cli::exit::WrongUsage;
-use crate::cli::group_offsets::{Place, places, set_start_offsets, share_snapshot};
-use crate::cli::output::{OutputArgument, say};
-use crate::cli::topic;
-use crate::client::share_groups::{CURSOR_PREFIX, DEAD_LETTER_TOPIC};
-use crate::client::{EARLIEST, LATEST, configs};
-use crate::text::escape;
+use crate::address::ClusterAddress;
+use crate::client::KafkaClient;
+use crate::exit::WrongUsage;
+use crate::group_offsets::{Place, places, set_start_offsets, share_snapshot};
+use crate::output::{OutputArgument, say};
+use crate::topic;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use rookery_base::text::escape;
+use rookery_client::share_groups::{CURSOR_PREFIX, DEAD_LETTER_TOPIC};
+use rookery_client::{EARLIEST, LATEST, configs};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::create_topics::CreatableTopic;
 use rookery_protocol::topics::is_legal_topic_name;

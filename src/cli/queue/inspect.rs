@@ -1,8 +1,8 @@
 //! `rookery queue list` and `inspect`. Neither locks a record.
 
 use super::DualAddress;
-use crate::cli::http::{rows, segment, text};
-use crate::cli::output::{OutputArgument, table};
+use crate::http::{rows, segment, text};
+use crate::output::{OutputArgument, table};
 use anyhow::Result;
 use clap::Args;
 use clap::builder::PossibleValuesParser;

@@ -13,7 +13,7 @@ mod send;
 use super::block_on;
 use super::output::OutputArgument;
 use super::tries::NotThere;
-use crate::cli::dual_address::DualAddress;
+use crate::dual_address::DualAddress;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use create::Mode;

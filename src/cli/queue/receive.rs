@@ -2,14 +2,14 @@
 
 use super::inspect::{content, position};
 use super::{DualAddress, milliseconds};
-use crate::cli::client::CLIENT_ID;
-use crate::cli::http::{CHANGE_MAX, rows, text};
-use crate::cli::output::{OutputArgument, counted, say};
-use crate::text::escape_bytes;
+use crate::client::CLIENT_ID;
+use crate::http::{CHANGE_MAX, rows, text};
+use crate::output::{OutputArgument, counted, say};
 use anyhow::{Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
+use rookery_base::text::escape_bytes;
 use serde_json::{Value, json};
 
 /// The longest wait of one HTTP request.

@@ -2,9 +2,9 @@
 //! progress, so an interrupted command continues when it is run again.
 
 use super::DualAddress;
-use crate::cli::confirm::Confirm;
-use crate::cli::http::{CHANGE_MAX, text};
-use crate::cli::output::{OutputArgument, counted};
+use crate::confirm::Confirm;
+use crate::http::{CHANGE_MAX, text};
+use crate::output::{OutputArgument, counted};
 use anyhow::{Result, bail};
 use clap::Args;
 use serde::Serialize;

@@ -1,17 +1,17 @@
 //! `rookery queue send`: `rookery produce` to the topic of a queue.
 
 use super::{DELAY_HEADER_ENABLE, milliseconds, no_such_queue};
-use crate::cli::address::ClusterAddress;
-use crate::cli::client::KafkaClient;
-use crate::cli::exit::WrongUsage;
-use crate::cli::group_offsets::share_snapshot;
-use crate::cli::output::OutputArgument;
-use crate::cli::produce::{self, ProduceArguments};
-use crate::cli::record_input::RecordFlags;
-use crate::client::{configs, now_ms};
-use crate::share::partition::DELIVER_AT_HEADER;
+use crate::address::ClusterAddress;
+use crate::client::KafkaClient;
+use crate::exit::WrongUsage;
+use crate::group_offsets::share_snapshot;
+use crate::output::OutputArgument;
+use crate::produce::{self, ProduceArguments};
+use crate::record_input::RecordFlags;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
+use rookery_base::DELIVER_AT_HEADER;
+use rookery_client::{configs, now_ms};
 use rookery_protocol::error::ErrorCode;
 
 const DELAY_MAX: &str = "rookery.share.delay.max.ms";

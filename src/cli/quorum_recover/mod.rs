@@ -17,10 +17,10 @@ use super::block_on;
 use super::confirm::Confirm;
 use super::http::HttpAddress;
 use super::output::OutputArgument;
-use crate::admin::recovery::LogsToAdopt;
-use crate::config::listeners::HostPort;
 use anyhow::Result;
 use clap::{ArgGroup, Args};
+use rookery_admin::recovery::LogsToAdopt;
+use rookery_base::config::listeners::HostPort;
 use rookery_raft::ids::TopicId;
 use std::path::PathBuf;
 

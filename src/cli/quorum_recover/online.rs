@@ -2,10 +2,10 @@
 
 use super::QuorumRecoverArguments;
 use super::plan::list;
-use crate::admin::recovery::{FinishRecovery, LogsToAdopt, RecoveryStatus};
-use crate::cli::http::CHANGE_MAX;
-use crate::cli::output::counted;
+use crate::http::CHANGE_MAX;
+use crate::output::counted;
 use anyhow::Result;
+use rookery_admin::recovery::{FinishRecovery, LogsToAdopt, RecoveryStatus};
 
 const ROUTE: &str = "/admin/v1/quorum/recovery";
 

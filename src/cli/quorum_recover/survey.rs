@@ -1,11 +1,11 @@
 //! Finds the nodes of a cluster that are running, at their peer ports. Changes nothing.
 
 use super::QuorumRecoverArguments;
-use crate::admin::recovery::rpc::{self, MetadataState};
-use crate::cli::operator_pool::operator_pool;
-use crate::peer::{PeerError, PeerIdentity, PeerPool};
+use crate::operator_pool::operator_pool;
 use anyhow::{Result, bail};
 use futures_util::{StreamExt, stream};
+use rookery_admin::recovery::rpc::{self, MetadataState};
+use rookery_peer::{PeerError, PeerIdentity, PeerPool};
 use rookery_raft::ids::{ClusterId, NodeId, QuorumNodeId};
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};

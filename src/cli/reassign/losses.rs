@@ -1,6 +1,6 @@
 //! Describes what a plan loses by lowering replication factors.
 
-use crate::cli::http::{rows, text};
+use crate::http::{rows, text};
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

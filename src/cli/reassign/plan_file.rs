@@ -2,10 +2,10 @@
 //!
 //! The syntax is checked here, so that errors name a line of the file. The node checks the meaning.
 
-use crate::admin::PartitionToMove;
-use crate::cli::exit::WrongUsage;
-use crate::config::text::decode;
+use crate::exit::WrongUsage;
 use anyhow::{Result, ensure};
+use rookery_admin::PartitionToMove;
+use rookery_base::config::text::decode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -30,7 +30,7 @@ pub(super) fn read(path: &Path) -> Result<Value, WrongUsage> {
 }
 
 /// Reads a plan in another JSON format.
-pub(in crate::cli) fn read_as<T: DeserializeOwned>(path: &Path) -> Result<T, WrongUsage> {
+pub(crate) fn read_as<T: DeserializeOwned>(path: &Path) -> Result<T, WrongUsage> {
     read_with(path, |input| Ok(serde_json::from_str(&decode(&bounded(input)?))?))
 }
 

@@ -1,8 +1,8 @@
 //! What commands need while they wait for replicas to move: retries, and notices of stalls.
 
-use crate::cli::exit::Failure;
-use crate::cli::http::{Refusal, rows, text};
-use crate::cli::output::say;
+use crate::exit::Failure;
+use crate::http::{Refusal, rows, text};
+use crate::output::say;
 use anyhow::Result;
 use indicatif::ProgressBar;
 use serde_json::Value;

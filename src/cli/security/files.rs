@@ -1,9 +1,9 @@
 //! Generates secrets, and writes files that other users cannot read at any moment.
 
-use crate::config::Secret;
-use crate::security::secret::KEY_BYTES;
 use anyhow::{Context, Result, anyhow};
 use base64::Engine;
+use rookery_base::config::Secret;
+use rookery_security::secret::KEY_BYTES;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown};

@@ -2,13 +2,13 @@
 
 use super::files::{self, random_secret};
 use super::{CA_CERTIFICATE, CA_DAYS, CA_KEY, Validity, host, in_days, plain_name, rotation};
-use crate::cli::exit::WrongUsage;
-use crate::cli::output::{OutputArgument, table};
-use crate::config::Secret;
-use crate::security::tls::authority::Authority;
+use crate::exit::WrongUsage;
+use crate::output::{OutputArgument, table};
 use anyhow::{Context, Result, bail, ensure};
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use clap::Args;
+use rookery_base::config::Secret;
+use rookery_security::tls::authority::Authority;
 use serde_json::json;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;

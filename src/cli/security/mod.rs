@@ -6,10 +6,10 @@ mod rotation;
 
 use super::exit::WrongUsage;
 use super::output::OutputArgument;
-use crate::config::read_text;
-use crate::security::tls::authority::Authority;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Args, Subcommand};
+use rookery_base::config::read_text;
+use rookery_security::tls::authority::Authority;
 use serde_json::json;
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -1,11 +1,11 @@
 //! `rookery security secret`: creates a cluster secret, and takes it through a rotation.
 
 use super::files::{self, random_secret};
-use crate::cli::output::OutputArgument;
-use crate::security::secret::{Rotation, SecretFile};
+use crate::output::OutputArgument;
 use anyhow::{Result, anyhow, bail};
 use base64::prelude::BASE64_STANDARD;
 use clap::{Args, ValueEnum};
+use rookery_security::secret::{Rotation, SecretFile};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -1,10 +1,10 @@
 //! Gets a new password from a file, standard input, a prompt, or a random generator.
 
-use crate::cli::exit::WrongUsage;
-use crate::config::{Secret, read_text};
+use crate::exit::WrongUsage;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use rand::distr::{Alphanumeric, SampleString};
+use rookery_base::config::{Secret, read_text};
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::path::PathBuf;
 use std::process::Command;

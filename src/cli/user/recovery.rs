@@ -4,16 +4,16 @@
 //! in envelopes, as a node. So the broker validates and audits them like any other change.
 
 use super::NewPassword;
-use crate::cli::client::CLIENT_ID;
-use crate::cli::confirm::{Confirm, abridged};
-use crate::cli::operator_pool::{OPERATOR, operator_pool};
-use crate::cli::output::OutputArgument;
-use crate::client::acls::{self, Acl, Filter, RESOURCE_TYPES};
-use crate::client::{ClientConfig, ClientError, Connections, users};
-use crate::envelope::{EnvelopeSender, Origin};
-use crate::principal::Principal;
+use crate::client::CLIENT_ID;
+use crate::confirm::{Confirm, abridged};
+use crate::operator_pool::{OPERATOR, operator_pool};
+use crate::output::OutputArgument;
 use anyhow::Result;
 use clap::Args;
+use rookery_base::principal::Principal;
+use rookery_client::acls::{self, Acl, Filter, RESOURCE_TYPES};
+use rookery_client::envelope::{EnvelopeSender, Origin};
+use rookery_client::{ClientConfig, ClientError, Connections, users};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::security_control::CLUSTER_RESOURCE_NAME;
 use rookery_raft::record::ResourceType;

@@ -19,12 +19,12 @@
 
 mod sender;
 
-pub(crate) use sender::EnvelopeSender;
+pub use sender::EnvelopeSender;
 
-use crate::peer::{PeerError, PeerIdentity, PeerService, ServiceFuture, message};
-use crate::principal::Principal;
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::future::BoxFuture;
+use rookery_base::principal::Principal;
+use rookery_peer::{PeerError, PeerIdentity, PeerService, ServiceFuture, message};
 use rookery_protocol::codec::Segments;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -32,26 +32,26 @@ use std::net::IpAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// On [`crate::peer::Lane::Replication`].
-pub(crate) const KIND_ENVELOPE: u16 = 0x400;
+/// On [`rookery_peer::Lane::Replication`].
+pub const KIND_ENVELOPE: u16 = 0x400;
 /// The listener name of HTTP clients in the audit log.
-pub(crate) const HTTP_LISTENER: &str = "HTTP";
+pub const HTTP_LISTENER: &str = "HTTP";
 
 /// The client on whose behalf a request runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "RequestHeader", into = "RequestHeader")]
-pub(crate) struct Origin {
+pub struct Origin {
     pub principal: Principal,
     pub address: IpAddr,
 }
 
 /// The Kafka handlers of this node.
-pub(crate) trait Dispatcher: Send + Sync {
+pub trait Dispatcher: Send + Sync {
     /// `frame` has no length prefix. The request completes even if the future is dropped.
     fn dispatch(&self, origin: Origin, frame: Bytes) -> BoxFuture<'static, Result<Dispatched, PeerError>>;
 }
 
-pub(crate) struct Dispatched {
+pub struct Dispatched {
     /// With its length prefix.
     pub response: Segments,
     /// The memory reservation of the response.
@@ -130,7 +130,7 @@ fn unseal<H: DeserializeOwned>(mut envelope: Bytes) -> Result<(H, Bytes), PeerEr
 
 /// The receiving end. It stays closed on a dedicated controller.
 #[derive(Default)]
-pub(crate) struct EnvelopeService(OnceLock<Box<dyn Dispatcher>>);
+pub struct EnvelopeService(OnceLock<Box<dyn Dispatcher>>);
 
 /// Keeps a response's reservation until its bytes are dropped.
 struct Reserved {

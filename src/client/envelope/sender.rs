@@ -4,12 +4,12 @@
 //! the sender delays the principal's next requests to that broker instead.
 
 use super::{EnvelopeService, KIND_ENVELOPE, Origin, RequestHeader, ResponseHeader, seal, unseal};
-use crate::client::{ClientError, Offered, Relay};
-use crate::peer::{Lane, PeerError, PeerPool};
-use crate::principal::Principal;
+use crate::{ClientError, Offered, Relay};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_base::principal::Principal;
+use rookery_peer::{Lane, PeerError, PeerPool};
 use rookery_protocol::codec::Segments;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
@@ -26,7 +26,7 @@ const THROTTLE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Callers have shorter timeouts.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(crate) struct EnvelopeSender {
+pub struct EnvelopeSender {
     node: NodeId,
     local: Arc<EnvelopeService>,
     pool: PeerPool,

@@ -1,7 +1,7 @@
 //! The requests through which the executor changes a cluster.
 
-use crate::client::ClientError;
-use crate::client::configs::Change;
+use crate::ClientError;
+use crate::configs::Change;
 use rookery_raft::controller::PartitionReassignment;
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::record::ConfigResource;

@@ -1,6 +1,6 @@
 //! The errors of the reassignment executor.
 
-use crate::client::ClientError;
+use crate::ClientError;
 use rookery_raft::ids::TopicPartition;
 use tokio::task::JoinError;
 

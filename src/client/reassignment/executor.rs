@@ -17,7 +17,7 @@ use super::cluster_admin::{ClusterAdmin, ConfigUpdate, Refusals};
 use super::error::ExecutionError;
 use super::replica_change::{ReplicaChange, moving};
 use super::throttle::{self, Throttle};
-use crate::client::ClientError;
+use crate::ClientError;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::PartitionReassignment;
 use rookery_raft::ids::TopicPartition;

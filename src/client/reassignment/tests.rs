@@ -2,9 +2,8 @@
 
 use super::executor::PARTITIONS_PER_REQUEST;
 use super::*;
-use crate::client::ClientError;
-use crate::client::configs::Change;
-use crate::scenario::Scenario;
+use crate::ClientError;
+use crate::configs::Change;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use rookery_protocol::error::ErrorCode;
@@ -14,6 +13,7 @@ use rookery_raft::controller::{
 };
 use rookery_raft::ids::{NodeId, TopicPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_testing::scenario::Scenario;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,7 @@
 //! concurrent plan stay.
 
 use super::replica_change::ReplicaChange;
-use crate::client::configs::{self, Change};
+use crate::configs::{self, Change};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::NodeId;
@@ -113,9 +113,9 @@ fn value<'i>(image: &'i MetadataImage, resource: &ConfigResource) -> Option<&'i 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Scenario;
     use rookery_raft::ids::TopicPartition;
     use rookery_raft::record::MetadataRecord;
+    use rookery_testing::scenario::Scenario;
 
     fn config(resource: &ConfigResource, value: Option<&str>) -> MetadataRecord {
         MetadataRecord::Config {

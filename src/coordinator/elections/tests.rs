@@ -1,14 +1,14 @@
 mod second_coordinator;
 
 use super::*;
-use crate::coordinator::CoordinatorError;
-use crate::coordinator::group::{CommittedPartition, CommittedTopic, OffsetCommitRequest};
-use crate::coordinator::group::{FetchTopic, GroupConfig, GroupCoordinator, GroupElections, OffsetFetchRequest};
-use crate::replica::testing::*;
-use crate::storage::memory_store::Fault;
-use crate::storage::{LogStore, MemoryStore};
+use crate::CoordinatorError;
+use crate::group::{CommittedPartition, CommittedTopic, OffsetCommitRequest};
+use crate::group::{FetchTopic, GroupConfig, GroupCoordinator, GroupElections, OffsetFetchRequest};
 use rookery_raft::ids::NodeId;
 use rookery_raft::record::{ConfigResource, MetadataRecord};
+use rookery_replica::testing::*;
+use rookery_storage::memory_store::Fault;
+use rookery_storage::{LogStore, MemoryStore};
 use std::time::Duration;
 
 // Far above anything that should happen: a test that waits this long has failed.

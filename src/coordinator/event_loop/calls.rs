@@ -1,14 +1,14 @@
 //! Events that are closures: calls with a result type of their own, and the results of effects.
 
 use super::{EventLoop, Waiter};
-use crate::coordinator::effects::{Completion, Effect, Exclusive};
-use crate::coordinator::{CoordinatorError, CoordinatorShard, Now, ShardOutput};
-use crate::planted::planted;
+use crate::effects::{Completion, Effect, Exclusive};
+use crate::{CoordinatorError, CoordinatorShard, Now, ShardOutput};
+use rookery_base::planted::planted;
 use tokio::sync::oneshot;
 
 /// When a call's result may be returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
+pub enum Access {
     /// At once; after a load, as `StableRead` until the loaded log is known to be committed.
     Read,
     /// Once every record written so far is committed.

@@ -5,8 +5,8 @@
 //! All earlier records must be in the log by then, so that the shard sees them in log order.
 
 use super::EventLoop;
-use crate::coordinator::batch::LogBatch;
-use crate::coordinator::{Appended, CoordinatorError, CoordinatorShard, Now};
+use crate::batch::LogBatch;
+use crate::{Appended, CoordinatorError, CoordinatorShard, Now};
 use bytes::Bytes;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::LeaderEpoch;

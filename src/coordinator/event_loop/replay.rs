@@ -1,8 +1,8 @@
 //! Applies batches that are already in the log to the shard.
 
 use super::{Batch, EventLoop};
-use crate::coordinator::batch::{BatchKind, LogBatch};
-use crate::coordinator::{CoordinatorShard, DecodeError, DecodedBatch};
+use crate::batch::{BatchKind, LogBatch};
+use crate::{CoordinatorShard, DecodeError, DecodedBatch};
 
 impl<S: CoordinatorShard> EventLoop<S> {
     /// Replays one batch of the log. What lies above the high watermark counts as in flight: a

@@ -1,8 +1,8 @@
-//! One step of latest-key rewriting. [`LiveKeys`](crate::coordinator::LiveKeys) has the rules.
+//! One step of latest-key rewriting. [`LiveKeys`](crate::LiveKeys) has the rules.
 
 use super::{EventLoop, Unwritten};
-use crate::coordinator::batch::LogBatch;
-use crate::coordinator::{CoordinatorShard, DecodedBatch};
+use crate::batch::LogBatch;
+use crate::{CoordinatorShard, DecodedBatch};
 
 /// What became of a stretch that was given to [`EventLoop::rewrite`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use super::classic::GroupState;
 use super::shard::GroupShard;
 use super::types::{DescribedGroup, DescribedMember, GroupId, ListGroupsFilter, ListedGroup};
-use crate::coordinator::{CoordinatorError, Now, ShardOutput};
+use crate::{CoordinatorError, Now, ShardOutput};
 use bytes::Bytes;
 
 impl GroupShard {

@@ -1,7 +1,7 @@
 //! Applies `group.state.max.bytes` to the requests that add state to a shard.
 //!
 //! Only requests are checked. Replay, timers and deletions never are, and neither is a request
-//! that adds nothing. The thresholds are in [`crate::state_budget`].
+//! that adds nothing. The thresholds are in [`rookery_base::state_budget`].
 //!
 //! | request | adds | refused with |
 //! |---|---|---|
@@ -15,16 +15,12 @@ use super::classic::{ACTIVE_GROUP_BYTES, GroupState, Member};
 use super::group_table::GroupTable;
 use super::shard::GroupShard;
 use super::types::{CommittedPartition, GroupId, JoinGroupRequest, SyncGroupRequest};
-use crate::state_budget::{Growth, StateUsage, allocation_bytes};
+use rookery_base::state_budget::{Growth, StateUsage, allocation_bytes};
 use rookery_raft::ids::TopicName;
 
 impl GroupShard {
     pub(super) fn usage(&self) -> StateUsage {
-        StateUsage {
-            bytes: self.groups.memory_bytes() + self.offsets.memory_bytes(),
-            entries: self.groups.len(),
-            offsets: self.offsets.len(),
-        }
+        StateUsage::new(self.groups.memory_bytes() + self.offsets.memory_bytes(), self.groups.len(), self.offsets.len())
     }
 
     /// Reports the shard's usage to the broker's budget; called after every event.

@@ -2,9 +2,9 @@
 
 use super::bench::*;
 use super::*;
-use crate::coordinator::CoordinatorError::{self, GroupMaxSizeReached, InvalidCommitOffsetSize, MemberIdRequired};
-use crate::state_budget::{StateBudget, StateKind, StateUsage};
+use crate::CoordinatorError::{self, GroupMaxSizeReached, InvalidCommitOffsetSize, MemberIdRequired};
 use bytes::Bytes;
+use rookery_base::state_budget::{StateBudget, StateKind, StateUsage};
 use std::time::Duration;
 
 const LIMIT: usize = 100_000;

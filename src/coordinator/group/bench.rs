@@ -2,15 +2,15 @@
 
 use super::records::GroupChange;
 use super::*;
-use crate::coordinator::{
+use crate::{
     Access, Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, EventLoop, LoopLimits, Now, RequestId,
     Rewriting, ShardOutput, decode_batches, encode_batch,
 };
-use crate::state_budget::{StateBudget, StateKind};
 use bytes::{Bytes, BytesMut};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
+use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@ use super::shard::GroupShard;
 use super::types::{
     GroupResponse, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
 };
-use crate::coordinator::{CoordinatorError, Now, RequestId, ShardOutput};
+use crate::{CoordinatorError, Now, RequestId, ShardOutput};
 use std::time::Duration;
 
 type Out = ShardOutput<GroupShard>;

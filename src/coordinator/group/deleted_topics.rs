@@ -14,7 +14,7 @@
 use super::records::OffsetAndMetadata;
 use super::shard::GroupShard;
 use super::types::GroupResponse;
-use crate::coordinator::{RequestId, ShardOutput};
+use crate::{RequestId, ShardOutput};
 use rookery_raft::ids::{TopicId, TopicName};
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};

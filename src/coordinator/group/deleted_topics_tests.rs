@@ -3,8 +3,8 @@
 use super::bench;
 use super::modern::fixture::Fixture;
 use super::*;
-use crate::coordinator::CoordinatorError;
-use crate::coordinator::batch::{LogBatch, encode_transactional_batch};
+use crate::CoordinatorError;
+use crate::batch::{LogBatch, encode_transactional_batch};
 use rookery_protocol::batch::TransactionMarker;
 use rookery_raft::ids::TopicId;
 use rookery_raft::record::{FeatureLevel, MetadataRecord};

@@ -5,14 +5,14 @@ use super::modern::{GroupError, GroupType, ProtocolConfigs};
 use super::record_limit::RecordLimit;
 use super::shard::GroupShard;
 use super::types::*;
-use crate::coordinator::{
+use crate::{
     Access, Coordinator, CoordinatorError, CoordinatorLog, CoordinatorRuntime, Elections, Now, ReplicaLog,
     RuntimeConfig, ShardOutput,
 };
-use crate::state_budget::{StateBudget, StateKind};
 use futures_util::future::join_all;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::delta::MetadataDelta;
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicName};
@@ -62,7 +62,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     }
 
     /// Like [`with_budget`](Self::with_budget), with the broker's settings for modern groups.
-    pub(crate) fn with_protocol_configs(
+    #[doc(hidden)]
+    pub fn with_protocol_configs(
         config: GroupConfig,
         protocol_configs: ProtocolConfigs,
         random: impl Fn() -> u64 + Send + Sync + 'static,
@@ -83,12 +84,14 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         Self { runtime: CoordinatorRuntime::new(factory, runtime), record_limit, protocol_configs }
     }
 
-    pub(crate) fn protocol_configs(&self) -> &ProtocolConfigs {
+    #[doc(hidden)]
+    pub fn protocol_configs(&self) -> &ProtocolConfigs {
         &self.protocol_configs
     }
 
     /// UNSUPPORTED_VERSION unless the protocol is finalized in the cluster and enabled here.
-    pub(crate) fn check_enabled(&self, image: &MetadataImage, group_type: GroupType) -> Result<(), GroupError> {
+    #[doc(hidden)]
+    pub fn check_enabled(&self, image: &MetadataImage, group_type: GroupType) -> Result<(), GroupError> {
         self.protocol_configs.check_enabled(image, group_type)
     }
 

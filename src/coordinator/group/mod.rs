@@ -86,9 +86,11 @@ mod offsets;
 mod record_limit;
 mod records;
 mod shard;
-pub(crate) mod share;
+#[doc(hidden)]
+pub mod share;
 mod streams;
-pub(crate) mod summary;
+#[doc(hidden)]
+pub mod summary;
 mod timer_key;
 mod transactional_offsets;
 mod types;
@@ -106,18 +108,23 @@ mod tests;
 
 pub use classic::GroupState;
 pub use config::GroupConfig;
-pub(crate) use consumer::compile_pattern;
+#[doc(hidden)]
+pub use consumer::compile_pattern;
 #[cfg(test)]
 pub(crate) use consumer::simulation::simulate_consumers;
 pub use group_coordinator::{GroupCoordinator, GroupElections, partition_of};
-pub(crate) use modern::ProtocolConfigs;
-pub(crate) use modern::{GroupError, GroupType};
-pub(crate) use offsets::{FetchedOffsets, FetchingMember};
+#[doc(hidden)]
+pub use modern::ProtocolConfigs;
+#[doc(hidden)]
+pub use modern::{GroupError, GroupType};
+#[doc(hidden)]
+pub use offsets::{FetchedOffsets, FetchingMember};
 pub use records::{GroupChange, GroupMetadata, OffsetAndMetadata, StoredMember};
 pub use shard::GroupShard;
 #[cfg(test)]
 pub(crate) use streams::simulate as simulate_streams;
-pub(crate) use transactional_offsets::TransactionalCommit;
+#[doc(hidden)]
+pub use transactional_offsets::TransactionalCommit;
 #[cfg(test)]
 pub(crate) use transactional_offsets::simulation::simulate_offsets;
 pub use types::*;

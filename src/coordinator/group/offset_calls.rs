@@ -4,14 +4,15 @@ use super::offsets::{FetchedOffsets, FetchingMember};
 use super::records::{self, GroupChange, OFFSET_BYTES};
 use super::types::{GroupId, MemberId};
 use super::{GroupCoordinator, OffsetCommitRequest, OffsetFetchRequest, PartitionErrors};
-use crate::coordinator::{Access, CoordinatorError, CoordinatorLog};
+use crate::{Access, CoordinatorError, CoordinatorLog};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicName;
 use std::collections::BTreeSet;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// OffsetCommit. Returns when the offsets are committed in the log.
-    pub(crate) async fn offset_commit(
+    #[doc(hidden)]
+    pub async fn offset_commit(
         &self,
         commit: OffsetCommitRequest,
         api_version: i16,
@@ -23,7 +24,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
 
     /// Those of `topics` that the group subscribes to, if the member uses the classic protocol.
     /// Empty if the coordinator is unavailable.
-    pub(crate) async fn classic_subscriptions(
+    #[doc(hidden)]
+    pub async fn classic_subscriptions(
         &self,
         group_id: GroupId,
         member_id: MemberId,
@@ -42,7 +44,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// A deposed coordinator serves reads until its lease ends. A transactional application that
     /// rewound to such a stale offset would duplicate its output. So with `uses_transactions`, a
     /// stable fetch also commits a record, which the followers refuse to a deposed leader.
-    pub(crate) async fn offset_fetch(
+    #[doc(hidden)]
+    pub async fn offset_fetch(
         &self,
         fetch: OffsetFetchRequest,
         member: FetchingMember,

@@ -6,7 +6,7 @@ use super::modern::ModernGroup;
 use super::records::OffsetAndMetadata;
 use super::shard::GroupShard;
 use super::types::{GroupId, OffsetCommitRequest, OffsetDeleteRequest};
-use crate::coordinator::{CoordinatorError, Now, ShardOutput};
+use crate::{CoordinatorError, Now, ShardOutput};
 use rookery_protocol::error::ErrorCode;
 
 type Out = ShardOutput<GroupShard>;

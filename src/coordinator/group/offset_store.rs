@@ -9,9 +9,9 @@
 
 use super::records::{GroupChange, OffsetAndMetadata, offset_key_bytes};
 use super::types::GroupId;
-use crate::coordinator::LiveKeys;
-use crate::coordinator::pending_writes::{PendingWrite, PendingWrites};
-use crate::state_budget::{map_entry_bytes, shared_text_bytes};
+use crate::LiveKeys;
+use crate::pending_writes::{PendingWrite, PendingWrites};
+use rookery_base::state_budget::{map_entry_bytes, shared_text_bytes};
 use rookery_raft::ids::TopicName;
 use std::collections::{BTreeMap, btree_map};
 use std::sync::Arc;

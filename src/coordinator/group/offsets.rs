@@ -7,8 +7,8 @@ use super::types::{
     CommittedPartition, CommittedTopic, FetchTopic, FetchedOffset, FetchedTopic, GroupId, GroupResponse, MemberId,
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, PartitionErrors, STRING_BYTES_MAX,
 };
-use crate::coordinator::{CoordinatorError, Now, Output, RequestId};
-use crate::planted::planted;
+use crate::{CoordinatorError, Now, Output, RequestId};
+use rookery_base::planted::planted;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicId, TopicName};
 use rookery_raft::record::FeatureLevel;
@@ -18,7 +18,7 @@ type Out = Output<GroupChange, GroupResponse>;
 
 /// The member that fetches offsets (OffsetFetch 9+, KIP-848).
 #[derive(Debug, Clone)]
-pub(crate) struct FetchingMember {
+pub struct FetchingMember {
     pub id: Option<MemberId>,
     /// -1 if the client is not a member.
     pub epoch: i32,
@@ -26,7 +26,7 @@ pub(crate) struct FetchingMember {
 
 /// The response to an OffsetFetch for one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct FetchedOffsets {
+pub struct FetchedOffsets {
     pub topics: Vec<FetchedTopic>,
     /// With `require_stable`: the partitions that have an offset in an open transaction. They have
     /// offset -1 in `topics`.

@@ -39,7 +39,7 @@ impl RecordLimit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::{CoordinatorRecord, encode_batch};
+    use crate::{CoordinatorRecord, encode_batch};
 
     #[test]
     fn the_limit_follows_the_topic_between_the_default_and_the_largest_batch() {

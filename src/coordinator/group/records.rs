@@ -13,7 +13,7 @@
 //! From version 4 on a value has tagged fields: unknown ones are skipped, so that a newer broker may add some (KIP-915).
 
 use super::types::{GroupId, MemberId};
-use crate::coordinator::{CoordinatorRecord, DecodeError};
+use crate::{CoordinatorRecord, DecodeError};
 use bytes::{Buf, Bytes};
 use rookery_protocol::codec as wire;
 use rookery_protocol::messages::Message;

@@ -9,11 +9,11 @@ use super::record_limit::RecordLimit;
 use super::records::{self, GroupChange};
 use super::timer_key::TimerKey;
 use super::types::{GroupId, GroupRequest, GroupResponse};
-use crate::coordinator::{
+use crate::{
     CoordinatorError, CoordinatorRecord, CoordinatorShard, DecodeError, Effects, Now, Output, RequestId, Timers,
 };
-use crate::state_budget::{StateAccount, StateBudget, StateKind};
 use rand::rngs::StdRng;
+use rookery_base::state_budget::{StateAccount, StateBudget, StateKind};
 use rookery_raft::image::MetadataImage;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;

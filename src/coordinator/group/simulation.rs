@@ -15,7 +15,7 @@
 
 use super::bench::*;
 use super::*;
-use crate::coordinator::{CoordinatorError, LoopLimits, RequestId, RewriteLimits};
+use crate::{CoordinatorError, LoopLimits, RequestId, RewriteLimits};
 use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

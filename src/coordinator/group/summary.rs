@@ -4,7 +4,7 @@
 
 use super::types::GroupId;
 use super::{GroupCoordinator, GroupShard};
-use crate::coordinator::{Access, CoordinatorError, CoordinatorLog};
+use crate::{Access, CoordinatorError, CoordinatorLog};
 use rookery_raft::ids::TopicName;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// A group of any type, without the details of its members.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct GroupSummary {
+pub struct GroupSummary {
     pub id: GroupId,
     /// This and the next two fields are as in ListGroups.
     pub group_type: Cow<'static, str>,
@@ -25,7 +25,7 @@ pub(crate) struct GroupSummary {
 
 /// A group's progress in one partition.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct PartitionProgress {
+pub struct PartitionProgress {
     pub partition: i32,
     /// The committed offset; for a share group, the end of the offsets that it tracks.
     pub(super) next: i64,
@@ -42,7 +42,8 @@ impl PartitionProgress {
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// The groups in one partition of `__consumer_offsets`. With `topic`, only those that subscribe
     /// to it or have offsets in it, and only those offsets.
-    pub(crate) async fn summaries(
+    #[doc(hidden)]
+    pub async fn summaries(
         &self,
         partition: i32,
         topic: Option<TopicName>,

@@ -2,10 +2,10 @@
 
 use super::bench::*;
 use super::*;
-use crate::coordinator::CoordinatorError::*;
-use crate::coordinator::{CoordinatorRecord, LoopLimits, RewriteLimits};
-use crate::memory::Pool;
+use crate::CoordinatorError::*;
+use crate::{CoordinatorRecord, LoopLimits, RewriteLimits};
 use bytes::Bytes;
+use rookery_base::memory::Pool;
 use rookery_raft::ids::{TopicId, TopicName};
 use std::time::Duration;
 

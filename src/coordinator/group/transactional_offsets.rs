@@ -24,23 +24,23 @@ use super::offset_store::OffsetStore;
 use super::offsets::offset_of;
 use super::records::{self, GroupChange};
 use super::{GroupCoordinator, GroupShard, OffsetCommitRequest, PartitionErrors};
-use crate::coordinator::batch::encode_transactional_batch;
-use crate::coordinator::event_loop::{DirectAppend, DirectAppendError, DirectWrite};
-use crate::coordinator::replica_log::append_checked;
-use crate::coordinator::{CoordinatorError, Now, ReplicaLog};
-use crate::planted::planted;
-use crate::replica::Partition;
-use crate::state_budget::Growth;
-use crate::storage::{MarkerRules, TransactionCheck, Verification};
+use crate::batch::encode_transactional_batch;
+use crate::event_loop::{DirectAppend, DirectAppendError, DirectWrite};
+use crate::replica_log::append_checked;
+use crate::{CoordinatorError, Now, ReplicaLog};
 use bytes::Bytes;
+use rookery_base::planted::planted;
+use rookery_base::state_budget::Growth;
 use rookery_protocol::batch::TransactionMarker;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::LeaderEpoch;
+use rookery_replica::Partition;
+use rookery_storage::{MarkerRules, TransactionCheck, Verification};
 use std::sync::Arc;
 
 /// A TxnOffsetCommit.
 #[derive(Debug)]
-pub(crate) struct TransactionalCommit {
+pub struct TransactionalCommit {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub api_version: i16,
@@ -49,7 +49,8 @@ pub(crate) struct TransactionalCommit {
 
 impl GroupCoordinator<ReplicaLog> {
     /// The partition of `__consumer_offsets` that stores a group, if this broker leads it.
-    pub(crate) fn replica_of(&self, group_id: &str) -> Result<Arc<Partition>, CoordinatorError> {
+    #[doc(hidden)]
+    pub fn replica_of(&self, group_id: &str) -> Result<Arc<Partition>, CoordinatorError> {
         self.replica(self.partition_for(group_id)?).ok_or(CoordinatorError::NotCoordinator)
     }
 
@@ -59,7 +60,8 @@ impl GroupCoordinator<ReplicaLog> {
 
     /// TxnOffsetCommit to the group's [replica](Self::replica_of). Returns when the pending offsets
     /// are below the high watermark. A transaction's first commit needs a `verification`.
-    pub(crate) async fn commit_transactional_offsets(
+    #[doc(hidden)]
+    pub async fn commit_transactional_offsets(
         &self,
         replica: Arc<Partition>,
         commit: TransactionalCommit,

@@ -3,7 +3,7 @@
 //! An error that concerns a whole request is the `Err` of its call; fields named `error` are for those parts of
 //! Kafka's responses that carry one of their own.
 
-use crate::coordinator::CoordinatorError;
+use crate::CoordinatorError;
 use bytes::Bytes;
 use rookery_raft::ids::{TopicId, TopicName};
 use std::sync::Arc;

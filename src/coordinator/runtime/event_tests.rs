@@ -1,9 +1,9 @@
 //! Batching, calls, effects and metadata, with a shard that only records its events.
 
 use super::*;
-use crate::coordinator::batch::RECORD_BYTES_MAX;
-use crate::coordinator::wall_clock::SIMULATED_UNIX_MS;
-use crate::coordinator::{AppendError, CoordinatorRecord, DecodeError, Effects, MemoryLog, RequestId, decode_batches};
+use crate::batch::RECORD_BYTES_MAX;
+use crate::wall_clock::SIMULATED_UNIX_MS;
+use crate::{AppendError, CoordinatorRecord, DecodeError, Effects, MemoryLog, RequestId, decode_batches};
 use bytes::Bytes;
 
 const EPOCH: LeaderEpoch = LeaderEpoch(4);

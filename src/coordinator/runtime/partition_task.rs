@@ -2,16 +2,16 @@
 
 use super::running_effects::RunningEffects;
 use super::{Command, CoordinatorRuntime, Reply, RuntimeConfig};
-use crate::coordinator::batch::LogBatch;
-use crate::coordinator::loads::{Loading, Loads};
-use crate::coordinator::{
+use crate::batch::LogBatch;
+use crate::loads::{Loading, Loads};
+use crate::{
     AppendError, Appended, CoordinatorError, CoordinatorLog, CoordinatorShard, DecodeError, EventLoop, Now, ReadError,
     RequestId, Rewriting, ShardFactory, wall_clock,
 };
-use crate::stalls::{Kind, StallGuard, Stalls, Work};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
+use rookery_base::stalls::{Kind, StallGuard, Stalls, Work};
 use rookery_protocol::batch::BatchError;
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;

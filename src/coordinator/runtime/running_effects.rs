@@ -1,11 +1,11 @@
 //! Runs the effects of one shard. Dropping it cancels them.
 
-use crate::coordinator::CoordinatorShard;
-use crate::coordinator::effects::{Completion, Computation, Effect};
-use crate::storage;
+use crate::CoordinatorShard;
+use crate::effects::{Completion, Computation, Effect};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use rookery_storage as storage;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 

@@ -7,7 +7,7 @@ use super::super::group::{
 use super::super::group::{GroupConfig, GroupRequest, GroupResponse, GroupShard};
 use super::super::{AppendError, CoordinatorRecord, MemoryLog, RewriteLimits};
 use super::*;
-use crate::coordinator::batch::encode_batch;
+use crate::batch::encode_batch;
 use bytes::Bytes;
 use rand::SeedableRng;
 use rand::rngs::StdRng;

@@ -8,11 +8,11 @@
 use super::marker_fence::{Generation, MarkerFence};
 use super::transaction_coordinator::TransactionCoordinator;
 use super::types::Marker;
-use crate::memory::Pool;
-use crate::peer::message::{decode, encode, invalid};
-use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use rookery_base::memory::Pool;
+use rookery_peer::message::{decode, encode, invalid};
+use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use serde::de::DeserializeOwned;
@@ -21,9 +21,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// `Verification` in, `Result<Verified, i16>` out.
-pub(crate) const KIND_VERIFY: u16 = 0x100;
+pub const KIND_VERIFY: u16 = 0x100;
 /// [`MarkerRequest`] in, an error code for each partition out.
-pub(crate) const KIND_MARKER: u16 = 0x101;
+pub const KIND_MARKER: u16 = 0x101;
 
 /// Longer than a leader waits for a marker's replication.
 const CALL_TIMEOUT: Duration = Duration::from_secs(6);
@@ -40,7 +40,7 @@ pub(super) struct MarkerRequest {
 }
 
 /// Serves other brokers, once this node's broker role has started.
-pub(crate) struct TransactionService {
+pub struct TransactionService {
     coordinator: OnceLock<Arc<TransactionCoordinator>>,
     fence: MarkerFence,
     /// Separate pools, because verifications wait for markers.

@@ -1,10 +1,10 @@
 //! The transaction coordinator's settings.
 
-use crate::broker::topics::InternalTopic;
-use crate::config::{ConfigError, ServerConfig};
+use rookery_base::config::{ConfigError, ServerConfig};
+use rookery_broker::topics::InternalTopic;
 use std::time::Duration;
 
-pub(crate) struct TransactionConfig {
+pub struct TransactionConfig {
     pub topic: InternalTopic,
     /// `transaction.max.timeout.ms`.
     pub timeout_max_ms: i32,

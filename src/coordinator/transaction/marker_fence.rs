@@ -13,8 +13,8 @@
 //! than A. Once the receiver has seen a generation, it makes no progress on any lower one. Other
 //! calls of that lower generation fail too, and are retried.
 
-use crate::planted::planted;
 use parking_lot::{Mutex, RwLock};
+use rookery_base::planted::planted;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,22 +1,22 @@
 //! Writes a marker to a partition that this broker leads.
 
 use super::types::{Marker, TransactionVersion};
-use crate::broker::Broker;
-use crate::coordinator::ReplicaLog;
-use crate::coordinator::group::GroupCoordinator;
-use crate::peer::message::error_code;
-use crate::replica::{ProducerAdmission, ReplicaError, ReplicaManager};
-use crate::storage::MarkerRules;
+use crate::ReplicaLog;
+use crate::group::GroupCoordinator;
+use rookery_broker::Broker;
+use rookery_peer::message::error_code;
 use rookery_protocol::batch::TransactionMarker;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, is_internal};
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
+use rookery_replica::{ProducerAdmission, ReplicaError, ReplicaManager};
+use rookery_storage::MarkerRules;
 use std::sync::Arc;
 use std::time::Duration;
 
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) struct MarkerWriter {
+pub struct MarkerWriter {
     pub broker: Arc<Broker>,
     pub replicas: Arc<ReplicaManager>,
     pub groups: Arc<GroupCoordinator<ReplicaLog>>,

@@ -71,9 +71,9 @@ mod transitions;
 mod types;
 mod verification;
 
-pub(crate) use channel::{KIND_MARKER, KIND_VERIFY, TransactionService};
-pub(crate) use config::TransactionConfig;
-pub(crate) use marker_writer::MarkerWriter;
-pub(crate) use transaction_coordinator::TransactionCoordinator;
-pub(crate) use types::{Marker, Producer, Refusal, TransactionMetadata, TransactionState, TransactionVersion};
-pub(crate) use verification::{Verification, Verified};
+pub use channel::{KIND_MARKER, KIND_VERIFY, TransactionService};
+pub use config::TransactionConfig;
+pub use marker_writer::MarkerWriter;
+pub use transaction_coordinator::TransactionCoordinator;
+pub use types::{Marker, Producer, Refusal, TransactionMetadata, TransactionState, TransactionVersion};
+pub use verification::{Verification, Verified};

@@ -3,9 +3,9 @@
 //! Values are written in version 1 and read in versions 0 and 1.
 
 use super::types::{Producer, TransactionMetadata, TransactionState, TransactionVersion};
-use crate::coordinator::{CoordinatorRecord, DecodeError};
-use crate::planted::planted;
+use crate::{CoordinatorRecord, DecodeError};
 use bytes::{Buf, Bytes};
+use rookery_base::planted::planted;
 use rookery_protocol::codec::{Decoder, Encoder};
 use rookery_protocol::messages::Message;
 use rookery_protocol::messages::data::transaction_log_value::PartitionsSchema;
@@ -22,7 +22,7 @@ pub(super) const ID_BYTES_MAX: usize = i16::MAX as usize;
 pub(super) const KEY_OVERHEAD_BYTES: usize = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TransactionChange {
+pub struct TransactionChange {
     pub id: Arc<str>,
     /// `None` if the id has expired.
     pub value: Option<TransactionMetadata>,

@@ -10,14 +10,12 @@ use super::types::{
     Accepted, Marker, Operation, Partitions, Refusal, TransactionMetadata, TransactionRequest, TransactionVersion,
     TransactionalId,
 };
-use crate::coordinator::{
-    CoordinatorRecord, CoordinatorShard, DecodeError, Effects, LiveKeys, Now, RequestId, ShardOutput, Timers,
-};
-use crate::planted::planted;
-use crate::state_budget::{
+use crate::{CoordinatorRecord, CoordinatorShard, DecodeError, Effects, LiveKeys, Now, RequestId, ShardOutput, Timers};
+use futures_util::future::BoxFuture;
+use rookery_base::planted::planted;
+use rookery_base::state_budget::{
     Growth, StateAccount, StateBudget, StateUsage, allocation_bytes, map_entry_bytes, shared_text_bytes,
 };
-use futures_util::future::BoxFuture;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicPartition;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,7 +36,7 @@ struct Entry {
     connection: Option<u64>,
 }
 
-pub(crate) struct TransactionShard {
+pub struct TransactionShard {
     entries: BTreeMap<TransactionalId, Entry>,
     timers: Timers<TransactionalId>,
     /// In order of arrival. The requests of one id share the first one's deadline.
@@ -195,7 +193,7 @@ impl TransactionShard {
             Some(metadata) => self.entries.insert(id.clone(), Entry { metadata, connection }),
             None => self.entries.remove(id),
         };
-        StateUsage { bytes, entries: self.entries.len(), offsets: 0 }
+        StateUsage::new(bytes, self.entries.len(), 0)
     }
 }
 

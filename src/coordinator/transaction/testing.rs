@@ -3,12 +3,12 @@
 use super::records::{TransactionChange, encode};
 use super::shard::{SendMarkers, TransactionShard};
 use super::types::{Marker, Partitions, TransactionMetadata};
-use crate::coordinator::{
+use crate::{
     Appended, Completion, CoordinatorRecord, DecodedBatch, Effect, EventLoop, LoopLimits, Now, decode_batches,
 };
-use crate::state_budget::StateBudget;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use rookery_base::state_budget::StateBudget;
 use rookery_raft::ids::TopicPartition;
 use std::collections::VecDeque;
 use std::sync::mpsc;

@@ -6,8 +6,8 @@ use super::testing::{Batch, DrivenShard, EXPIRATION_MS, at, partition, record};
 use super::types::TransactionState::{self, *};
 use super::types::TransactionVersion::{self, V1, V2};
 use super::types::{EPOCH_MAX, Operation, Producer, Refusal, TransactionMetadata, TransactionRequest};
-use crate::coordinator::{CoordinatorRecord, DecodeError};
-use crate::state_budget::{StateBudget, StateKind};
+use crate::{CoordinatorRecord, DecodeError};
+use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_protocol::error::ErrorCode::{
     self, ConcurrentTransactions, InvalidProducerIdMapping, InvalidTxnState, ProducerFenced,
 };

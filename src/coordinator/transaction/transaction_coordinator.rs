@@ -9,12 +9,12 @@ use super::types::{
     Accepted, Operation, Producer, Refusal, TransactionMetadata, TransactionRequest, TransactionState,
     TransactionVersion,
 };
-use crate::broker::Broker;
-use crate::coordinator::group::partition_of;
-use crate::coordinator::{Access, Coordinator, CoordinatorRuntime, ReplicaLog, RuntimeConfig};
-use crate::peer::PeerPool;
-use crate::state_budget::StateBudget;
+use crate::group::partition_of;
+use crate::{Access, Coordinator, CoordinatorRuntime, ReplicaLog, RuntimeConfig};
 use futures_util::FutureExt;
+use rookery_base::state_budget::StateBudget;
+use rookery_broker::Broker;
+use rookery_peer::PeerPool;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicPartition};
@@ -28,7 +28,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const LOAD_BYTES: usize = 256 << 10;
 
 /// One broker's part in transactions: as a coordinator, and as a partition leader.
-pub(crate) struct TransactionCoordinator {
+pub struct TransactionCoordinator {
     runtime: CoordinatorRuntime<TransactionShard, ReplicaLog>,
     config: TransactionConfig,
     pub(super) broker: Arc<Broker>,

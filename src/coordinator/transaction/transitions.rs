@@ -5,7 +5,7 @@ use super::types::TransactionVersion::{self, V1, V2};
 use super::types::{
     EPOCH_MAX, Operation, PARTITIONS_MAX, Partitions, Producer, Refusal, TransactionMetadata, TransactionRequest,
 };
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicPartition;
 use std::collections::BTreeSet;

@@ -15,7 +15,7 @@ pub(super) const EPOCH_MAX: i16 = i16::MAX - 1;
 pub(super) const PARTITIONS_MAX: usize = 100_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Producer {
+pub struct Producer {
     pub id: i64,
     pub epoch: i16,
 }
@@ -26,7 +26,7 @@ impl Producer {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum TransactionVersion {
+pub enum TransactionVersion {
     /// KIP-98: the producer adds partitions and keeps its epoch.
     V1,
     /// KIP-890: partition leaders add partitions, and each transaction has its own epoch.
@@ -41,7 +41,7 @@ impl TransactionVersion {
 
 /// The discriminants are stored in records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TransactionState {
+pub enum TransactionState {
     Empty = 0,
     Ongoing = 1,
     PrepareCommit = 2,
@@ -88,7 +88,7 @@ impl TransactionState {
 
 /// Everything that is stored about a transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TransactionMetadata {
+pub struct TransactionMetadata {
     pub producer: Producer,
     /// The producer id before the last epoch bump, while its owner may still retry with it. `None`
     /// once the owner has used the new epoch or has been replaced.
@@ -119,7 +119,7 @@ impl TransactionMetadata {
 
 /// The end of a transaction, as it is sent to each of its partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Marker {
+pub struct Marker {
     pub producer: Producer,
     pub commit: bool,
     pub coordinator_epoch: i32,
@@ -127,7 +127,7 @@ pub(crate) struct Marker {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct TransactionRequest {
+pub struct TransactionRequest {
     pub id: Arc<str>,
     pub operation: Operation,
     /// An unused producer id. The caller adds it after [`Refusal::NeedsProducerId`].
@@ -136,7 +136,7 @@ pub(crate) struct TransactionRequest {
 
 /// `connection` is the id of the client's connection. Later connections have higher ids.
 #[derive(Debug, Clone)]
-pub(crate) enum Operation {
+pub enum Operation {
     /// `expected` is set by a producer that recovers from an error (KIP-360).
     Init {
         timeout_ms: i32,
@@ -164,7 +164,7 @@ pub(crate) enum Operation {
 
 /// The response to a successful request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Accepted {
+pub struct Accepted {
     /// What the producer uses from now on.
     pub producer: Producer,
     pub coordinator_epoch: i32,
@@ -173,7 +173,7 @@ pub(crate) struct Accepted {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     Error(ErrorCode),
     /// The request must be repeated with a spare producer id.
     NeedsProducerId,

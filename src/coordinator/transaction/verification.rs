@@ -6,8 +6,8 @@
 use super::channel::{self, KIND_VERIFY};
 use super::transaction_coordinator::{TransactionCoordinator, check_id, coordinator_of};
 use super::types::{PARTITIONS_MAX, Producer, TransactionVersion};
-use crate::peer::Retry;
-use crate::peer::message::error_code;
+use rookery_peer::Retry;
+use rookery_peer::message::error_code;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{NodeId, TopicIdPartition, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Verification {
+pub struct Verification {
     pub transactional_id: Arc<str>,
     pub producer: Producer,
     /// Version 1 checks that the partitions are in the transaction. Version 2 adds them.
@@ -28,7 +28,7 @@ pub(crate) struct Verification {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Verified {
+pub struct Verified {
     pub coordinator_epoch: i32,
     /// The partitions that are not in the transaction.
     pub missing: Vec<TopicIdPartition>,

@@ -18,12 +18,12 @@ mod responses;
 use super::context::RequestContext;
 use super::outcome::{Completion, Outcome};
 use super::{Handlers, delegation_tokens};
-use crate::coordinator::transaction::TransactionState;
-use crate::security::audit::{Actor, Audit, AuditUnavailable, Change, SeriesId};
 use requests::Decision;
+use rookery_coordinator::transaction::TransactionState;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{ApiKey, RequestKind, ResponseKind};
+use rookery_security::audit::{Actor, Audit, AuditUnavailable, Change, SeriesId};
 
 /// The change of one resource.
 struct Item {

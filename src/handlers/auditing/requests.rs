@@ -4,8 +4,7 @@ use super::Item;
 use crate::handlers::Handlers;
 use crate::handlers::apis::unsupported_request;
 use crate::handlers::broker_loggers::LEVELS;
-use crate::secret::without_url_credentials;
-use crate::security::audit::CHANGE_TEXT_BYTES_MAX;
+use rookery_base::secret::without_url_credentials;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::alter_client_quotas::RequestEntryData;
 use rookery_protocol::messages::create_acls::AclCreation;
@@ -20,6 +19,7 @@ use rookery_raft::image::config_def::{self, ConfigType};
 use rookery_raft::record::{
     AclOperation, AclPermission, ConfigResourceType, PatternType, ResourceType, ScramMechanism,
 };
+use rookery_security::audit::CHANGE_TEXT_BYTES_MAX;
 use std::fmt::Debug;
 
 /// The default reason of Java's `Admin.removeMembersFromConsumerGroup`.

@@ -1,8 +1,8 @@
 //! The result of each item of an administrative request, by the keys that `requests.rs` assigns.
 
-use crate::security::audit::AuditOutcome;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ResponseKind;
+use rookery_security::audit::AuditOutcome;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A coordinator returns the second when its write times out.

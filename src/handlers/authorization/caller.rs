@@ -2,12 +2,12 @@
 
 use super::{CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, TRANSACTIONAL_ID_DENIED};
 use crate::handlers::context::RequestContext;
-use crate::replica::NamedTopic;
-use crate::security::acl::{Access, Action};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ApiKey;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{AclOperation, ResourceType};
+use rookery_replica::NamedTopic;
+use rookery_security::acl::{Access, Action};
 
 /// The value of an authorized operations field that the client did not ask for.
 const OPERATIONS_OMITTED: i32 = i32::MIN;

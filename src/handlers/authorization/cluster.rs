@@ -3,7 +3,6 @@
 use super::caller::Caller;
 use super::{CLUSTER_DENIED, Ruling, message};
 use crate::net::LoginKind;
-use crate::security::acl::Action;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::alter_client_quotas::ResponseEntryData;
 use rookery_protocol::messages::alter_partition_reassignments::{
@@ -23,6 +22,7 @@ use rookery_protocol::messages::list_partition_reassignments::{
 use rookery_protocol::messages::*;
 use rookery_raft::record::AclOperation::{self, Alter, AlterConfigs, CreateTokens, Describe, DescribeConfigs};
 use rookery_raft::record::ResourceType;
+use rookery_security::acl::Action;
 use std::collections::BTreeSet;
 
 fn require<R>(caller: &Caller<'_>, operation: AclOperation, refusal: impl FnOnce(i16) -> R) -> Ruling<R> {

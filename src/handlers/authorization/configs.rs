@@ -2,13 +2,13 @@
 
 use super::caller::Caller;
 use super::{Ruling, TOPIC_DENIED, message, take_denied};
-use crate::security::acl::Action;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::describe_configs::DescribeConfigsResult;
 use rookery_protocol::messages::*;
 use rookery_raft::image::config_def::normalize;
 use rookery_raft::record::AclOperation::{self, AlterConfigs, DescribeConfigs, Write};
 use rookery_raft::record::{ConfigResourceType, DeadLetterOwner};
+use rookery_security::acl::Action;
 
 /// Kafka's `AlterConfigOp.OpType.DELETE`.
 const DELETE: i8 = 1;

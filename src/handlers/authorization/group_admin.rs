@@ -2,12 +2,12 @@
 
 use super::caller::Caller;
 use super::{Ruling, TOPIC_DENIED, message, take_denied};
-use crate::security::acl::Action;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::delete_groups::DeletableGroupResult;
 use rookery_protocol::messages::*;
 use rookery_raft::record::AclOperation::{Delete, Describe};
 use rookery_raft::record::ResourceType;
+use rookery_security::acl::Action;
 
 pub(super) fn list_groups(caller: &Caller<'_>, _: &ListGroupsRequest) -> Ruling<ListGroupsResponse> {
     if caller.has_on_cluster(Describe) {

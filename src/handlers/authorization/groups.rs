@@ -4,11 +4,11 @@ use super::caller::Caller;
 use super::{Ruling, message, take_denied};
 use crate::handlers::find_coordinator::GROUP;
 use crate::handlers::find_coordinator::TRANSACTION;
-use crate::security::acl::Action;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::find_coordinator::Coordinator;
 use rookery_protocol::messages::*;
 use rookery_raft::record::AclOperation::{ClusterAction, Describe, Read};
+use rookery_security::acl::Action;
 
 /// A member needs Read on its group, and Describe on each topic that it subscribes to.
 fn membership<'a, R>(

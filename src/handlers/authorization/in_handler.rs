@@ -4,9 +4,6 @@ use super::caller::Caller;
 use super::{TOPIC_DENIED, TRANSACTIONAL_ID_DENIED, stricter_access, take_denied, with_caller};
 use crate::handlers::Handlers;
 use crate::handlers::context::RequestContext;
-use crate::replica::fetch_session::Asked;
-use crate::replica::{FetchContext, NamedTopic};
-use crate::security::acl::Action;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ProduceRequest;
@@ -15,6 +12,9 @@ use rookery_raft::ids::TopicId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::AclOperation::{Describe, DescribeTokens, Read, Write};
 use rookery_raft::record::ResourceType;
+use rookery_replica::fetch_session::Asked;
+use rookery_replica::{FetchContext, NamedTopic};
+use rookery_security::acl::Action;
 
 /// Removes the topics that the caller may not write, and returns their results. Unknown topic ids
 /// stay, so the handler must resolve them in the same `image`.

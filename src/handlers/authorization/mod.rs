@@ -32,11 +32,11 @@ use super::context::RequestContext;
 use super::outcome::{Completion, Outcome};
 use super::{Handlers, apis, auditing};
 use crate::net::{ConnectionInfo, Session};
-use crate::security::acl::Access;
 use caller::Caller;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{RequestKind, ResponseKind};
+use rookery_security::acl::Access;
 use std::sync::Arc;
 
 const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();

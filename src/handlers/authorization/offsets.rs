@@ -2,8 +2,6 @@
 
 use super::caller::Caller;
 use super::{Ruling, message, take_denied};
-use crate::replica::NamedTopic;
-use crate::security::acl::Action;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
@@ -21,6 +19,8 @@ use rookery_protocol::messages::offset_fetch::{
 };
 use rookery_protocol::messages::*;
 use rookery_raft::record::AclOperation::{Delete, Describe, Read};
+use rookery_replica::NamedTopic;
+use rookery_security::acl::Action;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 

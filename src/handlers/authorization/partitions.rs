@@ -2,13 +2,13 @@
 
 use super::caller::Caller;
 use super::{Ruling, message, take_denied};
-use crate::security::acl::Action;
 use rookery_protocol::messages::delete_records::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use rookery_protocol::messages::describe_producers::{PartitionResponse, TopicResponse};
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use rookery_protocol::messages::offset_for_leader_epoch::{EpochEndOffset, OffsetForLeaderTopicResult};
 use rookery_protocol::messages::*;
 use rookery_raft::record::AclOperation::{ClusterAction, Delete, Describe, Read};
+use rookery_security::acl::Action;
 
 pub(super) fn list_offsets(caller: &Caller<'_>, request: &mut ListOffsetsRequest) -> Ruling<ListOffsetsResponse> {
     let denied = take_denied(&mut request.topics, |topic| {

@@ -2,8 +2,6 @@
 
 use super::caller::Caller;
 use super::{Ruling, TOPIC_DENIED, message, take_denied};
-use crate::replica::NamedTopic;
-use crate::security::acl::Action;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_partitions::CreatePartitionsTopicResult;
@@ -14,6 +12,8 @@ use rookery_protocol::messages::*;
 use rookery_raft::ids::TopicId;
 use rookery_raft::record::AclOperation::{Alter, Delete, Describe, DescribeConfigs};
 use rookery_raft::record::ResourceType;
+use rookery_replica::NamedTopic;
+use rookery_security::acl::Action;
 
 /// The handler checks Create for each topic that it would create.
 pub(super) fn metadata(caller: &Caller<'_>, request: &mut MetadataRequest) -> Ruling<MetadataResponse> {

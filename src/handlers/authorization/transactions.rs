@@ -2,8 +2,6 @@
 
 use super::caller::Caller;
 use super::{CLUSTER_DENIED, Ruling, TRANSACTIONAL_ID_DENIED, take_denied};
-use crate::replica::NamedTopic;
-use crate::security::acl::Action;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
@@ -18,6 +16,8 @@ use rookery_raft::record::AclOperation::{
     Alter, ClusterAction, Describe, IdempotentWrite, Read, TwoPhaseCommit, Write,
 };
 use rookery_raft::record::ResourceType;
+use rookery_replica::NamedTopic;
+use rookery_security::acl::Action;
 
 pub(super) fn init_producer_id(caller: &Caller<'_>, request: &InitProducerIdRequest) -> Ruling<InitProducerIdResponse> {
     let denial = match &request.transactional_id {

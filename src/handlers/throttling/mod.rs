@@ -18,9 +18,9 @@ pub(super) mod mutations;
 
 use super::Handlers;
 use super::context::{Order, RequestContext};
-use crate::memory;
 use crate::net::LoginKind;
-use crate::quota::{Bucket, Client, QuotaKind, Quotas};
+use rookery_base::memory;
+use rookery_base::quota::{Bucket, Client, QuotaKind, Quotas};
 use rookery_protocol::messages::{RequestKind, ResponseKind};
 use std::future::poll_fn;
 use std::pin::Pin;

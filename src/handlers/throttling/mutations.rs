@@ -5,7 +5,7 @@
 
 use super::{bucket, charge};
 use crate::handlers::context::RequestContext;
-use crate::quota::QuotaKind::Mutation;
+use rookery_base::quota::QuotaKind::Mutation;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ApiKey;
 

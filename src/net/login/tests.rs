@@ -3,20 +3,20 @@
 use super::super::connection::{ConnectionLimits, run_secured};
 use super::super::{Backlog, Handled, Reply};
 use super::*;
-use crate::memory::Held;
-use crate::security::pending::PendingLogins;
-use crate::security::sasl::Mechanism;
-use crate::security::sasl::client::{ClientCredentials, ClientExchange};
-use crate::security::sasl::tests::{FROM, Fixture, PASSWORD, damaged};
 use futures_util::future::BoxFuture;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rookery_base::memory::Held;
 use rookery_protocol::codec::Encoder;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::header::read_response;
 use rookery_protocol::messages::{
     ApiKey, Request, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, request_frame,
 };
+use rookery_security::pending::PendingLogins;
+use rookery_security::sasl::Mechanism;
+use rookery_security::sasl::client::{ClientCredentials, ClientExchange};
+use rookery_security::sasl::testing::{FROM, Fixture, PASSWORD, damaged};
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};

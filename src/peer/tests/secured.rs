@@ -1,10 +1,10 @@
 //! Peer connections with a cluster secret.
 
 use super::*;
-use crate::peer::secure::AUTH_SECRET;
-use crate::security::PeerMode::{self, Accept, Off, Require};
-use crate::security::secret::ClusterSecret;
-use crate::security::tls::UnverifiedTls;
+use crate::secure::AUTH_SECRET;
+use rookery_security::PeerMode::{self, Accept, Off, Require};
+use rookery_security::secret::ClusterSecret;
+use rookery_security::tls::UnverifiedTls;
 
 fn security(mode: PeerMode, secret: &Arc<ClusterSecret>) -> Option<PeerSecurity> {
     (mode != Off).then(|| PeerSecurity::new(secret.clone(), mode).unwrap())

@@ -21,8 +21,8 @@
 //! holds bytes, and every wait ends, because a slow client is disconnected when its pool has a
 //! waiter. [Read-ahead](super::read_ahead) uses only spare capacity, for a few seconds.
 
-use crate::memory::{Held, Pool};
 use futures_util::future::select_all;
+use rookery_base::memory::{Held, Pool};
 
 /// The smallest limit on a response while the general or the medium pool has capacity.
 pub const LEAST: usize = 1 << 20;
@@ -92,7 +92,8 @@ impl AnswerBudget {
     /// Reports a response that leaves records behind because it had only `reserved` of the `wanted`
     /// bytes. If it came from the small pool, slow clients in the other pools are disconnected, so
     /// that they cannot keep all responses small.
-    pub(crate) fn note_backlog(&self, reserved: usize, wanted: usize) {
+    #[doc(hidden)]
+    pub fn note_backlog(&self, reserved: usize, wanted: usize) {
         if reserved <= SMALL && reserved < wanted {
             self.general.note_missed();
             self.medium.note_missed();
@@ -137,7 +138,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn memory_is_awaited_while_a_backlog_gets_only_small_responses() {
-        use crate::memory::{holdings_are_awaited, track_holdings};
+        use rookery_base::memory::{holdings_are_awaited, track_holdings};
         let budget = AnswerBudget::new(64 * MIB);
         track_holdings(async {
             let _stalled = budget.reserve(MIB, MIB).await;

@@ -11,22 +11,20 @@ use super::fetch_clock::FetchClock;
 use super::fetch_session::{Asked, ConsumerFetch, FetchContext};
 use super::read_ahead::{ReadAheadJob, Served};
 use super::replica_selector::ClientLocation;
-use crate::memory::Held;
-use crate::replica::context::ReplicaContext;
-use crate::replica::error::ReplicaError;
-use crate::replica::leader::replica_service::FollowerSessions;
-use crate::replica::partition::Partition;
-use crate::replica::partition::consumer_read::{
-    ConsumerRead, DiskRead, IsolatedRead, IsolationLevel, ReadFrom, ReadOutcome,
-};
-use crate::replica::table::PartitionTable;
-use crate::replica::traffic::TopicTraffic;
-use crate::storage::{self, ReadLimit};
+use crate::context::ReplicaContext;
+use crate::error::ReplicaError;
+use crate::leader::replica_service::FollowerSessions;
+use crate::partition::Partition;
+use crate::partition::consumer_read::{ConsumerRead, DiskRead, IsolatedRead, IsolationLevel, ReadFrom, ReadOutcome};
+use crate::table::PartitionTable;
+use crate::traffic::TopicTraffic;
+use rookery_base::memory::Held;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_storage::{self as storage, ReadLimit};
 use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
@@ -57,7 +55,8 @@ pub struct PartitionRead {
 
 /// A [`PartitionRead`] with what transactions add to it.
 #[derive(Debug)]
-pub(crate) struct PartitionResult {
+#[doc(hidden)]
+pub struct PartitionResult {
     pub asked: Asked,
     pub id: Option<TopicIdPartition>,
     pub result: Result<IsolatedRead, ReplicaError>,
@@ -91,7 +90,8 @@ pub struct ConsumerFetchAnswer {
 
 /// A [`ConsumerFetchAnswer`] with what transactions add to it.
 #[derive(Debug)]
-pub(crate) struct FetchResult {
+#[doc(hidden)]
+pub struct FetchResult {
     pub reads: Vec<PartitionResult>,
     pub memory: Held,
 }
@@ -121,7 +121,7 @@ fn resume_at(image: &MetadataImage, partition: &Partition, offset: i64, error: &
 }
 
 /// Serves the Fetch requests of consumers.
-pub(in crate::replica) struct ConsumerFetches {
+pub(crate) struct ConsumerFetches {
     pub context: Arc<ReplicaContext>,
     pub table: Arc<PartitionTable>,
     pub traffic: Arc<TopicTraffic>,

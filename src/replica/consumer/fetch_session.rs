@@ -15,7 +15,7 @@
 //!
 //! A new session needs a free slot, or evicts one that was unused for `idle_min`, or else one with
 //! fewer partitions. This resembles Kafka's rule, without privileged sessions: followers have their
-//! own, in [`crate::replica::leader::replica_session`].
+//! own, in [`crate::leader::replica_session`].
 //!
 //! # Which partitions a fetch reads
 //!
@@ -46,12 +46,12 @@
 //! is not opened, and its client fetches without a session.
 
 use super::readers::{News, Seen, Watch};
-use crate::planted::planted;
-use crate::principal::Principal;
-use crate::replica::error::ReplicaError;
-use crate::replica::named_topic::{NamedPartition, NamedTopic};
-use crate::replica::partition::consumer_read::IsolationLevel;
+use crate::error::ReplicaError;
+use crate::named_topic::{NamedPartition, NamedTopic};
+use crate::partition::consumer_read::IsolationLevel;
 use parking_lot::Mutex;
+use rookery_base::planted::planted;
+use rookery_base::principal::Principal;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::image::AclsRevision;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -239,7 +239,8 @@ pub struct FetchContext {
 impl FetchContext {
     /// Excludes from this fetch the partitions for which `denial` returns an error, and returns
     /// them. It checks the queue, and the whole session after the ACLs have changed.
-    pub(crate) fn withhold<E>(
+    #[doc(hidden)]
+    pub fn withhold<E>(
         &mut self,
         acls: &AclsRevision,
         mut denial: impl FnMut(&NamedTopic) -> Option<E>,
@@ -327,7 +328,8 @@ impl FetchContext {
     }
 
     /// The same for a partition that may have open transactions.
-    pub(crate) fn must_mention_isolated(&self, slot: usize, news: FetchNews, last_stable_offset: i64) -> bool {
+    #[doc(hidden)]
+    pub fn must_mention_isolated(&self, slot: usize, news: FetchNews, last_stable_offset: i64) -> bool {
         if !self.is_kept() {
             return true;
         }
@@ -349,7 +351,8 @@ impl FetchContext {
 
 /// The sender of a request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct SessionClient<'a> {
+#[doc(hidden)]
+pub struct SessionClient<'a> {
     /// It can neither use nor close the session of another principal.
     pub principal: &'a Principal,
     pub uses_topic_ids: bool,
@@ -409,7 +412,8 @@ impl FetchSessionCache {
     }
 
     /// The same for a given client. Each error makes it open a new session.
-    pub(crate) fn begin_as(
+    #[doc(hidden)]
+    pub fn begin_as(
         &mut self,
         client: SessionClient<'_>,
         (session_id, epoch): (i32, i32),
@@ -495,8 +499,8 @@ impl FetchSessionCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::consumer::readers::Readers;
-    use crate::replica::testing::named;
+    use crate::consumer::readers::Readers;
+    use crate::testing::named;
 
     const PARTITIONS_MAX: usize = 20_000;
 

@@ -1,10 +1,10 @@
 //! Serves ListOffsets. A search by time decompresses batches, so it runs on the [`Unpackers`].
 
-use crate::replica::error::ReplicaError;
-use crate::replica::partition::consumer_read::IsolationLevel;
-use crate::replica::partition::offset_spec::{FoundOffset, OffsetSpec};
-use crate::replica::table::PartitionTable;
-use crate::replica::unpackers::{SEATS_MIN, Unpackers};
+use crate::error::ReplicaError;
+use crate::partition::consumer_read::IsolationLevel;
+use crate::partition::offset_spec::{FoundOffset, OffsetSpec};
+use crate::table::PartitionTable;
+use crate::unpackers::{SEATS_MIN, Unpackers};
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 /// batch needs them all.
 const SEARCHES_MAX: usize = SEATS_MIN - 1;
 
-pub(in crate::replica) struct OffsetFinder {
+pub(crate) struct OffsetFinder {
     table: Arc<PartitionTable>,
     unpackers: Unpackers,
     /// One request can start thousands of searches; only a few may queue for the unpackers.

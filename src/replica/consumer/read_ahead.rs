@@ -28,10 +28,10 @@
 //! One lock guards the table. It is never held during a read.
 
 use super::answer_budget::AnswerBudget;
-use crate::memory::Held;
-use crate::storage::{self, LogRead, PartitionLog, ReadLimit, StorageError};
 use parking_lot::Mutex;
+use rookery_base::memory::Held;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
+use rookery_storage::{self as storage, LogRead, PartitionLog, ReadLimit, StorageError};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::{Arc, OnceLock};
@@ -107,7 +107,8 @@ async fn expire(table: Arc<Mutex<Table>>) {
 
 /// The read-aheads that follow one response.
 #[derive(Clone, Default)]
-pub(crate) struct ReadAheadJob {
+#[doc(hidden)]
+pub struct ReadAheadJob {
     ended: Arc<SetOnce<Instant>>,
 }
 

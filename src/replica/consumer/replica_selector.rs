@@ -3,15 +3,15 @@
 //! A leader in another rack refers the consumer to the most advanced in-sync follower in the
 //! consumer's rack, if that follower holds the fetch offset and has the consumer's listener.
 
-use crate::replica::partition::Partition;
-use crate::replica::partition::consumer_read::ReadFrom;
+use crate::partition::Partition;
+use crate::partition::consumer_read::ReadFrom;
 use rookery_protocol::codec::SmolStr;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 
 /// Where a consumer runs, and through which listener it reaches the brokers.
 #[derive(Debug, Clone)]
-pub(crate) struct ClientLocation {
+pub struct ClientLocation {
     pub rack: SmolStr,
     pub listener: SmolStr,
 }

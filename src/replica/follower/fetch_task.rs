@@ -4,7 +4,7 @@
 //! never holds the fetcher's lock during I/O. It applies a response one partition at a time. Work
 //! that reads the disk (a truncation, a new log start) runs on a blocking thread while the task
 //! waits. Before the next fetch, the task also waits until a new log start, which is rare, and the
-//! batches of catching-up partitions are on disk (see [`crate::replica::leader::replica_service`]).
+//! batches of catching-up partitions are on disk (see [`crate::leader::replica_service`]).
 //! If the stream is dropped meanwhile, that work completes while the next stream runs;
 //! `follower_ops` explains why that is safe.
 //!
@@ -22,21 +22,21 @@
 //! leaders treat them as slow followers, because probes are served by other threads.
 
 use super::fetcher::{FetchEvent, FetchPosition, Fetcher, FetcherConfig};
-use crate::peer::{Lane, PeerPool};
-use crate::replica::context::Clock;
-use crate::replica::error::{OFFSET_OUT_OF_RANGE, ReplicaError};
-use crate::replica::message::{
+use crate::context::Clock;
+use crate::error::{OFFSET_OUT_OF_RANGE, ReplicaError};
+use crate::message::{
     CompactionStates, ConsumedPartitions, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
 };
-use crate::replica::partition::Partition;
-use crate::replica::partition::hold::REMOVAL_DEFERRED;
-use crate::replica::replicas::Replicas;
-use crate::stalls::{Kind, StallGuard, Stalls, Work};
-use crate::storage::{self, StorageError};
+use crate::partition::Partition;
+use crate::partition::hold::REMOVAL_DEFERRED;
+use crate::replicas::Replicas;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_base::stalls::{Kind, StallGuard, Stalls, Work};
+use rookery_peer::{Lane, PeerPool};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
+use rookery_storage::{self as storage, StorageError};
 use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;

@@ -27,14 +27,14 @@
 //!   list every partition again.
 
 use super::pauses::Pauses;
-use crate::replica::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR, OFFSET_OUT_OF_RANGE, ReplicaError};
-use crate::replica::message::{
+use crate::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR, OFFSET_OUT_OF_RANGE, ReplicaError};
+use crate::message::{
     DivergingEpoch, FetchPartition, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
     SessionTurn,
 };
-use crate::storage::OffsetAndEpoch;
 use bytes::Bytes;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
+use rookery_storage::OffsetAndEpoch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -6,9 +6,9 @@
 
 use super::fetch_task::{FetchSurroundings, FetchTask};
 use super::fetcher::FetchPosition;
-use crate::replica::context::ReplicaContext;
-use crate::replica::partition::{Partition, Role};
-use crate::replica::table::PartitionTable;
+use crate::context::ReplicaContext;
+use crate::partition::{Partition, Role};
+use crate::table::PartitionTable;
 use parking_lot::{Mutex, MutexGuard};
 use rookery_protocol::topics::is_internal;
 use rookery_raft::controller::DiskSpace;
@@ -44,7 +44,7 @@ impl FetchTasks {
     }
 }
 
-pub(in crate::replica) struct FollowerStreams {
+pub(crate) struct FollowerStreams {
     pub context: Arc<ReplicaContext>,
     pub table: Arc<PartitionTable>,
     pub tasks: Arc<FetchTasks>,

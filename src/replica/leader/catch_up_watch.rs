@@ -12,9 +12,9 @@
 //!
 //! The watch only reports; it changes nothing.
 
-use crate::replica::follower::throttle::UNLIMITED;
-use crate::replica::table::PartitionTable;
-use crate::stalls::{Kind, StallGuard, Stalls, Work};
+use crate::follower::throttle::UNLIMITED;
+use crate::table::PartitionTable;
+use rookery_base::stalls::{Kind, StallGuard, Stalls, Work};
 use rookery_raft::controller::balancer_control::running_move;
 use rookery_raft::ids::{MetadataOffset, NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 /// Bounds the work of one check.
 const REPORTED_PER_BROKER_MAX: usize = 500;
 
-pub(in crate::replica) struct CatchUpWatch {
+pub(crate) struct CatchUpWatch {
     node: NodeId,
     stalls: Stalls,
     /// The image from which `brokers` was built.

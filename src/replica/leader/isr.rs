@@ -14,7 +14,7 @@
 //! include all that the controller can elect from the ISR (KIP-497; Vanlightly's "replication
 //! quorum superset property").
 
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
 use std::collections::BTreeSet;
 

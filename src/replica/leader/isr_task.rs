@@ -15,12 +15,12 @@
 //! flight, a controller processes a broker's attempts in the order sent, and once a newer
 //! controller has responded, an older one can commit nothing more.
 
-use crate::planted::planted;
-use crate::replica::partition::Partition;
-use crate::replica::replicas::Replicas;
-use crate::stalls::{Kind, Stalls, Work};
+use crate::partition::Partition;
+use crate::replicas::Replicas;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_base::planted::planted;
+use rookery_base::stalls::{Kind, Stalls, Work};
 use rookery_raft::controller::{AlterPartitionRequest, ControllerError, IsrChange};
 use rookery_raft::ids::{BrokerEpoch, NodeId, TopicIdPartition};
 use rookery_raft::record::LeaderRecoveryState;

@@ -10,30 +10,30 @@
 //!
 //! Producers wait only for in-sync followers. So in-sync partitions come first in a response, and
 //! those that are catching up take turns to use `COPY_BYTES` of it. The follower fetches more only
-//! when those bytes are on its disk ([`crate::replica::follower::fetch_task`]); otherwise they
+//! when those bytes are on its disk ([`crate::follower::fetch_task`]); otherwise they
 //! would queue ahead of all its commits.
 
 use super::replica_session::ReplicaSession;
 use super::state::FollowerFetch;
-use crate::planted::planted;
-use crate::replica::consumer::answer_budget;
-use crate::replica::context::ReplicaContext;
-use crate::replica::error::ReplicaError;
-use crate::replica::message::{
+use crate::consumer::answer_budget;
+use crate::context::ReplicaContext;
+use crate::error::ReplicaError;
+use crate::message::{
     CompactionStates, ConsumedPartitions, DivergingEpoch, FetchPartition, FetchedPartition, ReplicaFetchRequest,
     ReplicaFetchResponse, ReplicaProgress,
 };
-use crate::replica::partition::horizon::FollowerLog;
-use crate::storage::{self, ReadLimit};
+use crate::partition::horizon::FollowerLog;
 use parking_lot::Mutex;
+use rookery_base::planted::planted;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
+use rookery_storage::{self as storage, ReadLimit};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-pub use crate::replica::replicas::Replicas;
+pub use crate::replicas::Replicas;
 
 /// Bytes per response for all partitions in which the follower is catching up. The last batch may
 /// exceed the limit.

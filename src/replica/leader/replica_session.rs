@@ -15,10 +15,10 @@
 //! in between need no mark, because that request makes it ready. The session id and epoch order the
 //! requests, so a fetch or progress message that was overtaken is rejected.
 
-use crate::replica::error::ReplicaError;
-use crate::replica::message::{CompactionStates, FetchPartition, FetchedPartition, ReplicaFetchRequest, SessionTurn};
-use crate::storage::CompactionState;
+use crate::error::ReplicaError;
+use crate::message::{CompactionStates, FetchPartition, FetchedPartition, ReplicaFetchRequest, SessionTurn};
 use rookery_raft::ids::{BrokerEpoch, TopicIdPartition};
+use rookery_storage::CompactionState;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone)]

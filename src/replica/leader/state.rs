@@ -31,7 +31,7 @@
 
 use super::high_watermark::{HighWatermark, synced_by_all};
 use super::isr::IsrState;
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -5,9 +5,9 @@
 //! finalized. So a node that reads only version 0 never receives version 1.
 
 use super::{MessageError, PARTITION_LEN, Reader, count, put_id};
-use crate::storage::CompactionState;
 use bytes::{BufMut, Bytes, BytesMut};
 use rookery_raft::ids::TopicIdPartition;
+use rookery_storage::CompactionState;
 use std::collections::BTreeMap;
 
 const VERSION: u8 = 1;
@@ -72,8 +72,8 @@ impl CompactionStates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::message::BatchResponse;
-    use crate::replica::testing::P;
+    use crate::message::BatchResponse;
+    use crate::testing::P;
 
     const MESSAGE: BatchResponse = BatchResponse { error: 0, batch: Bytes::from_static(b"batch") };
     const STATE: CompactionState =

@@ -1,14 +1,14 @@
 //! The range that a replica may clean, and repair between replicas that have cleaned differently.
 
 use super::{Partition, Role};
-use crate::planted::planted;
-use crate::replica::error::ReplicaError;
-use crate::storage::{
+use crate::error::ReplicaError;
+use rookery_base::planted::planted;
+use rookery_protocol::batch::RecordBatchHeader;
+use rookery_raft::ids::LeaderEpoch;
+use rookery_storage::{
     CleanerBacklog, CleanerBounds, CleanerPass, CleanerPolicy, PartitionLog, PeerBatch, RepairError, Repaired,
     StorageError,
 };
-use rookery_protocol::batch::RecordBatchHeader;
-use rookery_raft::ids::LeaderEpoch;
 
 impl Partition {
     /// How much there is to clean. **Blocks** (may read).

@@ -11,16 +11,16 @@
 
 use super::divergence::consumer_diverges;
 use super::{Partition, Role};
-use crate::planted::planted;
-use crate::replica::consumer::fetch_session::ConsumerFetch;
-use crate::replica::consumer::read_ahead::{FromDisk, Place, ReadAheadJob};
-use crate::replica::consumer::readers::Seen;
-use crate::replica::error::ReplicaError;
-use crate::replica::message::DivergingEpoch;
-use crate::storage::{AbortedTransaction, LogRead, OffsetAndEpoch, PartitionLog, ReadLimit};
+use crate::consumer::fetch_session::ConsumerFetch;
+use crate::consumer::read_ahead::{FromDisk, Place, ReadAheadJob};
+use crate::consumer::readers::Seen;
+use crate::error::ReplicaError;
+use crate::message::DivergingEpoch;
 use bytes::Bytes;
+use rookery_base::planted::planted;
 use rookery_protocol::batch::HEADER_BYTES;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
+use rookery_storage::{AbortedTransaction, LogRead, OffsetAndEpoch, PartitionLog, ReadLimit};
 use std::sync::Arc;
 
 pub use super::offset_spec::{FoundOffset, OffsetSpec};
@@ -46,7 +46,8 @@ pub struct ConsumerRead {
 
 /// Whether a consumer reads the records of open and aborted transactions (`isolation.level`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum IsolationLevel {
+#[doc(hidden)]
+pub enum IsolationLevel {
     #[default]
     ReadUncommitted,
     ReadCommitted,
@@ -79,7 +80,8 @@ pub(crate) enum ReadFrom {
 
 /// A [`ConsumerRead`] with what transactions add to it.
 #[derive(Debug)]
-pub(crate) struct IsolatedRead {
+#[doc(hidden)]
+pub struct IsolatedRead {
     pub read: ConsumerRead,
     pub isolation: IsolationLevel,
     pub last_stable_offset: i64,
@@ -99,7 +101,8 @@ impl IsolatedRead {
 
 /// The offsets of a leader's log, for a consumer at one isolation level.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct VisibleOffsets {
+#[doc(hidden)]
+pub struct VisibleOffsets {
     pub log_start: i64,
     /// The first offset that the consumer may not read.
     pub upper_bound: i64,
@@ -108,7 +111,8 @@ pub(crate) struct VisibleOffsets {
 }
 
 /// The result of a read that must not block.
-pub(crate) enum ReadOutcome<'a> {
+#[doc(hidden)]
+pub enum ReadOutcome<'a> {
     /// The read is complete, with or without records.
     Ready(IsolatedRead),
     /// The records, or their aborted transactions, are not in memory.
@@ -116,7 +120,8 @@ pub(crate) enum ReadOutcome<'a> {
 }
 
 /// A validated read that has no records yet.
-pub(crate) struct DiskRead<'a> {
+#[doc(hidden)]
+pub struct DiskRead<'a> {
     partition: &'a Partition,
     log: Arc<PartitionLog>,
     place: Place,
@@ -228,7 +233,8 @@ impl Partition {
     }
 
     /// Validates a consumer's position on the leader, and reads from memory.
-    pub(crate) fn try_consumer_read(
+    #[doc(hidden)]
+    pub fn try_consumer_read(
         &self,
         fetch: &ConsumerFetch,
         limit: ReadLimit,
@@ -303,7 +309,8 @@ impl Partition {
     }
 
     /// Fails unless this replica leads in `leader_epoch` and holds its lease.
-    pub(crate) fn visible_offsets(
+    #[doc(hidden)]
+    pub fn visible_offsets(
         &self,
         leader_epoch: LeaderEpoch,
         isolation: IsolationLevel,

@@ -17,17 +17,13 @@
 //! 4. A consumer is never sent back to an offset below the log start.
 
 use super::RoleState;
-use crate::replica::error::ReplicaError;
-use crate::replica::message::{DivergingEpoch, FetchPartition};
-use crate::storage::{LogOffsets, OffsetAndEpoch, PartitionLog, StorageError};
+use crate::error::ReplicaError;
+use crate::message::{DivergingEpoch, FetchPartition};
 use rookery_raft::ids::{LeaderEpoch, NodeId};
+use rookery_storage::{LogOffsets, OffsetAndEpoch, PartitionLog, StorageError};
 
 /// Where a reader's log leaves this one: its last epoch is missing here, or ends before `wanted`.
-pub(in crate::replica) fn diverges(
-    log: &PartitionLog,
-    wanted: i64,
-    last_fetched_epoch: LeaderEpoch,
-) -> Option<DivergingEpoch> {
+pub(crate) fn diverges(log: &PartitionLog, wanted: i64, last_fetched_epoch: LeaderEpoch) -> Option<DivergingEpoch> {
     if last_fetched_epoch == LeaderEpoch::NONE {
         return None;
     }

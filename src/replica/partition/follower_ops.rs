@@ -23,14 +23,14 @@
 use super::divergence::drop_uncompared_transactions;
 use super::hold::REMOVAL_DEFERRED;
 use super::{Partition, Role, RoleState, position};
-use crate::planted::planted;
-use crate::replica::error::ReplicaError;
-use crate::replica::follower::fetcher::FetchPosition;
-use crate::replica::message::DivergingEpoch;
-use crate::storage::{OffsetAndEpoch, StorageError};
+use crate::error::ReplicaError;
+use crate::follower::fetcher::FetchPosition;
+use crate::message::DivergingEpoch;
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
+use rookery_base::planted::planted;
 use rookery_raft::ids::LeaderEpoch;
+use rookery_storage::{OffsetAndEpoch, StorageError};
 use std::time::Duration;
 
 impl Partition {

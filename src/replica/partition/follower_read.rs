@@ -11,8 +11,8 @@
 //! 3. Only the leader reports a divergence.
 
 use super::{Partition, Role, RoleState, check_epoch};
-use crate::planted::planted;
-use crate::replica::error::ReplicaError;
+use crate::error::ReplicaError;
+use rookery_base::planted::planted;
 use rookery_raft::ids::LeaderEpoch;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -42,7 +42,7 @@ impl Partition {
     }
 
     /// Whether the leader should send this follower each new high watermark at once.
-    pub(in crate::replica) fn has_follower_consumers(&self) -> bool {
+    pub(crate) fn has_follower_consumers(&self) -> bool {
         let until = self.consumed_until.0.load(Ordering::Relaxed);
         until > 0
             && (self.context.clock.now().as_secs() < until || self.readers.watching() > 0)

@@ -25,16 +25,16 @@
 //!    deletes it.
 
 use super::{Partition, Role, RoleState};
-use crate::planted::planted;
-use crate::replica::error::ReplicaError;
-use crate::storage::saved_tails::format::TailHeader;
-use crate::storage::{OffsetAndEpoch, PartitionLog, StorageError};
+use crate::error::ReplicaError;
+use rookery_base::planted::planted;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
 use rookery_raft::image::MetadataImage;
+use rookery_storage::saved_tails::format::TailHeader;
+use rookery_storage::{OffsetAndEpoch, PartitionLog, StorageError};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The result of a removal that has to wait. `ReplicaError` is exhaustive, so it cannot grow.
-pub(in crate::replica) const REMOVAL_DEFERRED: ReplicaError = ReplicaError::OffsetNotAvailable;
+pub(crate) const REMOVAL_DEFERRED: ReplicaError = ReplicaError::OffsetNotAvailable;
 
 /// The records that a follower has to save before it removes them.
 pub(super) struct PendingTail {
@@ -114,27 +114,27 @@ impl Partition {
     }
 
     /// The tail for which a truncation waits. Its `saved_ms` is not set.
-    pub(in crate::replica) fn tail_to_save(&self) -> Option<TailHeader> {
+    pub(crate) fn tail_to_save(&self) -> Option<TailHeader> {
         let end = self.log().end();
         let pending = self.pending_tail.lock();
         pending.as_ref().filter(|tail| !tail.is_saved && tail.ends_at(end)).map(|tail| tail.header.clone())
     }
 
     /// A result of [`tail_to_save`](Self::tail_to_save) is in a synced file.
-    pub(in crate::replica) fn tail_saved(&self, header: &TailHeader) {
+    pub(crate) fn tail_saved(&self, header: &TailHeader) {
         if let Some(tail) = self.pending_tail.lock().as_mut().filter(|tail| tail.header == *header) {
             tail.is_saved = true;
         }
     }
 
     /// `None` if no truncation waits for a file; otherwise whether that file is complete.
-    pub(in crate::replica) fn is_tail_saved(&self) -> Option<bool> {
+    pub(crate) fn is_tail_saved(&self) -> Option<bool> {
         self.pending_tail.lock().as_ref().map(|tail| tail.is_saved)
     }
 
     /// The leader with which this follower must be compared before it fetches
     /// (`replica_manager/reused_epochs.rs`).
-    pub(in crate::replica) fn uncompared_leader(&self) -> Option<(NodeId, LeaderEpoch)> {
+    pub(crate) fn uncompared_leader(&self) -> Option<(NodeId, LeaderEpoch)> {
         let role = self.role.read();
         let image = self.context.image.load();
         image.cluster.history().recovery()?;
@@ -153,7 +153,7 @@ impl Partition {
         Some((role.leader, role.leader_epoch))
     }
 
-    pub(in crate::replica) fn compared_in(&self, leader_epoch: LeaderEpoch) {
+    pub(crate) fn compared_in(&self, leader_epoch: LeaderEpoch) {
         self.compared_in.fetch_max(leader_epoch.0, Relaxed);
     }
 
@@ -164,18 +164,18 @@ impl Partition {
 }
 
 /// Whether an unclean election follows the last committed record, or that record is unknown.
-pub(in crate::replica) fn is_loss_accepted(image: &MetadataImage, log: &PartitionLog, high_watermark: i64) -> bool {
+pub(crate) fn is_loss_accepted(image: &MetadataImage, log: &PartitionLog, high_watermark: i64) -> bool {
     let unclean_epoch = image.topics.unclean_epoch(log.topic_id_partition());
     log.epoch_of(high_watermark - 1).is_none_or(|epoch| unclean_epoch > Some(epoch))
 }
 
 /// Whether a log is held, and no unclean election has chosen a side yet.
-pub(in crate::replica) fn awaits_election(image: &MetadataImage, log: &PartitionLog) -> bool {
+pub(crate) fn awaits_election(image: &MetadataImage, log: &PartitionLog) -> bool {
     log.held_from().is_some() && !is_loss_accepted(image, log, log.stored_high_watermark())
 }
 
 /// Describes the records from `start_offset` to the log end. `saved_ms` is not set.
-pub(in crate::replica) fn tail_header(
+pub(crate) fn tail_header(
     image: &MetadataImage,
     log: &PartitionLog,
     start_offset: i64,

@@ -34,14 +34,14 @@
 
 use super::divergence::{diverges, is_unverifiable};
 use super::{Partition, Role, RoleState, check_epoch, position};
-use crate::planted::planted;
-use crate::replica::error::ReplicaError;
-use crate::replica::follower::fetcher::FetchPosition;
-use crate::replica::leader::state::LeaderState;
-use crate::replica::message::{DivergingEpoch, FetchPartition};
-use crate::storage::{CompactionState, LogOffsets, OffsetAndEpoch, PartitionLog, StorageError};
+use crate::error::ReplicaError;
+use crate::follower::fetcher::FetchPosition;
+use crate::leader::state::LeaderState;
+use crate::message::{DivergingEpoch, FetchPartition};
 use bytes::Bytes;
+use rookery_base::planted::planted;
 use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId};
+use rookery_storage::{CompactionState, LogOffsets, OffsetAndEpoch, PartitionLog, StorageError};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 /// What a replica knows about compaction beyond its log's stored state.

@@ -15,11 +15,11 @@
 //! * Idle time does not count as follower lag.
 
 use super::{Partition, Replication, Role};
-use crate::planted::planted;
-use crate::replica::activity::ReplicaCounts;
-use crate::replica::leader::state::LeaderState;
-use crate::storage::StorageError;
+use crate::activity::ReplicaCounts;
+use crate::leader::state::LeaderState;
 use parking_lot::MutexGuard;
+use rookery_base::planted::planted;
+use rookery_storage::StorageError;
 
 impl Partition {
     /// Locks the replication state for a change.
@@ -36,7 +36,7 @@ impl Partition {
     }
 
     /// Queues a checkpoint of the log, and becomes idle if nothing else is left to do.
-    pub(in crate::replica) fn checkpoint(&self) -> Result<(), StorageError> {
+    pub(crate) fn checkpoint(&self) -> Result<(), StorageError> {
         // A high watermark from before a truncation must not be stored after it.
         let Some(_truncation) = self.truncation.try_lock() else { return Ok(()) };
         let log = self.log();
@@ -63,7 +63,7 @@ impl Partition {
     }
 
     /// This replica's share of the broker's counts.
-    pub(in crate::replica) fn counts(&self) -> ReplicaCounts {
+    pub(crate) fn counts(&self) -> ReplicaCounts {
         let offline = usize::from(self.role().0 == Role::Offline);
         ReplicaCounts { offline, ..self.replication.lock().counts() }
     }

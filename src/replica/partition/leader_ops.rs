@@ -4,18 +4,18 @@ use super::divergence::check_follower_position;
 use super::purgatory::DelayedProduce;
 use super::refused::ProducerBatch;
 use super::{Partition, Role, RoleState, check_epoch};
-use crate::planted::planted;
-use crate::replica::error::ReplicaError;
-use crate::replica::leader::state::LeaderState;
-use crate::replica::message::{FetchPartition, FetchedPartition};
-use crate::storage::{
+use crate::error::ReplicaError;
+use crate::leader::state::LeaderState;
+use crate::message::{FetchPartition, FetchedPartition};
+use bytes::Bytes;
+use parking_lot::RwLockReadGuard;
+use rookery_base::planted::planted;
+use rookery_raft::controller::DiskSpace;
+use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId};
+use rookery_storage::{
     AppendError, AppendInfo, AppendOrigin, CheckedAppendError, LeaderAppend, LeaderRecords, PartitionLog, ReadLimit,
     StorageError, TimestampType, TransactionCheck,
 };
-use bytes::Bytes;
-use parking_lot::RwLockReadGuard;
-use rookery_raft::controller::DiskSpace;
-use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -138,7 +138,8 @@ impl Partition {
     }
 
     /// The same with the checks of `storage::verification`. A refused append changes nothing.
-    pub(crate) fn append_checked(
+    #[doc(hidden)]
+    pub fn append_checked(
         &self,
         records: impl Into<LeaderRecords>,
         how: AppendRequest,

@@ -1,12 +1,12 @@
 //! One partition's reactions to a partial network failure. Neither changes its role.
 
 use super::Partition;
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
 
 impl Partition {
     /// Treats these followers as lagging, which proposes their removal from the ISR.
-    pub(in crate::replica) fn drop_followers(&self, unreachable: &[NodeId]) {
+    pub(crate) fn drop_followers(&self, unreachable: &[NodeId]) {
         let leads = self.replication.lock().leading.is_some();
         let dropped = leads && self.activate().leading.as_mut().is_some_and(|led| led.drop_followers(unreachable));
         if dropped {
@@ -15,7 +15,7 @@ impl Partition {
     }
 
     /// The failed records stay in the log and may still be committed, as after a leader change.
-    pub(in crate::replica) fn fail_requests_without_lease(&self) {
+    pub(crate) fn fail_requests_without_lease(&self) {
         if !self.stands_in(LeaderEpoch::NONE) && !planted!(KeepWaitersWithoutLease) {
             let waiting = self.produces.lock().drain();
             self.let_go(waiting);

@@ -6,7 +6,8 @@ use rookery_raft::ids::{LeaderEpoch, NodeId};
 
 impl Partition {
     /// `None` unless the applied metadata says that the partition has no leader.
-    pub(crate) fn log_report(&self) -> Option<LogReport> {
+    #[doc(hidden)]
+    pub fn log_report(&self) -> Option<LogReport> {
         let role = self.role.read();
         if role.leader != NodeId::NONE || role.leader_epoch == LeaderEpoch::NONE {
             return None;
@@ -24,7 +25,8 @@ impl Partition {
     }
 
     /// Whether this replica has been in the ISR since its store was opened.
-    pub(crate) fn has_been_in_isr(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_been_in_isr(&self) -> bool {
         self.role.read().has_been_in_isr
     }
 }

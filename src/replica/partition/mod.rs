@@ -86,13 +86,13 @@ use super::follower::fetcher::FetchPosition;
 use super::leader::high_watermark::HighWatermark;
 use super::leader::state::{BrokerView, IsrProposal, LeaderState, PartitionState};
 use super::load::PartitionMeter;
-use crate::planted::planted;
-use crate::storage::{LogListener, LogOffsets, PartitionLog, ReadLimit, RepairError, StorageError, StoreGeneration};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use purgatory::{ProduceWaiter, Purgatory};
 use refused::RefusedProducers;
+use rookery_base::planted::planted;
 use rookery_raft::ids::{LeaderEpoch, NodeId, PartitionEpoch, TopicIdPartition};
+use rookery_storage::{LogListener, LogOffsets, PartitionLog, ReadLimit, RepairError, StorageError, StoreGeneration};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI32;
 use std::sync::{Arc, Weak};
@@ -203,7 +203,8 @@ pub struct Partition {
     pub(super) produces: Arc<Mutex<Purgatory<ProduceWaiter>>>,
     pub(super) readers: Arc<Readers>,
     pub(super) refused: RefusedProducers,
-    pub(crate) meter: PartitionMeter,
+    #[doc(hidden)]
+    pub meter: PartitionMeter,
     unknown_producers: UnknownProducers,
     compaction: Mutex<horizon::Compaction>,
     truncation: Mutex<()>,

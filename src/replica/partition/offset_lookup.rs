@@ -3,10 +3,10 @@
 use super::consumer_read::IsolationLevel;
 use super::offset_spec::{FoundOffset, OffsetSpec};
 use super::{Partition, Role, time_search};
-use crate::replica::error::ReplicaError;
-use crate::storage::{EpochEndOffset, PartitionLog};
+use crate::error::ReplicaError;
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::LeaderEpoch;
+use rookery_storage::{EpochEndOffset, PartitionLog};
 use std::sync::Arc;
 
 /// What a leader knows about the end of its committed records.
@@ -138,11 +138,11 @@ fn found_at(log: &PartitionLog, offset: i64) -> FoundOffset {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::message::FetchPartition;
-    use crate::replica::testing::*;
-    use crate::replica::{AppendOutcome, ConsumerFetch, ReplicaManager};
-    use crate::storage::{MemoryStore, ReadLimit};
+    use crate::message::FetchPartition;
+    use crate::testing::*;
+    use crate::{AppendOutcome, ConsumerFetch, ReplicaManager};
     use rookery_raft::ids::BrokerEpoch;
+    use rookery_storage::{MemoryStore, ReadLimit};
 
     fn append_at(manager: &ReplicaManager, timestamps: &[i64]) -> AppendOutcome {
         let partition = manager.partition(P).expect("a replica");

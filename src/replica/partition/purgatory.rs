@@ -4,14 +4,14 @@
 //! that re-check. Here every partition owns one ordered map, under a lock of its own that is held
 //! for a few map operations: moving the high watermark completes exactly the waiters at or below
 //! it, and costs nothing if there are none. Each waiter owns its timer, and removes its entry when
-//! dropped. Fetches wait in [`crate::replica::consumer::readers`].
+//! dropped. Fetches wait in [`crate::consumer::readers`].
 //!
 //! Every waiter holds a permit of a broker-wide semaphore ([`PurgatoryLimit`]). Without a permit, a
 //! fetch returns at once with the available records, and a produce is rejected before it is
 //! appended.
 
 use super::refused::ProducerBatch;
-use crate::replica::error::ReplicaError;
+use crate::error::ReplicaError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -48,15 +48,15 @@
 //! flag lets appends skip the lock while there are no entries. A producer's batches arrive on one
 //! connection and are appended in order, so an entry exists before the next batch is checked.
 
-use crate::planted::planted;
-use crate::replica::error::ReplicaError;
-use crate::replica::named_topic::NamedTopic;
-use crate::storage::producer_state::{BATCHES_IN_FLIGHT, is_after};
-use crate::storage::{AppendError, PartitionLog};
+use crate::error::ReplicaError;
+use crate::named_topic::NamedTopic;
 use parking_lot::Mutex;
+use rookery_base::planted::planted;
 use rookery_protocol::batch::{NO_PRODUCER_ID, RecordBatchHeader};
 use rookery_protocol::topics::is_legal_topic_name;
 use rookery_raft::ids::{LeaderEpoch, TopicId};
+use rookery_storage::producer_state::{BATCHES_IN_FLIGHT, is_after};
+use rookery_storage::{AppendError, PartitionLog};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -262,10 +262,10 @@ fn passes(error: &ReplicaError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::testing::{P, open, store};
-    use crate::storage::{AppendOrigin, LeaderAppend, LogClass, TimestampType};
+    use crate::testing::{P, open, store};
     use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder};
     use rookery_raft::ids::LeaderEpoch;
+    use rookery_storage::{AppendOrigin, LeaderAppend, LogClass, TimestampType};
 
     fn record_batch(producer_id: i64, epoch: i16, sequence: i32) -> RecordBatch {
         let mut batch = RecordBatchBuilder::new().producer(producer_id, epoch, sequence);

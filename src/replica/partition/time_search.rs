@@ -7,13 +7,13 @@
 //! skipped.
 
 use super::offset_spec::{FoundOffset, OffsetSpec};
-use crate::replica::error::ReplicaError;
-use crate::replica::unpackers::PLAIN_BYTES_MAX;
-use crate::storage::{PartitionLog, StorageError};
+use crate::error::ReplicaError;
+use crate::unpackers::PLAIN_BYTES_MAX;
 use bytes::Bytes;
 use rookery_protocol::batch::RecordBatch;
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::LeaderEpoch;
+use rookery_storage::{PartitionLog, StorageError};
 use std::ops::{ControlFlow, Range};
 
 /// The first record in `offsets` that reaches a timestamp, or the first with the largest one. Fails
@@ -79,7 +79,7 @@ fn record_in(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::testing::*;
+    use crate::testing::*;
     use rookery_protocol::batch::{HEADER_BYTES, RecordBatchBuilder, RecordBatchHeader};
     use rookery_protocol::compression::Compression;
     use std::sync::Arc;

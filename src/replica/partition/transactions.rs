@@ -4,18 +4,19 @@
 
 use super::leader_ops::{AppendOutcome, AppendRequest, RequiredAcks};
 use super::{Partition, Role};
-use crate::replica::error::ReplicaError;
-use crate::storage::{
-    AppendOrigin, CheckedAppendError, MarkerRules, TimestampType, TransactionCheck, VerificationGuard,
-};
+use crate::error::ReplicaError;
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
 use rookery_raft::ids::LeaderEpoch;
+use rookery_storage::{
+    AppendOrigin, CheckedAppendError, MarkerRules, TimestampType, TransactionCheck, VerificationGuard,
+};
 use std::time::Duration;
 
 impl Partition {
     /// Appends a marker in `leader_epoch` (`NONE`: in any), also if the producer has no open
     /// transaction. It is acknowledged by the high watermark. Never blocks on the disk.
-    pub(crate) fn append_marker(
+    #[doc(hidden)]
+    pub fn append_marker(
         &self,
         marker: TransactionMarker,
         rules: MarkerRules,
@@ -33,7 +34,8 @@ impl Partition {
 
     /// The guard to take before the coordinator verifies a transactional batch, or `None` if the
     /// producer's transaction is open here. Fails for a stale producer epoch, and on a follower.
-    pub(crate) fn begin_verification(
+    #[doc(hidden)]
+    pub fn begin_verification(
         &self,
         producer_id: i64,
         producer_epoch: i16,
@@ -45,7 +47,8 @@ impl Partition {
 
     /// Records that a batch could not be verified. If `error` is retriable, the batches that its
     /// producer has pipelined behind it get the same error.
-    pub(crate) fn note_unverified(&self, batch: &RecordBatchHeader, error: &ReplicaError) {
+    #[doc(hidden)]
+    pub fn note_unverified(&self, batch: &RecordBatchHeader, error: &ReplicaError) {
         // As in an append, a retry of the refused batch starts a new count of those behind it.
         if self.refused.refusal_before(batch.into(), || self.log()).is_none() {
             self.refused.note(batch.into(), error);
@@ -53,7 +56,7 @@ impl Partition {
     }
 
     /// `None` unless this replica leads and has an open transaction.
-    pub(in crate::replica) fn oldest_transaction_age(&self) -> Option<Duration> {
+    pub(crate) fn oldest_transaction_age(&self) -> Option<Duration> {
         let started_ms = (self.role().0 == Role::Leader).then(|| self.log())?.oldest_transaction_started_ms()?;
         let age_ms = self.context.clock.wall_ms().saturating_sub(started_ms);
         Some(Duration::from_millis(u64::try_from(age_ms).unwrap_or(0)))

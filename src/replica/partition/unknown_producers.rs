@@ -22,8 +22,8 @@
 //! lookup, and no other is taken inside it.
 
 use super::refused::ProducerBatch;
-use crate::planted::planted;
 use parking_lot::Mutex;
+use rookery_base::planted::planted;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ impl UnknownProducers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::simulation::batches::batch;
+    use crate::testing::batches::batch;
     use rookery_protocol::batch::RecordBatchHeader;
 
     fn of(producer: usize) -> ProducerBatch {

@@ -2,18 +2,18 @@
 
 use super::consumer_fetch::{ConsumerFetchAnswer, FetchBounds};
 use super::*;
-use crate::replica::consumer::answer_budget;
-use crate::replica::consumer::fetch_session::{
+use crate::consumer::answer_budget;
+use crate::consumer::fetch_session::{
     ConsumerFetch, FINAL_EPOCH, FetchContext, FetchNews, FetchSessionCache, INITIAL_EPOCH,
 };
-use crate::replica::named_topic::NamedPartition;
-use crate::replica::testing::*;
-use crate::storage::MemoryStore;
+use crate::named_topic::NamedPartition;
+use crate::testing::*;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rookery_protocol::batch::{RecordBatchBuilder, RecordBatchHeader};
 use rookery_raft::ids::PartitionEpoch;
 use rookery_raft::record::{MetadataRecord, PartitionChange};
+use rookery_storage::MemoryStore;
 use std::collections::BTreeSet;
 
 fn from(offset: i64) -> ConsumerFetch {
@@ -284,7 +284,7 @@ impl World {
             let (offset, last) = self.consumer.get_mut(name).expect("it reads them all");
             is_news |= end.is_some() || *last != Some(told);
             *last = Some(told);
-            let reset = (told == Err(crate::replica::error::OFFSET_OUT_OF_RANGE)).then(|| {
+            let reset = (told == Err(crate::error::OFFSET_OUT_OF_RANGE)).then(|| {
                 let topic = self.log.0.topics.by_name(name).expect("there");
                 let id = TopicIdPartition { topic_id: topic.id, partition: 0 };
                 self.manager.partition(id).expect("a replica").log().offsets().log_start

@@ -6,14 +6,14 @@
 //! leader sends its followers the new log start at once. They report their own only when it is on
 //! disk, so a confirmed deletion holds whichever of them leads next.
 
-use crate::replica::error::ReplicaError;
-use crate::replica::leader::replica_service::FollowerSessions;
-use crate::replica::partition::Partition;
-use crate::replica::partition::leader_ops::Deletion;
-use crate::replica::table::{PartitionTable, followers_of};
-use crate::storage;
+use crate::error::ReplicaError;
+use crate::leader::replica_service::FollowerSessions;
+use crate::partition::Partition;
+use crate::partition::leader_ops::Deletion;
+use crate::table::{PartitionTable, followers_of};
 use futures_util::future::join_all;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
+use rookery_storage as storage;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -89,8 +89,8 @@ async fn finished(deletion: Deletion, deadline: Instant) -> RecordsDeleted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::message::{FetchPartition, ReplicaFetchRequest, SessionTurn};
-    use crate::replica::testing::*;
+    use crate::message::{FetchPartition, ReplicaFetchRequest, SessionTurn};
+    use crate::testing::*;
     use rookery_raft::ids::{BrokerEpoch, ClusterId};
     use rookery_raft::record::MetadataRecord;
     use uuid::Uuid;

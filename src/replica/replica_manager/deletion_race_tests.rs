@@ -1,13 +1,13 @@
 //! Fetches whose disk read is overtaken by a deletion, on a broker without a tail cache.
 
 use super::*;
-use crate::replica::consumer::fetch_session::ConsumerFetch;
-use crate::replica::error::OFFSET_OUT_OF_RANGE;
-use crate::replica::leader::replica_service::Collected;
-use crate::replica::message::{FetchPartition, ReplicaFetchRequest, SessionTurn};
-use crate::replica::testing::*;
-use crate::storage::ReadLimit;
+use crate::consumer::fetch_session::ConsumerFetch;
+use crate::error::OFFSET_OUT_OF_RANGE;
+use crate::leader::replica_service::Collected;
+use crate::message::{FetchPartition, ReplicaFetchRequest, SessionTurn};
+use crate::testing::*;
 use rookery_raft::record::{ConfigResource, MetadataRecord};
+use rookery_storage::ReadLimit;
 
 /// A leader of nine committed records. Those below offset 5 are deleted just before its next read.
 fn overtaken_leader() -> Arc<ReplicaManager> {

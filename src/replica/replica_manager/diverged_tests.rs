@@ -1,15 +1,13 @@
 //! Two brokers with their background tasks. [`ME`] has committed records that [`OTHER`] lacks.
 
 use super::*;
-use crate::peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, PeerService, ProbeOutcome};
-use crate::replica::ReplicaLane;
-use crate::replica::testing::*;
-use crate::stalls::Kind;
-use crate::storage::saved_tails::RETENTION_MS;
-use crate::storage::{LocalPartitionId, LogClass, LogStore, MemoryStore, ReadLimit, inline};
+use crate::ReplicaLane;
+use crate::testing::*;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_base::stalls::Kind;
+use rookery_peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, PeerService, ProbeOutcome};
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder};
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::controller::{AlterPartitionRequest, ControllerError};
@@ -18,6 +16,8 @@ use rookery_raft::ids::{DirectoryId, QuorumNodeId};
 use rookery_raft::quorum::recovery::{Rewrite, StoredMetadata};
 use rookery_raft::quorum::{MemoryDisk, MemorySnapshots};
 use rookery_raft::record::{ConfigResource, FeatureLevel, LeaderRecoveryState, MetadataRecord, PartitionChange, Voter};
+use rookery_storage::saved_tails::RETENTION_MS;
+use rookery_storage::{LocalPartitionId, LogClass, LogStore, MemoryStore, ReadLimit, inline};
 use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::DropGuard;

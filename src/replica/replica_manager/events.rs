@@ -5,15 +5,15 @@
 
 use super::signals::Signals;
 use super::store_failure::StoreFailure;
-use crate::replica::context::PartitionEvents;
-use crate::replica::follower::streams::FetchTasks;
-use crate::replica::leader::isr_task::IsrQueue;
-use crate::replica::leader::replica_service::FollowerSessions;
-use crate::replica::leader::state::IsrProposal;
-use crate::replica::table::{AppliedImage, PartitionTable, followers_of};
-use crate::stalls::Stalls;
-use crate::storage::StorageError;
+use crate::context::PartitionEvents;
+use crate::follower::streams::FetchTasks;
+use crate::leader::isr_task::IsrQueue;
+use crate::leader::replica_service::FollowerSessions;
+use crate::leader::state::IsrProposal;
+use crate::table::{AppliedImage, PartitionTable, followers_of};
+use rookery_base::stalls::Stalls;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
+use rookery_storage::StorageError;
 use std::sync::Arc;
 
 pub(super) struct EventRouter {

@@ -1,14 +1,14 @@
 //! A follower's bounds and errors for consumers. The tests deliver the leader's responses by hand.
 
 use super::*;
-use crate::replica::IsolatedRead;
-use crate::replica::consumer::fetch_session::{ConsumerFetch, FetchNews, FetchSessionCache, INITIAL_EPOCH};
-use crate::replica::testing::*;
-use crate::storage::{MarkerRules, ReadLimit};
+use crate::IsolatedRead;
+use crate::consumer::fetch_session::{ConsumerFetch, FetchNews, FetchSessionCache, INITIAL_EPOCH};
+use crate::testing::*;
 use IsolationLevel::{ReadCommitted, ReadUncommitted};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use rookery_protocol::batch::TransactionMarker;
+use rookery_storage::{MarkerRules, ReadLimit};
 
 /// A plain record, a transactional one, and its abort marker, as a leader stores them.
 fn leader_batches() -> Vec<Bytes> {

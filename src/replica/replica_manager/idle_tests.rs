@@ -1,10 +1,10 @@
 //! Periodic work skips idle replicas, and misses nothing by that.
 
 use super::*;
-use crate::replica::message::FetchPartition;
-use crate::replica::testing::*;
-use crate::storage::MemoryStore;
+use crate::message::FetchPartition;
+use crate::testing::*;
 use rookery_raft::record::MetadataRecord;
+use rookery_storage::MemoryStore;
 
 const BEYOND_LAG_MAX: Duration = Duration::from_secs(11);
 

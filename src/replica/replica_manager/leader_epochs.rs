@@ -2,18 +2,18 @@
 
 use super::ReplicaManager;
 use super::reused_epochs::ComparisonError;
-use crate::peer::{Lane, PeerPool};
-use crate::replica::message::DivergingEpoch;
-use crate::replica::partition::divergence::diverges;
-use crate::storage::PartitionLog;
+use crate::message::DivergingEpoch;
+use crate::partition::divergence::diverges;
 use bytes::Bytes;
+use rookery_peer::{Lane, PeerPool};
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_storage::PartitionLog;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// On [`Lane::Replication`], from `metadata.version` 7.
-pub(crate) const KIND_DIVERGENCE: u16 = 4;
+pub const KIND_DIVERGENCE: u16 = 4;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
@@ -36,7 +36,7 @@ enum Response {
     Refused,
 }
 
-pub(in crate::replica) fn serve(manager: Option<&ReplicaManager>, body: &[u8]) -> Bytes {
+pub(crate) fn serve(manager: Option<&ReplicaManager>, body: &[u8]) -> Bytes {
     let respond = || {
         let request: Request = rmp_serde::from_slice(body).ok()?;
         let partition = manager?.partition(request.id)?;

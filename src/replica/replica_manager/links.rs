@@ -1,16 +1,16 @@
 //! The replicas' part in partial network failures: evidence for `broker::links`, and its reactions.
 
 use super::ReplicaManager;
-use crate::replica::context::ReplicaContext;
-use crate::replica::leader::replica_service::FollowerSessions;
-use crate::replica::table::{PartitionTable, Partitions};
+use crate::context::ReplicaContext;
+use crate::leader::replica_service::FollowerSessions;
+use crate::table::{PartitionTable, Partitions};
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The link monitor's handle to the replicas.
-pub(crate) struct ReplicaLinks {
+pub struct ReplicaLinks {
     context: Arc<ReplicaContext>,
     table: Arc<PartitionTable>,
     sessions: Arc<FollowerSessions>,
@@ -22,7 +22,8 @@ pub(crate) struct ReplicaLinks {
 }
 
 impl ReplicaManager {
-    pub(crate) fn links(&self) -> ReplicaLinks {
+    #[doc(hidden)]
+    pub fn links(&self) -> ReplicaLinks {
         ReplicaLinks {
             context: self.context.clone(),
             table: self.table.clone(),

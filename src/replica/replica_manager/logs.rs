@@ -1,12 +1,12 @@
 //! The open log directory, and how a topic's configs apply to its logs.
 
-use crate::storage::{Durability, LogClass, LogDirectory, PartitionLog, StorageError};
 use arc_swap::ArcSwap;
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::config_def::DURABILITY_OS;
 use rookery_raft::image::topic_configs::TopicConfigs;
+use rookery_storage::{Durability, LogClass, LogDirectory, PartitionLog, StorageError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 

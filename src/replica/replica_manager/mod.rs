@@ -99,9 +99,6 @@ use super::replicas::{LocalReplicas, Replicas};
 use super::table::PartitionTable;
 use super::traffic::TopicTraffic;
 use super::unpackers::Unpackers;
-use crate::peer::PeerPool;
-use crate::stalls::Stalls;
-use crate::storage::{LogDirectory, StorageError};
 use cleaner::{Cleaner, CleanerConfigs, CompactionProblem};
 use delete_records::{RecordDeleter, RecordsDeleted};
 use diverged::DivergedLogs;
@@ -112,12 +109,15 @@ use open_transactions::OpenTransactions;
 use reconcile::Reconciler;
 use repair::{DamageCounts, LogNews, Repair};
 use retention::Retention;
+use rookery_base::stalls::Stalls;
+use rookery_peer::PeerPool;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::topic_configs::TopicConfigs;
+use rookery_storage::{LogDirectory, StorageError};
 use scrub::{Scrub, ScrubConfig, ScrubStatus};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -306,7 +306,8 @@ impl ReplicaManager {
     }
 
     /// The node's stalls.
-    pub(crate) fn stalls(&self) -> &Stalls {
+    #[doc(hidden)]
+    pub fn stalls(&self) -> &Stalls {
         &self.context.stalls
     }
 
@@ -321,18 +322,21 @@ impl ReplicaManager {
     }
 
     /// Where produce requests record how long they waited.
-    pub(crate) fn produce_latency(&self) -> &Arc<LatencyMeter> {
+    #[doc(hidden)]
+    pub fn produce_latency(&self) -> &Arc<LatencyMeter> {
         &self.produce_latency
     }
 
     /// The load since the last call. **Blocks**: it takes the lock of every log.
-    pub(crate) fn take_load(&self, with_leaders: bool) -> BrokerLoad {
+    #[doc(hidden)]
+    pub fn take_load(&self, with_leaders: bool) -> BrokerLoad {
         let load = BrokerLoad::measure(&self.table, self.config.node, with_leaders, self.context.clock.now());
         BrokerLoad { latency: self.produce_latency.take(), ..load }
     }
 
     /// Sets the rate of the balancer's copies. `None` is `balancer.bytes.per.second`.
-    pub(crate) fn set_balancer_rate(&self, bytes_per_second: Option<u64>) {
+    #[doc(hidden)]
+    pub fn set_balancer_rate(&self, bytes_per_second: Option<u64>) {
         self.replicas.set_balancer_rate(bytes_per_second);
     }
 
@@ -342,17 +346,20 @@ impl ReplicaManager {
     }
 
     /// The memory for records on their way to consumers.
-    pub(crate) fn answer_budget(&self) -> &AnswerBudget {
+    #[doc(hidden)]
+    pub fn answer_budget(&self) -> &AnswerBudget {
         &self.context.config.answer_budget
     }
 
     /// The metadata that the replicas have applied.
-    pub(crate) fn image(&self) -> Arc<MetadataImage> {
+    #[doc(hidden)]
+    pub fn image(&self) -> Arc<MetadataImage> {
         self.table.image.load_full()
     }
 
     /// Resolves topic configs with this broker's defaults.
-    pub(crate) fn topic_configs(&self) -> &TopicConfigs {
+    #[doc(hidden)]
+    pub fn topic_configs(&self) -> &TopicConfigs {
         &self.config.topic_configs
     }
 
@@ -367,7 +374,8 @@ impl ReplicaManager {
     }
 
     /// The same at either isolation level. Followers serve only a consumer with a `location`.
-    pub(crate) async fn fetch_isolated(
+    #[doc(hidden)]
+    pub async fn fetch_isolated(
         &self,
         fetch: &FetchContext,
         bounds: FetchBounds,
@@ -388,7 +396,8 @@ impl ReplicaManager {
     }
 
     /// The same at either isolation level.
-    pub(crate) async fn find_offset_isolated(
+    #[doc(hidden)]
+    pub async fn find_offset_isolated(
         &self,
         id: TopicIdPartition,
         current_leader_epoch: LeaderEpoch,
@@ -452,8 +461,9 @@ impl ReplicaManager {
     }
 
     /// Retries what the store refused, without waiting for the maintenance task.
-    #[cfg(test)]
-    pub(crate) fn retry_unfinished(&self) {
+    #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
+    pub fn retry_unfinished(&self) {
         self.reconciler.retry_unfinished();
     }
 
@@ -497,12 +507,14 @@ impl ReplicaManager {
     }
 
     /// Lets [`run`](Self::run) compact logs, with `memory_bytes` for key maps and buffers.
-    pub(crate) fn enable_cleaner(&self, memory_bytes: usize) {
+    #[doc(hidden)]
+    pub fn enable_cleaner(&self, memory_bytes: usize) {
         self.maintenance.cleaner.enable(memory_bytes);
     }
 
     /// The compacted logs that keep records that they should have removed.
-    pub(crate) fn compaction_problems(&self) -> Vec<(TopicIdPartition, CompactionProblem)> {
+    #[doc(hidden)]
+    pub fn compaction_problems(&self) -> Vec<(TopicIdPartition, CompactionProblem)> {
         self.maintenance.cleaner.problems()
     }
 

@@ -1,6 +1,6 @@
 //! Gauges of the open transactions that hold back the partitions that this broker leads.
 
-use crate::replica::table::PartitionTable;
+use crate::table::PartitionTable;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,13 +3,13 @@
 
 use super::consumer_fetch::FetchBounds;
 use super::*;
-use crate::replica::consumer::fetch_session::{ConsumerFetch, FINAL_EPOCH, FetchSessionCache};
-use crate::replica::consumer::read_ahead::KEPT;
-use crate::replica::testing::*;
-use crate::storage::MemoryStore;
+use crate::consumer::fetch_session::{ConsumerFetch, FINAL_EPOCH, FetchSessionCache};
+use crate::consumer::read_ahead::KEPT;
+use crate::testing::*;
 use futures_util::FutureExt;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::compression::DecompressionLimits;
+use rookery_storage::MemoryStore;
 use std::sync::mpsc;
 
 /// Nine batches of one record.

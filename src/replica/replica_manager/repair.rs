@@ -20,7 +20,7 @@
 //! epoch**, know the requester as a replica with that **broker epoch**, and have the batch below
 //! its own high watermark. The requester checks the response under the role lock, in the same
 //! leader epoch, against its own high watermark and its log
-//! ([`PartitionLog::repair`](crate::storage::PartitionLog::repair)). The batch is thus committed on
+//! ([`PartitionLog::repair`](rookery_storage::PartitionLog::repair)). The batch is thus committed on
 //! both sides, so no truncation or leader change can have put different records at its offsets.
 //!
 //! Replicas of a compacted log can hold different versions of a batch. Both messages carry the
@@ -55,17 +55,17 @@
 use super::cleaner::Cleaner;
 use super::reconcile::Reconciler;
 use super::signals::Signals;
-use crate::peer::{Lane, PeerPool};
-use crate::replica::context::ReplicaContext;
-use crate::replica::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE, ReplicaError};
-use crate::replica::message::{BatchRequest, BatchResponse, CompactionStates};
-use crate::replica::partition::{Partition, Role};
-use crate::replica::table::PartitionTable;
-use crate::stalls::{Kind, StallGuard, Work};
-use crate::storage::{self, PeerBatch, RepairError, Repaired, StorageError};
+use crate::context::ReplicaContext;
+use crate::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE, ReplicaError};
+use crate::message::{BatchRequest, BatchResponse, CompactionStates};
+use crate::partition::{Partition, Role};
+use crate::table::PartitionTable;
 use bytes::Bytes;
+use rookery_base::stalls::{Kind, StallGuard, Work};
+use rookery_peer::{Lane, PeerPool};
 use rookery_raft::ids::{DirectoryId, LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_raft::image::PartitionRegistration;
+use rookery_storage::{self as storage, PeerBatch, RepairError, Repaired, StorageError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,16 +2,16 @@
 
 use super::repair::Waiting;
 use super::*;
-use crate::replica::consumer::fetch_session::ConsumerFetch;
-use crate::replica::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR};
-use crate::replica::message::{BatchRequest, DivergingEpoch, FetchPartition};
-use crate::replica::partition::{FollowerState, Role};
-use crate::replica::replica_manager::repair::{DamageCounts, LogNews};
-use crate::replica::testing::*;
-use crate::storage::{LocalPartitionId, LogClass, LogStore, MemoryStore, ReadLimit};
+use crate::consumer::fetch_session::ConsumerFetch;
+use crate::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR};
+use crate::message::{BatchRequest, DivergingEpoch, FetchPartition};
+use crate::partition::{FollowerState, Role};
+use crate::replica_manager::repair::{DamageCounts, LogNews};
+use crate::testing::*;
 use bytes::Bytes;
 use rookery_raft::ids::DirectoryId;
 use rookery_raft::record::{MetadataRecord, PartitionChange};
+use rookery_storage::{LocalPartitionId, LogClass, LogStore, MemoryStore, ReadLimit};
 
 const EPOCHS: [i64; 2] = [5, 6];
 /// Any byte behind the header.
@@ -144,7 +144,7 @@ async fn what_a_scrub_finds_on_a_follower_is_mended_from_its_leader() {
     pair.wire.cut(ME);
     pair.follower.mend().await;
     assert_eq!(pair.follower.manager.damage().batches, 1, "nobody answers");
-    let lane = crate::replica::ReplicaLane::default();
+    let lane = crate::ReplicaLane::default();
     lane.open(pair.leader.manager.clone());
     pair.wire.join(ME, lane);
     pair.follower.mend().await;

@@ -4,12 +4,12 @@
 //! start offset. Both settings are suspended during a quorum recovery, whose configs may be old.
 
 use super::logs::{Logs, has_retention};
-use crate::replica::context::ReplicaContext;
-use crate::replica::partition::Role;
-use crate::replica::table::PartitionTable;
-use crate::replica::traffic::TopicTraffic;
-use crate::stalls::{Kind, StallGuard, Work};
+use crate::context::ReplicaContext;
+use crate::partition::Role;
+use crate::table::PartitionTable;
+use crate::traffic::TopicTraffic;
 use parking_lot::Mutex;
+use rookery_base::stalls::{Kind, StallGuard, Work};
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::broker_configs::BrokerConfigs;

@@ -13,14 +13,14 @@
 //! - A batch that is damaged, or that the leader has deleted, is taken to be equal.
 
 use super::repair::Repair;
-use crate::replica::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE, ReplicaError};
-use crate::replica::message::DivergingEpoch;
-use crate::replica::partition::Partition;
-use crate::replica::partition::hold::REMOVAL_DEFERRED;
-use crate::storage::{self, CompactionState, ReadLimit, StorageError, TailCopyError};
+use crate::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE, ReplicaError};
+use crate::message::DivergingEpoch;
+use crate::partition::Partition;
+use crate::partition::hold::REMOVAL_DEFERRED;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
+use rookery_storage::{self as storage, CompactionState, ReadLimit, StorageError, TailCopyError};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 

@@ -8,7 +8,7 @@
 //!
 //! It reads at most `log.scrub.io.max.bytes.per.second`, and pauses while commits are slow or the
 //! disk is short of space. It only records damage
-//! ([`PartitionLog::scrub`](crate::storage::PartitionLog::scrub)); [`super::repair`] acts on it. It
+//! ([`PartitionLog::scrub`](rookery_storage::PartitionLog::scrub)); [`super::repair`] acts on it. It
 //! saves its position periodically, so that a pass completes even on a node that restarts often.
 //! That file is only a hint: without it, the pass starts over.
 //!
@@ -16,11 +16,11 @@
 //! paused, and the result of the last complete pass.
 
 use super::logs::Logs;
-use crate::replica::context::ReplicaContext;
-use crate::storage::{self, Scrubbed};
+use crate::context::ReplicaContext;
 use parking_lot::Mutex;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{TopicId, TopicIdPartition};
+use rookery_storage::{self as storage, Scrubbed};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

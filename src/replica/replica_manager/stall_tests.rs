@@ -1,16 +1,16 @@
 //! Work on replicas that keeps failing is reported with its cause, until it succeeds.
 
 use super::*;
-use crate::peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, ProbeOutcome};
-use crate::replica::KIND_FETCH;
-use crate::replica::error::CORRUPT_MESSAGE;
-use crate::replica::leader::catch_up_watch::CatchUpWatch;
-use crate::replica::message::{FetchPartition, FetchedPartition, ReplicaFetchResponse};
-use crate::replica::testing::*;
-use crate::stalls::SHOWN_AFTER;
+use crate::KIND_FETCH;
+use crate::error::CORRUPT_MESSAGE;
+use crate::leader::catch_up_watch::CatchUpWatch;
+use crate::message::{FetchPartition, FetchedPartition, ReplicaFetchResponse};
+use crate::testing::*;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_base::stalls::SHOWN_AFTER;
+use rookery_peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, ProbeOutcome};
 use rookery_raft::controller::{AlterPartitionRequest, ControllerError};
 use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLED_REPLICAS};
 use rookery_raft::record::{ConfigResource, MetadataRecord};
@@ -205,7 +205,7 @@ async fn failing_retention_and_log_deletion_are_reported_until_the_store_accepts
 
 #[tokio::test(start_paused = true)]
 async fn failing_space_reclamation_is_reported_until_a_pass_succeeds() {
-    use crate::storage::{LogStore, StorageError};
+    use rookery_storage::{LogStore, StorageError};
     let store = store();
     let manager = start_with_clock(&store, Arc::new(TestClock::default()));
     let retry = async || manager.maintenance.retention.reclaim();

@@ -1,8 +1,8 @@
 //! Takes all replicas offline when the store fails, and reports the failure to the store's owner.
 
 use super::signals::Signals;
-use crate::replica::table::PartitionTable;
-use crate::storage::StorageError;
+use crate::table::PartitionTable;
+use rookery_storage::StorageError;
 use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 

@@ -1,15 +1,15 @@
 use super::*;
-use crate::replica::leader::replica_service::Collected;
-use crate::replica::message::{FetchPartition, ReplicaFetchRequest, SessionTurn};
-use crate::replica::partition::leader_ops::{AckWait, AppendRequest, RequiredAcks};
-use crate::replica::partition::{FollowerState, Role};
-use crate::replica::testing::*;
-use crate::storage::memory_store::Fault;
-use crate::storage::{AppendOrigin, LogClass, LogStore};
+use crate::leader::replica_service::Collected;
+use crate::message::{FetchPartition, ReplicaFetchRequest, SessionTurn};
+use crate::partition::leader_ops::{AckWait, AppendRequest, RequiredAcks};
+use crate::partition::{FollowerState, Role};
+use crate::testing::*;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_raft::ids::{DirectoryId, TopicId};
 use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLED_REPLICAS};
 use rookery_raft::record::{ConfigResource, MetadataRecord, PartitionChange};
+use rookery_storage::memory_store::Fault;
+use rookery_storage::{AppendOrigin, LogClass, LogStore};
 
 const THIRD_TOPIC: TopicId = TopicId(uuid::Uuid::from_u128(9));
 

@@ -1,16 +1,14 @@
 //! Markers, `read_committed` and the gauges on a broker's replicas.
 
 use super::*;
-use crate::replica::consumer::fetch_session::{
-    ConsumerFetch, FINAL_EPOCH, FetchNews, FetchSessionCache, INITIAL_EPOCH,
-};
-use crate::replica::testing::*;
-use crate::replica::{AppendOutcome, IsolatedRead};
-use crate::storage::{MarkerRules, MemoryStore};
+use crate::consumer::fetch_session::{ConsumerFetch, FINAL_EPOCH, FetchNews, FetchSessionCache, INITIAL_EPOCH};
+use crate::testing::*;
+use crate::{AppendOutcome, IsolatedRead};
 use IsolationLevel::{ReadCommitted, ReadUncommitted};
 use futures_util::FutureExt;
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
 use rookery_protocol::compression::DecompressionLimits;
+use rookery_storage::{MarkerRules, MemoryStore};
 
 /// The only replica of `t`. It caches no batches, so reads go to the store.
 struct Leader {

@@ -1,9 +1,9 @@
 //! The metadata log. Each decision of the production controller becomes its next entry.
 
 use super::world::PARTITION;
-use crate::replica::leader::isr_task::{Consequence, consequence};
-use crate::replica::leader::state::{BrokerView, IsrProposal, PartitionState};
-use crate::replica::replica_manager::reconcile::{broker_views, partition_state};
+use crate::leader::isr_task::{Consequence, consequence};
+use crate::leader::state::{BrokerView, IsrProposal, PartitionState};
+use crate::replica_manager::reconcile::{broker_views, partition_state};
 use rookery_raft::controller::{
     AlterPartitionReassignmentsRequest, AlterPartitionRequest, BrokerHeartbeatRequest, Controller as Decider,
     ControllerConfig, ControllerError, ControllerRequest, ControllerResponse, DiskSpace, ElectLeadersRequest,

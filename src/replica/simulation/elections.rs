@@ -3,11 +3,11 @@
 use super::controller::Controller;
 use super::races::Leader;
 use super::world::Lone;
-use crate::replica::ReplicaError;
-use crate::replica::partition::Applied;
-use crate::simulation::batches::batch;
-use crate::storage::AppendError;
+use crate::ReplicaError;
+use crate::partition::Applied;
+use crate::testing::batches::batch;
 use rookery_raft::ids::{LeaderEpoch, NodeId, PartitionEpoch};
+use rookery_storage::AppendError;
 use std::time::Duration;
 
 /// A replica outside the ISR knows that a record is committed, but has not synced it. If consumers

@@ -1,11 +1,11 @@
 //! Writes and reads the batches of the compacted workload.
 
-use crate::simulation::invariants::{KeyedEntry, KeyedLog};
-use crate::storage::{PartitionLog, ReadLimit};
 use bytes::Bytes;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder, TransactionMarker};
+use rookery_storage::{PartitionLog, ReadLimit};
+use rookery_testing::invariants::{KeyedEntry, KeyedLog};
 use std::collections::BTreeSet;
 
 const KEYS: u8 = 24;

@@ -2,12 +2,12 @@
 
 use super::controller::Controller;
 use super::world::Lone;
-use crate::replica::ReplicaError;
-use crate::replica::message::DivergingEpoch;
-use crate::simulation::batches::batch;
-use crate::storage::StorageError;
+use crate::ReplicaError;
+use crate::message::DivergingEpoch;
+use crate::testing::batches::batch;
 use bytes::Bytes;
 use rookery_raft::ids::{LeaderEpoch, NodeId, PartitionEpoch};
+use rookery_storage::StorageError;
 
 fn record(offset: i64, epoch: LeaderEpoch) -> Bytes {
     let mut record = batch(7, offset as i32, offset as u64).to_vec();

@@ -23,8 +23,8 @@ mod races;
 mod trimmed;
 mod world;
 
-use crate::simulation::invariants::Violation;
-use crate::simulation::{every_seed, seeds};
+use rookery_testing::invariants::Violation;
+use rookery_testing::{every_seed, seeds};
 use world::World;
 pub(super) use world::{compacted, rollback};
 

@@ -4,15 +4,16 @@
 //! are in flight elsewhere, and is retried only when it is the oldest unacknowledged one.
 
 use super::world::World;
-use crate::replica::ReplicaError;
-use crate::replica::partition::leader_ops::AckWait;
-use crate::replica::partition::purgatory::DelayedProduce;
-use crate::simulation::batches::batch;
-use crate::simulation::invariants::{Violation, in_order, no_gap};
-use crate::simulation::{every_seed, seeds};
-use crate::storage::AppendError;
+use crate::ReplicaError;
+use crate::partition::leader_ops::AckWait;
+use crate::partition::purgatory::DelayedProduce;
+use crate::testing::batches::batch;
+use crate::testing::no_gap;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rookery_storage::AppendError;
+use rookery_testing::invariants::{Violation, in_order};
+use rookery_testing::{every_seed, seeds};
 
 /// Batches per producer: the most that it can have in flight to two brokers.
 const BATCHES: i32 = 10;

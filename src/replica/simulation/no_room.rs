@@ -1,7 +1,7 @@
 //! One leader, and a follower whose disk is full.
 
 use super::races::Leader;
-use crate::replica::leader::replica_service::Collected;
+use crate::leader::replica_service::Collected;
 
 /// Fetches for a log of `log_start..end`. Returns the number of batches and the leader's log start.
 fn fetch(leader: &mut Leader, (log_start, end): (i64, i64), max_bytes: u32) -> Vec<(usize, i64)> {

@@ -5,8 +5,8 @@
 
 use super::controller::{Controller, MIN_INSYNC};
 use super::world::{Lone, PARTITION};
-use crate::replica::message::{FetchPartition, ReplicaFetchRequest, ReplicaProgress, SessionTurn};
-use crate::simulation::batches::batch;
+use crate::message::{FetchPartition, ReplicaFetchRequest, ReplicaProgress, SessionTurn};
+use crate::testing::batches::batch;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId};
 use std::sync::Barrier;
 use std::thread;

@@ -2,14 +2,14 @@
 
 use super::controller::Controller;
 use super::world::{Lone, PARTITION};
-use crate::replica::follower::fetcher::{FetchEvent, Fetcher, FetcherConfig};
-use crate::replica::leader::replica_service::Collected;
-use crate::replica::leader::state::{BrokerView, PartitionState};
-use crate::replica::partition::Applied;
-use crate::storage::ReadLimit;
+use crate::follower::fetcher::{FetchEvent, Fetcher, FetcherConfig};
+use crate::leader::replica_service::Collected;
+use crate::leader::state::{BrokerView, PartitionState};
+use crate::partition::Applied;
 use bytes::Bytes;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, PartitionEpoch};
+use rookery_storage::ReadLimit;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

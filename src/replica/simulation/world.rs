@@ -4,32 +4,33 @@ pub(crate) mod compacted;
 pub(crate) mod rollback;
 
 use super::controller::{Controller, MIN_INSYNC, directory};
-use crate::replica::AppendOutcome;
-use crate::replica::error::ReplicaError;
-use crate::replica::follower::fetcher::{FetchEvent, Fetcher, FetcherConfig};
-use crate::replica::leader::replica_service::{Collected, ReplicaService, Replicas, SessionSlot};
-use crate::replica::leader::state::IsrProposal;
-use crate::replica::message::{CompactionStates, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
-use crate::replica::partition::hold::REMOVAL_DEFERRED;
-use crate::replica::partition::leader_ops::{AckWait, AppendRequest, RequiredAcks};
-use crate::replica::partition::purgatory::DelayedProduce;
-use crate::replica::partition::{Applied, Clock, Partition, PartitionEvents, ReplicaConfig, ReplicaContext, Role};
-use crate::simulation::batches::{batch, read};
-use crate::simulation::invariants::{
-    PartitionInvariants, Record, Violation, candidate, fenced_isr, logs_match, no_duplicate, no_gap, present_life,
-    stuck, unfenced,
-};
-use crate::storage::memory_store::Fault;
-use crate::storage::{
-    AppendOrigin, CompactionState, LogClass, LogConfig, LogDirectory, LogStore, MemoryStore, StorageError, TailCopy,
-    TimestampType,
-};
+use crate::AppendOutcome;
+use crate::error::ReplicaError;
+use crate::follower::fetcher::{FetchEvent, Fetcher, FetcherConfig};
+use crate::leader::replica_service::{Collected, ReplicaService, Replicas, SessionSlot};
+use crate::leader::state::IsrProposal;
+use crate::message::{CompactionStates, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
+use crate::partition::hold::REMOVAL_DEFERRED;
+use crate::partition::leader_ops::{AckWait, AppendRequest, RequiredAcks};
+use crate::partition::purgatory::DelayedProduce;
+use crate::partition::{Applied, Clock, Partition, PartitionEvents, ReplicaConfig, ReplicaContext, Role};
+use crate::testing::batches::{batch, read};
+use crate::testing::no_gap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::record::DirectoryState;
+use rookery_storage::memory_store::Fault;
+use rookery_storage::{
+    AppendOrigin, CompactionState, LogClass, LogConfig, LogDirectory, LogStore, MemoryStore, StorageError, TailCopy,
+    TimestampType,
+};
+use rookery_testing::invariants::{
+    PartitionInvariants, Record, Violation, candidate, fenced_isr, logs_match, no_duplicate, present_life, stuck,
+    unfenced,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,14 +1,14 @@
 //! Record batches for simulations: one record whose value is a number.
 
-use super::invariants::Record;
-use crate::storage::{PartitionLog, ReadLimit, StorageError};
 use bytes::{BufMut, Bytes, BytesMut};
+use rookery_storage::{PartitionLog, ReadLimit, StorageError};
+use rookery_testing::invariants::Record;
 
 const HEADER: usize = 61;
 const CRC_FROM: usize = 21;
 
 /// A batch of one record from an idempotent producer; the value lies where a real record would.
-pub(crate) fn batch(producer_id: i64, sequence: i32, value: u64) -> Bytes {
+pub fn batch(producer_id: i64, sequence: i32, value: u64) -> Bytes {
     let mut out = BytesMut::with_capacity(HEADER + 16);
     out.put_i64(0);
     out.put_i32((HEADER + 8 - 12) as i32);
@@ -30,7 +30,7 @@ pub(crate) fn batch(producer_id: i64, sequence: i32, value: u64) -> Bytes {
 }
 
 /// What a stored batch holds.
-pub(super) fn parse(batch: &Bytes) -> Record {
+pub fn parse(batch: &Bytes) -> Record {
     let offset = i64::from_be_bytes(batch[0..8].try_into().expect("a header"));
     let epoch = i32::from_be_bytes(batch[12..16].try_into().expect("a header"));
     let value = u64::from_be_bytes(batch[HEADER..HEADER + 8].try_into().expect("a value"));
@@ -38,7 +38,7 @@ pub(super) fn parse(batch: &Bytes) -> Record {
 }
 
 /// The records of a log in this range that can be read.
-pub(crate) fn read(log: &PartitionLog, from: i64, to: i64) -> Vec<Record> {
+pub fn read(log: &PartitionLog, from: i64, to: i64) -> Vec<Record> {
     let mut records = Vec::new();
     let mut at = from.max(log.offsets().log_start);
     while at < to {

@@ -1,4 +1,10 @@
 //! Test support: a broker's replicas on an in-memory store. The test drives metadata and time.
+#![allow(clippy::unwrap_used, clippy::new_without_default, reason = "only tests call it")]
+
+pub mod batches;
+mod no_gap;
+
+pub use no_gap::no_gap;
 
 use super::error::ReplicaError;
 use super::follower::fetcher::FetcherConfig;
@@ -9,15 +15,13 @@ use super::replica_lane::ReplicaLane;
 use super::replica_manager::repair::KIND_BATCH;
 use super::replica_manager::scrub::ScrubConfig;
 use super::replica_manager::{ReplicaManager, ReplicaManagerConfig};
-use crate::peer::{
-    AddressBook, Carrier, Lane, LocalIdentity, PeerConfig, PeerError, PeerEvents, PeerIdentity, PeerPool, PeerService,
-    ProbeOutcome,
-};
-use crate::storage::tail_cache::TailCache;
-use crate::storage::{AppendOrigin, CleanerPolicy, LogConfig, LogDirectory, MemoryStore, TimestampType};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_peer::{
+    AddressBook, Carrier, Lane, LocalIdentity, PeerConfig, PeerError, PeerEvents, PeerIdentity, PeerPool, PeerService,
+    ProbeOutcome,
+};
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::ids::{
@@ -31,21 +35,23 @@ use rookery_raft::record::{
     Address, Formation, Listener, MetadataRecord, PartitionChange, PartitionRegistration, RegisterBroker,
     SecurityProtocol,
 };
+use rookery_storage::tail_cache::TailCache;
+use rookery_storage::{AppendOrigin, CleanerPolicy, LogConfig, LogDirectory, MemoryStore, TimestampType};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use uuid::Uuid;
 
-pub(crate) const ME: NodeId = NodeId(1);
-pub(crate) const OTHER: NodeId = NodeId(2);
-pub(crate) const TOPIC: TopicId = TopicId(Uuid::from_u128(7));
-pub(crate) const OTHER_TOPIC: TopicId = TopicId(Uuid::from_u128(8));
-pub(crate) const P: TopicIdPartition = TopicIdPartition { topic_id: TOPIC, partition: 0 };
-pub(crate) const Q: TopicIdPartition = TopicIdPartition { topic_id: OTHER_TOPIC, partition: 0 };
+pub const ME: NodeId = NodeId(1);
+pub const OTHER: NodeId = NodeId(2);
+pub const TOPIC: TopicId = TopicId(Uuid::from_u128(7));
+pub const OTHER_TOPIC: TopicId = TopicId(Uuid::from_u128(8));
+pub const P: TopicIdPartition = TopicIdPartition { topic_id: TOPIC, partition: 0 };
+pub const Q: TopicIdPartition = TopicIdPartition { topic_id: OTHER_TOPIC, partition: 0 };
 
 /// Cleans every committed record at once, and expires tombstones soon.
-pub(crate) const EAGER_POLICY: CleanerPolicy = CleanerPolicy {
+pub const EAGER_POLICY: CleanerPolicy = CleanerPolicy {
     min_dirty_ratio: 0.0,
     min_lag_ms: 0,
     max_lag_ms: i64::MAX,
@@ -57,16 +63,16 @@ pub(crate) const EAGER_POLICY: CleanerPolicy = CleanerPolicy {
 };
 
 /// The first partition of a topic, as a consumer names it.
-pub(crate) fn named(name: &str) -> NamedPartition {
+pub fn named(name: &str) -> NamedPartition {
     NamedPartition { topic: NamedTopic::Name(name.into()), partition: 0 }
 }
 
 /// A clock that only the test advances.
 #[derive(Default)]
-pub(crate) struct TestClock(AtomicU64);
+pub struct TestClock(AtomicU64);
 
 impl TestClock {
-    pub(crate) fn advance(&self, by: Duration) {
+    pub fn advance(&self, by: Duration) {
         self.0.fetch_add(by.as_millis() as u64, Ordering::Relaxed);
     }
 }
@@ -80,31 +86,31 @@ impl Clock for TestClock {
     }
 }
 
-pub(crate) fn store() -> Arc<MemoryStore> {
+pub fn store() -> Arc<MemoryStore> {
     MemoryStore::new(DirectoryId::NONE, ClusterId::NONE, Arc::new(|| Duration::ZERO))
 }
 
-pub(crate) fn open(store: &Arc<MemoryStore>) -> LogDirectory {
+pub fn open(store: &Arc<MemoryStore>) -> LogDirectory {
     LogDirectory::open(store.clone(), LogConfig::default(), 0).expect("the store opens")
 }
 
 /// Starts a broker on the contents of `store`.
-pub(crate) fn start(store: &Arc<MemoryStore>) -> Arc<ReplicaManager> {
+pub fn start(store: &Arc<MemoryStore>) -> Arc<ReplicaManager> {
     start_with_clock(store, Arc::new(TestClock::default()))
 }
 
 /// Like [`start`], with the given clock.
-pub(crate) fn start_with_clock(store: &Arc<MemoryStore>, clock: Arc<impl Clock + 'static>) -> Arc<ReplicaManager> {
+pub fn start_with_clock(store: &Arc<MemoryStore>, clock: Arc<impl Clock + 'static>) -> Arc<ReplicaManager> {
     let pool =
         PeerPool::new(identity(ME), AddressBook::new(), PeerConfig::default(), PeerEvents::new(), Arc::new(|| 0.5));
     start_as(ME, open(store), clock, pool)
 }
 
-pub(crate) fn identity(node_id: NodeId) -> LocalIdentity {
+pub fn identity(node_id: NodeId) -> LocalIdentity {
     LocalIdentity::new(peer(node_id))
 }
 
-pub(crate) fn peer(node_id: NodeId) -> PeerIdentity {
+pub fn peer(node_id: NodeId) -> PeerIdentity {
     PeerIdentity {
         cluster_id: None,
         node_id,
@@ -116,7 +122,7 @@ pub(crate) fn peer(node_id: NodeId) -> PeerIdentity {
 
 /// A network between brokers that carries only batch requests.
 #[derive(Clone, Default)]
-pub(crate) struct Wire(Arc<Mutex<BTreeMap<NodeId, ReplicaLane>>>);
+pub struct Wire(Arc<Mutex<BTreeMap<NodeId, ReplicaLane>>>);
 
 struct End(NodeId, Wire);
 
@@ -138,7 +144,7 @@ impl Carrier for End {
 
 impl Wire {
     /// Starts a broker on this network, with a minimal tail cache.
-    pub(crate) fn start(&self, node: NodeId, store: &Arc<MemoryStore>, clock: Arc<TestClock>) -> Arc<ReplicaManager> {
+    pub fn start(&self, node: NodeId, store: &Arc<MemoryStore>, clock: Arc<TestClock>) -> Arc<ReplicaManager> {
         let carrier = Arc::new(End(node, self.clone()));
         let pool = PeerPool::carried_by(identity(node), AddressBook::new(), PeerEvents::new(), carrier);
         let config = LogConfig { tail_cache: Arc::new(TailCache::new(0)), ..LogConfig::default() };
@@ -151,17 +157,17 @@ impl Wire {
     }
 
     /// Makes `node` reachable.
-    pub(crate) fn join(&self, node: NodeId, lane: ReplicaLane) {
+    pub fn join(&self, node: NodeId, lane: ReplicaLane) {
         self.0.lock().insert(node, lane);
     }
 
     /// Makes `node` unreachable.
-    pub(crate) fn cut(&self, node: NodeId) {
+    pub fn cut(&self, node: NodeId) {
         self.0.lock().remove(&node);
     }
 }
 
-pub(crate) fn start_as(node: NodeId, logs: LogDirectory, clock: Arc<dyn Clock>, pool: PeerPool) -> Arc<ReplicaManager> {
+pub fn start_as(node: NodeId, logs: LogDirectory, clock: Arc<dyn Clock>, pool: PeerPool) -> Arc<ReplicaManager> {
     let config = ReplicaManagerConfig {
         node,
         replica: ReplicaConfig::default(),
@@ -175,10 +181,10 @@ pub(crate) fn start_as(node: NodeId, logs: LogDirectory, clock: Arc<dyn Clock>, 
 }
 
 /// The metadata log, as the image of all its entries.
-pub(crate) struct Log(pub(crate) Arc<MetadataImage>);
+pub struct Log(pub Arc<MetadataImage>);
 
 impl Log {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         let mut log = Log(MetadataImage::empty());
         log.entry(&[MetadataRecord::Formation(Formation {
             cluster_id: ClusterId(Uuid::from_u128(3)),
@@ -187,7 +193,7 @@ impl Log {
         log
     }
 
-    pub(crate) fn entry(&mut self, records: &[MetadataRecord]) -> MetadataDelta {
+    pub fn entry(&mut self, records: &[MetadataRecord]) -> MetadataDelta {
         let mut delta = MetadataDelta::new(self.0.clone());
         let index = MetadataOffset(self.0.offset.0 + 1);
         for record in records {
@@ -198,20 +204,20 @@ impl Log {
     }
 
     /// Appends one entry and publishes it to `manager`.
-    pub(crate) fn tell(&mut self, manager: &ReplicaManager, records: &[MetadataRecord]) {
+    pub fn tell(&mut self, manager: &ReplicaManager, records: &[MetadataRecord]) {
         let delta = self.entry(records);
         manager.on_metadata_update(&delta, &self.0);
     }
 
     /// Registers the broker under `epoch`, both in the metadata and in `manager`.
-    pub(crate) fn register(&mut self, manager: &ReplicaManager, epoch: i64) {
+    pub fn register(&mut self, manager: &ReplicaManager, epoch: i64) {
         manager.registered(BrokerEpoch(epoch));
         manager.heartbeat_answered(Duration::ZERO);
         self.tell(manager, &[registration(ME, epoch)]);
     }
 }
 
-pub(crate) fn registration(id: NodeId, epoch: i64) -> MetadataRecord {
+pub fn registration(id: NodeId, epoch: i64) -> MetadataRecord {
     MetadataRecord::RegisterBroker(RegisterBroker {
         id,
         epoch: BrokerEpoch(epoch),
@@ -257,27 +263,27 @@ fn one_partition(name: &str, id: TopicId, registration: PartitionRegistration) -
 }
 
 /// A topic of one partition, on this broker and another.
-pub(crate) fn topic(name: &str, id: TopicId, leader: NodeId) -> Vec<MetadataRecord> {
+pub fn topic(name: &str, id: TopicId, leader: NodeId) -> Vec<MetadataRecord> {
     one_partition(name, id, partition(&[ME, OTHER], &[ME, OTHER], leader))
 }
 
 /// A topic of one partition whose only replica is on this broker.
-pub(crate) fn alone(name: &str, id: TopicId) -> Vec<MetadataRecord> {
+pub fn alone(name: &str, id: TopicId) -> Vec<MetadataRecord> {
     one_partition(name, id, partition(&[ME], &[ME], ME))
 }
 
 /// A topic of one partition with two replicas, of which only this broker's is in sync.
-pub(crate) fn alone_of_two(name: &str, id: TopicId) -> Vec<MetadataRecord> {
+pub fn alone_of_two(name: &str, id: TopicId) -> Vec<MetadataRecord> {
     one_partition(name, id, partition(&[ME, OTHER], &[ME], ME))
 }
 
 /// A change of partition 0 of `TOPIC` to leader epoch and partition epoch `n`.
-pub(crate) fn change(n: i32) -> PartitionChange {
+pub fn change(n: i32) -> PartitionChange {
     PartitionChange { leader_epoch: Some(LeaderEpoch(n)), ..PartitionChange::new(TOPIC, 0, PartitionEpoch(n)) }
 }
 
 /// Records with these timestamps.
-pub(crate) fn batch(timestamps: &[i64]) -> Bytes {
+pub fn batch(timestamps: &[i64]) -> Bytes {
     let mut batch = RecordBatchBuilder::new();
     for timestamp in timestamps {
         batch.push(*timestamp, None, Some(b"v"), &[]);
@@ -286,18 +292,18 @@ pub(crate) fn batch(timestamps: &[i64]) -> Bytes {
 }
 
 /// One record of a transaction.
-pub(crate) fn transactional_batch(producer_id: i64, epoch: i16, sequence: i32) -> Bytes {
+pub fn transactional_batch(producer_id: i64, epoch: i16, sequence: i32) -> Bytes {
     let mut batch = RecordBatchBuilder::new().producer(producer_id, epoch, sequence).transactional(true);
     batch.push(1000, None, Some(b"v"), &[]);
     batch.build().expect("a batch").into_bytes()
 }
 
-pub(crate) fn change_of(n: i32, leader: NodeId) -> MetadataRecord {
+pub fn change_of(n: i32, leader: NodeId) -> MetadataRecord {
     MetadataRecord::PartitionChange(PartitionChange { leader: Some(leader), ..change(n) })
 }
 
 /// An append that waits for this broker's disk.
-pub(crate) fn acks_of_leader(leader_epoch: LeaderEpoch) -> AppendRequest {
+pub fn acks_of_leader(leader_epoch: LeaderEpoch) -> AppendRequest {
     AppendRequest {
         acks: RequiredAcks::Leader,
         timestamp_type: TimestampType::CreateTime,
@@ -306,13 +312,13 @@ pub(crate) fn acks_of_leader(leader_epoch: LeaderEpoch) -> AppendRequest {
     }
 }
 
-pub(crate) fn append(manager: &ReplicaManager, id: TopicIdPartition, epoch: i32) -> Result<i64, ReplicaError> {
+pub fn append(manager: &ReplicaManager, id: TopicIdPartition, epoch: i32) -> Result<i64, ReplicaError> {
     let how = acks_of_leader(LeaderEpoch(epoch));
     let partition = manager.partition(id).ok_or(ReplicaError::NotLeaderOrFollower)?;
     Ok(partition.append_as_leader(batch(&[1000]), how)?.info.first_offset)
 }
 
-pub(crate) fn on_disk(store: &Arc<MemoryStore>) -> Vec<TopicIdPartition> {
+pub fn on_disk(store: &Arc<MemoryStore>) -> Vec<TopicIdPartition> {
     store.commit();
     open(store).logs().iter().map(|log| log.topic_id_partition()).collect()
 }

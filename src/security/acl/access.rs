@@ -5,10 +5,10 @@
 
 use super::Authorizer;
 use super::policy::{Action, bit};
-use crate::memory::Held;
-use crate::principal::Principal;
-use crate::security::audit::Actor;
+use crate::audit::Actor;
 use parking_lot::Mutex;
+use rookery_base::memory::Held;
+use rookery_base::principal::Principal;
 use rookery_raft::image::{AclsImage, AclsRevision};
 use rookery_raft::record::{AclOperation, ResourceType};
 use std::collections::HashMap;
@@ -23,7 +23,7 @@ const ENTRY_BYTES: usize = 128;
 const NAME_CHARS_MAX: usize = 256;
 
 /// The access of one principal from one address, usually for the life of a connection.
-pub(crate) struct Access {
+pub struct Access {
     authorizer: Arc<Authorizer>,
     principal: Principal,
     address: IpAddr,

@@ -15,14 +15,14 @@
 use super::denials::Denials;
 use super::policy::Policy;
 use super::{Authorizer, cache_memory};
-use crate::security::audit::Audit;
+use crate::audit::Audit;
 use parking_lot::Mutex;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{AuthorizerSettings, ResourceType};
 use std::sync::Arc;
 
-pub(crate) struct ClusterAuthorizer {
+pub struct ClusterAuthorizer {
     node: NodeId,
     own: Option<Arc<Authorizer>>,
     denials: Arc<Denials>,

@@ -1,7 +1,7 @@
 //! Counts a node's denials, and logs them at a bounded rate.
 
-use crate::text::escape;
 use parking_lot::Mutex;
+use rookery_base::text::escape;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -26,16 +26,16 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use access::Access;
-pub(crate) use cluster::ClusterAuthorizer;
-pub(crate) use policy::{Action, Decision, parse_host};
+pub use access::Access;
+pub use cluster::ClusterAuthorizer;
+pub use policy::{Action, Decision, parse_host};
 
 use super::audit::Audit;
-use crate::config::{ConfigError, Settings};
-use crate::memory::Pool;
-use crate::principal::Principal;
 use denials::Denials;
 use policy::Policy;
+use rookery_base::config::{ConfigError, Settings};
+use rookery_base::memory::Pool;
+use rookery_base::principal::Principal;
 use rookery_raft::image::AclsImage;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ fn cache_memory() -> Pool {
 }
 
 /// The authorizer of one node.
-pub(crate) struct Authorizer {
+pub struct Authorizer {
     policy: Policy,
     is_enforcing: bool,
     denials: Arc<Denials>,

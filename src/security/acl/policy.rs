@@ -1,8 +1,8 @@
 //! Kafka's rules for ACLs: a super user passes, then any Deny wins, then any Allow.
 
-use crate::config::{ConfigError, Settings};
-use crate::principal::Principal;
 use ipnet::{IpNet, Ipv4Net};
+use rookery_base::config::{ConfigError, Settings};
+use rookery_base::principal::Principal;
 use rookery_raft::controller::security_control::CLUSTER_RESOURCE_NAME;
 use rookery_raft::image::AclsImage;
 use rookery_raft::record::{
@@ -16,7 +16,7 @@ const EVERY_USER: &str = "User:*";
 
 /// An operation on a resource.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Action<'a> {
+pub struct Action<'a> {
     pub operation: AclOperation,
     pub resource_type: ResourceType,
     pub name: &'a str,
@@ -51,7 +51,7 @@ impl<'a> Action<'a> {
 
 /// Whether an action is allowed, and why. It displays as a sentence, which is not escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Decision {
+pub enum Decision {
     SuperUser,
     Allowed(Arc<AccessControlEntry>),
     Denied(Arc<AccessControlEntry>),
@@ -208,7 +208,7 @@ fn host_matches(host: &str, address: IpAddr) -> bool {
 }
 
 /// Parses an address or a CIDR range (KIP-1276). IPv4-mapped IPv6 addresses become IPv4.
-pub(crate) fn parse_host(host: &str) -> Option<IpNet> {
+pub fn parse_host(host: &str) -> Option<IpNet> {
     let range = host.parse::<IpNet>().ok().or_else(|| host.parse::<IpAddr>().ok().map(IpNet::from))?;
     match (range.addr().to_canonical(), range.prefix_len().checked_sub(96)) {
         (IpAddr::V4(address), Some(length)) => Ipv4Net::new(address, length).ok().map(IpNet::V4),

@@ -1,8 +1,8 @@
 //! Authorizers and ACLs for tests.
 
 use super::{Access, Authorizer};
-use crate::config::Settings;
-use crate::principal::Principal;
+use rookery_base::config::Settings;
+use rookery_base::principal::Principal;
 use rookery_raft::image::AclsImage;
 use rookery_raft::record::{AccessControlEntry, AclOperation, AclPermission, PatternType, ResourceType};
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use super::entry::{self, AuditEntry, AuditEvent, AuditOutcome, FileHeader, Link, UNVERIFIED_HISTORY};
 use super::files::{self, ReverseLines};
-use crate::security::secret::ClusterSecret;
+use crate::secret::ClusterSecret;
 use rookery_raft::controller::security_control::AuditAnchor;
 use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File};

@@ -11,11 +11,11 @@ const CLIENT_DETAIL_BYTES_MAX: usize = 1000;
 /// The change must not run.
 #[derive(Debug, thiserror::Error)]
 #[error("the change was refused because the audit log's queue is full")]
-pub(crate) struct AuditUnavailable;
+pub struct AuditUnavailable;
 
 /// Queues one entry for each resource when it is dropped. Until an outcome is set, it is `unknown`.
 #[derive(Default)]
-pub(crate) struct Change {
+pub struct Change {
     log: Option<Arc<AuditLog>>,
     events: Vec<AuditEvent>,
     reserved_bytes: usize,

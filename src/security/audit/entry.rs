@@ -4,18 +4,18 @@
 //! bytes before `,"mac"`. Hashes are over the bytes of a line, so later versions can add fields.
 
 use super::Actor;
-use crate::security::secret::{ClusterSecret, Purpose};
-use crate::text::escape;
+use crate::secret::{ClusterSecret, Purpose};
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use rookery_base::text::escape;
 use serde::{Deserialize, Serialize};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The length at which text from clients is cut.
 pub(super) const TEXT_BYTES_MAX: usize = 300;
 /// The same for the resource and the details of a change, which must hold a whole ACL.
-pub(crate) const CHANGE_TEXT_BYTES_MAX: usize = 10_000;
+pub const CHANGE_TEXT_BYTES_MAX: usize = 10_000;
 const MAC_FIELD: &str = ",\"mac\":\"";
 
 /// The action of an entry that follows one whose HMAC the node could not verify.
@@ -26,7 +26,7 @@ pub(super) const ANCHOR_MISSING: &str = "anchor_missing";
 /// What an entry is about. `log` is the audit log itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum AuditKind {
+pub enum AuditKind {
     Login,
     Denial,
     Access,
@@ -38,7 +38,7 @@ pub(crate) enum AuditKind {
 /// The result. `unknown` is a change that timed out or lost its connection, and may have applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum AuditOutcome {
+pub enum AuditOutcome {
     #[default]
     Success,
     Failure,
@@ -50,7 +50,7 @@ pub(crate) enum AuditOutcome {
 
 /// What happened. Empty fields are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct AuditEvent {
+pub struct AuditEvent {
     pub kind: AuditKind,
     pub outcome: AuditOutcome,
     /// The Kafka API, the HTTP route or the login mechanism.
@@ -75,7 +75,7 @@ pub(crate) struct AuditEvent {
 
 /// An event in a node's audit log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct AuditEntry {
+pub struct AuditEntry {
     pub node: i32,
     /// Counts the node's entries from 1.
     pub sequence: u64,

@@ -34,18 +34,18 @@ mod series;
 mod verify;
 mod writer;
 
-pub(crate) use change::{AuditUnavailable, Change};
-pub(crate) use entry::{AuditEntry, AuditEvent, AuditKind, AuditOutcome, CHANGE_TEXT_BYTES_MAX};
-pub(crate) use search::{AuditQuery, SearchResult};
-pub(crate) use series::SeriesId;
-pub(crate) use verify::AuditReport;
-pub(crate) use verify::verify_directory;
+pub use change::{AuditUnavailable, Change};
+pub use entry::{AuditEntry, AuditEvent, AuditKind, AuditOutcome, CHANGE_TEXT_BYTES_MAX};
+pub use search::{AuditQuery, SearchResult};
+pub use series::SeriesId;
+pub use verify::AuditReport;
+pub use verify::verify_directory;
 
 use super::secret::ClusterSecret;
-use crate::config::{ConfigError, ServerConfig};
 use chain::ChainConfig;
 use parking_lot::{Condvar, Mutex};
 use queue::Queue;
+use rookery_base::config::{ConfigError, ServerConfig};
 use rookery_raft::controller::security_control::AuditAnchor;
 use rookery_raft::ids::NodeId;
 use series::SeriesCounts;
@@ -56,7 +56,7 @@ use tokio::sync::{Semaphore, watch};
 
 /// The client that caused an event.
 #[derive(Clone, Copy, Debug, Hash)]
-pub(crate) struct Actor<'a> {
+pub struct Actor<'a> {
     /// Such as `User:alice`. Empty if it is not known.
     pub principal: &'a str,
     pub address: IpAddr,
@@ -65,10 +65,10 @@ pub(crate) struct Actor<'a> {
 
 /// A cheap handle to a node's audit log. The default is a disabled log, which ignores all events.
 #[derive(Clone, Default)]
-pub(crate) struct Audit(Option<Arc<AuditLog>>);
+pub struct Audit(Option<Arc<AuditLog>>);
 
 /// An enabled audit log.
-pub(crate) struct AuditLog {
+pub struct AuditLog {
     config: ChainConfig,
     records_access: bool,
     queue: Mutex<Queue>,

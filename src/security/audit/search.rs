@@ -11,7 +11,7 @@ const PAGE_BYTES_MAX: usize = 512 << 10;
 
 /// Selects entries. `None` selects every value.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct AuditQuery {
+pub struct AuditQuery {
     pub kind: Option<AuditKind>,
     pub outcome: Option<AuditOutcome>,
     pub principal: Option<String>,
@@ -23,7 +23,7 @@ pub(crate) struct AuditQuery {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct SearchResult {
+pub struct SearchResult {
     pub entries: Vec<AuditEntry>,
     /// Whether older entries match too.
     pub has_more: bool,

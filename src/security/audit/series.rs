@@ -16,7 +16,7 @@ const GENERATION_SERIES_MAX: usize = 50_000;
 
 /// Identifies the changes of one resource by one client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SeriesId(u64);
+pub struct SeriesId(u64);
 
 impl SeriesId {
     pub fn of(key: impl Hash) -> Self {

@@ -10,7 +10,7 @@
 
 use super::entry::{self, ANCHOR_MISSING, Link, UNVERIFIED_HISTORY};
 use super::{AuditKind, AuditLog, files};
-use crate::security::secret::ClusterSecret;
+use crate::secret::ClusterSecret;
 use rookery_raft::controller::security_control::AuditAnchor;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -22,7 +22,7 @@ const PROBLEMS_MAX: usize = 20;
 
 /// The result of checking one node's audit log.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct AuditReport {
+pub struct AuditReport {
     /// `None` if it cannot be determined.
     pub node: Option<i32>,
     pub first_sequence: Option<u64>,
@@ -53,7 +53,7 @@ impl AuditLog {
 }
 
 /// Blocks. The node may be writing meanwhile. `anchors` are entries that are known to have existed.
-pub(crate) fn verify_directory(
+pub fn verify_directory(
     directory: &Path,
     secrets: &[Arc<ClusterSecret>],
     anchors: &[AuditAnchor],

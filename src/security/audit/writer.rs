@@ -3,7 +3,7 @@
 use super::chain::Chain;
 use super::entry::{self, ANCHOR_MISSING};
 use super::{AuditEntry, AuditEvent, AuditLog, AuditOutcome, files};
-use crate::security::secret::Purpose;
+use crate::secret::Purpose;
 use rookery_raft::controller::security_control::AuditAnchor;
 use std::collections::VecDeque;
 use std::io;

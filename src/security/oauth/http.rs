@@ -1,7 +1,7 @@
 //! Requests to an OAuth provider. They follow no redirect, and their time and size are bounded.
 
-use crate::config::{ConfigError, Scope};
-use crate::security::tls::ClientTls;
+use crate::tls::ClientTls;
+use rookery_base::config::{ConfigError, Scope};
 use serde_json::Value;
 use std::io::Read;
 use std::time::Duration;

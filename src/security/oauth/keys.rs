@@ -6,8 +6,8 @@
 use super::discovery::ProviderMetadata;
 use super::jwk::{self, SigningKey};
 use super::{JWKS_URL, http};
-use crate::config::{ConfigError, Scope};
-use crate::security::sasl::jaas::LoginModule;
+use crate::sasl::jaas::LoginModule;
+use rookery_base::config::{ConfigError, Scope};
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ struct Loaded {
     error: Option<String>,
 }
 
-pub(in crate::security) struct KeySet {
+pub(crate) struct KeySet {
     endpoint: Endpoint,
     /// The name of the URL's setting. The URL itself may contain a password.
     setting: String,

@@ -17,17 +17,17 @@ mod discovery;
 mod http;
 mod jwk;
 mod keys;
-pub(crate) mod oidc;
+pub mod oidc;
 #[cfg(test)]
 mod tests;
 
 use super::sasl::jaas::LoginModule;
 use super::sasl::{AuthError, CredentialId, Identity, unix_ms};
-use crate::config::{ConfigError, Scope};
-use crate::principal::Principal;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use jwk::{Algorithm, SigningKey};
 use keys::{Endpoint, KeySet};
+use rookery_base::config::{ConfigError, Scope};
+use rookery_base::principal::Principal;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};

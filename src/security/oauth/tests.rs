@@ -1,9 +1,9 @@
 //! Forged and invalid bearer tokens, and changes of the provider's keys.
 
 use super::*;
-use crate::security::sasl::client::ClientCredentials;
-use crate::security::sasl::tests::{FROM, Fixture, damaged};
-use crate::security::sasl::{Exchange, Mechanism};
+use crate::sasl::client::ClientCredentials;
+use crate::sasl::testing::{FROM, Fixture, damaged};
+use crate::sasl::{Exchange, Mechanism};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, BASE64_URL_SAFE_NO_PAD as BASE64, Engine};

@@ -3,14 +3,14 @@
 use super::messages::{self, ServerFirst};
 use super::scram::{self, ScramKeys};
 use super::{AuthError, Mechanism};
-use crate::config::Secret;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use rookery_base::config::Secret;
 use rookery_raft::controller::security_control::SCRAM_ITERATIONS;
 use rookery_raft::record::ScramMechanism;
 
 #[derive(Clone, Debug)]
-pub(crate) struct ClientCredentials {
+pub struct ClientCredentials {
     mechanism: Mechanism,
     user: String,
     secret: Secret,
@@ -38,7 +38,7 @@ impl ClientCredentials {
 }
 
 /// The message that the client expects next.
-pub(crate) enum ClientExchange {
+pub enum ClientExchange {
     /// An empty one. Anything else is the error challenge of RFC 7628.
     Success,
     ServerFirst {

@@ -3,12 +3,12 @@
 use super::cpu_queue::CpuQueue;
 use super::scram::{self, ITERATIONS_MIN, ScramKeys};
 use super::{AuthError, Identity, unix_ms};
-use crate::config::Secret;
-use crate::principal::Principal;
-use crate::security::secret::{ClusterSecret, Purpose};
-use crate::security::token::TokenIssuer;
+use crate::secret::{ClusterSecret, Purpose};
+use crate::token::TokenIssuer;
 use aws_lc_rs::{digest, hmac};
 use parking_lot::Mutex;
+use rookery_base::config::Secret;
+use rookery_base::principal::Principal;
 use rookery_raft::controller::security_control::DelegationToken;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{ScramMechanism, UserScramCredential};
@@ -25,7 +25,7 @@ pub(super) const WRONG_PASSWORD: &str = "wrong password";
 
 /// The credential whose removal ends a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum CredentialId {
+pub enum CredentialId {
     /// A bearer token, or a user of `sasl.jaas.config`: the metadata cannot revoke it.
     External,
     /// Any SCRAM credential of the principal, for PLAIN and for a pair of credentials. A password

@@ -10,13 +10,13 @@ use std::sync::Arc;
 const MALFORMED: &str = "malformed SASL message";
 
 /// The message that the server expects next.
-pub(crate) enum Exchange {
+pub enum Exchange {
     First(Mechanism),
     ScramFinal(Box<ScramChallenge>),
 }
 
 /// The response to a valid message, and what follows it.
-pub(crate) enum Step {
+pub enum Step {
     Continue(Vec<u8>, Exchange),
     Done(Vec<u8>, Identity),
 }
@@ -53,7 +53,7 @@ fn check_authorization_id(id: &str, user: &str) -> Result<(), AuthError> {
 }
 
 /// What the server keeps between SCRAM's two round trips.
-pub(crate) struct ScramChallenge {
+pub struct ScramChallenge {
     credential: Arc<UserScramCredential>,
     is_token: bool,
     client_first: Vec<u8>,

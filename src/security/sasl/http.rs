@@ -14,9 +14,9 @@
 use super::credentials::{Credentials, fingerprint, user_identity};
 use super::server::MECHANISMS;
 use super::{AuthError, CredentialId, Identity, Mechanism, SaslServer};
-use crate::config::{ConfigError, Secret, ServerConfig};
-use crate::security::http::{lacks_certificate, requires_certificate};
-use crate::security::oauth::JWKS_URL;
+use crate::http::{lacks_certificate, requires_certificate};
+use crate::oauth::JWKS_URL;
+use rookery_base::config::{ConfigError, Secret, ServerConfig};
 use rookery_raft::image::Logouts;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ use std::time::Duration;
 
 const NOT_ENABLED: &str = "this kind of login is not enabled: see http.sasl.enabled.mechanisms";
 
-pub(crate) struct HttpLogins {
+pub struct HttpLogins {
     pub(super) own: SaslServer,
     listeners: Vec<Inherited>,
     accepts_passwords: bool,

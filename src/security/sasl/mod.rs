@@ -19,30 +19,32 @@
 //! 2. An unknown user gets the same messages as a wrong password.
 //! 3. No error contains a password, a key or a token. Secrets are compared in constant time.
 
-pub(crate) mod client;
+pub mod client;
 mod cpu_queue;
 mod credentials;
 mod exchange;
 mod http;
 mod messages;
-pub(crate) mod scram;
+pub mod scram;
 mod server;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
-pub(crate) use crate::config::jaas;
-pub(crate) use credentials::CredentialId;
-pub(crate) use exchange::{Exchange, Step};
-pub(crate) use server::SaslServer;
+pub use credentials::CredentialId;
+pub use exchange::{Exchange, Step};
+pub use rookery_base::config::jaas;
+pub use server::SaslServer;
 
 use super::oauth::JwtVerifier;
 use super::secret::ClusterSecret;
 use super::token::TokenIssuer;
-use crate::config::{ConfigError, ServerConfig};
-use crate::principal::Principal;
 use credentials::Credentials;
 use futures_util::future::join_all;
 use http::HttpLogins;
+use rookery_base::config::{ConfigError, ServerConfig};
+use rookery_base::principal::Principal;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{ScramMechanism, SecurityProtocol, StateTable};
@@ -55,7 +57,7 @@ use tokio_util::sync::CancellationToken;
 const CLAIMED_CHARS_MAX: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Mechanism {
+pub enum Mechanism {
     Plain,
     ScramSha256,
     ScramSha512,
@@ -90,7 +92,7 @@ impl Mechanism {
 
 /// The result of a successful login.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Identity {
+pub struct Identity {
     pub principal: Principal,
     /// When the bearer token or delegation token expires, in milliseconds since 1970.
     pub expires_at_ms: Option<i64>,
@@ -100,7 +102,7 @@ pub(crate) struct Identity {
 /// A failed login. The reason is for the log: it would show a client which users exist.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
-pub(crate) struct AuthError {
+pub struct AuthError {
     /// The name that the client claimed, shortened but not escaped.
     pub user: Option<String>,
     pub reason: &'static str,
@@ -119,7 +121,7 @@ impl From<&'static str> for AuthError {
 }
 
 /// The SASL servers of a node, and the credentials that they share.
-pub(crate) struct Sasl {
+pub struct Sasl {
     credentials: Arc<Credentials>,
     listeners: BTreeMap<String, Arc<SaslServer>>,
     http: HttpLogins,

@@ -10,7 +10,7 @@ use rookery_raft::record::{ScramMechanism, UserScramCredential};
 use std::num::NonZeroU32;
 use zeroize::Zeroizing;
 
-pub(crate) const ITERATIONS_MIN: i32 = *SCRAM_ITERATIONS.start();
+pub const ITERATIONS_MIN: i32 = *SCRAM_ITERATIONS.start();
 /// Salts look like those of Kafka's tools, so that one form of decoy fits both.
 const SALT_ALPHABET: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 const SALT_CHARS: usize = 25;
@@ -32,7 +32,7 @@ fn hash(mechanism: ScramMechanism, bytes: &[u8]) -> Vec<u8> {
 }
 
 /// The length of the mechanism's keys, proofs and salted passwords.
-pub(crate) fn key_bytes(mechanism: ScramMechanism) -> usize {
+pub fn key_bytes(mechanism: ScramMechanism) -> usize {
     algorithms(mechanism).0.digest_algorithm().output_len()
 }
 
@@ -40,7 +40,7 @@ pub(super) fn salt_from(random: &[u8]) -> Vec<u8> {
     random.iter().take(SALT_CHARS).map(|byte| SALT_ALPHABET[usize::from(*byte) % SALT_ALPHABET.len()]).collect()
 }
 
-pub(crate) fn random_salt() -> Vec<u8> {
+pub fn random_salt() -> Vec<u8> {
     salt_from(&rand::random::<[u8; SALT_CHARS]>())
 }
 
@@ -49,12 +49,7 @@ pub(super) fn random_nonce() -> String {
 }
 
 /// Runs PBKDF2, which takes milliseconds.
-pub(crate) fn salted_password(
-    mechanism: ScramMechanism,
-    password: &[u8],
-    salt: &[u8],
-    iterations: u32,
-) -> Zeroizing<Vec<u8>> {
+pub fn salted_password(mechanism: ScramMechanism, password: &[u8], salt: &[u8], iterations: u32) -> Zeroizing<Vec<u8>> {
     let mut salted = Zeroizing::new(vec![0; key_bytes(mechanism)]);
     let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
     pbkdf2::derive(algorithms(mechanism).1, iterations, salt, password, &mut salted);
@@ -62,7 +57,7 @@ pub(crate) fn salted_password(
 }
 
 /// What a server stores for a password, with a random salt.
-pub(crate) fn new_credential(
+pub fn new_credential(
     user: &str,
     mechanism: ScramMechanism,
     password: &str,
@@ -76,7 +71,7 @@ pub(crate) fn new_credential(
 
 /// The keys with which a server verifies a client and proves itself.
 #[derive(Clone)]
-pub(crate) struct ScramKeys {
+pub struct ScramKeys {
     mechanism: ScramMechanism,
     pub stored_key: Vec<u8>,
     pub server_key: Vec<u8>,

@@ -3,8 +3,8 @@
 use super::credentials::{Credentials, WRONG_PASSWORD, fingerprint, time_until, user_identity};
 use super::jaas::{self, LoginModule};
 use super::{AuthError, CredentialId, Identity, Mechanism};
-use crate::config::{ConfigError, Scope, Secret};
-use crate::security::oauth::{JWKS_URL, JwtVerifier};
+use crate::oauth::{JWKS_URL, JwtVerifier};
+use rookery_base::config::{ConfigError, Scope, Secret};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,9 +29,9 @@ const EQUIVALENT_CLASSES: &[&str] = &[
     "oauthbearer.DefaultJwtValidator",
 ];
 
-pub(crate) struct SaslServer {
+pub struct SaslServer {
     pub(super) credentials: Arc<Credentials>,
-    pub(in crate::security) jwt: Option<Arc<JwtVerifier>>,
+    pub(crate) jwt: Option<Arc<JwtVerifier>>,
     /// The enabled mechanisms, each with its `connections.max.reauth.ms`.
     mechanisms: BTreeMap<Mechanism, Option<Duration>>,
     /// The `user_NAME` options of PLAIN's login module. They take precedence over SCRAM users.

@@ -3,23 +3,16 @@
 use super::client::{ClientCredentials, ClientExchange};
 use super::exchange::ScramChallenge;
 use super::messages::{BearerMessage, ClientFirst, ServerFirst};
-use super::scram::{ITERATIONS_MIN, ScramKeys};
+use super::scram::ScramKeys;
+use super::testing::*;
 use super::*;
-use crate::config::Settings;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::FutureExt;
+use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
-use rookery_raft::ids::MetadataOffset;
-use rookery_raft::record::{MetadataRecord, UserScramCredential};
-use std::net::{IpAddr, Ipv4Addr};
 
-pub const FROM: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-pub const PASSWORD: &str = "pencil";
-const SHA_256: ScramMechanism = ScramMechanism::Sha256;
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 /// RFC 7677, section 3.
-const SALT: &str = "W22ZaJ0SNY7soEsUEjb6gQ==";
 const CLIENT_NONCE: &str = "rOprNGfwEbeRWgbNEkqO";
 const SERVER_NONCE: &str = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
 const VECTOR: [&str; 4] = [
@@ -29,69 +22,7 @@ const VECTOR: [&str; 4] = [
     "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=",
 ];
 
-/// The listener `A`, and the user of RFC 7677.
-pub struct Fixture {
-    pub server: Arc<SaslServer>,
-    image: Arc<MetadataImage>,
-}
-
 impl Fixture {
-    pub fn new(more: &[(&str, &str)]) -> Result<Self, ConfigError> {
-        let settings =
-            Settings::of(&[&[("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512")], more].concat());
-        let credentials = Credentials::new(
-            ScramMechanism::Sha512,
-            TokenIssuer::new(&settings.node())?,
-            Some(&ClusterSecret::of(&[1])),
-        );
-        let server = SaslServer::for_listener(&settings.listener("A"), credentials)?;
-        let mut fixture = Self { server, image: MetadataImage::empty() };
-        let ScramKeys { stored_key, server_key, .. } = ScramKeys::new(SHA_256, &salted());
-        let salt = BASE64_STANDARD.decode(SALT).unwrap();
-        let user = UserScramCredential {
-            user: "user".into(),
-            mechanism: SHA_256,
-            salt,
-            stored_key,
-            server_key,
-            iterations: 4096,
-        };
-        fixture.apply(MetadataRecord::UserScramCredential(user));
-        Ok(fixture)
-    }
-
-    fn apply(&mut self, record: MetadataRecord) {
-        let mut delta = MetadataDelta::new(self.image.clone());
-        delta.replay(MetadataOffset(self.image.offset.0 + 1), &record).unwrap();
-        self.image = Arc::new(delta.apply());
-        self.server.credentials.update(&self.image, true);
-    }
-
-    pub fn set_password(&mut self, user: &str, password: &str) {
-        self.apply(MetadataRecord::UserScramCredential(scram::new_credential(
-            user,
-            SHA_256,
-            password,
-            scram::random_salt(),
-            ITERATIONS_MIN,
-        )));
-    }
-
-    pub fn delete(&mut self, user: &str) {
-        self.apply(MetadataRecord::RemoveUserScramCredential { user: user.into(), mechanism: SHA_256 });
-    }
-
-    pub async fn login(&self, credentials: ClientCredentials) -> Result<Identity, AuthError> {
-        let (mut client, mut message) = ClientExchange::start(&credentials);
-        let mut exchange = Exchange::First(credentials.mechanism());
-        loop {
-            match exchange.step(&self.server, &message, FROM).await? {
-                Step::Continue(response, next) => (message, exchange) = (client.step(&response)?.unwrap(), next),
-                Step::Done(response, identity) => return client.step(&response).map(|_| identity),
-            }
-        }
-    }
-
     fn challenge(&self, first: &[u8]) -> Option<(Vec<u8>, Exchange)> {
         let Step::Continue(response, next) = ScramChallenge::send(&self.server, SHA_256, first, SERVER_NONCE).ok()?
         else {
@@ -107,24 +38,6 @@ impl Fixture {
             _ => None,
         }
     }
-}
-
-fn salted() -> Vec<u8> {
-    scram::salted_password(SHA_256, PASSWORD.as_bytes(), &BASE64_STANDARD.decode(SALT).unwrap(), 4096).to_vec()
-}
-
-/// `message` with a few bytes replaced, inserted or removed.
-pub fn damaged(message: &[u8], rng: &mut StdRng) -> Vec<u8> {
-    const PIECES: [&str; 14] = [",", "=", "=2", "\0", "\x01", "é", "\"", "\\", "\\47", "/*", ";", ".", " ", ""];
-    let mut bytes = message.to_vec();
-    while bytes == message || rng.random_bool(0.4) {
-        let start = rng.random_range(0..=bytes.len());
-        let end = bytes.len().min(start + [0, 1, 1, 9, 999][rng.random_range(0..5)]);
-        let piece =
-            PIECES.get(rng.random_range(0..20_usize)).map_or(vec![rng.random()], |piece| piece.as_bytes().to_vec());
-        bytes.splice(start..end, piece);
-    }
-    bytes
 }
 
 #[tokio::test]

@@ -9,13 +9,13 @@ use super::store::{self, Identity, Store};
 use super::subject::distinguished_name;
 use super::trust::{Purpose, Refusal, Trust, describe};
 use super::verifier::{self, ClientVerifier};
-use crate::config::{ConfigError, RenewableSettings, Scope, Secret, SecurityProtocol, ServerConfig};
-use crate::principal::Principal;
-use crate::security::anonymous::RECENT;
-use crate::security::reload::{Content, ReloadStatus};
+use crate::anonymous::RECENT;
+use crate::reload::{Content, ReloadStatus};
 use arc_swap::ArcSwap;
 use futures_util::future::poll_immediate;
 use parking_lot::Mutex;
+use rookery_base::config::{ConfigError, RenewableSettings, Scope, Secret, SecurityProtocol, ServerConfig};
+use rookery_base::principal::Principal;
 use rustls::pki_types::UnixTime;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
@@ -44,7 +44,7 @@ const PLUGINS: &[(&str, &str)] = &[
 
 /// The acceptors of a node.
 #[derive(Default)]
-pub(crate) struct Acceptors {
+pub struct Acceptors {
     listeners: BTreeMap<String, Arc<Acceptor>>,
     http: Option<Arc<Acceptor>>,
 }
@@ -104,14 +104,14 @@ enum ClientAuth {
 }
 
 /// A connection after its handshake.
-pub(crate) struct Accepted {
+pub struct Accepted {
     pub stream: TlsStream,
     /// From the client's certificate. `None` without one, and on a SASL listener.
     pub principal: Option<Principal>,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum HandshakeError {
+pub enum HandshakeError {
     #[error("TLS handshake failed: {0}")]
     Tls(#[from] io::Error),
     #[error(
@@ -136,7 +136,7 @@ impl HandshakeError {
 }
 
 /// Runs the handshakes of one listener with its current certificates.
-pub(crate) struct Acceptor {
+pub struct Acceptor {
     listener: String,
     settings: RenewableSettings,
     connections: Connections,

@@ -1,17 +1,17 @@
 //! A minimal certificate authority. Its keys are ECDSA P-256, which every Kafka client supports.
 
-use crate::config::Secret;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, Error, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
+use rookery_base::config::Secret;
 use std::time::{Duration, SystemTime};
 
 /// Certificates are backdated by this much, for machines whose clocks are behind.
 const CLOCK_SKEW: Duration = Duration::from_secs(3600);
 
 /// A root certificate and its key, in PEM.
-pub(crate) struct Authority {
+pub struct Authority {
     pub certificate: String,
     pub key: Secret,
 }

@@ -5,7 +5,7 @@ use super::revocation::Revocations;
 use super::trust::Trust;
 use super::verifier::{self, ServerVerifier};
 use super::{TlsStream, https};
-use crate::config::Secret;
+use rookery_base::config::Secret;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 /// The certificates that a client trusts, and its own if it has one.
 #[derive(Clone)]
-pub(crate) struct ClientTls {
+pub struct ClientTls {
     config: Arc<ClientConfig>,
     http: Arc<ClientConfig>,
 }

@@ -1,13 +1,13 @@
 //! Decrypts a PKCS8 `EncryptedPrivateKeyInfo`: PBES2 and PBES1 (RFC 8018), the schemes of PKCS12
 //! (RFC 7292), and those of JKS and JCEKS. The old schemes are weak; Rookery only reads them.
 
-use crate::config::Secret;
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit};
 use des::{Des, TdesEde3};
 use md5::Md5;
 use pkcs12::kdf::{Pkcs12KeyType, derive_key_utf8};
 use rc2::Rc2;
+use rookery_base::config::Secret;
 use rustls::pki_types::PrivateKeyDer;
 use sha1::{Digest, Sha1};
 use x509_parser::asn1_rs::{Any, FromDer};

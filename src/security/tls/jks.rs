@@ -2,8 +2,8 @@
 //! that depends on the store's password. Numbers are big-endian.
 
 use super::encrypted_key::utf16;
-use crate::config::Secret;
 use bytes::Buf;
+use rookery_base::config::Secret;
 use sha1::{Digest, Sha1};
 
 const MALFORMED: &str = "the JKS store is incomplete or malformed";

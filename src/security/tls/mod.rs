@@ -17,7 +17,7 @@
 //! the current time.
 
 mod acceptor;
-pub(crate) mod authority;
+pub mod authority;
 mod client;
 mod connections;
 mod encrypted_key;
@@ -37,7 +37,8 @@ mod unverified;
 mod verifier;
 mod x509;
 
-pub(crate) use acceptor::{Accepted, Acceptor, Acceptors, HandshakeError};
-pub(crate) use client::ClientTls;
-pub(crate) use stream::TlsStream;
-pub(crate) use unverified::UnverifiedTls;
+pub(crate) use acceptor::Acceptors;
+pub use acceptor::{Accepted, Acceptor, HandshakeError};
+pub use client::ClientTls;
+pub use stream::TlsStream;
+pub use unverified::UnverifiedTls;

@@ -1,7 +1,7 @@
 //! The `ssl.*` settings that servers and clients share.
 
 use super::store::{Input, Store};
-use crate::config::Secret;
+use rookery_base::config::Secret;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};

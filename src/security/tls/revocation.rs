@@ -13,7 +13,7 @@ use super::store::Store;
 use super::subject::distinguished_name;
 use super::trust::{Refusal, describe};
 use super::x509::{Certificate, Crl};
-use crate::security::reload::{Content, ReloadStatus};
+use crate::reload::{Content, ReloadStatus};
 use arc_swap::ArcSwap;
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};

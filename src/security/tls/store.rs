@@ -6,11 +6,11 @@
 use super::subject::distinguished_name;
 use super::x509::Certificate;
 use super::{encrypted_key, jks};
-use crate::config::{Secret, text};
-use crate::security::reload::{self, Content};
+use crate::reload::{self, Content};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use p12_keystore::Pkcs12Archive;
+use rookery_base::config::{Secret, text};
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;

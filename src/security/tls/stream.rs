@@ -26,7 +26,7 @@ const WRITE_BYTES_MAX: usize = 128 << 10;
 
 /// A TLS connection after its handshake. Written bytes may stay buffered until it is flushed.
 #[derive(Debug)]
-pub(crate) struct TlsStream(Box<tokio_rustls::TlsStream<Socket>>);
+pub struct TlsStream(Box<tokio_rustls::TlsStream<Socket>>);
 
 impl TlsStream {
     pub(super) async fn accept(config: Arc<ServerConfig>, tcp: TcpStream) -> io::Result<Self> {

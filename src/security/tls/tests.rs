@@ -7,8 +7,8 @@ mod vouching;
 use super::authority::Authority;
 use super::store::{Input, Store};
 use super::*;
-use crate::config::{ServerConfig, Settings};
 use rand::prelude::*;
+use rookery_base::config::{ServerConfig, Settings};
 use rustls::pki_types::UnixTime;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -25,7 +25,7 @@ const DAY: Duration = Duration::from_hours(24);
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 
 fn fixture(name: &str) -> String {
-    format!("{}/tests/fixtures/tls/{name}", env!("CARGO_MANIFEST_DIR"))
+    format!("{}/../../tests/fixtures/tls/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
 /// A CA and keystores that it has issued, in PEM.

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 /// Both ends, with a certificate that exists only in this process and is never checked.
 #[derive(Clone)]
-pub(crate) struct UnverifiedTls {
+pub struct UnverifiedTls {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
 }

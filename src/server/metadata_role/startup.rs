@@ -2,8 +2,6 @@
 //! the tasks that keep the directory and the quorum's membership consistent.
 
 use super::{MetadataRole, VoterParts, addresses, candidates, publishers};
-use crate::broker::{LocalMetadata, MetadataObserver, QuorumLane};
-use crate::peer::PeerEvent;
 use crate::server::context::NodeContext;
 use crate::server::discovery::Discovery;
 use crate::server::disk::{Disk, MARK_INTERVAL, cannot_open};
@@ -13,11 +11,13 @@ use crate::server::log_repair::open_log;
 use crate::server::quorum_keeper::QuorumKeeper;
 use crate::server::quorum_membership::{finish_restore, keep_voters_recorded};
 use crate::server::settings;
-use crate::storage::restore_marker::RestoreMarker;
-use crate::storage::{DataDirectory, QuorumLog};
+use rookery_broker::{LocalMetadata, MetadataObserver, QuorumLane};
+use rookery_peer::PeerEvent;
 use rookery_raft::ids::ClusterId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::{ObserverConfig, QuorumStorage, SnapshotFiles};
+use rookery_storage::restore_marker::RestoreMarker;
+use rookery_storage::{DataDirectory, QuorumLog};
 use std::sync::Arc;
 use tokio::sync::{broadcast, mpsc};
 

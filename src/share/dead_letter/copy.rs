@@ -5,12 +5,12 @@
 
 use super::topic::DeadLetterTopic;
 use super::{DeadLetter, DeadLetters, origin};
-use crate::replica::{ConsumerFetch, Partition, ReplicaError, Unpackers};
-use crate::share::rpc::{Blob, RpcError};
-use crate::storage::ReadLimit;
+use crate::rpc::{Blob, RpcError};
 use bytes::Bytes;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatch, RecordBatchBuilder, RecordBatchHeader, RecordRef};
 use rookery_protocol::error::ErrorCode;
+use rookery_replica::{ConsumerFetch, Partition, ReplicaError, Unpackers};
+use rookery_storage::ReadLimit;
 use std::sync::Arc;
 
 /// One pass reads no further batch once it has decoded this many bytes.

@@ -17,16 +17,16 @@ mod copy;
 mod origin;
 mod topic;
 
-pub(crate) use origin::Origin;
+pub use origin::Origin;
 
 use super::rpc::{Blob, Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};
-use crate::replica::{AppendRequest, RequiredAcks};
-use crate::storage::AppendOrigin;
 use copy::Copier;
 use rookery_protocol::batch::{ProduceRules, RecordBatch};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::config_def::MESSAGE_BYTES_MAX;
+use rookery_replica::{AppendRequest, RequiredAcks};
+use rookery_storage::AppendOrigin;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ const WRITE_BYTES: usize = 1 << 20;
 
 /// The records of one share-partition that wait for the dead-letter topic.
 #[derive(Debug, Clone)]
-pub(crate) struct DeadLetters {
+pub struct DeadLetters {
     pub group: Arc<str>,
     /// A partition that this broker leads.
     pub source: TopicIdPartition,
@@ -51,7 +51,7 @@ pub(crate) struct DeadLetters {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct DeadLetter {
+pub struct DeadLetter {
     pub offset: i64,
     pub delivery_count: i16,
     pub cause: String,

@@ -24,7 +24,7 @@ type Header = (Bytes, Option<Bytes>);
 
 /// The source of a dead letter. Any producer can write these headers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Origin {
+pub struct Origin {
     pub group: String,
     pub topic: String,
     /// `None` in a dead letter that Kafka wrote.

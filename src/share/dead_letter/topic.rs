@@ -3,8 +3,8 @@
 //! KIP-1191 requires a name prefix and a topic config, so that a group config cannot make the
 //! broker write to any topic. A topic that could lose a dead letter is refused too.
 
-use crate::broker::Broker;
-use crate::share::rpc::RpcError;
+use crate::rpc::RpcError;
+use rookery_broker::Broker;
 use rookery_protocol::batch::TimestampType;
 use rookery_protocol::compression::Compression;
 use rookery_protocol::error::ErrorCode;

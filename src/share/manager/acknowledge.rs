@@ -2,10 +2,10 @@
 
 use super::ShareManager;
 use super::slot::Active;
-use crate::coordinator::group::share::FencingToken;
-use crate::planted::planted;
-use crate::share::partition::{Ack, Claim, Ticket};
-use crate::share::rpc::RpcError;
+use crate::partition::{Ack, Claim, Ticket};
+use crate::rpc::RpcError;
+use rookery_base::planted::planted;
+use rookery_coordinator::group::share::FencingToken;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
 use std::time::Duration;
@@ -17,13 +17,13 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The sender of an acknowledgement.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Claimant<'a> {
+pub enum Claimant<'a> {
     Member(&'a str),
     Receipt { token: FencingToken, acquisition: u64 },
 }
 
 /// The result of a change that is already applied or refused. Dropping it undoes nothing.
-pub(crate) struct Confirmation(Outcome);
+pub struct Confirmation(Outcome);
 
 enum Outcome {
     Known(Result<(), RpcError>),

@@ -4,10 +4,10 @@ use super::ShareManager;
 use super::acknowledge::Confirmation;
 use super::poll::{LongPoll, Requester};
 use super::slot::{Active, Slot};
-use crate::coordinator::group::share::{SharePartitionKey, StateMemory};
-use crate::share::partition::{Counts, Inspection, RecordState, RecordSummary, ReviveError, SharePartition, Stall};
-use crate::share::rpc::RpcError;
-use crate::state_budget::StateKind;
+use crate::partition::{Counts, Inspection, RecordState, RecordSummary, ReviveError, SharePartition, Stall};
+use crate::rpc::RpcError;
+use rookery_base::state_budget::StateKind;
+use rookery_coordinator::group::share::{SharePartitionKey, StateMemory};
 use rookery_raft::ids::TopicIdPartition;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const SLOW_WRITE: Duration = Duration::from_secs(10);
 
 /// Selects up to `limit` unfinished records from the offset `from` on. The default selects none.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(crate) struct RecordQuery {
+pub struct RecordQuery {
     pub from: i64,
     pub limit: usize,
     pub state: Option<RecordState>,
@@ -28,7 +28,7 @@ pub(crate) struct RecordQuery {
 
 /// A share-partition as its leader sees it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct PartitionReport {
+pub struct PartitionReport {
     pub inspection: Inspection,
     /// The result of the [`RecordQuery`].
     pub records: Vec<RecordSummary>,
@@ -42,7 +42,7 @@ pub(crate) struct PartitionReport {
 
 /// The result of redriving one offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Revival {
+pub enum Revival {
     Revived,
     /// It will be delivered anyway.
     Unfinished,
@@ -56,7 +56,7 @@ pub(crate) enum Revival {
 
 /// A share-partition that needs an operator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Stalled {
+pub struct Stalled {
     pub group: String,
     pub partition: TopicIdPartition,
     pub reason: String,

@@ -1,17 +1,17 @@
 //! The requests that share-partitions send to other nodes. Tests replace them.
 
-use crate::coordinator::group::share::{
+use crate::dead_letter::DeadLetters;
+use crate::rpc::{RpcError, ShareRouter};
+use futures_util::future::BoxFuture;
+use rookery_coordinator::group::share::{
     FencingToken, LoadState, LoadedState, SharePartitionKey, StateMemory, WriteState,
 };
-use crate::share::dead_letter::DeadLetters;
-use crate::share::rpc::{RpcError, ShareRouter};
-use futures_util::future::BoxFuture;
 
 pub(super) type Reply<'a, T> = BoxFuture<'a, Result<T, RpcError>>;
 
 /// Durable storage for share-partitions. `CoordinatorNotAvailable` means that the outcome of a
 /// request is unknown; any other error from the coordinator means that it changed nothing.
-pub(crate) trait StateBackend: Send + Sync {
+pub trait StateBackend: Send + Sync {
     /// Returns the committed state, and fences all earlier loads.
     fn load(&self, request: LoadState) -> Reply<'_, LoadedState>;
     /// Returns after the commit. A write that is repeated applies once.

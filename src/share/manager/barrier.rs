@@ -12,7 +12,7 @@
 //! does a parked one, because a new record wakes it.
 
 use super::context::Arrival;
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! Decodes batches, and re-encodes those of which a fetch gets only a few records.
 
-use crate::replica::Unpackers;
-use crate::share::partition::{AcquiredRange, RecordInfo};
-use crate::share::rpc::RpcError;
+use crate::partition::{AcquiredRange, RecordInfo};
+use crate::rpc::RpcError;
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
 use rookery_protocol::compression::{Compression, CompressionError, DecompressionLimits};
 use rookery_protocol::error::ErrorCode;
+use rookery_replica::Unpackers;
 use std::hash::Hasher;
 
 /// Up to this size, an uncompressed batch is decoded on the caller's thread.

@@ -1,20 +1,20 @@
 //! What all share-partitions of a broker share.
 
 use super::backend::StateBackend;
-use crate::coordinator::group::ProtocolConfigs;
-use crate::replica::{Clock, ReplicaManager};
-use crate::share::partition::Now;
-use crate::share::policy::SharePolicy;
-use crate::state_budget::StateBudget;
+use crate::partition::Now;
+use crate::policy::SharePolicy;
 use parking_lot::Mutex;
+use rookery_base::state_budget::StateBudget;
+use rookery_coordinator::group::ProtocolConfigs;
 use rookery_raft::ids::MetadataOffset;
+use rookery_replica::{Clock, ReplicaManager};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The parts of a broker that share-partitions use.
-pub(crate) struct ShareManagerParts {
+pub struct ShareManagerParts {
     pub replicas: Arc<ReplicaManager>,
     pub backend: Arc<dyn StateBackend>,
     pub configs: ProtocolConfigs,
@@ -28,7 +28,7 @@ pub(crate) struct ShareManagerParts {
 /// A position in the order of this broker's fetches and requests to coordinators. Unlike two
 /// readings of a clock, no two are equal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Arrival(u64);
+pub struct Arrival(u64);
 
 impl Arrival {
     /// An evenly spread number. The plain counter could fall in step with a member's requests.

@@ -5,17 +5,17 @@ use super::acquire::{Acquisition, Space};
 use super::context::Arrival;
 use super::poll::{LongPoll, Requester};
 use super::slot::{Slot, isolation};
-use crate::coordinator::group::share::FencingToken;
-use crate::memory::Held;
-use crate::replica::answer_budget;
-use crate::share::partition::{AcquiredRange, Holder};
-use crate::share::rpc::RpcError;
+use crate::partition::{AcquiredRange, Holder};
+use crate::rpc::RpcError;
 use bytes::Bytes;
+use rookery_base::memory::Held;
+use rookery_coordinator::group::share::FencingToken;
 use rookery_raft::ids::TopicIdPartition;
+use rookery_replica::answer_budget;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) struct ShareFetch<'a> {
+pub struct ShareFetch<'a> {
     pub group: &'a str,
     /// A receiver gets only uncompressed batches.
     pub holder: Holder,
@@ -35,7 +35,7 @@ pub(crate) struct ShareFetch<'a> {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Fetched {
+pub struct Fetched {
     /// The partitions that have records or an error.
     pub partitions: Vec<(TopicIdPartition, Result<Acquired, RpcError>)>,
     /// To be kept until the records are sent.
@@ -44,7 +44,7 @@ pub(crate) struct Fetched {
 
 /// The records that one fetch has locked on one partition.
 #[derive(Debug)]
-pub(crate) struct Acquired {
+pub struct Acquired {
     /// Ascending. They hold every offset of `ranges`, and perhaps other records.
     pub batches: Vec<Bytes>,
     pub ranges: Vec<AcquiredRange>,

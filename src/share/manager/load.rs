@@ -1,15 +1,15 @@
 //! Loads a share-partition's state from the coordinator, and reconciles it with the local log.
 
 use super::slot::{Active, SMALL_BYTES, Slot, isolation, out_of_memory};
-use crate::coordinator::group::share::{LoadState, LoadedState, StateEnd, StateMemory, StateRange};
-use crate::planted::planted;
-use crate::replica::{OffsetSpec, ReplicaError};
-use crate::share::partition::{RECORD_BYTES, SharePartition};
-use crate::share::policy::{OffsetReset, SharePolicy};
-use crate::share::rpc::RpcError;
-use crate::state_budget::Growth;
-use crate::storage::PartitionLog;
+use crate::partition::{RECORD_BYTES, SharePartition};
+use crate::policy::{OffsetReset, SharePolicy};
+use crate::rpc::RpcError;
+use rookery_base::planted::planted;
+use rookery_base::state_budget::Growth;
+use rookery_coordinator::group::share::{LoadState, LoadedState, StateEnd, StateMemory, StateRange};
 use rookery_protocol::error::ErrorCode;
+use rookery_replica::{OffsetSpec, ReplicaError};
+use rookery_storage::PartitionLog;
 use std::time::Duration;
 
 /// More unfinished records than any group config allows.

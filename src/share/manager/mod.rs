@@ -61,19 +61,20 @@ mod task;
 pub(crate) mod tests;
 mod waiters;
 
-pub(crate) use acknowledge::Claimant;
-pub(crate) use admin::{PartitionReport, RecordQuery, Revival, Stalled};
-pub(crate) use context::{Arrival, ShareManagerParts};
-pub(crate) use fetch::{Acquired, Fetched, ShareFetch};
-pub(crate) use recovery::resume_dead_letters;
+pub use acknowledge::Claimant;
+pub use admin::{PartitionReport, RecordQuery, Revival, Stalled};
+pub(crate) use context::Arrival;
+pub use context::ShareManagerParts;
+pub use fetch::{Acquired, Fetched, ShareFetch};
+pub use recovery::resume_dead_letters;
 
-use crate::share::policy::SharePolicy;
+use crate::policy::SharePolicy;
 use context::Context;
 use std::sync::Arc;
 use table::Table;
 
 /// The share-partitions of one broker.
-pub(crate) struct ShareManager {
+pub struct ShareManager {
     context: Arc<Context>,
     table: Arc<Table>,
 }

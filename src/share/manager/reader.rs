@@ -7,14 +7,14 @@
 
 use super::batches::Decoded;
 use super::slot::Slot;
-use crate::memory::Held;
-use crate::planted::planted;
-use crate::replica::consumer_read::ReadOutcome;
-use crate::replica::{ConsumerFetch, IsolatedRead, IsolationLevel, ReplicaError};
-use crate::share::rpc::RpcError;
-use crate::storage::{self, AbortedTransaction, ReadLimit, StorageError};
+use crate::rpc::RpcError;
 use parking_lot::Mutex;
+use rookery_base::memory::Held;
+use rookery_base::planted::planted;
 use rookery_protocol::batch::RecordBatch;
+use rookery_replica::consumer_read::ReadOutcome;
+use rookery_replica::{ConsumerFetch, IsolatedRead, IsolationLevel, ReplicaError};
+use rookery_storage::{self as storage, AbortedTransaction, ReadLimit, StorageError};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;

@@ -4,10 +4,10 @@
 //! coordinator has the leaders load its share-partitions that hold Archiving records.
 
 use super::admin::RecordQuery;
-use crate::coordinator::ReplicaLog;
-use crate::coordinator::group::GroupCoordinator;
-use crate::share::rpc::ShareRouter;
+use crate::rpc::ShareRouter;
 use futures_util::future::join_all;
+use rookery_coordinator::ReplicaLog;
+use rookery_coordinator::group::GroupCoordinator;
 use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const DELAY: Duration = Duration::from_secs(2);
 const CONCURRENT_LOADS: usize = 16;
 
 /// Runs on every broker. It sleeps while the metadata is unchanged and no record is Archiving.
-pub(crate) async fn resume_dead_letters(
+pub async fn resume_dead_letters(
     groups: Arc<GroupCoordinator<ReplicaLog>>,
     router: Arc<ShareRouter>,
     mut images: watch::Receiver<Arc<MetadataImage>>,

@@ -6,15 +6,15 @@ use super::context::{Arrival, Context, PolicyCache};
 use super::load::Purpose;
 use super::reader::Reader;
 use super::waiters::Waiters;
-use crate::coordinator::group::share::{FencingToken, SharePartitionKey, StateMemory};
-use crate::replica::{IsolationLevel, Partition, VisibleOffsets};
-use crate::share::partition::{Now, SharePartition, Ticket};
-use crate::share::policy::SharePolicy;
-use crate::share::rpc::RpcError;
-use crate::state_budget::{Growth, StateAccount, StateKind, StateUsage};
+use crate::partition::{Now, SharePartition, Ticket};
+use crate::policy::SharePolicy;
+use crate::rpc::RpcError;
 use parking_lot::Mutex;
+use rookery_base::state_budget::{Growth, StateAccount, StateKind, StateUsage};
+use rookery_coordinator::group::share::{FencingToken, SharePartitionKey, StateMemory};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::LeaderEpoch;
+use rookery_replica::{IsolationLevel, Partition, VisibleOffsets};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -242,5 +242,5 @@ pub(super) fn out_of_memory() -> RpcError {
 }
 
 fn usage(key: &SharePartitionKey, bytes: usize) -> StateUsage {
-    StateUsage { bytes: SLOT_BYTES + key.group_id.len() + bytes, entries: 1, offsets: 0 }
+    StateUsage::new(SLOT_BYTES + key.group_id.len() + bytes, 1, 0)
 }

@@ -3,9 +3,9 @@
 use super::locks::Lock;
 use super::records::{Outcome, Record, State};
 use super::{Ack, AckKind, Claim, Holder, Now, REASON_BYTES_MAX, Refusal, SharePartition, Ticket};
-use crate::coordinator::group::share::DeadLetterCause;
-use crate::planted::planted;
 use rand::RngExt;
+use rookery_base::planted::planted;
+use rookery_coordinator::group::share::DeadLetterCause;
 use rookery_protocol::error::ErrorCode;
 
 fn invalid_request(message: &'static str) -> Result<(), Refusal> {

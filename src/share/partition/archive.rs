@@ -2,8 +2,8 @@
 
 use super::records::{Outcome, Record, State};
 use super::{DeadLetter, REASON_BYTES_MAX, ReviveError, SharePartition, Ticket};
-use crate::coordinator::group::share::DeadLetterCause;
-use crate::planted::planted;
+use rookery_base::planted::planted;
+use rookery_coordinator::group::share::DeadLetterCause;
 
 /// The memory of one reason and its map entry.
 pub(super) const REASON_BYTES: usize = REASON_BYTES_MAX + 80;

@@ -13,7 +13,7 @@ const LISTED: usize = 10;
 
 /// Unfinished records by state, without those that wait for a state write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Counts {
+pub struct Counts {
     pub available: usize,
     pub acquired: usize,
     pub delayed: usize,
@@ -24,7 +24,7 @@ pub(crate) struct Counts {
 
 /// Why no record from the end offset on can be delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Stall {
+pub enum Stall {
     /// `share.partition.max.record.locks` is reached.
     LockLimit,
     /// `rookery.share.max.waiting.records` is reached.
@@ -37,7 +37,7 @@ pub(crate) enum Stall {
 
 /// The state of an unfinished record, as operators see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum RecordState {
+pub enum RecordState {
     Available,
     Acquired,
     Delayed,
@@ -48,7 +48,7 @@ pub(crate) enum RecordState {
 
 /// One unfinished record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RecordSummary {
+pub struct RecordSummary {
     pub offset: i64,
     pub state: RecordState,
     pub delivery_count: i16,
@@ -64,7 +64,7 @@ pub(crate) struct RecordSummary {
 
 /// The key with the most unfinished records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HotKey {
+pub struct HotKey {
     pub head: RecordSummary,
     /// The number of records behind the head.
     pub blocked: usize,
@@ -72,7 +72,7 @@ pub(crate) struct HotKey {
 
 /// A summary of one share-partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Inspection {
+pub struct Inspection {
     /// The first unfinished offset.
     pub start_offset: i64,
     /// The first offset that no fetch has read.

@@ -49,17 +49,17 @@ mod types;
 mod writes;
 
 pub(crate) use acquire::Fetch;
-pub(crate) use inspect::*;
+pub use inspect::*;
 pub(crate) use records::RECORD_BYTES;
-pub(crate) use types::*;
+pub use types::*;
 
 use super::policy::SharePolicy;
-use crate::coordinator::group::share::{StateEnd, StateRange};
-use crate::planted::planted;
 use locks::Locks;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use records::{Outcome, Record, Records, State};
+use rookery_base::planted::planted;
+use rookery_coordinator::group::share::{StateEnd, StateRange};
 use std::collections::BTreeMap;
 use std::mem;
 use writes::Writes;

@@ -2,8 +2,8 @@
 
 use super::records::{Outcome, Record, State};
 use super::{LogBatch, Now, RecordInfo, SharePartition};
-use crate::coordinator::group::share::StateEnd;
-use crate::planted::planted;
+use rookery_base::planted::planted;
+use rookery_coordinator::group::share::StateEnd;
 use rookery_raft::ids::LeaderEpoch;
 use std::ops::Range;
 

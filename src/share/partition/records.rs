@@ -1,8 +1,8 @@
 //! The table of unfinished records, and the indexes that spare requests from scanning it.
 
 use super::{Counts, Now};
-use crate::coordinator::group::share::{DeadLetterCause, Unfinished};
-use crate::planted::planted;
+use rookery_base::planted::planted;
+use rookery_coordinator::group::share::{DeadLetterCause, Unfinished};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::ops::Range;

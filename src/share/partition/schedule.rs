@@ -2,8 +2,8 @@
 
 use super::records::{Outcome, Record, State};
 use super::{Now, SharePartition};
-use crate::planted::planted;
 use rand::RngExt;
+use rookery_base::planted::planted;
 use std::time::Duration;
 
 impl SharePartition {

@@ -1,18 +1,17 @@
 //! The inputs and outputs of a share-partition. The serde names are a peer format.
 
-use crate::coordinator::group::share::{DeadLetterCause, StateEnd, StateRange};
+use rookery_base::DELIVER_AT_HEADER;
+use rookery_coordinator::group::share::{DeadLetterCause, StateEnd, StateRange};
 use rookery_protocol::error::ErrorCode;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
-/// The header that delays a record until a time, in decimal Unix milliseconds.
-pub(crate) const DELIVER_AT_HEADER: &str = "rookery.deliver.at";
 /// The header that replaces a record's key for ordering.
-pub(crate) const ORDERING_KEY_HEADER: &str = "rookery.ordering.key";
+pub const ORDERING_KEY_HEADER: &str = "rookery.ordering.key";
 /// The longest reason for a rejection.
-pub(crate) const REASON_BYTES_MAX: usize = 256;
+pub const REASON_BYTES_MAX: usize = 256;
 
 /// A reading of both clocks.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +31,7 @@ impl Now {
 
 /// The owner of a lock.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Holder {
+pub enum Holder {
     /// A member of the group, by member id.
     Member(Arc<str>),
     /// An HTTP receiver. Its name is only a label: it acknowledges by receipt.
@@ -95,7 +94,7 @@ impl RecordInfo {
 
 /// Consecutive records that one fetch has locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AcquiredRange {
+pub struct AcquiredRange {
     pub first_offset: i64,
     pub last_offset: i64,
     pub delivery_count: i16,
@@ -103,7 +102,7 @@ pub(crate) struct AcquiredRange {
 
 /// One acknowledgement of consecutive records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ack {
+pub struct Ack {
     pub first_offset: i64,
     pub last_offset: i64,
     pub kind: AckKind,
@@ -111,7 +110,7 @@ pub(crate) struct Ack {
 
 /// Kafka's acknowledge types. Only HTTP receivers can set the options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum AckKind {
+pub enum AckKind {
     /// The consumer found no record at the offset.
     Gap,
     Accept,
@@ -149,7 +148,7 @@ pub(crate) struct StateWrite {
 
 /// A record that must be written to the dead-letter topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DeadLetter {
+pub struct DeadLetter {
     pub offset: i64,
     pub delivery_count: i16,
     pub cause: DeadLetterCause,

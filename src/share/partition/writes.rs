@@ -4,8 +4,8 @@
 
 use super::records::{Outcome, State};
 use super::{Now, SharePartition, StateWrite, Ticket};
-use crate::coordinator::group::share::StateRange;
-use crate::planted::planted;
+use rookery_base::planted::planted;
+use rookery_coordinator::group::share::StateRange;
 use std::mem;
 use std::ops::Range;
 

@@ -1,15 +1,15 @@
 //! The partition leader's ACL checks, for records that no Kafka request reads.
 
 use super::{LocalBroker, RpcError};
-use crate::envelope::{HTTP_LISTENER, Origin};
-use crate::principal::Principal;
-use crate::security::acl::{Access, Action, Authorizer};
-use crate::share::dead_letter::DeadLetters;
+use crate::dead_letter::DeadLetters;
+use rookery_base::principal::Principal;
+use rookery_client::envelope::{HTTP_LISTENER, Origin};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::AclOperation::{Read, Write};
 use rookery_raft::record::{ConfigResource, ConfigResourceType, DeadLetterOwner};
+use rookery_security::acl::{Access, Action, Authorizer};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ impl LocalBroker {
     }
 
     /// Checks that the group's [`DeadLetterOwner`], if it has one, could copy the records itself.
-    pub(in crate::share) fn authorize_dead_letters(&self, letters: &DeadLetters, source: &str) -> Result<(), RpcError> {
+    pub(crate) fn authorize_dead_letters(&self, letters: &DeadLetters, source: &str) -> Result<(), RpcError> {
         let image = self.broker.image();
         let Some(authorizer) = self.authorizer(&image).filter(|authorizer| authorizer.is_enforcing()) else {
             return Ok(());

@@ -5,10 +5,10 @@
 
 use super::router::by_leader;
 use super::{Call, LocalBroker, Receipt, RpcError, ShareRouter, Target, Traffic, kind};
-use crate::envelope::Origin;
-use crate::share::manager::Claimant;
-use crate::share::partition::{Ack, AckKind};
+use crate::manager::Claimant;
+use crate::partition::{Ack, AckKind};
 use futures_util::future::join_all;
+use rookery_client::envelope::Origin;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// What a receiver does with a record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Disposition {
+pub enum Disposition {
     Accept,
     /// `delay` replaces the group's retry backoff.
     Release {

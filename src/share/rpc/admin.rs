@@ -2,10 +2,10 @@
 
 use super::router::by_leader;
 use super::{Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};
-use crate::envelope::Origin;
-use crate::peer::Retry;
-use crate::share::manager::{PartitionReport, RecordQuery, Revival, Stalled};
+use crate::manager::{PartitionReport, RecordQuery, Revival, Stalled};
 use futures_util::future::join_all;
+use rookery_client::envelope::Origin;
+use rookery_peer::Retry;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use serde::{Deserialize, Serialize};

@@ -1,14 +1,14 @@
 //! What both ends of a call agree on. Kinds and serde names are a format between nodes.
 
 use super::RpcError;
-use crate::broker::Broker;
-use crate::coordinator::ReplicaLog;
-use crate::coordinator::group::GroupCoordinator;
-use crate::replica::ReplicaManager;
-use crate::security::acl::ClusterAuthorizer;
-use crate::share::manager::ShareManager;
+use crate::manager::ShareManager;
 use bytes::Bytes;
+use rookery_broker::Broker;
+use rookery_coordinator::ReplicaLog;
+use rookery_coordinator::group::GroupCoordinator;
 use rookery_protocol::error::ErrorCode;
+use rookery_replica::ReplicaManager;
+use rookery_security::acl::ClusterAuthorizer;
 use serde::de::{DeserializeOwned, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -16,9 +16,9 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 
 /// The request kinds of share groups on the replication lane.
-pub(crate) const KINDS: RangeInclusive<u16> = 0x200..=0x2ff;
+pub const KINDS: RangeInclusive<u16> = 0x200..=0x2ff;
 
-pub(crate) mod kind {
+pub mod kind {
     pub const LOAD_STATE: u16 = 0x200;
     pub const WRITE_STATE: u16 = 0x201;
     pub const CHECK_STATE: u16 = 0x202;
@@ -33,7 +33,7 @@ pub(crate) mod kind {
 }
 
 /// A request. The response on the wire is `Result<Self::Response, RpcError>`.
-pub(in crate::share) trait Call: Clone + Serialize + DeserializeOwned + Send + Sync {
+pub(crate) trait Call: Clone + Serialize + DeserializeOwned + Send + Sync {
     const KIND: u16;
     const TRAFFIC: Traffic;
     /// The largest encoded request that a node serves.
@@ -47,7 +47,7 @@ pub(in crate::share) trait Call: Clone + Serialize + DeserializeOwned + Send + S
 
 /// Calls that may delay each other.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::share) enum Traffic {
+pub(crate) enum Traffic {
     State,
     LongPolls,
     Records,
@@ -63,7 +63,7 @@ impl Traffic {
 }
 
 /// The services of this node's broker role.
-pub(in crate::share) struct LocalBroker {
+pub(crate) struct LocalBroker {
     /// Weak, because the manager holds the router.
     pub(super) manager: Weak<ShareManager>,
     pub broker: Arc<Broker>,
@@ -80,7 +80,7 @@ impl LocalBroker {
 
 /// Bytes that are encoded as one binary value.
 #[derive(Debug, Clone)]
-pub(in crate::share) struct Blob(pub Bytes);
+pub(crate) struct Blob(pub Bytes);
 
 impl Serialize for Blob {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -1,16 +1,16 @@
 //! [`RpcError`]: why an operation on a share-partition failed, on this node or another.
 
-use crate::peer::PeerError;
-use crate::peer::message::error_code;
-use crate::replica::ReplicaError;
+use rookery_peer::PeerError;
+use rookery_peer::message::error_code;
 use rookery_protocol::batch::BatchError;
 use rookery_protocol::error::ErrorCode;
+use rookery_replica::ReplicaError;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Kafka's error code, and the cause for an operator. The message may contain a client's text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct RpcError {
+pub struct RpcError {
     #[serde(serialize_with = "write_code", deserialize_with = "read_code")]
     pub code: ErrorCode,
     pub message: String,

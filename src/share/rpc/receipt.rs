@@ -1,9 +1,9 @@
 //! [`Receipt`]: names one delivery of one record to a receiver that has no share session.
 
-use crate::coordinator::group::share::FencingToken;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf, BufMut};
+use rookery_coordinator::group::share::FencingToken;
 use rookery_protocol::checksum::crc32c;
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ const RECEIPT_BYTES: usize = BODY_BYTES + 4;
 
 /// Any node can route it. It is valid until the lock ends or the share-partition is loaded again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Receipt {
+pub struct Receipt {
     pub partition: TopicIdPartition,
     pub offset: i64,
     pub(super) token: FencingToken,
@@ -28,7 +28,7 @@ pub(crate) struct Receipt {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the receipt is malformed; pass it exactly as it was received")]
-pub(crate) struct MalformedReceipt;
+pub struct MalformedReceipt;
 
 impl fmt::Display for Receipt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

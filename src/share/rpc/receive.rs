@@ -10,14 +10,14 @@
 use super::router::by_leader;
 use super::watch::Source;
 use super::{Blob, Call, LocalBroker, Receipt, RpcError, ShareRouter, Target, Traffic, kind};
-use crate::coordinator::group::share::FencingToken;
-use crate::envelope::Origin;
-use crate::memory::Held;
-use crate::share::manager::{Acquired, ShareFetch};
-use crate::share::partition::{AcquiredRange, Holder};
+use crate::manager::{Acquired, ShareFetch};
+use crate::partition::{AcquiredRange, Holder};
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use rookery_base::memory::Held;
+use rookery_client::envelope::Origin;
+use rookery_coordinator::group::share::FencingToken;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatch};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicId, TopicIdPartition};
@@ -48,7 +48,7 @@ const PAUSE_AFTER_MISS: Duration = Duration::from_millis(2);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone)]
-pub(crate) struct Receive {
+pub struct Receive {
     pub client: Origin,
     pub group: Arc<str>,
     pub topics: Vec<TopicId>,
@@ -64,7 +64,7 @@ pub(crate) struct Receive {
 }
 
 #[derive(Debug)]
-pub(crate) struct Received {
+pub struct Received {
     pub receipt: Receipt,
     pub delivery_count: i16,
     pub lock: Duration,
@@ -73,7 +73,7 @@ pub(crate) struct Received {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct OwnedRecord {
+pub struct OwnedRecord {
     pub offset: i64,
     /// Unix milliseconds.
     pub timestamp: i64,

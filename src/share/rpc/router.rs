@@ -2,20 +2,20 @@
 
 use super::watch::Watches;
 use super::{Call, LocalBroker, RpcError, Traffic};
-use crate::broker::{Broker, Metadata};
-use crate::coordinator::ReplicaLog;
-use crate::coordinator::group::{GroupCoordinator, partition_of};
-use crate::memory::Pool;
-use crate::peer::message::{decode, encode};
-use crate::peer::{Lane, PeerPool, Retry};
-use crate::replica::{Clock, ReplicaManager};
-use crate::security::acl::ClusterAuthorizer;
-use crate::share::manager::ShareManager;
+use crate::manager::ShareManager;
+use rookery_base::memory::Pool;
+use rookery_broker::{Broker, Metadata};
+use rookery_coordinator::ReplicaLog;
+use rookery_coordinator::group::{GroupCoordinator, partition_of};
+use rookery_peer::message::{decode, encode};
+use rookery_peer::{Lane, PeerPool, Retry};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::FeatureLevel;
+use rookery_replica::{Clock, ReplicaManager};
+use rookery_security::acl::ClusterAuthorizer;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -28,7 +28,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(11);
 
 /// Selects the node that serves a call.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::share) enum Target<'a> {
+pub(crate) enum Target<'a> {
     Coordinator(&'a str),
     Leader(TopicIdPartition),
     /// This broker, while it is not fenced.
@@ -78,7 +78,7 @@ pub(super) struct Channel {
 }
 
 /// One node's end of all share group calls.
-pub(crate) struct ShareRouter {
+pub struct ShareRouter {
     node_id: NodeId,
     local: OnceLock<LocalBroker>,
     pub(super) metadata: Arc<dyn Metadata>,
@@ -87,8 +87,8 @@ pub(crate) struct ShareRouter {
     /// Counts receives, to vary the leader that each tries first.
     pub(super) receives: AtomicU64,
     pub(super) receive_memory: Pool,
-    pub(in crate::share) dead_letter_memory: Pool,
-    pub(in crate::share) clock: Arc<dyn Clock>,
+    pub(crate) dead_letter_memory: Pool,
+    pub(crate) clock: Arc<dyn Clock>,
 }
 
 impl ShareRouter {
@@ -127,7 +127,7 @@ impl ShareRouter {
         assert!(self.local.set(local).is_ok(), "a node starts its broker role once");
     }
 
-    pub(in crate::share) fn local(&self) -> Result<&LocalBroker, RpcError> {
+    pub(crate) fn local(&self) -> Result<&LocalBroker, RpcError> {
         self.local.get().ok_or_else(|| RpcError::new(ErrorCode::LeaderNotAvailable, "the broker has not started"))
     }
 
@@ -146,7 +146,7 @@ impl ShareRouter {
     }
 
     /// Repeats the call after transient errors, and returns the last when `patience` is over.
-    pub(in crate::share) async fn call<C: Call>(
+    pub(crate) async fn call<C: Call>(
         &self,
         target: Target<'_>,
         call: &C,

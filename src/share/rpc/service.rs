@@ -6,11 +6,11 @@ use super::receive::Acquire;
 use super::state::CheckState;
 use super::watch::AwaitRecords;
 use super::{Call, ShareRouter, kind};
-use crate::coordinator::group::share::{LoadState, WriteState};
-use crate::peer::message::{decode, encode};
-use crate::peer::{PeerError, PeerIdentity, PeerService, ServiceFuture};
-use crate::share::dead_letter::AppendDeadLetters;
+use crate::dead_letter::AppendDeadLetters;
 use bytes::Bytes;
+use rookery_coordinator::group::share::{LoadState, WriteState};
+use rookery_peer::message::{decode, encode};
+use rookery_peer::{PeerError, PeerIdentity, PeerService, ServiceFuture};
 
 /// The memory of a call that is being served: its task, and more for each byte of its body.
 const CALL_BYTES: usize = 1 << 10;

@@ -4,7 +4,7 @@
 //! abandoned attempt may arrive late; the fencing token and the sequence number make it harmless.
 
 use super::{Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};
-use crate::coordinator::group::share::{
+use rookery_coordinator::group::share::{
     FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, StateMemory, WriteState,
 };
 use rookery_protocol::error::ErrorCode;

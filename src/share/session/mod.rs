@@ -16,9 +16,9 @@
 //! 3. Sessions are bounded in number and in bytes. None is evicted for another.
 //! 4. Only the principal that opened a session can use, replace or close it.
 
-use crate::memory::{Held, Pool};
-use crate::principal::Principal;
 use parking_lot::Mutex;
+use rookery_base::memory::{Held, Pool};
+use rookery_base::principal::Principal;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
@@ -26,21 +26,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-pub(crate) const INITIAL_EPOCH: i32 = 0;
-pub(crate) const FINAL_EPOCH: i32 = -1;
+pub const INITIAL_EPOCH: i32 = 0;
+pub const FINAL_EPOCH: i32 = -1;
 
 /// The memory of a session, and of each of its partitions. Both include a waiting fetch.
 const SESSION_BYTES: usize = 768;
 const PARTITION_BYTES: usize = 128;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SessionKey {
+pub struct SessionKey {
     pub group: SmolStr,
     pub member: SmolStr,
 }
 
 /// What a ShareFetch request says about its session.
-pub(crate) struct SessionUpdate<'a> {
+pub struct SessionUpdate<'a> {
     pub connection: u64,
     pub principal: Principal,
     pub epoch: i32,
@@ -50,7 +50,7 @@ pub(crate) struct SessionUpdate<'a> {
 
 /// What a ShareFetch request may fetch, and for how long.
 #[derive(Debug, Default)]
-pub(crate) struct SessionFetch {
+pub struct SessionFetch {
     /// Sorted, without duplicates.
     pub partitions: Arc<[TopicIdPartition]>,
     pub interrupted: CancellationToken,
@@ -60,7 +60,7 @@ pub(crate) struct SessionFetch {
 type Release = Box<dyn Fn(&SessionKey, bool) + Send + Sync>;
 
 /// The share sessions of one broker.
-pub(crate) struct ShareSessions {
+pub struct ShareSessions {
     table: Mutex<SessionTable>,
     sessions_max: usize,
     memory: Pool,

@@ -2,11 +2,11 @@
 
 use super::faults::Fault;
 use super::{PARTITIONS, Seen, TROUBLE, Violation, World, run_world};
-use crate::balancer::planner::{Metric, WhatIf};
-use crate::balancer::{Balancer, State};
-use crate::simulation::{every_seed, seeds};
 use futures_util::FutureExt;
+use rookery_balancer::planner::{Metric, WhatIf};
+use rookery_balancer::{Balancer, State};
 use rookery_raft::controller::balancer_control::running_move;
+use rookery_testing::{every_seed, seeds};
 use std::time::Duration;
 
 /// A broker stays dead, and the controller restarts while the replicas are being rebuilt.

@@ -2,14 +2,15 @@
 
 use super::machine::Machine;
 use super::{NODES, PRODUCERS, ProducerState, World, life_of};
-use crate::replica::partition_leader::AckWait;
-use crate::replica::{AppendRequest, ReplicaError, RequiredAcks};
-use crate::simulation::batches::batch;
-use crate::simulation::invariants::{Record, Violation, no_gap};
 use crate::simulation::process::SESSION;
-use crate::storage::{AppendError, AppendOrigin, TimestampType};
 use rand::RngExt;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
+use rookery_replica::partition_leader::AckWait;
+use rookery_replica::testing::batches::batch;
+use rookery_replica::testing::no_gap;
+use rookery_replica::{AppendRequest, ReplicaError, RequiredAcks};
+use rookery_storage::{AppendError, AppendOrigin, TimestampType};
+use rookery_testing::invariants::{Record, Violation};
 use std::time::Duration;
 
 impl World {

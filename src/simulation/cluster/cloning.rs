@@ -5,8 +5,8 @@
 //! must never become the active controller or a registered broker, even while the original is away.
 
 use super::{Seen, Violation, World, run_world, stuck};
-use crate::simulation::{every_seed, seeds};
 use rookery_raft::ids::NodeId;
+use rookery_testing::{every_seed, seeds};
 
 /// The clone's place in the network.
 pub(super) const CLONE_HOST: NodeId = NodeId(9);

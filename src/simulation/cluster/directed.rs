@@ -2,7 +2,7 @@
 //! so a change in the order of tasks does not start a long search.
 
 use super::{ProducerState, Seen, Violation, World, run_world};
-use crate::simulation::{every_seed, seeds};
+use rookery_testing::{every_seed, seeds};
 
 /// A replica moves to a broker that is down. Both old replicas must stay in sync meanwhile.
 pub(crate) fn move_to_dead_broker(seed: u64) -> Result<Seen, Violation> {

@@ -2,8 +2,6 @@
 
 use super::machine::{Rot, Voting, durable};
 use super::{MIN_INSYNC, World};
-use crate::storage::memory_store::Fault as StoreFault;
-use crate::storage::{LogStore, StoreHealth};
 use bytes::Bytes;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -11,6 +9,8 @@ use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::PartitionRegistration;
 use rookery_raft::quorum::QuorumStorageError;
+use rookery_storage::memory_store::Fault as StoreFault;
+use rookery_storage::{LogStore, StoreHealth};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

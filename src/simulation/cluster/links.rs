@@ -12,11 +12,11 @@ mod producer;
 pub(crate) use follower_reads::follower_reads;
 
 use super::{NODES, Seen, Violation, World, run_world};
-use crate::simulation::{every_seed, seeds};
 use producer::StickyProducer;
 use rand::RngExt;
 use rookery_raft::controller::{ControllerRequest, CreateTopicsRequest, NewTopic};
 use rookery_raft::ids::{NodeId, PartitionEpoch, TopicIdPartition};
+use rookery_testing::{every_seed, seeds};
 use std::collections::BTreeMap;
 
 /// Machine `n` leads partition `n` at first.

@@ -1,13 +1,13 @@
 //! One machine: a process, or none, and the disks that outlive it.
 
-use crate::replica::partition::Partition;
-use crate::simulation::batches::read;
-use crate::simulation::invariants::Record;
 use crate::simulation::process::{DiskRoom, Process};
-use crate::storage::{LogConfig, LogDirectory, LogStore, MemoryStore, PartitionLog, StoreHealth};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::{MemoryDisk, MemorySnapshots, SnapshotStore};
+use rookery_replica::partition::Partition;
+use rookery_replica::testing::batches::read;
+use rookery_storage::{LogConfig, LogDirectory, LogStore, MemoryStore, PartitionLog, StoreHealth};
+use rookery_testing::invariants::Record;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::task::JoinHandle;

@@ -2,10 +2,10 @@
 
 use super::machine::{Machine, Voting};
 use super::{MIN_INSYNC, NODES, PARTITIONS, World};
-use crate::broker::VoterChange;
 use ControllerRequest::{AlterPartitionReassignments, CreateTopics, ElectLeaders, IncrementalAlterConfigs};
 use rand::RngExt;
 use rand::seq::SliceRandom;
+use rookery_broker::VoterChange;
 use rookery_raft::controller::{
     AlterPartitionReassignmentsRequest, ConfigChange, ConfigOp, ControllerRequest, CreateTopicsRequest,
     ElectLeadersRequest, ElectionRequest, IncrementalAlterConfigsRequest, NewTopic, PartitionReassignment,

@@ -11,11 +11,7 @@
 
 use super::machine::{Machine, durable};
 use super::{HEALED_WITHIN, Seen, Violation, World, run_world};
-use crate::simulation::batches::parse;
-use crate::simulation::invariants::{AckedDurable, Record};
 use crate::simulation::network::address;
-use crate::simulation::{every_seed, seeds};
-use crate::storage::LogStore;
 use futures_util::FutureExt;
 use rand::RngExt;
 use rookery_raft::controller::ControllerCommand;
@@ -26,6 +22,10 @@ use rookery_raft::ids::{DirectoryId, QuorumNodeId, TopicIdPartition};
 use rookery_raft::quorum::recovery::{Rewrite, StoredMetadata};
 use rookery_raft::quorum::{Durability, QuorumStorage, Standing};
 use rookery_raft::record::Voter;
+use rookery_replica::testing::batches::parse;
+use rookery_storage::LogStore;
+use rookery_testing::invariants::{AckedDurable, Record};
+use rookery_testing::{every_seed, seeds};
 use uuid::Uuid;
 
 /// The acknowledged records of histories that have ended.

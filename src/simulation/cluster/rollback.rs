@@ -10,9 +10,9 @@
 use super::faults::Fault;
 use super::machine::{Machine, durable};
 use super::{Seen, Violation, World, run_world};
-use crate::simulation::{every_seed, seeds};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use rookery_testing::{every_seed, seeds};
 
 /// The mean number of milliseconds between two copies of one disk.
 const COPY_INTERVAL: u32 = 300;

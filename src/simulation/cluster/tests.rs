@@ -1,9 +1,9 @@
 use super::machine::Machine;
 use super::*;
-use crate::broker::topics::InternalTopic;
-use crate::replica::partition::Role;
-use crate::simulation::{every_seed, number, seeds};
+use rookery_broker::topics::InternalTopic;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
+use rookery_replica::partition::Role;
+use rookery_testing::{every_seed, number, seeds};
 
 /// So many seeds see everything that there is to see.
 const MANY: u64 = 100;

@@ -2,14 +2,14 @@
 
 use super::machine::{Machine, durable};
 use super::{NODES, PARTITIONS, ProducerState, World};
-use crate::replica::partition::{Partition, Role};
-use crate::simulation::batches::read;
-use crate::simulation::invariants::{
-    Record, Violation, candidate, fenced_isr, kept_out, logs_match, no_duplicate, unfenced,
-};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::events::{Happening, PartitionChangeKind, PartitionTransition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
+use rookery_replica::partition::{Partition, Role};
+use rookery_replica::testing::batches::read;
+use rookery_testing::invariants::{
+    Record, Violation, candidate, fenced_isr, kept_out, logs_match, no_duplicate, unfenced,
+};
 use std::sync::Arc;
 use std::time::Duration;
 

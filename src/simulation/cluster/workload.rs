@@ -14,7 +14,6 @@ pub(super) mod delivery;
 pub(super) mod records;
 
 use super::{HEALED_WITHIN, Seen, Violation, World};
-use crate::simulation::invariants::{ExactlyOnce, Queue, Retained};
 use delivery::Flight;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -22,6 +21,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
+use rookery_testing::invariants::{ExactlyOnce, Queue, Retained};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;

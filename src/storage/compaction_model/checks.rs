@@ -2,11 +2,11 @@
 
 use super::history::History;
 use super::{LIMITS, VALUE_BYTES_MAX};
-use crate::simulation::invariants::Violation;
-use crate::storage::producer_state::{ProducerEntry, ProducerState};
-use crate::storage::time_index::CHUNK_BYTES;
-use crate::storage::{PartitionLog, ReadLimit};
+use crate::producer_state::{ProducerEntry, ProducerState};
+use crate::time_index::CHUNK_BYTES;
+use crate::{PartitionLog, ReadLimit};
 use rookery_protocol::batch::{Record, RecordBatch, RecordBatchHeader};
+use rookery_testing::invariants::Violation;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn ensure(holds: bool, invariant: &'static str, what: impl FnOnce() -> String) -> Result<(), Violation> {
@@ -14,7 +14,7 @@ pub(super) fn ensure(holds: bool, invariant: &'static str, what: impl FnOnce() -
 }
 
 /// All batches, in several reads.
-pub(in crate::storage) fn read_all(log: &PartitionLog) -> Vec<RecordBatch> {
+pub(crate) fn read_all(log: &PartitionLog) -> Vec<RecordBatch> {
     let mut batches = Vec::new();
     let mut from = log.offsets().log_start;
     loop {
@@ -27,7 +27,7 @@ pub(in crate::storage) fn read_all(log: &PartitionLog) -> Vec<RecordBatch> {
     }
 }
 
-pub(in crate::storage) fn records_of(batch: &RecordBatch) -> Vec<Record> {
+pub(crate) fn records_of(batch: &RecordBatch) -> Vec<Record> {
     batch.records(LIMITS.plain_bytes).unwrap().map(Result::unwrap).collect()
 }
 

@@ -1,7 +1,7 @@
 //! The log as it would be without compaction, including what lies below its start.
 
 use super::checks::records_of;
-use crate::storage::producer_state::ProducerState;
+use crate::producer_state::ProducerState;
 use rookery_protocol::batch::{Record, RecordBatch, TransactionMarker};
 use std::rc::Rc;
 

@@ -13,8 +13,6 @@ use super::{
     AppendOrigin, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, LeaderAppend, LogClass, LogConfig,
     LogDirectory, LogStore, MemoryStore, PartitionLog, TimestampType,
 };
-use crate::simulation::invariants::Violation;
-use crate::simulation::{every_seed, seeds};
 use checks::{Expected, ensure};
 pub(super) use checks::{read_all, records_of};
 use history::History;
@@ -23,6 +21,8 @@ use rand::{RngExt, SeedableRng};
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder, TransactionMarker};
 use rookery_protocol::compression::{Compression, DecompressionLimits};
 use rookery_raft::ids::{ClusterId, DirectoryId, LeaderEpoch, TopicId, TopicIdPartition};
+use rookery_testing::invariants::Violation;
+use rookery_testing::{every_seed, seeds};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;

@@ -27,7 +27,7 @@
 //!    direct write without having synced the new size.
 
 use super::buffer::{BLOCK, Buffer};
-use crate::storage::log_store::Durability;
+use crate::log_store::Durability;
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags};
 use rustix::io::Errno;
 use std::fs::File;

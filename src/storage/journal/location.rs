@@ -1,7 +1,7 @@
 //! The index's pointer to a batch in a segment. Part of the disk format.
 
 use super::segment_id::SegmentId;
-use crate::storage::checksum::batch_crc;
+use crate::checksum::batch_crc;
 use std::ops::Range;
 
 /// Smaller batches are stored in the index itself, which keeps those of one log together and reads

@@ -2,7 +2,7 @@
 //!
 //! The body is record batches, each with a CRC of its own, followed by the index changes.
 
-use crate::storage::checksum::{self, BATCH_PREFIX, Bit, batch_crc};
+use crate::checksum::{self, BATCH_PREFIX, Bit, batch_crc};
 use rookery_protocol::checksum::{crc32c, crc32c_append, crc32c_combine};
 
 /// Bytes of a batch up to and including its length field.

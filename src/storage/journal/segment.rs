@@ -11,7 +11,7 @@ use super::location::Location;
 use super::reader::{OpenSegment, Reader};
 use super::segment_id::SegmentId;
 use super::trash::{Trash, is_linked};
-use crate::storage::fs::{PIECE, RATE, sync_parent};
+use crate::fs::{PIECE, RATE, sync_parent};
 use parking_lot::{Mutex, RwLock};
 use rustix::fs::{Advice, OFlags};
 use std::collections::BTreeSet;

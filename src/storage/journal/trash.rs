@@ -28,8 +28,8 @@
 //! during file I/O. A file is on at most one list, so it is never both truncated and reused.
 
 use super::segment_id::SEGMENT_BYTES;
-use crate::storage::disk_quota::space_of;
-use crate::storage::fs::{PIECE, RATE};
+use crate::disk_quota::space_of;
+use crate::fs::{PIECE, RATE};
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -331,7 +331,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let trash = Trash::on(temp.path(), 1).unwrap();
         assert!(!trash.bin.is_short(0));
-        let _quota = crate::storage::disk_quota::DiskQuota::leaving(temp.path(), 0);
+        let _quota = crate::disk_quota::DiskQuota::leaving(temp.path(), 0);
         assert!(trash.bin.is_short(0));
     }
 

@@ -4,7 +4,7 @@
 //! stable offset, and what a `read_committed` consumer keeps of the log.
 
 use super::{MemoryDisk, Op, Run, TestBatch, header_of, op, run, stamped};
-use crate::storage::{
+use crate::{
     AbortedTransaction, AppendError, AppendOrigin, CheckedAppendError, Durability, LeaderAppend, LocalPartitionId,
     LogDirectory, LogRead, MarkerRules, MemoryStore, ReadLimit, StorageError, TimestampType, TransactionCheck,
     VerificationGuard,
@@ -357,7 +357,7 @@ pub fn simulate(seed: u64) {
 
     let restart = || {
         store.crash(0);
-        crate::storage::LogStore::reopen(&*store).unwrap();
+        crate::LogStore::reopen(&*store).unwrap();
         LogDirectory::open(store.clone(), super::config(), 0).unwrap().logs().remove(0)
     };
     let log = restart();
@@ -376,7 +376,7 @@ pub fn simulate(seed: u64) {
 
 #[test]
 fn read_committed_equals_the_model_through_truncations_and_crashes() {
-    crate::simulation::every_seed(crate::simulation::seeds(100, 1), |seed| {
+    rookery_testing::every_seed(rookery_testing::seeds(100, 1), |seed| {
         simulate(seed);
         Ok(())
     });

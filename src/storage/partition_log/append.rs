@@ -8,8 +8,8 @@ use super::super::producer_state::{AppendOrigin, ChangedProducers};
 use super::super::tail_cache::{EvictTail, TailBatch};
 use super::super::verification::{CheckedAppendError, TransactionCheck, check_marker};
 use super::{LogState, PartitionLog};
-use crate::planted::planted;
 use bytes::Bytes;
+use rookery_base::planted::planted;
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader, TimestampType, TransactionMarker};
 use rookery_raft::ids::LeaderEpoch;
 use smallvec::{SmallVec, smallvec};
@@ -46,7 +46,7 @@ pub struct AppendInfo {
 }
 
 /// The batches that a leader appends.
-pub(crate) enum LeaderRecords {
+pub enum LeaderRecords {
     /// One or more batches, whose CRCs the log checks.
     Unchecked(Bytes),
     /// A batch whose CRC the caller has just checked or computed.
@@ -91,7 +91,8 @@ impl PartitionLog {
     }
 
     /// The same with the checks of `storage::verification`.
-    pub(crate) fn append_checked(
+    #[doc(hidden)]
+    pub fn append_checked(
         self: &Arc<Self>,
         records: impl Into<LeaderRecords>,
         how: LeaderAppend,

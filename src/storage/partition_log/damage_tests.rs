@@ -6,7 +6,7 @@ use super::super::log_directory::{LogConfig, LogDirectory};
 use super::super::memory_store::MemoryStore;
 use super::super::tail_cache::TailCache;
 use super::*;
-use crate::planted::{Mistake, plant};
+use rookery_base::planted::{Mistake, plant};
 use rookery_raft::ids::{ClusterId, DirectoryId, TopicId};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// The synced part of a log, at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LogOutline {
+pub struct LogOutline {
     /// Ascending. The first may begin at the last deleted record.
     pub epochs: Vec<EpochEntry>,
     pub log_start: i64,
@@ -26,7 +26,8 @@ pub(crate) struct LogOutline {
 }
 
 impl PartitionLog {
-    pub(crate) fn outline(&self) -> LogOutline {
+    #[doc(hidden)]
+    pub fn outline(&self) -> LogOutline {
         let state = self.state.lock();
         let synced_end = state.synced_end;
         LogOutline {
@@ -38,18 +39,21 @@ impl PartitionLog {
     }
 
     /// The high watermark that is on disk or queued.
-    pub(crate) fn stored_high_watermark(&self) -> i64 {
+    #[doc(hidden)]
+    pub fn stored_high_watermark(&self) -> i64 {
         self.state.lock().high_watermark
     }
 
     /// If the log is held, the offset from which a leader lacked its records.
-    pub(crate) fn held_from(&self) -> Option<i64> {
+    #[doc(hidden)]
+    pub fn held_from(&self) -> Option<i64> {
         self.state.lock().held_from
     }
 
     /// Queues the hold, with the high watermark that justifies it. A truncation to `from` or below
     /// ends it. Needs `metadata.version` 7.
-    pub(crate) fn hold(self: &Arc<Self>, from: i64, high_watermark: i64) -> Result<(), StorageError> {
+    #[doc(hidden)]
+    pub fn hold(self: &Arc<Self>, from: i64, high_watermark: i64) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         let meta = PartitionMeta { held_from: Some(from), high_watermark, ..self.meta(&state) };
         self.sync_meta(&mut state, &meta)?;
@@ -59,7 +63,8 @@ impl PartitionLog {
     }
 
     /// Ends the hold, if there is one.
-    pub(crate) fn release(self: &Arc<Self>) {
+    #[doc(hidden)]
+    pub fn release(self: &Arc<Self>) {
         let mut state = self.state.lock();
         if state.held_from.take().is_some() {
             let meta = self.meta(&state);
@@ -81,7 +86,7 @@ impl PartitionLog {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TailCopyError {
+pub enum TailCopyError {
     #[error("cannot read the log: {0}")]
     Log(#[from] StorageError),
     #[error("cannot write the file: {0}")]
@@ -89,7 +94,7 @@ pub(crate) enum TailCopyError {
 }
 
 /// Copies the end of a log to a saved tail. It holds no lock and no open file between its steps.
-pub(crate) struct TailCopy {
+pub struct TailCopy {
     log: Arc<PartitionLog>,
     files: SavedTails,
     header: TailHeader,

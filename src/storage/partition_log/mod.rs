@@ -109,12 +109,16 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 pub use super::producer_state::AppendOrigin;
-pub(crate) use append::LeaderRecords;
+#[doc(hidden)]
+pub use append::LeaderRecords;
 pub use append::{AppendInfo, LeaderAppend};
-pub(crate) use compaction::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
+#[doc(hidden)]
+pub use compaction::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
 pub use damage::{Damage, RepairError, Scrubbed};
-pub(crate) use divergence::{TailCopy, TailCopyError};
-pub(crate) use peer_repair::{PeerBatch, Repaired};
+#[doc(hidden)]
+pub use divergence::{TailCopy, TailCopyError};
+#[doc(hidden)]
+pub use peer_repair::{PeerBatch, Repaired};
 pub use read::{LogRead, ReadLimit};
 pub use rookery_protocol::batch::TimestampType;
 pub(super) use state_lock::ProducerTotal;
@@ -401,8 +405,9 @@ impl PartitionLog {
     }
 
     /// Forgets the epoch of the last deleted record, as released versions did. Writes nothing.
-    #[cfg(test)]
-    pub(crate) fn forget_deleted_epoch(&self) {
+    #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
+    pub fn forget_deleted_epoch(&self) {
         let state = &mut *self.state.lock();
         state.epochs.truncate_from_start(state.log_start);
         state.epochs.truncate_from_end(state.log_end);

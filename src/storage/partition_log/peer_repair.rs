@@ -12,16 +12,16 @@
 use super::damage::RepairError;
 use super::read::DiskPass;
 use super::{LogState, PartitionLog};
-use crate::planted::planted;
-use crate::storage::CompactionState;
-use crate::storage::checksum::{BATCH_PREFIX, batch_crc};
+use crate::CompactionState;
+use crate::checksum::{BATCH_PREFIX, batch_crc};
 use bytes::Bytes;
+use rookery_base::planted::planted;
 use rookery_protocol::batch::{RecordBatchBuilder, RecordBatchHeader};
 use rookery_raft::ids::LeaderEpoch;
 use std::sync::Arc;
 
 /// Another replica's version of a committed batch.
-pub(crate) struct PeerBatch {
+pub struct PeerBatch {
     /// `None` if compaction has removed it.
     pub batch: Option<Bytes>,
     /// The state of that replica's log.
@@ -30,7 +30,7 @@ pub(crate) struct PeerBatch {
 
 /// The result of a repair with an intact copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Repaired {
+pub enum Repaired {
     Queued,
     /// The copy could revive or lose records. It may fit after either replica has caught up.
     Incompatible,
@@ -44,7 +44,7 @@ impl CompactionState {
 
     /// The clean offset that a peer must reach before a log in this state takes its version of the
     /// batch at `last_offset`, if it is below that.
-    pub(crate) fn awaited_from(self, peer: &PeerBatch, last_offset: i64) -> Option<i64> {
+    pub fn awaited_from(self, peer: &PeerBatch, last_offset: i64) -> Option<i64> {
         let may_revive = last_offset < self.resolved_end()
             && peer.state.resolved_end() < self.resolved_end()
             && !planted!(RepairFromLessCleaned);
@@ -77,13 +77,15 @@ impl LogState {
 impl PartitionLog {
     /// Whether the log holds all the records because of which others were removed from it. A copy
     /// in progress does not, nor does a log that an unclean election has cut short.
-    pub(crate) fn holds_basis(&self) -> bool {
+    #[doc(hidden)]
+    pub fn holds_basis(&self) -> bool {
         let state = self.state.lock();
         state.holds_basis_of(state.compaction_state())
     }
 
     /// [`repair`](Self::repair) for logs that may be compacted. **Blocks** (reads).
-    pub(crate) fn repair_from(
+    #[doc(hidden)]
+    pub fn repair_from(
         self: &Arc<Self>,
         last_offset: i64,
         committed_end: i64,

@@ -2,7 +2,7 @@
 
 use super::super::producer_state::{ProducerState, USUAL_SNAPSHOTS};
 use super::{LogState, PartitionLog, ProducerTotal};
-use crate::state_budget::StateUsage;
+use rookery_base::state_budget::StateUsage;
 
 impl LogState {
     /// Removes expired producers from the live state and from the cached snapshots, which a quiet
@@ -21,7 +21,7 @@ impl LogState {
         let snapshots = cached.max(USUAL_SNAPSHOTS * self.producers.snapshot_bytes());
         let entries = self.producers.producers().len();
         let transactions = self.aborted.memory_bytes() + self.fences.memory_bytes();
-        StateUsage { bytes: self.producers.memory_bytes() + snapshots + transactions, entries, offsets: 0 }
+        StateUsage::new(self.producers.memory_bytes() + snapshots + transactions, entries, 0)
     }
 
     fn shrink_snapshots(&mut self, shrink: impl Fn(&mut ProducerState)) {
@@ -37,7 +37,8 @@ impl LogState {
 
 impl PartitionLog {
     /// Keeps only the last batch of each producer that has been idle for `idle_ms`.
-    pub(crate) fn trim_idle_producers(&self, now_ms: i64, idle_ms: i64) {
+    #[doc(hidden)]
+    pub fn trim_idle_producers(&self, now_ms: i64, idle_ms: i64) {
         let mut state = self.state.lock();
         if state.producers.trim_idle(now_ms, idle_ms) {
             state.shrink_snapshots(|snapshot| {
@@ -53,7 +54,7 @@ impl PartitionLog {
     }
 
     /// Keeps [`producer_usage`](Self::producer_usage) included in `total`, and in no earlier one.
-    pub(in crate::storage) fn count_producers_in(&self, total: Option<ProducerTotal>) {
+    pub(crate) fn count_producers_in(&self, total: Option<ProducerTotal>) {
         self.state.count_in(total);
     }
 }

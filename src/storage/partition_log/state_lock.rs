@@ -4,13 +4,13 @@
 //! own bookkeeping, and reading the total visits no log.
 
 use super::LogState;
-use crate::state_budget::StateUsage;
 use parking_lot::{Mutex, MutexGuard};
+use rookery_base::state_budget::StateUsage;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 /// The producer memory of several logs. Its lock is taken last.
-pub(in crate::storage) type ProducerTotal = Arc<Mutex<StateUsage>>;
+pub(crate) type ProducerTotal = Arc<Mutex<StateUsage>>;
 
 pub(super) struct StateLock(Mutex<Counted>);
 

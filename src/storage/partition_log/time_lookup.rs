@@ -51,7 +51,8 @@ impl PartitionLog {
     ///
     /// Older releases stored the header's largest timestamp as the producer sent it. Some producers
     /// leave it unset or send the last record's, so it alone does not rule a batch out.
-    pub(crate) fn search_by_timestamp<T>(
+    #[doc(hidden)]
+    pub fn search_by_timestamp<T>(
         &self,
         timestamp_ms: i64,
         offsets: Range<i64>,

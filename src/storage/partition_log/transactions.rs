@@ -13,19 +13,16 @@
 //!    coordinator never sends it again.
 //! 5. A log with transactional state has a producer snapshot, so an open loses no transaction.
 
-use super::super::aborted_index::{AbortedCache, AbortedTransaction, CACHED_ENTRIES};
+use super::super::aborted_index::{AbortedCache, AbortedTransaction, cached_entries};
 use super::super::error::{AppendError, StorageError};
 use super::super::log_store::{ExtendedOp, LocalPartitionId, LogStore};
 use super::super::verification::VerificationGuard;
 use super::{LogRead, LogState, PartitionLog};
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::LeaderEpoch;
 use std::collections::BTreeSet;
 use std::ops::Range;
-
-/// Index entries read at once.
-const PAGE: usize = CACHED_ENTRIES;
 
 impl LogState {
     pub(super) fn last_stable_offset(&self, high_watermark: i64) -> i64 {
@@ -42,26 +39,29 @@ impl LogState {
 /// Caches the whole index of a log that is being opened if it is small, and else nothing. An error
 /// is left to the first reader that needs the index. **Blocks.**
 pub(super) fn load_aborted(store: &dyn LogStore, id: LocalPartitionId, offsets: Range<i64>) -> AbortedCache {
-    match store.aborted_transactions(id, offsets.clone(), CACHED_ENTRIES) {
-        Ok(entries) if entries.len() < CACHED_ENTRIES => AbortedCache::new(0, entries),
+    match store.aborted_transactions(id, offsets.clone(), cached_entries()) {
+        Ok(entries) if entries.len() < cached_entries() => AbortedCache::new(0, entries),
         _ => AbortedCache::new(offsets.end, Vec::new()),
     }
 }
 
 impl PartitionLog {
     /// The end of what `read_committed` consumers may read. Never above `high_watermark`.
-    pub(crate) fn last_stable_offset(&self, high_watermark: i64) -> i64 {
+    #[doc(hidden)]
+    pub fn last_stable_offset(&self, high_watermark: i64) -> i64 {
         self.state.lock().last_stable_offset(high_watermark)
     }
 
     /// When this replica stored the first batch of the oldest open transaction, by the wall clock.
-    pub(crate) fn oldest_transaction_started_ms(&self) -> Option<i64> {
+    #[doc(hidden)]
+    pub fn oldest_transaction_started_ms(&self) -> Option<i64> {
         self.state.lock().producers.oldest_transaction_started_ms()
     }
 
     /// The guard for a producer's next transactional batch, or `None` if its transaction is open
     /// here and needs no verification. The caller leads in `leader_epoch`.
-    pub(crate) fn begin_verification(
+    #[doc(hidden)]
+    pub fn begin_verification(
         &self,
         producer_id: i64,
         epoch: i16,
@@ -79,14 +79,16 @@ impl PartitionLog {
     }
 
     /// Take it before reading the batches for [`aborted_in`](Self::aborted_in).
-    pub(crate) fn aborted_index_version(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn aborted_index_version(&self) -> u64 {
         self.state.lock().aborted.version()
     }
 
     /// The aborted transactions that a consumer needs for `read`, which began at `from` under the
     /// index's `version`; at most one for each batch. `None`: read the batches again, with
     /// `may_block`. With `may_block`: **blocks.**
-    pub(crate) fn aborted_in(
+    #[doc(hidden)]
+    pub fn aborted_in(
         &self,
         from: i64,
         read: &LogRead,
@@ -103,7 +105,8 @@ impl PartitionLog {
     }
 
     /// The aborted transactions that overlap `offsets`, ascending by marker offset. **Blocks.**
-    pub(crate) fn aborted_transactions(&self, offsets: Range<i64>) -> Result<Vec<AbortedTransaction>, StorageError> {
+    #[doc(hidden)]
+    pub fn aborted_transactions(&self, offsets: Range<i64>) -> Result<Vec<AbortedTransaction>, StorageError> {
         loop {
             if let Some(found) = self.scan_aborted(offsets.clone(), self.aborted_index_version(), true, |_| true)? {
                 return Ok(found);
@@ -128,9 +131,9 @@ impl PartitionLog {
         }
         let mut found = Vec::new();
         while !on_disk.is_empty() {
-            let page = self.noted(self.store.aborted_transactions(self.id, on_disk.clone(), PAGE))?;
+            let page = self.noted(self.store.aborted_transactions(self.id, on_disk.clone(), cached_entries()))?;
             found.extend(page.iter().copied().filter(is_wanted));
-            match page.get(PAGE - 1) {
+            match page.get(cached_entries() - 1) {
                 Some(last) if last.last_stable_offset < offsets.end => on_disk.start = last.marker_offset + 1,
                 _ => break,
             }

@@ -21,8 +21,8 @@ mod update;
 
 pub use update::{ChangedProducers, ProducerUpdate};
 
-use crate::planted::planted;
-use crate::state_budget::{allocation_bytes, map_entry_bytes};
+use rookery_base::planted::planted;
+use rookery_base::state_budget::{allocation_bytes, map_entry_bytes};
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
 use snapshot::{SNAPSHOT_BATCH_BYTES, SNAPSHOT_PRODUCER_BYTES};
 use std::collections::{BTreeMap, VecDeque};
@@ -48,7 +48,8 @@ pub(super) const USUAL_SNAPSHOTS: usize = 2;
 const PRODUCER_BYTES: usize = map_entry_bytes::<i64, ProducerEntry>()
     + (allocation_bytes(size_of::<ProducerBatch>()) - size_of::<ProducerBatch>());
 /// Memory of a producer that has written one batch to a log, snapshots included.
-pub(crate) const NEW_PRODUCER_BYTES: usize =
+#[doc(hidden)]
+pub const NEW_PRODUCER_BYTES: usize =
     PRODUCER_BYTES + size_of::<ProducerBatch>() + USUAL_SNAPSHOTS * (SNAPSHOT_PRODUCER_BYTES + SNAPSHOT_BATCH_BYTES);
 
 /// Adds `delta` to `sequence`, wrapping from `i32::MAX` to 0.
@@ -232,7 +233,8 @@ impl ProducerState {
     }
 
     /// The coordinator epoch of a producer's last marker, or -1.
-    pub(crate) fn coordinator_epoch(&self, producer_id: i64) -> i32 {
+    #[doc(hidden)]
+    pub fn coordinator_epoch(&self, producer_id: i64) -> i32 {
         self.transactions.last_markers.get(&producer_id).map_or(NO_COORDINATOR_EPOCH, |marker| marker.coordinator_epoch)
     }
 

@@ -18,7 +18,7 @@ pub(super) const SNAPSHOT_BATCH_BYTES: usize = 32;
 
 impl ProducerState {
     /// The length of [`encode`](Self::encode)'s result.
-    pub(in crate::storage) fn snapshot_bytes(&self) -> usize {
+    pub(crate) fn snapshot_bytes(&self) -> usize {
         let transactions = if self.has_transactions() { self.transactions.encoded_bytes() } else { 0 };
         SNAPSHOT_HEADER_BYTES
             + self.producers.len() * SNAPSHOT_PRODUCER_BYTES

@@ -9,9 +9,9 @@
 //! An unreplicated transaction still holds back the last stable offset, because a new leader may
 //! not have its marker. A truncation rebuilds all of this from a snapshot.
 
-use crate::planted::planted;
-use crate::state_budget::map_entry_bytes;
 use bytes::{Buf, BufMut};
+use rookery_base::planted::planted;
+use rookery_base::state_budget::map_entry_bytes;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The coordinator epoch of a producer that has no marker in the log.

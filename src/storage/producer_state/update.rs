@@ -4,9 +4,9 @@ use super::transactions::{LastMarker, OngoingTransaction, TransactionChange};
 use super::{
     AppendOrigin, BATCHES_IN_FLIGHT, BATCHES_PER_PRODUCER, ProducerBatch, ProducerEntry, ProducerState, sequence_after,
 };
-use crate::planted::planted;
-use crate::storage::aborted_index::AbortedTransaction;
-use crate::storage::error::AppendError;
+use crate::aborted_index::AbortedTransaction;
+use crate::error::AppendError;
+use rookery_base::planted::planted;
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub struct ChangedProducers {
     pub(super) entries: BTreeMap<i64, ProducerEntry>,
     pub(super) transactions: Vec<TransactionChange>,
     /// The index entries to write with the batches.
-    pub(in crate::storage) aborted: Vec<AbortedTransaction>,
+    pub(crate) aborted: Vec<AbortedTransaction>,
 }
 
 /// The effect of one append on the producers, before it is queued.
@@ -31,7 +31,7 @@ impl<'a> ProducerUpdate<'a> {
     }
 
     /// The coordinator epoch of a producer's last marker, or -1.
-    pub(in crate::storage) fn coordinator_epoch(&self, producer_id: i64) -> i32 {
+    pub(crate) fn coordinator_epoch(&self, producer_id: i64) -> i32 {
         let added = self.changed.transactions.iter().rev().find_map(|change| match change {
             TransactionChange::End { producer_id: id, marker, .. } if *id == producer_id => {
                 Some(marker.coordinator_epoch)
@@ -41,7 +41,7 @@ impl<'a> ProducerUpdate<'a> {
         added.unwrap_or_else(|| self.state.coordinator_epoch(producer_id))
     }
 
-    pub(in crate::storage) fn entry(&self, producer_id: i64) -> Option<&ProducerEntry> {
+    pub(crate) fn entry(&self, producer_id: i64) -> Option<&ProducerEntry> {
         self.changed.entries.get(&producer_id).or_else(|| self.state.producers.get(&producer_id))
     }
 
@@ -88,12 +88,7 @@ impl<'a> ProducerUpdate<'a> {
 
     /// The same with the content of a marker. Without it, a marker ends its transaction, but
     /// neither changes the coordinator epoch nor yields an index entry.
-    pub(in crate::storage) fn add_batch(
-        &mut self,
-        header: &RecordBatchHeader,
-        marker: Option<TransactionMarker>,
-        now_ms: i64,
-    ) {
+    pub(crate) fn add_batch(&mut self, header: &RecordBatchHeader, marker: Option<TransactionMarker>, now_ms: i64) {
         if !header.has_producer_id() {
             return;
         }

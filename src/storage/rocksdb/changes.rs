@@ -4,7 +4,7 @@
 //! operation a tag, a column family unless it is the default one, and one or two strings with their
 //! lengths. It is encoded here because RocksDB's C API cannot join two batches.
 
-use crate::storage::journal::matches_its_crc;
+use crate::journal::matches_its_crc;
 use ::rocksdb::{AsColumnFamilyRef, WriteBatch};
 use rookery_protocol::batch::HEADER_BYTES;
 

@@ -119,7 +119,7 @@ impl CommitQueue {
             return Err(error);
         }
         if state.bytes > 0 && state.bytes + bytes > self.bytes_max && !write.is_stamp() {
-            crate::memory::was_spent("writes");
+            rookery_base::memory::was_spent("writes");
             return Err(StorageError::QueueFull { queued_bytes: state.bytes });
         }
         state.bytes += bytes;

@@ -4,7 +4,7 @@
 //! lost votes or records that it acknowledged under this directory id. Without the list, a lost
 //! part would look like a new one.
 
-use crate::storage::fs::{remove_durably, sync_parent, write_durably};
+use crate::fs::{remove_durably, sync_parent, write_durably};
 use rookery_raft::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -240,7 +240,8 @@ impl DataDirectory {
     }
 
     /// The content of `addresses.json`, which says where the node last ran. Blocks.
-    pub(crate) fn read_addresses(&self) -> Result<Option<Vec<u8>>, DirectoryError> {
+    #[doc(hidden)]
+    pub fn read_addresses(&self) -> Result<Option<Vec<u8>>, DirectoryError> {
         let path = self.path.join(ADDRESSES);
         match fs::read(&path) {
             Ok(content) => Ok(Some(content)),
@@ -250,7 +251,8 @@ impl DataDirectory {
     }
 
     /// Replaces `addresses.json` in the directory at `path`, which this process has locked. Blocks.
-    pub(crate) fn write_addresses(path: &Path, content: &[u8]) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn write_addresses(path: &Path, content: &[u8]) -> io::Result<()> {
         write_durably(&path.join(ADDRESSES), content)
     }
 

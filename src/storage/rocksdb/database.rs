@@ -1,7 +1,7 @@
 //! The database handle and its column families.
 
 use super::keys;
-use crate::storage::log_class::LogClass;
+use crate::log_class::LogClass;
 use ::rocksdb::{BoundColumnFamily, DBWithThreadMode, MultiThreaded};
 use std::sync::Arc;
 

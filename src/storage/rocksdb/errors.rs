@@ -1,8 +1,8 @@
 //! Converts errors of RocksDB and of the data directory to [`StorageError`].
 
 use super::data_directory::DirectoryError;
-use crate::storage::error::StorageError;
-use crate::storage::fs::io_error;
+use crate::error::StorageError;
+use crate::fs::io_error;
 use ::rocksdb::ErrorKind;
 
 /// How ENOSPC and EDQUOT read in glibc and musl. RocksDB has no code for the second.

@@ -10,7 +10,7 @@ use super::database::{Database, family_names};
 use super::errors::{damaged, store_error};
 use super::options;
 use super::wal_scan;
-use crate::storage::fs::io_error;
+use crate::fs::io_error;
 use ::rocksdb::{ColumnFamilyDescriptor, Options};
 use std::fs;
 use std::io;

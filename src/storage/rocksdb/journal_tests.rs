@@ -7,10 +7,10 @@ use super::tests::{
     EVERYTHING, append, copy, files_ending, killed, leader, logs, new_partition, newest_journal, open, recovered,
     synced,
 };
-use crate::storage::batch_header::testing::TestBatch;
-use crate::storage::journal::*;
-use crate::storage::partition_log::PartitionLog;
-use crate::storage::{Durability, LogClass, LogStore, StorageError};
+use crate::batch_header::testing::TestBatch;
+use crate::journal::*;
+use crate::partition_log::PartitionLog;
+use crate::{Durability, LogClass, LogStore, StorageError};
 use bytes::Bytes;
 use std::fs::{self, File};
 use std::ops::Range;

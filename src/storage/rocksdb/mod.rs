@@ -88,8 +88,10 @@ mod open_mark;
 mod options;
 mod properties;
 mod quorum_log;
-pub(crate) mod quorum_rebuild;
-pub(crate) mod quorum_recover;
+#[doc(hidden)]
+pub mod quorum_rebuild;
+#[doc(hidden)]
+pub mod quorum_recover;
 mod reclaim;
 mod store;
 mod summary;
@@ -104,8 +106,10 @@ mod write_batch;
 mod writer;
 
 pub use super::RocksDbConfig;
-pub(crate) use commit::by_caller::commit_on_this_thread;
+#[doc(hidden)]
+pub use commit::by_caller::commit_on_this_thread;
 pub use data_directory::{DataDirectory, DirectoryError};
-pub(crate) use ffi::exit::exit_process;
+#[doc(hidden)]
+pub use ffi::exit::exit_process;
 pub use quorum_log::{QuorumLog, SyncedCommit};
 pub use store::{OpenError, RocksDbStore};

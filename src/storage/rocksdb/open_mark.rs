@@ -8,7 +8,7 @@
 //! Linux before 6.8 has no unique mount ids. There, every unclean shutdown counts as a machine
 //! crash.
 
-use crate::storage::fs::{remove_durably, write_durably};
+use crate::fs::{remove_durably, write_durably};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

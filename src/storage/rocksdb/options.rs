@@ -2,7 +2,7 @@
 
 use super::ffi::flush_pace::FlushPace;
 use super::ffi::{delete_pace, tables, unwrapped};
-use crate::storage::journal::takes_direct_io;
+use crate::journal::takes_direct_io;
 use ::rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel, Options, WriteBufferManager};
 use std::path::Path;
 

@@ -20,8 +20,8 @@ use super::keys::COMMIT;
 use super::sync_mark::{SyncMarkHandle, SyncMarkWriter};
 use super::witness::{Evidence, Witnessed};
 use super::{options, properties};
-use crate::storage::fs::io_error;
-use crate::storage::journal::CommitNumbers;
+use crate::fs::io_error;
+use crate::journal::CommitNumbers;
 use ::rocksdb::{
     ColumnFamilyDescriptor, DBRawIteratorWithThreadMode, ReadOptions, WriteBatch, WriteBufferManager, WriteOptions,
 };

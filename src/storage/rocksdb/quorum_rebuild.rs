@@ -35,7 +35,7 @@
 
 use super::data_directory::{DataDirectory, DirectoryError, PROPERTIES, Part};
 use super::quorum_log::{QuorumLog, SyncedCommit, VOTER_ID};
-use crate::storage::fs::{sync_parent, write_durably};
+use crate::fs::{sync_parent, write_durably};
 use rookery_raft::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use rookery_raft::quorum::{Durability, QuorumStorage, QuorumStorageError, Standing};
 use std::collections::BTreeSet;
@@ -118,7 +118,7 @@ pub(super) fn lock(path: &Path) -> Result<DataDirectory, RebuildError> {
 }
 
 /// Whether the directory alone shows that a rebuild could never finish. Blocks.
-pub(crate) fn is_impossible(directory: &DataDirectory) -> bool {
+pub fn is_impossible(directory: &DataDirectory) -> bool {
     !matches!(check(directory, None), Ok(_) | Err(RebuildError::VotersUnknown(_)))
 }
 
@@ -138,7 +138,7 @@ fn check(directory: &DataDirectory, voters: Option<BTreeSet<NodeId>>) -> Result<
 }
 
 /// [`rebuild`] for a caller that holds the directory, with its metadata log closed.
-pub(crate) fn rebuild_locked(
+pub fn rebuild_locked(
     directory: &mut DataDirectory,
     voters: Option<BTreeSet<NodeId>>,
 ) -> Result<Rebuilt, RebuildError> {

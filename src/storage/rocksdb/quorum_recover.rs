@@ -18,7 +18,7 @@
 use super::data_directory::{DataDirectory, DirectoryError, Part};
 use super::quorum_log::{QuorumLog, RECOVERED, SyncedCommit, VOTER_ID, expect_database, expect_own_log};
 use super::quorum_rebuild::{self, MARK_INTERVAL, RebuildError, at, create_empty_log, move_aside, old_log};
-use crate::storage::fs::{sync_parent, write_durably};
+use crate::fs::{sync_parent, write_durably};
 use rookery_raft::history::TermId;
 use rookery_raft::ids::{ClusterId, DirectoryId, QuorumNodeId};
 use rookery_raft::image::MetadataImage;

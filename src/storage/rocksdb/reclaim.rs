@@ -46,8 +46,8 @@ use super::super::log_store::StagedBatch;
 use super::commit::CommitQueue;
 use super::keys;
 use super::writer::{Engine, Writer};
-use crate::storage::fs::io_error;
-use crate::storage::journal::{Location, SegmentId};
+use crate::fs::io_error;
+use crate::journal::{Location, SegmentId};
 use ::rocksdb::BoundColumnFamily;
 use bytes::Bytes;
 use draining::Draining;
@@ -159,7 +159,7 @@ impl Reclaimer {
         self.failure.lock().clone()
     }
 
-    /// See [`LogStore::stage_batches`](crate::storage::LogStore::stage_batches). Does not wait for
+    /// See [`LogStore::stage_batches`](crate::LogStore::stage_batches). Does not wait for
     /// a pass. **Blocks.**
     pub fn stage(&self, batches: &[Bytes], pressure: SpacePressure) -> Result<Vec<StagedBatch>, StorageError> {
         let bytes: u64 = batches.iter().map(|batch| batch.len() as u64).sum();

@@ -40,10 +40,10 @@ use super::sync_mark::SyncMarkWriter;
 use super::witness::{Evidence, Witnessed};
 use super::writer::{self, Engine, Writer};
 use super::{inspection, options, properties};
-use crate::storage::RocksDbConfig;
-use crate::storage::fs::{io_error, remove_durably, write_durably};
-use crate::storage::journal::{Location, Segments};
-use crate::storage::saved_tails::SavedTails;
+use crate::RocksDbConfig;
+use crate::fs::{io_error, remove_durably, write_durably};
+use crate::journal::{Location, Segments};
+use crate::saved_tails::SavedTails;
 use ::rocksdb::{
     AsColumnFamilyRef, ColumnFamilyDescriptor, DBRawIteratorWithThreadMode, Direction, IteratorMode, ReadOptions,
 };

@@ -2,8 +2,8 @@
 
 use super::database::Database;
 use super::keys;
-use crate::storage::log_class::LogClass;
-use crate::storage::log_store::{IndexSummary, LocalPartitionId};
+use crate::log_class::LogClass;
+use crate::log_store::{IndexSummary, LocalPartitionId};
 use ::rocksdb::ReadOptions;
 use std::collections::BTreeMap;
 
@@ -49,8 +49,8 @@ fn last_offsets(db: &Database, family: &str, prefix: &[u8]) -> Option<BTreeMap<L
 mod tests {
     use super::super::tests::{leader, logs, new_partition, open};
     use super::*;
-    use crate::storage::batch_header::testing::TestBatch;
-    use crate::storage::{LogDirectory, LogStore, PartitionLog};
+    use crate::batch_header::testing::TestBatch;
+    use crate::{LogDirectory, LogStore, PartitionLog};
     use std::sync::Arc;
 
     #[test]

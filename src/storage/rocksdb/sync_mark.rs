@@ -7,7 +7,7 @@
 //! only commits that are already synced, so a delayed write is still correct. It also polls
 //! RocksDB's metrics (`properties`).
 
-use crate::storage::fs::write_durably;
+use crate::fs::write_durably;
 use parking_lot::{Condvar, Mutex};
 use rookery_protocol::checksum::crc32c;
 use std::fs::{File, OpenOptions};

@@ -28,7 +28,7 @@
 //! numbers under [`COMMIT`](super::keys::COMMIT) in the default column family.
 
 use super::keys::COMMIT;
-use crate::storage::journal::{COMMIT_VALUE, CommitNumbers};
+use crate::journal::{COMMIT_VALUE, CommitNumbers};
 use rookery_protocol::checksum::{crc32c, crc32c_append};
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -5,7 +5,7 @@ use super::super::log_store::{ExtendedOp, ExtendedWrite, LocalPartitionId, Store
 use super::changes::{Changes, FamilyId};
 use super::index::Index;
 use super::keys::{STAMP, aborted_key, encode_stamp, meta_key, offset_key, snapshot_key};
-use crate::storage::journal::{Location, Record};
+use crate::journal::{Location, Record};
 
 /// Adds the operations of a write.
 pub fn add<'a>(index: &Index, batch: &mut Changes, record: &mut Record<'a>, extended: &'a ExtendedWrite) {

@@ -15,7 +15,7 @@ use std::path::Path;
 
 const MAGIC: &[u8] = b"rookery saved tail 1\n";
 /// Not empty, so that a block of zeros cannot end a file.
-pub(crate) const END: &[u8] = b"end";
+pub const END: &[u8] = b"end";
 /// In place of batches that the store could not read. To a reader, it is one damaged batch.
 pub(crate) const UNREADABLE: &[u8] = b"unreadable";
 const HEADER_BYTES_MAX: u32 = 4096;
@@ -24,7 +24,7 @@ const FRAME_BYTES_MAX: u32 = 1 << 30;
 
 /// Which records a saved tail holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TailHeader {
+pub struct TailHeader {
     pub topic: String,
     pub id: TopicIdPartition,
     /// The first batch may begin below this.
@@ -55,21 +55,21 @@ impl TailHeader {
     }
 
     /// The beginning of a file.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         put_frame(&mut out, &serde_json::to_vec(self).expect("a header is plain data"));
         out
     }
 }
 
-pub(crate) fn put_frame(out: &mut Vec<u8>, payload: &[u8]) {
+pub fn put_frame(out: &mut Vec<u8>, payload: &[u8]) {
     out.put_u32(payload.len() as u32);
     out.put_u32(crc32c(payload));
     out.extend(payload);
 }
 
 /// Reads a saved tail, one batch at a time.
-pub(crate) struct TailReader {
+pub struct TailReader {
     pub header: TailHeader,
     input: Box<dyn Read>,
 }

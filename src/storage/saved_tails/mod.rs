@@ -11,7 +11,7 @@
 //! The name identifies the records, so a copy that is repeated after a crash replaces the first
 //! one. Only one copy of a partition may run at a time. Every method **blocks**.
 
-pub(crate) mod format;
+pub mod format;
 #[cfg(test)]
 mod tests;
 
@@ -23,8 +23,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub(crate) const DIRECTORY: &str = "saved-tails";
-pub(crate) const RETENTION_MS: i64 = 7 * 24 * 3600 * 1000;
+pub const DIRECTORY: &str = "saved-tails";
+pub const RETENTION_MS: i64 = 7 * 24 * 3600 * 1000;
 const COMPLETE: &str = ".tail";
 const PARTIAL: &str = ".partial";
 
@@ -39,7 +39,7 @@ enum Files {
 }
 
 impl SavedTails {
-    pub(crate) fn in_data_directory(path: &Path) -> Self {
+    pub fn in_data_directory(path: &Path) -> Self {
         Self(Files::Directory(path.join(DIRECTORY)))
     }
 
@@ -90,12 +90,12 @@ impl SavedTails {
     }
 
     /// Deletes all partial files. No copy may be running.
-    pub(crate) fn remove_partial(&self) -> io::Result<()> {
+    pub fn remove_partial(&self) -> io::Result<()> {
         self.names(PARTIAL)?.iter().try_for_each(|name| self.remove(name))
     }
 
     /// The names of the complete files, sorted, each with its header or why that is unreadable.
-    pub(crate) fn list(&self) -> io::Result<impl Iterator<Item = (String, io::Result<TailHeader>)>> {
+    pub fn list(&self) -> io::Result<impl Iterator<Item = (String, io::Result<TailHeader>)>> {
         Ok(self.names(COMPLETE)?.into_iter().map(|name| {
             let header = self.open(&name).map(|reader| reader.header);
             (name, header)
@@ -113,7 +113,7 @@ impl SavedTails {
     }
 
     /// Deletes a file if it exists.
-    pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
+    pub fn remove(&self, name: &str) -> io::Result<()> {
         match &self.0 {
             Files::Directory(directory) => match fs::remove_file(directory.join(name)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -141,10 +141,11 @@ impl SavedTails {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
+#[allow(clippy::unwrap_used, reason = "only tests call it")]
 impl SavedTails {
     /// The batches in all saved tails of a partition.
-    pub(crate) fn batches(&self, id: rookery_raft::ids::TopicIdPartition) -> Vec<bytes::Bytes> {
+    pub fn batches(&self, id: rookery_raft::ids::TopicIdPartition) -> Vec<bytes::Bytes> {
         let mut batches = Vec::new();
         for (name, _) in self.list().unwrap().filter(|(_, header)| header.as_ref().unwrap().id == id) {
             let mut reader = self.open(&name).unwrap();

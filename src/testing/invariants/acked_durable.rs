@@ -3,11 +3,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What was acknowledged, by value.
 #[derive(Clone, Default)]
-pub(crate) struct AckedDurable(BTreeMap<u64, i64>);
+pub struct AckedDurable(BTreeMap<u64, i64>);
 
 impl AckedDurable {
     /// A producer was told that its value is committed at `offset`; `copies` disks hold it.
-    pub(crate) fn acknowledged(&mut self, value: u64, offset: i64, copies: usize, min: usize) -> Result<(), Violation> {
+    pub fn acknowledged(&mut self, value: u64, offset: i64, copies: usize, min: usize) -> Result<(), Violation> {
         if copies < min {
             return broken(format!("value {value} at {offset} was acknowledged with {copies} durable copies"));
         }
@@ -26,13 +26,13 @@ impl AckedDurable {
     }
 
     /// Only those among `records`, which may come from several logs.
-    pub(crate) fn among(self, records: &[Record]) -> Self {
+    pub fn among(self, records: &[Record]) -> Self {
         let stored: BTreeSet<(i64, u64)> = records.iter().map(|(offset, _, value)| (*offset, *value)).collect();
         self.retained(|offset, value| stored.contains(&(offset, value)))
     }
 
     /// After histories diverged, each must be among `records`: those of all logs and saved tails.
-    pub(crate) fn all_kept(&self, records: &[Record]) -> Result<(), Violation> {
+    pub fn all_kept(&self, records: &[Record]) -> Result<(), Violation> {
         let kept = self.clone().among(records);
         match self.0.iter().find(|(value, _)| !kept.0.contains_key(*value)) {
             Some((value, offset)) => broken(format!("value {value} at {offset} is in no log and no saved tail")),
@@ -41,7 +41,7 @@ impl AckedDurable {
     }
 
     /// A log that is to hold all of it.
-    pub(crate) fn all_in(&self, holder: impl Fn() -> String, log: &[Record]) -> Result<(), Violation> {
+    pub fn all_in(&self, holder: impl Fn() -> String, log: &[Record]) -> Result<(), Violation> {
         match self.0.iter().find(|(value, offset)| value_at(log, **offset) != Some(**value)) {
             Some((value, offset)) => {
                 broken(format!("{} does not hold acknowledged value {value} at {offset}", holder()))

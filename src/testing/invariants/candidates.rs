@@ -3,7 +3,7 @@ use super::{PartitionInvariants, Record, Violation};
 use rookery_raft::ids::NodeId;
 
 /// A replica that may be elected, or was, holds everything committed and acknowledged on its disk.
-pub(crate) fn candidate(
+pub fn candidate(
     invariants: &PartitionInvariants,
     node: NodeId,
     why: &str,

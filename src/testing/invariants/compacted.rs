@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// A record or a transaction marker of a compacted partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum KeyedEntry {
+pub enum KeyedEntry {
     /// `transaction` is the producer id of a transactional record.
     Record {
         key: u8,
@@ -18,11 +18,11 @@ pub(crate) enum KeyedEntry {
 }
 
 /// Entries by offset.
-pub(crate) type KeyedLog = BTreeMap<i64, KeyedEntry>;
+pub type KeyedLog = BTreeMap<i64, KeyedEntry>;
 
 /// A `read_committed` consumer that reads a replica up to `end` builds the same table as from the
 /// uncompacted `history`, and sees no record of an aborted or open transaction.
-pub(crate) fn same_table(node: NodeId, consumed: &KeyedLog, history: &KeyedLog, end: i64) -> Result<(), Violation> {
+pub fn same_table(node: NodeId, consumed: &KeyedLog, history: &KeyedLog, end: i64) -> Result<(), Violation> {
     let committed = committed_records(history, end);
     if let Some(offset) = consumed.keys().find(|offset| history.contains_key(offset) && !committed.contains_key(offset))
     {

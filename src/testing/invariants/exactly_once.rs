@@ -14,11 +14,11 @@ use super::Violation;
 use std::collections::BTreeMap;
 
 /// The value of a record, unique in a run.
-pub(crate) type Value = usize;
+pub type Value = usize;
 
 /// What a producer knows about its transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     Open,
     /// It has requested the commit, which may or may not happen.
     Unknown,
@@ -37,7 +37,7 @@ struct Sent {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct ExactlyOnce {
+pub struct ExactlyOnce {
     outcomes: Vec<Outcome>,
     records: Vec<Sent>,
 }

@@ -2,7 +2,7 @@ use super::Violation;
 use rookery_raft::ids::NodeId;
 
 /// Nobody is in an ISR whose broker is fenced or leaving (KIP-841).
-pub(crate) fn fenced_isr<'n>(
+pub fn fenced_isr<'n>(
     isr: impl IntoIterator<Item = &'n NodeId>,
     is_active: impl Fn(NodeId) -> bool,
 ) -> Result<(), Violation> {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 /// Since when which life of a broker is fenced or over.
 #[derive(Default)]
-pub(crate) struct FencedLeader(BTreeMap<NodeId, (BrokerEpoch, Option<Duration>)>);
+pub struct FencedLeader(BTreeMap<NodeId, (BrokerEpoch, Option<Duration>)>);
 
 impl FencedLeader {
     /// What is known about a broker by now.
-    pub(crate) fn broker(&mut self, id: NodeId, epoch: BrokerEpoch, fenced: bool, now: Duration) {
+    pub fn broker(&mut self, id: NodeId, epoch: BrokerEpoch, fenced: bool, now: Duration) {
         let entry = self.0.entry(id).or_insert((epoch, None));
         if entry.0 != epoch {
             *entry = (epoch, None);
@@ -19,7 +19,7 @@ impl FencedLeader {
 
     /// A broker has just taken a produce with acks=all as the life `epoch`. Its process runs since `running`: one that was stopped finds what
     /// waited for it, which confirms it for another lease.
-    pub(crate) fn took_a_record(
+    pub fn took_a_record(
         &self,
         id: NodeId,
         epoch: BrokerEpoch,

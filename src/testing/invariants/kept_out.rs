@@ -3,7 +3,7 @@ use rookery_raft::ids::{NodeId, TopicIdPartition};
 use std::collections::BTreeMap;
 
 /// A broker that has acted on metadata which the quorum lacks neither serves nor changes its logs.
-pub(crate) fn kept_out(
+pub fn kept_out(
     node: NodeId,
     serves: bool,
     before: &BTreeMap<TopicIdPartition, Vec<Record>>,

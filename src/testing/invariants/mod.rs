@@ -14,7 +14,7 @@
 //! | `compacted` | no replica revives a deleted key, loses a live one, or serves an aborted record |
 //! | `no_duplicate` | an idempotent producer's value lies at one offset |
 //! | `in_order` | no batch of an idempotent producer overtakes an earlier one, whichever brokers they go to |
-//! | `no_gap` | a producer that sends in order, several batches ahead, never hears of a gap |
+//! | `no_gap` | ordered batches never get a sequence gap error (in `replica/testing`) |
 //! | `one_history` | the metadata log has one content at one offset, on whatever node; what was answered stays |
 //! | `kept_out` | a broker with newer metadata than the quorum neither serves nor changes its logs |
 //! | `one_cluster` | there is one cluster id, ever |
@@ -37,45 +37,43 @@ mod in_order;
 mod kept_out;
 mod liveness;
 mod no_duplicate;
-mod no_gap;
 mod one_cluster;
 mod one_history;
 mod one_value;
 mod present_life;
-pub(crate) mod queue;
+pub mod queue;
 mod retained;
 mod single_leader;
 mod unclean;
 mod unfenced;
 
-pub(crate) use acked_durable::AckedDurable;
-pub(crate) use candidates::candidate;
-pub(crate) use compacted::{KeyedEntry, KeyedLog, same_table};
-pub(crate) use exactly_once::{ExactlyOnce, Outcome, Value};
-pub(crate) use fenced_isr::fenced_isr;
-pub(crate) use fenced_leader::FencedLeader;
-pub(crate) use high_watermark::HighWatermarks;
-pub(crate) use in_order::in_order;
-pub(crate) use kept_out::kept_out;
-pub(crate) use liveness::stuck;
-pub(crate) use no_duplicate::no_duplicate;
-pub(crate) use no_gap::no_gap;
-pub(crate) use one_cluster::OneCluster;
-pub(crate) use one_history::OneHistory;
-pub(crate) use one_value::{OneValue, logs_match};
-pub(crate) use present_life::present_life;
-pub(crate) use queue::Queue;
-pub(crate) use retained::{Acknowledged, Retained};
-pub(crate) use single_leader::SingleLeader;
+pub use acked_durable::AckedDurable;
+pub use candidates::candidate;
+pub use compacted::{KeyedEntry, KeyedLog, same_table};
+pub use exactly_once::{ExactlyOnce, Outcome, Value};
+pub use fenced_isr::fenced_isr;
+pub use fenced_leader::FencedLeader;
+pub use high_watermark::HighWatermarks;
+pub use in_order::in_order;
+pub use kept_out::kept_out;
+pub use liveness::stuck;
+pub use no_duplicate::no_duplicate;
+pub use one_cluster::OneCluster;
+pub use one_history::OneHistory;
+pub use one_value::{OneValue, logs_match};
+pub use present_life::present_life;
+pub use queue::Queue;
+pub use retained::{Acknowledged, Retained};
+pub use single_leader::SingleLeader;
 use unclean::Histories;
-pub(crate) use unfenced::unfenced;
+pub use unfenced::unfenced;
 
 /// One stored record: offset, leader epoch, value.
-pub(crate) type Record = (i64, i32, u64);
+pub type Record = (i64, i32, u64);
 
 /// What was broken, and how.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Violation {
+pub struct Violation {
     /// The file here.
     pub invariant: &'static str,
     /// What was seen.
@@ -83,7 +81,7 @@ pub(crate) struct Violation {
 }
 
 impl Violation {
-    pub(crate) fn new(invariant: &'static str, what: String) -> Self {
+    pub fn new(invariant: &'static str, what: String) -> Self {
         Self { invariant, what }
     }
 }
@@ -96,7 +94,7 @@ impl std::fmt::Display for Violation {
 
 /// The invariants of one partition.
 #[derive(Default)]
-pub(crate) struct PartitionInvariants {
+pub struct PartitionInvariants {
     pub single_leader: SingleLeader,
     pub acked: AckedDurable,
     pub committed: OneValue,

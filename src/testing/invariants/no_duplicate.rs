@@ -2,7 +2,7 @@ use super::{Record, Violation};
 use std::collections::BTreeMap;
 
 /// Every value of an idempotent producer once.
-pub(crate) fn no_duplicate(log: &[Record]) -> Result<(), Violation> {
+pub fn no_duplicate(log: &[Record]) -> Result<(), Violation> {
     let mut seen = BTreeMap::new();
     for (offset, _, value) in log {
         if let Some(other) = seen.insert(value, offset) {

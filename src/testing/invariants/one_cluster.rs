@@ -3,11 +3,11 @@ use rookery_raft::ids::{ClusterId, NodeId};
 
 /// The first cluster that any node belonged to.
 #[derive(Default)]
-pub(crate) struct OneCluster(Option<(NodeId, ClusterId)>);
+pub struct OneCluster(Option<(NodeId, ClusterId)>);
 
 impl OneCluster {
     /// This node belongs to this cluster.
-    pub(crate) fn belongs(&mut self, node: NodeId, cluster: ClusterId) -> Result<(), Violation> {
+    pub fn belongs(&mut self, node: NodeId, cluster: ClusterId) -> Result<(), Violation> {
         let (first, known) = *self.0.get_or_insert((node, cluster));
         if known == cluster {
             return Ok(());

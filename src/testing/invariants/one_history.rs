@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 /// The metadata log as whoever applied it first has it.
 #[derive(Default)]
-pub(crate) struct OneHistory(BTreeMap<MetadataOffset, (NodeId, Arc<MetadataImage>)>);
+pub struct OneHistory(BTreeMap<MetadataOffset, (NodeId, Arc<MetadataImage>)>);
 
 impl OneHistory {
     /// A node has applied the log up to this image's offset.
-    pub(crate) fn applied(&mut self, node: NodeId, image: &Arc<MetadataImage>) -> Result<(), Violation> {
+    pub fn applied(&mut self, node: NodeId, image: &Arc<MetadataImage>) -> Result<(), Violation> {
         let (first, known) = self.0.entry(image.offset).or_insert_with(|| (node, image.clone()));
         if Arc::ptr_eq(known, image) || known == image {
             return Ok(());
@@ -20,7 +20,7 @@ impl OneHistory {
     }
 
     /// The newest image anybody has applied.
-    pub(crate) fn newest(&self) -> Option<&Arc<MetadataImage>> {
+    pub fn newest(&self) -> Option<&Arc<MetadataImage>> {
         self.0.last_key_value().map(|(_, (_, image))| image)
     }
 }

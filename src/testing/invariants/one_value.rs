@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 /// What lay below some leader's high watermark, by offset.
 #[derive(Clone, Default)]
-pub(crate) struct OneValue(BTreeMap<i64, u64>);
+pub struct OneValue(BTreeMap<i64, u64>);
 
 impl OneValue {
     /// These records lie below the high watermark of a leader.
-    pub(crate) fn visible(&mut self, node: NodeId, below: &[Record]) -> Result<(), Violation> {
+    pub fn visible(&mut self, node: NodeId, below: &[Record]) -> Result<(), Violation> {
         for (offset, _, value) in below {
             let first = *self.0.entry(*offset).or_insert(*value);
             if first != *value {
@@ -26,13 +26,13 @@ impl OneValue {
     }
 
     /// By offset.
-    pub(crate) fn all(&self) -> &BTreeMap<i64, u64> {
+    pub fn all(&self) -> &BTreeMap<i64, u64> {
         &self.0
     }
 }
 
 /// One (leader epoch, offset) is one record, on whatever replica: what truncation by epochs rests on.
-pub(crate) fn logs_match(logs: &[(NodeId, Vec<Record>)]) -> Result<(), Violation> {
+pub fn logs_match(logs: &[(NodeId, Vec<Record>)]) -> Result<(), Violation> {
     let mut seen: BTreeMap<(i32, i64), (NodeId, u64)> = BTreeMap::new();
     for (node, log) in logs {
         for (offset, epoch, value) in log {

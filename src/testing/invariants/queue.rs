@@ -16,23 +16,23 @@ use super::Violation;
 use rookery_protocol::batch::Record;
 use std::collections::BTreeMap;
 
-pub(crate) const DELIVERY_LIMIT: i16 = 3;
-pub(crate) const BACKOFF_MS: u64 = 400;
-pub(crate) const GROUP_DELAY_MS: i64 = 60;
-pub(crate) const DELIVER_AT: &str = "rookery.deliver.at";
+pub const DELIVERY_LIMIT: i16 = 3;
+pub const BACKOFF_MS: u64 = 400;
+pub const GROUP_DELAY_MS: i64 = 60;
+pub const DELIVER_AT: &str = "rookery.deliver.at";
 /// A simulated process lags up to 5 ms behind the wall clock, when it stores and when it loads.
 const CLOCK_SKEW_MS: u64 = 12;
 
 /// Acknowledgement types, with their numbers in the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Action {
+pub enum Action {
     Accept = 1,
     Release = 2,
     Reject = 3,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Ack {
+pub struct Ack {
     pub action: Action,
     pub sent: u64,
     /// `None` if the outcome is unknown.
@@ -40,7 +40,7 @@ pub(crate) struct Ack {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Delivery {
+pub struct Delivery {
     pub offset: i64,
     pub requested: u64,
     pub received: u64,
@@ -49,7 +49,7 @@ pub(crate) struct Delivery {
 
 /// Times are milliseconds of the simulation.
 #[derive(Debug, Default)]
-pub(crate) struct Queue {
+pub struct Queue {
     pub deliveries: Vec<Delivery>,
     /// When each offset of the dead-letter topic was committed.
     pub dead_letter_times: Vec<u64>,
@@ -58,7 +58,7 @@ pub(crate) struct Queue {
 }
 
 /// The committed logs at the end of a run.
-pub(crate) struct Logs {
+pub struct Logs {
     pub records: Vec<Record>,
     pub dead_letters: Vec<Record>,
     /// The wall clock at time 0.

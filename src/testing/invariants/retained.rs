@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A record whose write, or whose transaction's commit, was acknowledged.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Acknowledged {
+pub struct Acknowledged {
     pub topic: &'static str,
     pub id: TopicIdPartition,
     pub offset: i64,
@@ -34,7 +34,7 @@ struct Deletion {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Retained {
+pub struct Retained {
     acknowledged: Vec<Acknowledged>,
     /// Those that had to exist at the last call of [`Self::required`], and later ones.
     required: BTreeMap<TopicIdPartition, Vec<Acknowledged>>,

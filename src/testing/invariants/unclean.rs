@@ -8,7 +8,7 @@ use rookery_raft::ids::{LeaderEpoch, NodeId};
 /// committed may be lost, and so may what leaders of the old epochs commit until they hear of it; but each history by itself stays one:
 /// no offset has two values in it.
 #[derive(Default)]
-pub(crate) struct Histories {
+pub struct Histories {
     /// The first leader epoch of the present one.
     since: LeaderEpoch,
     /// Those before, by their first leader epochs.
@@ -19,7 +19,7 @@ pub(crate) struct Histories {
 
 impl PartitionInvariants {
     /// An unclean election made this epoch.
-    pub(crate) fn elected_uncleanly(&mut self, epoch: LeaderEpoch) {
+    pub fn elected_uncleanly(&mut self, epoch: LeaderEpoch) {
         if epoch <= self.histories.since {
             return;
         }
@@ -30,12 +30,12 @@ impl PartitionInvariants {
     }
 
     /// Whether there was an unclean election.
-    pub(crate) fn had_unclean_elections(&self) -> bool {
+    pub fn had_unclean_elections(&self) -> bool {
         !self.histories.earlier.is_empty()
     }
 
     /// This node leads in this epoch, with this on its disk.
-    pub(crate) fn leads(&mut self, node: NodeId, epoch: LeaderEpoch, disk: &[Record]) -> Result<(), Violation> {
+    pub fn leads(&mut self, node: NodeId, epoch: LeaderEpoch, disk: &[Record]) -> Result<(), Violation> {
         self.single_leader.leads(node, epoch)?;
         if epoch >= self.histories.since
             && let Some((acked, committed)) = self.histories.doubtful.take()
@@ -47,7 +47,7 @@ impl PartitionInvariants {
     }
 
     /// These records lie below the high watermark of a leader in this epoch.
-    pub(crate) fn visible(&mut self, node: NodeId, epoch: LeaderEpoch, below: &[Record]) -> Result<(), Violation> {
+    pub fn visible(&mut self, node: NodeId, epoch: LeaderEpoch, below: &[Record]) -> Result<(), Violation> {
         let earlier = self.histories.earlier.iter_mut().rev();
         match earlier.filter(|_| epoch < self.histories.since).find(|(since, _)| *since <= epoch) {
             Some((_, history)) => history.visible(node, below),
@@ -56,7 +56,7 @@ impl PartitionInvariants {
     }
 
     /// A producer was told by a leader of this epoch that its value is committed at `offset`; `copies` disks hold it.
-    pub(crate) fn acknowledged(
+    pub fn acknowledged(
         &mut self,
         epoch: LeaderEpoch,
         (value, offset): (u64, i64),

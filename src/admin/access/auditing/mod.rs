@@ -12,14 +12,14 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use crate::admin::{Caller, Problem};
-use crate::security::audit::{Audit, AuditOutcome, CHANGE_TEXT_BYTES_MAX, Change};
+use crate::{Caller, Problem};
 use axum::RequestPartsExt;
 use axum::body::{Body, to_bytes};
 use axum::extract::{RawPathParams, Request};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
+use rookery_security::audit::{Audit, AuditOutcome, CHANGE_TEXT_BYTES_MAX, Change};
 use serde::Deserializer;
 use serde::de::{MapAccess, Visitor};
 use serde_json::value::RawValue;

@@ -1,7 +1,7 @@
 use super::*;
-use crate::admin::access::Identity;
-use crate::admin::caller::Callers;
-use crate::admin::tests::Fake;
+use crate::access::Identity;
+use crate::caller::Callers;
+use crate::tests::Fake;
 use axum::Router;
 use axum::routing::post;
 use hyper::service::Service;
@@ -20,7 +20,7 @@ fn properties<'a>(document: &'a Value, body: &Value) -> BTreeSet<&'a str> {
 
 #[test]
 fn every_route_has_a_row_that_lists_exactly_its_fields() {
-    let document = serde_json::to_value(crate::admin::openapi::document()).unwrap();
+    let document = serde_json::to_value(crate::openapi::document()).unwrap();
     for (route, item) in document["paths"].as_object().unwrap() {
         for (method, operation) in item.as_object().unwrap().iter().filter(|(key, _)| *key != "parameters") {
             let recording = table::recording(&method.to_uppercase(), route);

@@ -5,7 +5,7 @@
 use super::super::resource::{List, Page};
 use super::super::scope::Scope;
 use super::{ConfigData, Owner};
-use crate::admin::{Api, Problem};
+use crate::{Api, Problem};
 use axum::Json;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;

@@ -2,15 +2,15 @@
 
 use super::super::scope::Scope;
 use super::partitions::{self, RecordsError};
-use crate::admin::kafka::Kafka;
-use crate::admin::leaders::{ByLeader, PartitionResults};
-use crate::admin::moves::refuse_query;
-use crate::admin::named::{self, in_range};
-use crate::admin::{Api, Problem};
-use crate::client::{ClientError, check};
+use crate::kafka::Kafka;
+use crate::leaders::{ByLeader, PartitionResults};
+use crate::moves::refuse_query;
+use crate::named::{self, in_range};
+use crate::{Api, Problem};
 use axum::Json;
 use axum::extract::RawQuery;
 use axum::extract::rejection::JsonRejection;
+use rookery_client::{ClientError, check};
 use rookery_protocol::messages::DeleteRecordsRequest;
 use rookery_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use rookery_raft::ids::NodeId;

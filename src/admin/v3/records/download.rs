@@ -1,18 +1,18 @@
 //! The key or the value of one record, as it was produced.
 
 use super::super::scope::Scope;
-use crate::admin::named::in_range;
-use crate::admin::record_reader::{Fetched, PlainBatches, decoded, fetch};
-use crate::admin::{Api, Problem};
-use crate::client::IsolationLevel;
-use crate::storage::blocking;
+use crate::named::in_range;
+use crate::record_reader::{Fetched, PlainBatches, decoded, fetch};
+use crate::{Api, Problem};
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use rookery_client::IsolationLevel;
 use rookery_protocol::batch::BatchError;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicPartition;
+use rookery_storage::blocking;
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;

@@ -1,6 +1,6 @@
 //! The partitions that a request names, and their failures.
 
-use crate::admin::{Problem, named};
+use crate::{Problem, named};
 use rookery_raft::image::TopicImage;
 use serde::Serialize;
 use std::collections::BTreeSet;

@@ -2,12 +2,12 @@
 //! fails by itself, and the status is 200 only if all succeed.
 
 use super::{LOCK_MS, RECORDS_MAX, Scope, authorize_topic_id, duration, group_id, in_range};
-use crate::admin::Problem;
-use crate::share::partition::REASON_BYTES_MAX;
-use crate::share::rpc::{Disposition, Receipt};
+use crate::Problem;
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
+use rookery_share::partition::REASON_BYTES_MAX;
+use rookery_share::rpc::{Disposition, Receipt};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -6,22 +6,22 @@
 //! them, so callers need no ACL for that group.
 
 use super::{List, Page, RECORDS_MAX, Scope, authorize_read, existing_group, group_path};
-use crate::admin::positions::list_offsets;
-use crate::admin::queues::dead_letter_topic;
-use crate::admin::record_reader::RecordReader;
-use crate::admin::time::rfc3339;
-use crate::admin::v3::records::{Data, RecordHeaderData};
-use crate::admin::{Api, Caller, Problem};
-use crate::client::share_groups::{self, CURSOR_PREFIX, WITHOUT_LAG};
-use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST};
-use crate::share::dead_letter::Origin;
+use crate::positions::list_offsets;
+use crate::queues::dead_letter_topic;
+use crate::record_reader::RecordReader;
+use crate::time::rfc3339;
+use crate::v3::records::{Data, RecordHeaderData};
+use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use rookery_client::share_groups::{self, CURSOR_PREFIX, WITHOUT_LAG};
+use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST};
 use rookery_protocol::batch::Record;
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::image::TopicImage;
+use rookery_share::dead_letter::Origin;
 use serde::Serialize;
 use std::fmt;
 use std::ops::Range;

@@ -1,20 +1,20 @@
 //! The unfinished records of a share group: counted by partition, and listed. Nothing is locked.
 
 use super::{Link, List, Page, RECORDS_MAX, Scope, existing_group, group_path};
-use crate::admin::pages::PartitionKey;
-use crate::admin::queues::{self, Report, describe_stall, holder_name, unread};
-use crate::admin::record_reader::{RecordReader, SHOWN_COST};
-use crate::admin::time::rfc3339;
-use crate::admin::v3::records::Data;
-use crate::admin::{Api, Problem};
-use crate::client::share_groups::WITHOUT_LAG;
-use crate::share::manager::{PartitionReport, RecordQuery};
-use crate::share::partition::{Counts, RecordState, RecordSummary};
+use crate::pages::PartitionKey;
+use crate::queues::{self, Report, describe_stall, holder_name, unread};
+use crate::record_reader::{RecordReader, SHOWN_COST};
+use crate::time::rfc3339;
+use crate::v3::records::Data;
+use crate::{Api, Problem};
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
+use rookery_client::share_groups::WITHOUT_LAG;
 use rookery_protocol::batch::Record;
 use rookery_raft::ids::TopicPartition;
+use rookery_share::manager::{PartitionReport, RecordQuery};
+use rookery_share::partition::{Counts, RecordState, RecordSummary};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 

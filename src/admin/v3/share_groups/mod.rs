@@ -18,20 +18,20 @@ mod redrive;
 use super::groups::{Group, describe, describe_listed, group_ids, screaming};
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
-use crate::admin::kafka::refused;
-use crate::admin::named::in_range;
-use crate::admin::queues::{CONCURRENCY, dead_letter_topic};
-use crate::admin::{Api, Caller, Problem, named, segment};
-use crate::client::group_description::{GroupType, SHARE_PROTOCOL};
-use crate::client::share_groups::{CURSOR_PREFIX, WITH_LAG, topics};
-use crate::security::acl::Action;
+use crate::kafka::refused;
+use crate::named::in_range;
+use crate::queues::{CONCURRENCY, dead_letter_topic};
+use crate::{Api, Caller, Problem, named, segment};
 use axum::Json;
 use axum::http::StatusCode;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use rookery_client::group_description::{GroupType, SHARE_PROTOCOL};
+use rookery_client::share_groups::{CURSOR_PREFIX, WITH_LAG, topics};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicId;
 use rookery_raft::record::AclOperation;
 use rookery_raft::record::FeatureLevel;
+use rookery_security::acl::Action;
 use serde::Serialize;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -183,5 +183,5 @@ async fn get_share_group(scope: Scope) -> Result<Json<ShareGroupData>, Problem> 
 )]
 async fn delete_share_group(scope: Scope) -> Result<StatusCode, Problem> {
     let group = existing_group(&scope).await?;
-    crate::admin::groups::delete(&scope.caller, group.coordinator, group.id()).await
+    crate::groups::delete(&scope.caller, group.coordinator, group.id()).await
 }

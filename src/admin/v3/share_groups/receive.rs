@@ -6,21 +6,21 @@
 use super::{
     LOCK_MS, RECORDS_MAX, Scope, authorize_read, authorize_topic_id, duration, existing_group, group_id, in_range,
 };
-use crate::admin::record_reader::{SHOWN_COST, batch_bytes_max, escape_bytes};
-use crate::admin::time::rfc3339;
-use crate::admin::v3::records::{Data, RecordHeaderData};
-use crate::admin::{Api, Problem, named, queues};
-use crate::client::share_groups::{self, CURSOR_PREFIX, WITHOUT_LAG};
-use crate::security::acl::Action;
-use crate::share::rpc::{OwnedRecord, Receive, Received};
+use crate::record_reader::{SHOWN_COST, batch_bytes_max, escape_bytes};
+use crate::time::rfc3339;
+use crate::v3::records::{Data, RecordHeaderData};
+use crate::{Api, Problem, named, queues};
 use axum::Json;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use rookery_client::share_groups::{self, CURSOR_PREFIX, WITHOUT_LAG};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicId;
 use rookery_raft::record::AclOperation;
+use rookery_security::acl::Action;
+use rookery_share::rpc::{OwnedRecord, Receive, Received};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::timeout;

@@ -3,13 +3,13 @@
 //! There is no cooldown here, so the planner must be stable by itself.
 
 use super::world::{GIB, MIB, World, id};
-use crate::balancer::planner::*;
-use crate::simulation::invariants::Violation;
-use crate::simulation::{every_seed, seeds};
+use crate::planner::*;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rookery_raft::ids::NodeId;
+use rookery_testing::invariants::Violation;
+use rookery_testing::{every_seed, seeds};
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! A cluster with load, on which plans complete at once.
 
-use crate::balancer::planner::*;
+use crate::planner::*;
 use rookery_raft::delta::MetadataDelta;
 use rookery_raft::ids::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, MetadataOffset, NodeId, PartitionEpoch, TopicId,

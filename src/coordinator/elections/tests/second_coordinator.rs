@@ -1,7 +1,7 @@
 //! A minimal second coordinator, a replicated counter, beside the group coordinator.
 
 use super::*;
-use crate::coordinator::{CoordinatorRecord, DecodeError, Now, Output, RequestId, RuntimeConfig};
+use crate::{CoordinatorRecord, DecodeError, Now, Output, RequestId, RuntimeConfig};
 use bytes::{Buf, Bytes};
 
 const COUNTERS: &str = "__counters";

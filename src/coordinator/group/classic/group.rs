@@ -1,10 +1,10 @@
 //! A classic group: its members and what can be asked of them. Who moves it from state to state is in `rebalance`.
 
-use crate::coordinator::group::records::{GroupMetadata, OffsetAndMetadata, StoredMember, subscribed_topics};
-use crate::coordinator::group::types::{GroupId, JoinGroupRequest, JoinProtocol, JoinedMember, MemberId};
-use crate::coordinator::{CoordinatorError, RequestId};
-use crate::state_budget::{allocation_bytes, shared_text_bytes};
+use crate::group::records::{GroupMetadata, OffsetAndMetadata, StoredMember, subscribed_topics};
+use crate::group::types::{GroupId, JoinGroupRequest, JoinProtocol, JoinedMember, MemberId};
+use crate::{CoordinatorError, RequestId};
 use bytes::Bytes;
+use rookery_base::state_budget::{allocation_bytes, shared_text_bytes};
 use rookery_raft::ids::TopicName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,7 +27,7 @@ const MEMBER_ID_COPIES: usize = 3;
 /// Memory of a protocol or a subscribed topic, apart from its strings.
 const LIST_ENTRY_BYTES: usize = 96;
 
-/// The state of a classic group; the transitions are listed in [the room's page](crate::coordinator::group).
+/// The state of a classic group; the transitions are listed in [the room's page](crate::group).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupState {
     /// No members.

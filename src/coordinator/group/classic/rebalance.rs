@@ -1,17 +1,17 @@
 //! How members move a classic group: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and the time-outs between them.
 //!
 //! Facts follow Kafka's `GroupMetadataManager`; the table of transitions is in
-//! [`group`](crate::coordinator::group).
+//! [`group`](crate::group).
 
 use super::group::{ClassicGroup, GroupState, InitialDelay, Member, millis};
-use crate::coordinator::group::config::GroupConfig;
-use crate::coordinator::group::records::{GroupChange, GroupMetadata, encoded_group_bytes};
-use crate::coordinator::group::timer_key::TimerKey;
-use crate::coordinator::group::types::{
+use crate::group::config::GroupConfig;
+use crate::group::records::{GroupChange, GroupMetadata, encoded_group_bytes};
+use crate::group::timer_key::TimerKey;
+use crate::group::types::{
     GroupResponse, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, JoinProtocol, LeftMember, MemberId,
     MemberIdentity, SyncGroupRequest, SyncGroupResponse,
 };
-use crate::coordinator::{CoordinatorError, Now, Output, RequestId, Timers};
+use crate::{CoordinatorError, Now, Output, RequestId, Timers};
 use bytes::Bytes;
 use rand::Rng;
 use rand::rngs::StdRng;

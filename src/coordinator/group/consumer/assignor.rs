@@ -5,7 +5,7 @@
 //! there is one pool.
 
 use super::member::{Partitions, TopicNames};
-use crate::coordinator::group::types::MemberId;
+use crate::group::types::MemberId;
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use rookery_raft::image::TopicsImage;
 use std::collections::{BTreeMap, BTreeSet};

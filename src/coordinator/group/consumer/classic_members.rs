@@ -9,10 +9,10 @@ use super::heartbeat::new_member_id;
 use super::member::{ClassicMetadata, ClassicPhase, Member, MemberMetadata, Partitions, by_topic, of_topic};
 use super::migration::MigrationPolicy;
 use super::records::shared;
-use crate::coordinator::CoordinatorError;
-use crate::coordinator::group::classic::{CONSUMER, keep_first_of_each_name};
-use crate::coordinator::group::modern::{GroupContext, GroupTimer};
-use crate::coordinator::group::types::{
+use crate::CoordinatorError;
+use crate::group::classic::{CONSUMER, keep_first_of_each_name};
+use crate::group::modern::{GroupContext, GroupTimer};
+use crate::group::types::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, JoinProtocol, MemberId, SyncGroupRequest, SyncGroupResponse,
 };
 use bytes::{Buf, Bytes};
@@ -68,7 +68,7 @@ pub(super) fn encode_assignment(image: &MetadataImage, member: &Member, protocol
 }
 
 impl ConsumerGroup {
-    pub(in crate::coordinator::group) fn classic_join(
+    pub(in crate::group) fn classic_join(
         &mut self,
         cx: &mut GroupContext<'_>,
         join: JoinGroupRequest,
@@ -141,7 +141,7 @@ impl ConsumerGroup {
         protocols.iter().map(|protocol| &protocol.name).find(|name| common.contains(&***name))
     }
 
-    pub(in crate::coordinator::group) fn classic_sync(
+    pub(in crate::group) fn classic_sync(
         &mut self,
         cx: &mut GroupContext<'_>,
         sync: &SyncGroupRequest,

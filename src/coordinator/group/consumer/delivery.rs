@@ -5,7 +5,7 @@
 //! the member reports it, and accepts the previous epoch until the member uses the current one.
 
 use super::member::{Assignment, Partitions};
-use crate::planted::planted;
+use rookery_base::planted::planted;
 
 /// After this many responses with one assignment, assume that the member has received it.
 const RESPONSES_UNTIL_ASSUMED: u8 = 4;

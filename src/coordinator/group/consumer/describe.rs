@@ -3,10 +3,10 @@
 use super::assignor::Assignor;
 use super::group::ConsumerGroup;
 use super::member::by_topic;
-use crate::coordinator::group::modern::{GroupError, ModernGroup};
-use crate::coordinator::group::types::GroupId;
-use crate::coordinator::group::{GroupCoordinator, GroupShard};
-use crate::coordinator::{Access, CoordinatorLog};
+use crate::group::modern::{GroupError, ModernGroup};
+use crate::group::types::GroupId;
+use crate::group::{GroupCoordinator, GroupShard};
+use crate::{Access, CoordinatorLog};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::consumer_group_describe::{Assignment, DescribedGroup, Member, TopicPartitions};
@@ -19,7 +19,8 @@ const CONSUMER_MEMBER: i8 = 1;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Fails with GROUP_ID_NOT_FOUND for a group of another type; clients then use DescribeGroups.
-    pub(crate) async fn describe_consumer_group(&self, group_id: &str) -> Result<DescribedGroup, GroupError> {
+    #[doc(hidden)]
+    pub async fn describe_consumer_group(&self, group_id: &str) -> Result<DescribedGroup, GroupError> {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId.into());
         }

@@ -3,9 +3,9 @@
 use super::heartbeat::HeartbeatResult;
 use super::member::{Partitions, by_topic, of_topic};
 use super::request::Heartbeat;
-use crate::coordinator::group::bench;
-use crate::coordinator::group::offset_rules::Committer;
-use crate::coordinator::group::{JoinGroupRequest, JoinProtocol};
+use crate::group::bench;
+use crate::group::offset_rules::Committer;
+use crate::group::{JoinGroupRequest, JoinProtocol};
 use bytes::Bytes;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -17,7 +17,7 @@ use rookery_protocol::messages::data::{
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use std::time::Duration;
 
-pub(super) use crate::coordinator::group::modern::fixture::{Fixture, GROUP};
+pub(super) use crate::group::modern::fixture::{Fixture, GROUP};
 pub use rookery_protocol::messages::ConsumerGroupHeartbeatRequest as Request;
 
 pub const REBALANCE_TIMEOUT: Duration = Duration::from_secs(10);

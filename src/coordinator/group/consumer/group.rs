@@ -6,15 +6,15 @@ use super::member::{
 use super::pattern::PatternChecks;
 use super::records::metadata_record_bytes;
 use super::roster::Roster;
-use crate::coordinator::CoordinatorError;
-use crate::coordinator::group::classic::millis;
-use crate::coordinator::group::modern::{
+use crate::CoordinatorError;
+use crate::group::classic::millis;
+use crate::group::modern::{
     FIRST_EPOCH, GroupContext, GroupError, GroupTimer, GroupType, ModernGroup, Progress, partition_count, record_bytes,
 };
-use crate::coordinator::group::offset_rules::Committer;
-use crate::coordinator::group::records::group_key_bytes;
-use crate::coordinator::group::types::{GroupId, LeftMember, MemberId, MemberIdentity};
-use crate::planted::planted;
+use crate::group::offset_rules::Committer;
+use crate::group::records::group_key_bytes;
+use crate::group::types::{GroupId, LeftMember, MemberId, MemberIdentity};
+use rookery_base::planted::planted;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use std::time::Duration;
 const MEMBER_EPOCH_COMMIT_VERSION: i16 = 9;
 
 #[derive(Debug)]
-pub(in crate::coordinator::group) struct ConsumerGroup {
+pub(in crate::group) struct ConsumerGroup {
     pub(super) id: GroupId,
     pub(super) epoch: i32,
     /// The hash of the subscribed topics when `epoch` began.

@@ -4,23 +4,24 @@ use super::assignor::Assignor;
 use super::group::ConsumerGroup;
 use super::member::{Assignment, LEAVE_EPOCH, MemberMetadata, Partitions, STATIC_LEAVE_EPOCH, by_topic};
 use super::request::Heartbeat;
-use crate::coordinator::group::modern::{GroupContext, GroupError, GroupType, heartbeat_access};
-use crate::coordinator::group::types::MemberId;
-use crate::coordinator::group::{GroupCoordinator, GroupShard, GroupState};
-use crate::coordinator::{CoordinatorLog, Now, ShardOutput};
-use crate::security::acl::Access;
+use crate::group::modern::{GroupContext, GroupError, GroupType, heartbeat_access};
+use crate::group::types::MemberId;
+use crate::group::{GroupCoordinator, GroupShard, GroupState};
+use crate::{CoordinatorLog, Now, ShardOutput};
 use rand::RngExt;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::consumer_group_heartbeat::{self as wire, TopicPartitions};
 use rookery_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use rookery_security::acl::Access;
 use std::sync::Arc;
 
 pub(super) type HeartbeatResult = Result<ConsumerGroupHeartbeatResponse, GroupError>;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// ConsumerGroupHeartbeat. Returns once the state that it reports is committed.
-    pub(crate) async fn consumer_group_heartbeat(
+    #[doc(hidden)]
+    pub async fn consumer_group_heartbeat(
         &self,
         request: &ConsumerGroupHeartbeatRequest,
         version: i16,

@@ -1,15 +1,13 @@
 //! One member of a consumer group, and the memory that it uses.
 
 use super::delivery::Delivery;
-use crate::coordinator::group::modern::{Acknowledgement, CurrentAssignment};
-use crate::coordinator::group::types::JoinProtocol;
-use crate::state_budget::{allocation_bytes, map_entry_bytes, shared_text_bytes};
+use crate::group::modern::{Acknowledgement, CurrentAssignment};
+use crate::group::types::JoinProtocol;
+use rookery_base::state_budget::{allocation_bytes, map_entry_bytes, shared_text_bytes};
 use rookery_raft::ids::TopicIdPartition;
 use std::sync::Arc;
 
-pub(super) use crate::coordinator::group::modern::{
-    LEAVE_EPOCH, Partitions, TopicNames, by_topic, of_topic, topic_names_bytes,
-};
+pub(super) use crate::group::modern::{LEAVE_EPOCH, Partitions, TopicNames, by_topic, of_topic, topic_names_bytes};
 
 pub(super) type Assignment = CurrentAssignment<TopicIdPartition>;
 

@@ -14,14 +14,14 @@ use super::group::ConsumerGroup;
 use super::heartbeat::HeartbeatResult;
 use super::member::{Assignment, ClassicMetadata, ClassicPhase, Member, MemberMetadata, Partitions};
 use super::request::Heartbeat;
-use crate::coordinator::group::GroupShard;
-use crate::coordinator::group::classic::{CONSUMER, ClassicGroup};
-use crate::coordinator::group::modern::{FIRST_EPOCH, GroupContext, GroupError, ModernGroup};
-use crate::coordinator::group::records::{GroupChange, GroupMetadata, StoredMember, encoded_group_bytes};
-use crate::coordinator::group::types::{HeartbeatRequest, MemberId};
-use crate::coordinator::{CoordinatorError, Now, ShardOutput};
-use crate::planted::planted;
+use crate::group::GroupShard;
+use crate::group::classic::{CONSUMER, ClassicGroup};
+use crate::group::modern::{FIRST_EPOCH, GroupContext, GroupError, ModernGroup};
+use crate::group::records::{GroupChange, GroupMetadata, StoredMember, encoded_group_bytes};
+use crate::group::types::{HeartbeatRequest, MemberId};
+use crate::{CoordinatorError, Now, ShardOutput};
 use bytes::Bytes;
+use rookery_base::planted::planted;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::data::ConsumerProtocolAssignment;
 use rookery_raft::image::MetadataImage;
@@ -84,7 +84,7 @@ impl GroupShard {
     }
 
     /// A classic Heartbeat for a consumer group, which it may downgrade. `None`: no such group.
-    pub(in crate::coordinator::group) fn classic_heartbeat_to_consumer_group(
+    pub(in crate::group) fn classic_heartbeat_to_consumer_group(
         &mut self,
         now: Now,
         heartbeat: &HeartbeatRequest,
@@ -106,7 +106,7 @@ impl GroupShard {
     }
 
     /// Runs `event` on a consumer group; `None` if there is no such group.
-    pub(in crate::coordinator::group) fn with_consumer_group<R>(
+    pub(in crate::group) fn with_consumer_group<R>(
         &mut self,
         now: Now,
         id: &str,

@@ -68,5 +68,5 @@ pub(super) mod simulation;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use pattern::compile as compile_pattern;
+pub use pattern::compile as compile_pattern;
 pub(super) use records::KIND;

@@ -10,14 +10,14 @@
 
 use super::group::ConsumerGroup;
 use super::member::TopicNames;
-use crate::coordinator::group::modern::{GroupContext, GroupError};
-use crate::coordinator::group::types::MemberId;
-use crate::security::acl::{Access, Action};
+use crate::group::modern::{GroupContext, GroupError};
+use crate::group::types::MemberId;
 use regex_lite::{Regex, RegexBuilder};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::MetadataOffset;
 use rookery_raft::image::{AclsRevision, MetadataImage};
 use rookery_raft::record::AclOperation;
+use rookery_security::acl::{Access, Action};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +67,7 @@ struct Resolution {
 }
 
 /// Fails with INVALID_REGULAR_EXPRESSION. ListTransactions uses the same syntax and limits.
-pub(crate) fn compile(pattern: &str) -> Result<Regex, GroupError> {
+pub fn compile(pattern: &str) -> Result<Regex, GroupError> {
     let invalid = |why: String| {
         let message = format!("SubscribedTopicRegex is not a valid regular expression: {why}.");
         GroupError::new(ErrorCode::InvalidRegularExpression, message)

@@ -5,13 +5,13 @@
 
 use super::group::ConsumerGroup;
 use super::member::{Assignment, ClassicMetadata, MemberMetadata, Partitions, TopicNames, by_topic, of_topic};
-use crate::coordinator::DecodeError;
-use crate::coordinator::group::modern::{
+use crate::DecodeError;
+use crate::group::modern::{
     GroupContext, GroupKind, MembershipRecords, ModernGroup, ModernRecord, group_key, member_key,
 };
-use crate::coordinator::group::types::{GroupId, JoinProtocol, MemberId};
-use crate::planted::planted;
+use crate::group::types::{GroupId, JoinProtocol, MemberId};
 use bytes::Bytes;
+use rookery_base::planted::planted;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::data::consumer_group_current_member_assignment_value::TopicPartitions;
 use rookery_protocol::messages::data::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
@@ -44,7 +44,7 @@ const RECORDS: MembershipRecords = MembershipRecords {
     current: CURRENT,
 };
 
-pub(in crate::coordinator::group) const KIND: GroupKind = GroupKind {
+pub(in crate::group) const KIND: GroupKind = GroupKind {
     record_types: &[GROUP_EPOCH, MEMBER, ASSIGNMENT_EPOCH, TARGET, CURRENT, PATTERN],
     validate: |record| Decoded::new(record).map(drop),
     restore,

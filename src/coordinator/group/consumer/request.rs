@@ -3,11 +3,11 @@
 use super::member::{MemberMetadata, Partitions, STATIC_LEAVE_EPOCH, TopicNames, of_topic};
 use super::pattern;
 use super::records::shared;
-use crate::coordinator::group::modern::{GroupError, fits_in_key};
-use crate::coordinator::group::types::{GroupId, MemberId};
-use crate::security::acl::Access;
+use crate::group::modern::{GroupError, fits_in_key};
+use crate::group::types::{GroupId, MemberId};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ConsumerGroupHeartbeatRequest;
+use rookery_security::acl::Access;
 use std::sync::Arc;
 
 /// A valid heartbeat. `None` means "unchanged since the last one".

@@ -7,9 +7,9 @@ use super::member::{
     Assignment, ClassicPhase, HELD_BYTES, Member, MemberMetadata, Partitions, TARGET_BYTES, TopicNames,
     topic_names_bytes,
 };
-use crate::coordinator::group::modern::{Counts, record_bytes};
-use crate::coordinator::group::types::MemberId;
-use crate::state_budget::{map_entry_bytes, shared_text_bytes};
+use crate::group::modern::{Counts, record_bytes};
+use crate::group::types::MemberId;
+use rookery_base::state_budget::{map_entry_bytes, shared_text_bytes};
 use rookery_raft::ids::{TopicIdPartition, TopicName};
 use std::collections::BTreeMap;
 use std::sync::Arc;

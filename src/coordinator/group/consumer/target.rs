@@ -4,7 +4,7 @@ use super::assignor::{Assignor, Subscriber};
 use super::group::ConsumerGroup;
 use super::member::Partitions;
 use super::roster::Roster;
-use crate::coordinator::group::modern::{Computation, GroupContext, ModernGroup, metadata_hash};
+use crate::group::modern::{Computation, GroupContext, ModernGroup, metadata_hash};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
 //! Finds, creates and replaces the modern groups of a shard.
 
 use super::{GroupContext, GroupError, GroupType, ModernGroup};
-use crate::coordinator::group::classic::GroupState;
-use crate::coordinator::group::group_table::GroupTable;
-use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::group::types::GroupId;
-use crate::coordinator::{Now, ShardOutput};
+use crate::group::classic::GroupState;
+use crate::group::group_table::GroupTable;
+use crate::group::shard::GroupShard;
+use crate::group::types::GroupId;
+use crate::{Now, ShardOutput};
 use rookery_protocol::error::ErrorCode;
 use std::any::Any;
 use std::sync::{Arc, Weak};
@@ -24,17 +24,17 @@ impl dyn ModernGroup {
 
 impl GroupShard {
     /// UNSUPPORTED_VERSION unless the protocol is finalized in the cluster and enabled here.
-    pub(in crate::coordinator::group) fn check_enabled(&self, group_type: GroupType) -> Result<(), GroupError> {
+    pub(in crate::group) fn check_enabled(&self, group_type: GroupType) -> Result<(), GroupError> {
         self.protocol_configs.check_enabled(&self.image, group_type)
     }
 
     /// The group, or GROUP_ID_NOT_FOUND if it is missing or of another type.
-    pub(in crate::coordinator::group) fn modern<G: ModernGroup>(&self, id: &str) -> Result<&G, GroupError> {
+    pub(in crate::group) fn modern<G: ModernGroup>(&self, id: &str) -> Result<&G, GroupError> {
         self.groups.modern(id).and_then(|group| group.downcast_ref()).ok_or_else(|| self.not_found(id))
     }
 
     /// Runs `event` on a group. Fails like [`modern`](Self::modern).
-    pub(in crate::coordinator::group) fn with_modern<G: ModernGroup, R>(
+    pub(in crate::group) fn with_modern<G: ModernGroup, R>(
         &mut self,
         now: Now,
         id: &str,
@@ -47,7 +47,7 @@ impl GroupShard {
 
     /// Like [`with_modern`](Self::with_modern), but creates the group if the id is unused or names
     /// an empty classic group, whose offsets stay.
-    pub(in crate::coordinator::group) fn join_modern<G: ModernGroup, R>(
+    pub(in crate::group) fn join_modern<G: ModernGroup, R>(
         &mut self,
         now: Now,
         id: &str,
@@ -63,7 +63,7 @@ impl GroupShard {
 
     /// Runs `event` on a new group. If it succeeds, the group replaces any classic group with its
     /// id. If it fails, it must not have written or scheduled anything.
-    pub(in crate::coordinator::group) fn create_modern<G: ModernGroup, R>(
+    pub(in crate::group) fn create_modern<G: ModernGroup, R>(
         &mut self,
         now: Now,
         mut group: G,
@@ -82,7 +82,7 @@ impl GroupShard {
     }
 
     /// Runs `event` on a modern group of any type; `None` if there is no such group.
-    pub(in crate::coordinator::group) fn with_any_modern<R>(
+    pub(in crate::group) fn with_any_modern<R>(
         &mut self,
         now: Now,
         id: &str,

@@ -7,7 +7,7 @@
 //! intervals hit it far more often.
 
 use super::CurrentAssignment;
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Whether a member has reported its assignment. Not stored: expect it again after a load.
 #[derive(Debug, Clone, Copy, Default)]
-pub(in crate::coordinator::group) struct Acknowledgement {
+pub(in crate::group) struct Acknowledgement {
     /// On the monotonic clock; in the past if nothing is expected.
     deadline: Duration,
     /// Whether a report has restarted the current wait.

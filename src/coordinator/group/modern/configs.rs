@@ -20,7 +20,7 @@ const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 
 /// A broker's `group.*` settings.
 #[derive(Debug)]
-pub(crate) struct ProtocolConfigs {
+pub struct ProtocolConfigs {
     /// The settings that only a restart changes.
     fixed: BTreeMap<String, String>,
     dynamic: BrokerConfigs,
@@ -184,8 +184,8 @@ fn set_on_group<'a>(image: &'a MetadataImage, group_id: &str, name: &str) -> Opt
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Scenario;
     use rookery_raft::record::MetadataRecord;
+    use rookery_testing::scenario::Scenario;
 
     #[test]
     fn values_that_the_first_release_accepted_are_accepted_and_clamped() {

@@ -2,12 +2,12 @@
 
 use super::records::encode;
 use super::{GroupError, GroupTimer, ModernGroup, ProtocolConfigs};
-use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::group::timer_key::TimerKey;
-use crate::coordinator::group::types::GroupId;
-use crate::coordinator::{CoordinatorRecord, Effects, Now, ShardOutput, Timers};
-use crate::state_budget::{Growth, StateBudget};
+use crate::group::shard::GroupShard;
+use crate::group::timer_key::TimerKey;
+use crate::group::types::GroupId;
+use crate::{CoordinatorRecord, Effects, Now, ShardOutput, Timers};
 use rand::rngs::StdRng;
+use rookery_base::state_budget::{Growth, StateBudget};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::Message;
 use rookery_raft::image::MetadataImage;
@@ -22,9 +22,9 @@ const HEARTBEAT_BACKOFF_PER_MEMBER: Duration = Duration::from_millis(4);
 /// records, and must fit in a batch of 100 MiB.
 const GROUP_BYTES_MAX: usize = 80 << 20;
 /// Delivery state may fill half of that, because one event may move all its pages to other keys.
-pub(in crate::coordinator::group) const DELIVERY_BYTES_MAX: usize = GROUP_BYTES_MAX / 2;
+pub(in crate::group) const DELIVERY_BYTES_MAX: usize = GROUP_BYTES_MAX / 2;
 
-pub(in crate::coordinator::group) struct GroupContext<'a> {
+pub(in crate::group) struct GroupContext<'a> {
     pub now: Now,
     pub image: &'a Arc<MetadataImage>,
     pub random: &'a mut StdRng,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, btree_map};
 
 /// No count is 0.
 #[derive(Debug, PartialEq)]
-pub(in crate::coordinator::group) struct Counts<K>(pub BTreeMap<K, u32>);
+pub(in crate::group) struct Counts<K>(pub BTreeMap<K, u32>);
 
 impl<K> Default for Counts<K> {
     fn default() -> Self {

@@ -9,13 +9,13 @@
 //! A member *holds* its assigned and its revoking units. It receives only units that are free.
 
 use super::GroupError;
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_protocol::error::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a member holds. Each unit has the member epoch in which it was assigned (KIP-1251).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::coordinator::group) struct CurrentAssignment<U> {
+pub(in crate::group) struct CurrentAssignment<U> {
     pub epoch: i32,
     /// The epoch of the request that led to this assignment. The member repeats it until it gets a
     /// response, so any number of responses may be lost. Kafka tolerates one.

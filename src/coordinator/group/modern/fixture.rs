@@ -1,18 +1,18 @@
 //! A shard with cluster metadata, for tests of the group [`GROUP`].
 
 use super::{Partitions, ProtocolConfigs};
-use crate::coordinator::LoopLimits;
-use crate::coordinator::group::GroupConfig;
-use crate::coordinator::group::bench::Bench;
-use crate::scenario::Scenario;
+use crate::LoopLimits;
+use crate::group::GroupConfig;
+use crate::group::bench::Bench;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::record::{ConfigResource, ConfigResourceType, FeatureLevel, MetadataRecord};
+use rookery_testing::scenario::Scenario;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub const GROUP: &str = "g";
 
-pub(in crate::coordinator::group) struct Fixture {
+pub(in crate::group) struct Fixture {
     pub bench: Bench,
     pub cluster: Scenario,
 }

@@ -4,8 +4,8 @@
 //! so both are written with those of consumer groups. Only the record types differ.
 
 use super::{GroupContext, ModernRecord, Partitions, by_topic, of_topic};
-use crate::coordinator::DecodeError;
-use crate::coordinator::group::types::MemberId;
+use crate::DecodeError;
+use crate::group::types::MemberId;
 use rookery_protocol::messages::data::consumer_group_target_assignment_member_value::TopicPartition;
 use rookery_protocol::messages::data::{
     ConsumerGroupMemberMetadataKey as MemberKey, ConsumerGroupMetadataKey as GroupKey,
@@ -15,7 +15,7 @@ use rookery_protocol::messages::data::{
 use std::sync::Arc;
 
 /// The record types of one type of group.
-pub(in crate::coordinator::group) struct MembershipRecords {
+pub(in crate::group) struct MembershipRecords {
     pub group_epoch: i16,
     pub assignment_epoch: i16,
     pub member: i16,
@@ -47,11 +47,11 @@ impl MembershipRecords {
     }
 }
 
-pub(in crate::coordinator::group) fn group_key(group_id: &str) -> GroupKey {
+pub(in crate::group) fn group_key(group_id: &str) -> GroupKey {
     GroupKey { group_id: group_id.into() }
 }
 
-pub(in crate::coordinator::group) fn member_key(group_id: &str, member_id: &str) -> MemberKey {
+pub(in crate::group) fn member_key(group_id: &str, member_id: &str) -> MemberKey {
     MemberKey { group_id: group_id.into(), member_id: member_id.into() }
 }
 

@@ -41,7 +41,7 @@ mod schedule;
 pub(super) mod fixture;
 
 pub(super) use acknowledgement::Acknowledgement;
-pub(crate) use configs::ProtocolConfigs;
+pub use configs::ProtocolConfigs;
 pub(super) use context::{DELIVERY_BYTES_MAX, GroupContext};
 pub(super) use counts::Counts;
 pub(super) use current_assignment::CurrentAssignment;
@@ -55,8 +55,8 @@ pub(super) use schedule::AssignmentSchedule;
 
 use super::offset_rules::Committer;
 use super::types::{GroupId, LeftMember, MemberId, MemberIdentity};
-use crate::coordinator::{Access, CoordinatorError};
-use crate::planted::planted;
+use crate::{Access, CoordinatorError};
+use rookery_base::planted::planted;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::image::MetadataImage;
 use siphasher::sip::SipHasher13;
@@ -71,7 +71,7 @@ pub(super) const LEAVE_EPOCH: i32 = -1;
 
 /// The type of a modern group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum GroupType {
+pub enum GroupType {
     /// KIP-848.
     Consumer,
     /// KIP-1071.
@@ -99,7 +99,7 @@ impl GroupType {
 
 /// The error code and message of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct GroupError {
+pub struct GroupError {
     pub code: ErrorCode,
     pub message: Option<String>,
 }
@@ -124,7 +124,7 @@ impl From<CoordinatorError> for GroupError {
 
 /// A deadline within one group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum GroupTimer {
+pub enum GroupTimer {
     /// The member must send a heartbeat.
     Session(MemberId),
     /// The member must confirm that it revoked its partitions or tasks.

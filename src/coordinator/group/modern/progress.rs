@@ -6,7 +6,7 @@
 //! assignment.
 
 use super::{AssignmentSchedule, GroupContext, GroupTimer, partition_count};
-use crate::planted::planted;
+use rookery_base::planted::planted;
 use rookery_raft::ids::{MetadataOffset, TopicName};
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const SHORTEST_INTERVAL_MS: u128 = 500;
 
 /// State that is not stored. Times are on the monotonic clock.
 #[derive(Debug, Default)]
-pub(in crate::coordinator::group) struct Progress {
+pub(in crate::group) struct Progress {
     /// The current event changed members or subscriptions.
     pub needs_new_epoch: bool,
     /// When the group epoch or a member's assignment last changed.
@@ -31,7 +31,7 @@ pub(in crate::coordinator::group) struct Progress {
 }
 
 /// When and where to compute a target assignment.
-pub(in crate::coordinator::group) enum Computation {
+pub(in crate::group) enum Computation {
     Inline,
     Background,
     /// A timer, or the end of the running computation, leads to the next attempt.

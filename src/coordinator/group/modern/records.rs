@@ -6,10 +6,10 @@
 //! once, when the whole log is read.
 
 use super::ModernGroup;
-use crate::coordinator::group::records::group_key_bytes;
-use crate::coordinator::group::types::{GroupId, STRING_BYTES_MAX};
-use crate::coordinator::group::{consumer, share, streams};
-use crate::coordinator::{CoordinatorRecord, DecodeError, LiveKeys};
+use crate::group::records::group_key_bytes;
+use crate::group::types::{GroupId, STRING_BYTES_MAX};
+use crate::group::{consumer, share, streams};
+use crate::{CoordinatorRecord, DecodeError, LiveKeys};
 use bytes::{Buf, Bytes};
 use rookery_protocol::codec::{DecodeLimits, Decoder, Encoder};
 use rookery_protocol::messages::Message;
@@ -21,7 +21,7 @@ const KINDS: &[GroupKind] = &[consumer::KIND, streams::KIND, share::KIND];
 type Restored = Result<Box<dyn ModernGroup>, DecodeError>;
 
 /// How to load one type of group.
-pub(in crate::coordinator::group) struct GroupKind {
+pub(in crate::group) struct GroupKind {
     /// The numbers that its keys begin with. The group id follows.
     pub record_types: &'static [i16],
     /// Checks that a record can be read. An error stops the load.
@@ -32,7 +32,7 @@ pub(in crate::coordinator::group) struct GroupKind {
 
 /// An encoded record that is not a tombstone.
 #[derive(Debug)]
-pub(in crate::coordinator::group) struct ModernRecord {
+pub(in crate::group) struct ModernRecord {
     key: Bytes,
     value: Bytes,
 }
@@ -87,18 +87,18 @@ pub(super) fn encode(leading_number: i16, message: &impl Message) -> Bytes {
 }
 
 /// Whether a record can hold this string.
-pub(in crate::coordinator::group) fn fits_in_key(text: &str) -> bool {
+pub(in crate::group) fn fits_in_key(text: &str) -> bool {
     text.len() <= STRING_BYTES_MAX
 }
 
 /// The memory that the runtime uses for a live record whose key has `key_bytes`.
-pub(in crate::coordinator::group) fn record_bytes(key_bytes: usize) -> usize {
+pub(in crate::group) fn record_bytes(key_bytes: usize) -> usize {
     LiveKeys::entry_bytes(key_bytes)
 }
 
 /// The live records of modern groups while a shard loads.
 #[derive(Debug, Default)]
-pub(in crate::coordinator::group) struct LoadedRecords {
+pub(in crate::group) struct LoadedRecords {
     /// By group id and index into [`KINDS`], then by key.
     groups: BTreeMap<(GroupId, usize), BTreeMap<Bytes, Bytes>>,
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Not stored. Times are on the monotonic clock.
 #[derive(Debug, Default)]
-pub(in crate::coordinator::group) struct AssignmentSchedule {
+pub(in crate::group) struct AssignmentSchedule {
     /// When the last target assignment was stored.
     pub assigned_at: Option<Duration>,
     /// An assignor is running, so no other may start.

@@ -4,8 +4,8 @@
 //! partition gets `⌈m / p⌉` members, and the members' partition counts differ by at most one.
 //! Within those limits, members keep the partitions that they have.
 
-use crate::coordinator::group::modern::{Partitions, TopicNames, whole_topic};
-use crate::coordinator::group::types::MemberId;
+use crate::group::modern::{Partitions, TopicNames, whole_topic};
+use crate::group::types::MemberId;
 use rookery_raft::ids::{TopicIdPartition, TopicName};
 use rookery_raft::image::{TopicImage, TopicsImage};
 use std::collections::BTreeMap;

@@ -2,10 +2,10 @@
 
 use super::assignor;
 use super::group::ShareGroup;
-use crate::coordinator::group::modern::{GroupError, ModernGroup, by_topic};
-use crate::coordinator::group::types::GroupId;
-use crate::coordinator::group::{GroupCoordinator, GroupShard};
-use crate::coordinator::{Access, CoordinatorLog};
+use crate::group::modern::{GroupError, ModernGroup, by_topic};
+use crate::group::types::GroupId;
+use crate::group::{GroupCoordinator, GroupShard};
+use crate::{Access, CoordinatorLog};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::share_group_describe::{Assignment, DescribedGroup, Member, TopicPartitions};
@@ -13,7 +13,8 @@ use rookery_raft::ids::TopicId;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Fails with GROUP_ID_NOT_FOUND if the group is missing or of another type.
-    pub(crate) async fn describe_share_group(&self, group_id: &str) -> Result<DescribedGroup, GroupError> {
+    #[doc(hidden)]
+    pub async fn describe_share_group(&self, group_id: &str) -> Result<DescribedGroup, GroupError> {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId.into());
         }

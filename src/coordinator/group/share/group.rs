@@ -3,16 +3,16 @@
 use super::assignor::{self, Subscriber};
 use super::members::Members;
 use super::state::DeliveryState;
-use crate::coordinator::group::GroupShard;
-use crate::coordinator::group::modern::{
+use crate::group::GroupShard;
+use crate::group::modern::{
     Computation, FIRST_EPOCH, GroupContext, GroupError, GroupTimer, GroupType, ModernGroup, Partitions, Progress,
     fits_in_key, metadata_hash, record_bytes,
 };
-use crate::coordinator::group::offset_rules::Committer;
-use crate::coordinator::group::records::group_key_bytes;
-use crate::coordinator::group::types::{GroupId, MemberId};
-use crate::coordinator::{Now, ShardOutput};
-use crate::planted::planted;
+use crate::group::offset_rules::Committer;
+use crate::group::records::group_key_bytes;
+use crate::group::types::{GroupId, MemberId};
+use crate::{Now, ShardOutput};
+use rookery_base::planted::planted;
 use rookery_protocol::error::ErrorCode;
 use std::sync::Arc;
 

@@ -3,14 +3,14 @@
 use super::group::{ShareGroup, restart_session};
 use super::members::{ASSIGNED_BYTES, MemberMetadata, assignment};
 use super::records::metadata_record_bytes;
-use crate::coordinator::group::modern::{
+use crate::group::modern::{
     GroupContext, GroupError, LEAVE_EPOCH, Partitions, TopicNames, by_topic, fits_in_key, heartbeat_access,
     partition_count,
 };
-use crate::coordinator::group::types::{GroupId, MemberId};
-use crate::coordinator::group::{GroupCoordinator, GroupShard};
-use crate::coordinator::{CoordinatorLog, Now, ShardOutput};
-use crate::planted::planted;
+use crate::group::types::{GroupId, MemberId};
+use crate::group::{GroupCoordinator, GroupShard};
+use crate::{CoordinatorLog, Now, ShardOutput};
+use rookery_base::planted::planted;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::share_group_heartbeat::{Assignment, TopicPartitions};
@@ -72,7 +72,8 @@ impl Heartbeat {
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// ShareGroupHeartbeat. Returns once the state that it reports is committed.
-    pub(crate) async fn share_group_heartbeat(
+    #[doc(hidden)]
+    pub async fn share_group_heartbeat(
         &self,
         request: &ShareGroupHeartbeatRequest,
         client_id: Arc<str>,

@@ -1,11 +1,9 @@
 //! The members of a share group, their topics and their memory. Writes no records.
 
-use crate::coordinator::group::modern::{
-    Counts, CurrentAssignment, Partitions, TopicNames, record_bytes, topic_names_bytes,
-};
-use crate::coordinator::group::records::group_key_bytes;
-use crate::coordinator::group::types::MemberId;
-use crate::state_budget::{map_entry_bytes, shared_text_bytes};
+use crate::group::modern::{Counts, CurrentAssignment, Partitions, TopicNames, record_bytes, topic_names_bytes};
+use crate::group::records::group_key_bytes;
+use crate::group::types::MemberId;
+use rookery_base::state_budget::{map_entry_bytes, shared_text_bytes};
 use rookery_raft::ids::{TopicIdPartition, TopicName};
 use std::collections::BTreeMap;
 use std::sync::Arc;

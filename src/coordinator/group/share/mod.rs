@@ -42,8 +42,8 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use offsets::ShareOffset;
+pub use offsets::ShareOffset;
 pub(super) use records::KIND;
-pub(crate) use state::types::*;
+pub use state::types::*;
 #[cfg(test)]
 pub(crate) use tests::{simulate_members, simulate_state};

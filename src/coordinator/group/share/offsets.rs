@@ -1,11 +1,11 @@
 //! Describes, resets and deletes the start offsets of a share group. Each change is one event.
 
 use super::group::{ShareGroup, check_id};
-use crate::coordinator::group::modern::{GroupError, ModernGroup};
-use crate::coordinator::group::summary::PartitionProgress;
-use crate::coordinator::group::types::GroupId;
-use crate::coordinator::group::{GroupCoordinator, GroupShard};
-use crate::coordinator::{Access, CoordinatorLog, Now, ShardOutput};
+use crate::group::modern::{GroupError, ModernGroup};
+use crate::group::summary::PartitionProgress;
+use crate::group::types::GroupId;
+use crate::group::{GroupCoordinator, GroupShard};
+use crate::{Access, CoordinatorLog, Now, ShardOutput};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsResponsePartition as AlteredPartition, AlterShareGroupOffsetsResponseTopic as AlteredTopic,
@@ -22,7 +22,7 @@ const UNDECIDED: i64 = -1;
 
 /// The progress of a share-partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ShareOffset {
+pub struct ShareOffset {
     /// The first unfinished offset.
     pub start_offset: i64,
     /// The leader epoch of the last load, or 0.
@@ -44,13 +44,15 @@ type ShareOffsets = BTreeMap<TopicIdPartition, Option<ShareOffset>>;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// The committed progress. As in Kafka, a missing group or one of another type has none.
-    pub(crate) async fn share_offsets(&self, group_id: &str) -> Result<ShareOffsets, GroupError> {
+    #[doc(hidden)]
+    pub async fn share_offsets(&self, group_id: &str) -> Result<ShareOffsets, GroupError> {
         let id = GroupId::from(group_id);
         Ok(self.call(group_id, Access::StableRead, move |shard, _, _| shard.share_offsets(&id)).await?)
     }
 
     /// AlterShareGroupOffsets. Creates the group if it is missing.
-    pub(crate) async fn alter_share_offsets(
+    #[doc(hidden)]
+    pub async fn alter_share_offsets(
         &self,
         request: AlterShareGroupOffsetsRequest,
     ) -> Result<Vec<AlteredTopic>, GroupError> {
@@ -61,7 +63,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     }
 
     /// DeleteShareGroupOffsets.
-    pub(crate) async fn delete_share_offsets(
+    #[doc(hidden)]
+    pub async fn delete_share_offsets(
         &self,
         request: DeleteShareGroupOffsetsRequest,
     ) -> Result<Vec<DeletedTopic>, GroupError> {
@@ -83,7 +86,7 @@ impl GroupShard {
     }
 
     /// The progress in the partitions whose start is decided, sorted by topic name.
-    pub(in crate::coordinator::group) fn share_progress(&self, id: &str) -> Vec<(TopicName, Vec<PartitionProgress>)> {
+    pub(in crate::group) fn share_progress(&self, id: &str) -> Vec<(TopicName, Vec<PartitionProgress>)> {
         let mut topics = BTreeMap::<TopicName, Vec<PartitionProgress>>::new();
         for (TopicIdPartition { topic_id, partition }, offset) in self.share_offsets(id) {
             let Some(topic) = self.image.topics.by_id(topic_id) else { continue };
@@ -161,7 +164,7 @@ impl GroupShard {
     }
 
     /// Compares with the image, which also finds topics that were deleted during a failover.
-    pub(in crate::coordinator::group) fn drop_share_state_of_deleted_topics(&mut self, now: Now, out: &mut Out) {
+    pub(in crate::group) fn drop_share_state_of_deleted_topics(&mut self, now: Now, out: &mut Out) {
         let mut deleted = Vec::new();
         for group in self.share_groups() {
             deleted.extend(group.state.deleted_topics(&self.image).map(|topic_id| (group.id.clone(), topic_id)));

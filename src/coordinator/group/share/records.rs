@@ -6,12 +6,12 @@
 use super::group::ShareGroup;
 use super::members::{Assignment, MemberMetadata, assignment};
 use super::state::records::{HEAD, PAGE, TOPIC};
-use crate::coordinator::DecodeError;
-use crate::coordinator::group::modern::{
+use crate::DecodeError;
+use crate::group::modern::{
     GroupContext, GroupKind, MembershipRecords, ModernGroup, ModernRecord, Partitions, by_topic, group_key, member_key,
     of_topic,
 };
-use crate::coordinator::group::types::{GroupId, MemberId};
+use crate::group::types::{GroupId, MemberId};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::data::share_group_current_member_assignment_value::TopicPartitions;
 use rookery_protocol::messages::data::{
@@ -37,7 +37,7 @@ const RECORDS: MembershipRecords = MembershipRecords {
     current: CURRENT,
 };
 
-pub(in crate::coordinator::group) const KIND: GroupKind = GroupKind {
+pub(in crate::group) const KIND: GroupKind = GroupKind {
     record_types: &[MEMBER, GROUP_EPOCH, ASSIGNMENT_EPOCH, TARGET, CURRENT, TOPIC, HEAD, PAGE],
     validate: |record| ShareGroup::new(GroupId::default()).replay(record),
     restore,

@@ -6,7 +6,7 @@ use super::layout::Layout;
 use super::members::Member;
 use super::target::partition_counts;
 use super::task::{Role, TaskOffsets, Tasks, by_subtopology};
-use crate::coordinator::group::modern::ModernGroup;
+use crate::group::modern::ModernGroup;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::data::streams_group_topology_value::TopicInfo;
 use rookery_protocol::messages::streams_group_describe as wire;

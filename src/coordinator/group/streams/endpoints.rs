@@ -3,9 +3,9 @@
 use super::group::StreamsGroup;
 use super::task::{Role, Tasks, by_subtopology};
 use super::topology::inputs;
-use crate::coordinator::group::modern::GroupContext;
-use crate::planted::planted;
+use crate::group::modern::GroupContext;
 use rand::RngExt;
+use rookery_base::planted::planted;
 use rookery_protocol::messages::streams_group_heartbeat::{Endpoint, EndpointToPartitions, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,14 +5,14 @@ use super::members::{Member, Members};
 use super::records;
 use super::task::{Role, Task, TaskId};
 use super::topology::Topology;
-use crate::coordinator::group::modern::{
+use crate::group::modern::{
     AssignmentSchedule, FIRST_EPOCH, GroupContext, GroupTimer, GroupType, ModernGroup, record_bytes,
 };
-use crate::coordinator::group::offset_rules::Committer;
-use crate::coordinator::group::types::{GroupId, MemberId};
-use crate::planted::planted;
-use crate::state_budget::{allocation_bytes, shared_text_bytes};
-use crate::text::escape;
+use crate::group::offset_rules::Committer;
+use crate::group::types::{GroupId, MemberId};
+use rookery_base::planted::planted;
+use rookery_base::state_budget::{allocation_bytes, shared_text_bytes};
+use rookery_base::text::escape;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::data::StreamsGroupMetadataValue;
 use rookery_raft::ids::MetadataOffset;

@@ -1,10 +1,10 @@
 //! The members of a streams group, with the indexes and totals that follow from them.
 
 use super::task::{Role, Task, TaskId, TaskOffsets, Tasks};
-use crate::coordinator::group::modern::{Acknowledgement, CurrentAssignment, record_bytes};
-use crate::coordinator::group::types::MemberId;
-use crate::planted::planted;
-use crate::state_budget::{allocation_bytes, map_entry_bytes, shared_text_bytes};
+use crate::group::modern::{Acknowledgement, CurrentAssignment, record_bytes};
+use crate::group::types::MemberId;
+use rookery_base::planted::planted;
+use rookery_base::state_budget::{allocation_bytes, map_entry_bytes, shared_text_bytes};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::data::StreamsGroupMemberMetadataValue as MemberMetadata;
 use std::collections::BTreeMap;

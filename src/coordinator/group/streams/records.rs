@@ -4,10 +4,10 @@ use super::group::StreamsGroup;
 use super::members::Member;
 use super::task::{Role, Task, TaskId, Tasks, by_subtopology};
 use super::topology::Topology;
-use crate::coordinator::DecodeError;
-use crate::coordinator::group::modern::{CurrentAssignment, GroupContext, GroupKind, ModernGroup, ModernRecord};
-use crate::coordinator::group::types::{GroupId, MemberId};
-use crate::planted::planted;
+use crate::DecodeError;
+use crate::group::modern::{CurrentAssignment, GroupContext, GroupKind, ModernGroup, ModernRecord};
+use crate::group::types::{GroupId, MemberId};
+use rookery_base::planted::planted;
 use rookery_protocol::messages::data::{
     StreamsGroupCurrentMemberAssignmentValue as CurrentValue, StreamsGroupMemberMetadataKey,
     StreamsGroupMemberMetadataValue, StreamsGroupMetadataKey, StreamsGroupTargetAssignmentMemberValue as TargetValue,
@@ -28,7 +28,7 @@ const STABLE: i8 = 1;
 const UNREVOKED_TASKS: i8 = 2;
 const UNRELEASED_TASKS: i8 = 3;
 
-pub(in crate::coordinator::group) const KIND: GroupKind = GroupKind {
+pub(in crate::group) const KIND: GroupKind = GroupKind {
     record_types: &[GROUP, MEMBER, ASSIGNMENT_EPOCH, TARGET, CURRENT, TOPOLOGY],
     validate: |record| restore("".into(), std::slice::from_ref(record)).map(drop),
     restore,

@@ -3,9 +3,9 @@
 use super::group::StreamsGroup;
 use super::status::{StatusCode, summarize};
 use super::validation::Heartbeat;
-use crate::coordinator::group::modern::{GroupContext, GroupError, GroupType};
-use crate::coordinator::group::{GroupCoordinator, GroupShard};
-use crate::coordinator::{Access, CoordinatorLog, Now, ShardOutput};
+use crate::group::modern::{GroupContext, GroupError, GroupType};
+use crate::group::{GroupCoordinator, GroupShard};
+use crate::{Access, CoordinatorLog, Now, ShardOutput};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::streams_group_describe::DescribedGroup;
@@ -14,7 +14,7 @@ use rookery_raft::controller::NewTopic;
 
 /// The result of an accepted heartbeat.
 #[derive(Debug)]
-pub(crate) struct HeartbeatOutcome {
+pub struct HeartbeatOutcome {
     pub response: StreamsGroupHeartbeatResponse,
     /// The handler creates them, because it acts for the client and can report errors to it.
     pub topics_to_create: Vec<NewTopic>,
@@ -33,7 +33,8 @@ impl HeartbeatOutcome {
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Returns once all that the response reveals is committed.
-    pub(crate) async fn streams_heartbeat(
+    #[doc(hidden)]
+    pub async fn streams_heartbeat(
         &self,
         request: StreamsGroupHeartbeatRequest,
         version: i16,
@@ -46,7 +47,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         self.call(&group_id, access, move |shard, now, out| shard.streams_heartbeat(now, beat, out)).await?
     }
 
-    pub(crate) async fn describe_streams_group(&self, group_id: &str) -> Result<DescribedGroup, GroupError> {
+    #[doc(hidden)]
+    pub async fn describe_streams_group(&self, group_id: &str) -> Result<DescribedGroup, GroupError> {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId.into());
         }

@@ -3,7 +3,7 @@
 //! A [`Topology`] is valid by construction: its indexes are in range, each topic has at most one
 //! reading subtopology, and the partition count of every repartition topic can be derived.
 
-use crate::state_budget::{allocation_bytes, map_entry_bytes, shared_text_bytes};
+use rookery_base::state_budget::{allocation_bytes, map_entry_bytes, shared_text_bytes};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::data::StreamsGroupTopologyValue;
 use rookery_protocol::messages::data::streams_group_topology_value::{

@@ -3,7 +3,7 @@
 use super::layout::TASKS_MAX;
 use super::members::AWAY_EPOCH;
 use super::topology::{self, Topology};
-use crate::coordinator::group::modern::GroupError;
+use crate::group::modern::GroupError;
 use rookery_protocol::codec::{Encoder, SmolStr};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{Message, StreamsGroupHeartbeatRequest};

@@ -5,20 +5,20 @@
 //! Responses and effects must wait for the high watermark.
 
 use super::{TransactionalCommit, marker_write, offsets_write};
-use crate::coordinator::batch::LogBatch;
-use crate::coordinator::event_loop::{DirectAppend, DirectWrite};
-use crate::coordinator::group::{GroupRequest, GroupShard, OffsetCommitRequest, OffsetDeleteRequest, bench};
-use crate::coordinator::{
+use crate::batch::LogBatch;
+use crate::event_loop::{DirectAppend, DirectWrite};
+use crate::group::{GroupRequest, GroupShard, OffsetCommitRequest, OffsetDeleteRequest, bench};
+use crate::{
     Access, Appended, CoordinatorError, CoordinatorShard, EventLoop, LoopLimits, Now, RewriteLimits, ShardOutput,
 };
-use crate::simulation::invariants::Violation;
-use crate::simulation::{every_seed, seeds};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rookery_protocol::batch::TransactionMarker;
+use rookery_testing::invariants::Violation;
+use rookery_testing::{every_seed, seeds};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! Transactional offsets through the runtime, on a log in memory.
 
 use super::*;
-use crate::coordinator::group::{FetchTopic, FetchingMember, GroupConfig, OffsetFetchRequest, bench};
-use crate::coordinator::{AppendError, CoordinatorLog, MemoryLog, wall_clock};
-use crate::state_budget::{StateBudget, StateKind};
+use crate::group::{FetchTopic, FetchingMember, GroupConfig, OffsetFetchRequest, bench};
+use crate::{AppendError, CoordinatorLog, MemoryLog, wall_clock};
 use futures_util::FutureExt;
 use futures_util::future::join;
+use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_raft::ids::TopicId;
 use std::pin::pin;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! A model of a transactional producer, with one request in flight.
 
 use super::PARTITIONS;
-use crate::coordinator::transaction::{Producer, TransactionVersion};
+use crate::transaction::{Producer, TransactionVersion};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::VecDeque;

@@ -25,10 +25,7 @@ use super::types::TransactionVersion::{V1, V2};
 use super::types::{
     Accepted, EPOCH_MAX, Marker, Operation, Producer, Refusal, TransactionMetadata, TransactionRequest,
 };
-use crate::coordinator::CoordinatorRecord;
-use crate::simulation::invariants::Violation;
-use crate::simulation::{every_seed, seeds};
-use crate::state_budget::{StateBudget, StateKind};
+use crate::CoordinatorRecord;
 use bytes::Bytes;
 use client::{Action, Client, History};
 use futures_util::FutureExt;
@@ -36,8 +33,11 @@ use partition::{Partition, Write};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
+use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
+use rookery_testing::invariants::Violation;
+use rookery_testing::{every_seed, seeds};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! A model of a partition's rules for transactional writes and markers.
 
-use crate::coordinator::transaction::{Marker, Producer, TransactionVersion};
+use crate::transaction::{Marker, Producer, TransactionVersion};
 use std::collections::BTreeMap;
 
 /// A transaction writes one record, its own number, to each of its partitions.

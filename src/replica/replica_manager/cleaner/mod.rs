@@ -12,7 +12,7 @@
 //! - Nothing is cleaned before `metadata.version` 3 is finalized, or during a quorum recovery.
 //! - A log has at most one pass. A pass stops at its next step if the topic is no longer compacted.
 //! - The key maps and buffers of all passes fit the cleaner's part of `memory.budget`.
-//!   Decompression uses the node's [`Unpackers`](crate::replica::Unpackers). A step holds its seat
+//!   Decompression uses the node's [`Unpackers`](crate::Unpackers). A step holds its seat
 //!   during disk I/O, so ordinary steps leave half of the seats to producers.
 //! - Surveys and steps run on blocking threads.
 
@@ -22,19 +22,19 @@ mod survey;
 mod tests;
 
 pub(super) use settings::CleanerConfigs;
-pub(crate) use survey::CompactionProblem;
+pub use survey::CompactionProblem;
 
 use super::signals::Signals;
-use crate::replica::context::ReplicaContext;
-use crate::replica::follower::streams::FetchTasks;
-use crate::replica::follower::throttle::Throttle;
-use crate::replica::partition::Partition;
-use crate::replica::table::PartitionTable;
-use crate::storage::{self, CleanerError, CleanerPolicy, CleanerStep, StorageError};
+use crate::context::ReplicaContext;
+use crate::follower::streams::FetchTasks;
+use crate::follower::throttle::Throttle;
+use crate::partition::Partition;
+use crate::table::PartitionTable;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::TopicIdPartition;
+use rookery_storage::{self as storage, CleanerError, CleanerPolicy, CleanerStep, StorageError};
 use settings::CleanerSettings;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;

@@ -1,7 +1,6 @@
 //! Reads the cleaner's broker and topic configs from the metadata, so changes need no restart.
 
-use crate::replica::follower::throttle::UNLIMITED;
-use crate::storage::CleanerPolicy;
+use crate::follower::throttle::UNLIMITED;
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::MetadataImage;
@@ -9,6 +8,7 @@ use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::config_def::MESSAGE_BYTES_MAX;
 use rookery_raft::image::topic_configs::TopicConfigs;
 use rookery_raft::record::FeatureLevel;
+use rookery_storage::CleanerPolicy;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(super) struct CleanerSettings {
     pub bytes_per_second: u64,
 }
 
-pub(in crate::replica::replica_manager) struct CleanerConfigs {
+pub(in crate::replica_manager) struct CleanerConfigs {
     pub topics: Arc<TopicConfigs>,
     pub broker: Arc<BrokerConfigs>,
 }

@@ -7,9 +7,9 @@
 //! | it has reached `min.cleanable.dirty.ratio`, or tombstones can be removed | by dirty ratio |
 
 use super::Cleaner;
-use crate::replica::partition::{Partition, Role};
-use crate::storage::{CleanerBacklog, CleanerPolicy};
+use crate::partition::{Partition, Role};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
+use rookery_storage::{CleanerBacklog, CleanerPolicy};
 use std::fmt::Display;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// Why a compacted log keeps records that it should have removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum CompactionProblem {
+pub enum CompactionProblem {
     /// The last pass failed with this error.
     Uncleanable(String),
     /// Expired tombstones or markers wait for the replica on this broker to clean its log.

@@ -1,14 +1,14 @@
 use super::*;
-use crate::replica::ReplicaManager;
-use crate::replica::message::{DivergingEpoch, FetchPartition};
-use crate::replica::partition::horizon::FollowerLog;
-use crate::replica::replica_manager::repair::Waiting;
-use crate::replica::testing::*;
-use crate::storage::{CompactionState, MemoryStore, ReadLimit};
+use crate::ReplicaManager;
+use crate::message::{DivergingEpoch, FetchPartition};
+use crate::partition::horizon::FollowerLog;
+use crate::replica_manager::repair::Waiting;
+use crate::testing::*;
 use bytes::Bytes;
 use rookery_protocol::batch::{RecordBatchBuilder, RecordBatchHeader};
 use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId};
 use rookery_raft::record::{ConfigResource, FeatureLevel, MetadataRecord};
+use rookery_storage::{CompactionState, MemoryStore, ReadLimit};
 
 const MEMORY: usize = 4 << 20;
 const BROKER_EPOCH: BrokerEpoch = BrokerEpoch(1);
@@ -172,7 +172,7 @@ async fn a_consumer_gets_the_batch_after_an_empty_one_even_above_its_limit() {
         batches.iter().map(|batch| RecordBatchHeader::parse(batch).unwrap().records_count).collect()
     };
     assert_eq!(counts(broker.partition().log().read(0, 3, limit).unwrap().batches), [0]);
-    let fetch = crate::replica::consumer::fetch_session::ConsumerFetch {
+    let fetch = crate::consumer::fetch_session::ConsumerFetch {
         offset: 0,
         current_leader_epoch: -1,
         last_fetched_epoch: -1,
@@ -425,7 +425,7 @@ async fn a_pass_waits_for_no_commit_before_its_first_rewrite() {
 #[test]
 fn cleaner_configs_that_the_first_release_accepted_are_accepted() {
     use rookery_raft::controller::{AlterConfigsRequest, ControllerRequest, ControllerResponse};
-    let mut cluster = crate::scenario::Scenario::with_brokers(1);
+    let mut cluster = rookery_testing::scenario::Scenario::with_brokers(1);
     let stored = [("log.cleaner.min.compaction.lag.ms", "10"), ("log.cleaner.max.compaction.lag.ms", "9")];
     for (name, value) in stored {
         let resource = ConfigResource::cluster();

@@ -6,19 +6,19 @@
 //! is checked as if it were the leader, against the uncompacted history of its last leader epoch.
 
 use super::{PARTITION, World, by_client};
-use crate::replica::partition::Role;
-use crate::replica::simulation::keyed;
-use crate::replica::testing::EAGER_POLICY;
-use crate::replica::{AppendRequest, RequiredAcks};
-use crate::simulation::invariants::{KeyedEntry, KeyedLog, Violation, same_table, stuck};
-use crate::simulation::{every_seed, seeds};
-use crate::storage::{AppendOrigin, CleanerPass, Repaired};
+use crate::partition::Role;
+use crate::simulation::keyed;
+use crate::testing::EAGER_POLICY;
+use crate::{AppendRequest, RequiredAcks};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rookery_protocol::batch::TransactionMarker;
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
+use rookery_storage::{AppendOrigin, CleanerPass, Repaired};
+use rookery_testing::invariants::{KeyedEntry, KeyedLog, Violation, same_table, stuck};
+use rookery_testing::{every_seed, seeds};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 

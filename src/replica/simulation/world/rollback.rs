@@ -11,15 +11,15 @@
 //! | `needless_hold` | no replica holds before the first rollback; [`World`] checks that in every run |
 
 use super::{PARTITION, World, by_client};
-use crate::replica::partition::leader_ops::AckWait;
-use crate::replica::partition::purgatory::DelayedProduce;
-use crate::simulation::batches::{batch, read};
-use crate::simulation::invariants::{Record, Violation, stuck};
-use crate::simulation::{every_seed, seeds};
-use crate::storage::{LogStore, MemoryStore};
+use crate::partition::leader_ops::AckWait;
+use crate::partition::purgatory::DelayedProduce;
+use crate::testing::batches::{batch, read};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rookery_raft::ids::LeaderEpoch;
+use rookery_storage::{LogStore, MemoryStore};
+use rookery_testing::invariants::{Record, Violation, stuck};
+use rookery_testing::{every_seed, seeds};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -21,10 +21,10 @@ mod tests;
 use super::discovery::{ProviderMetadata, confidential_uri};
 use super::keys::{Endpoint, KeySet};
 use super::{JwtVerifier, clock_skew_ms, http};
-use crate::config::{ConfigError, Scope, Secret};
-use crate::security::sasl::{AuthError, Identity};
+use crate::sasl::{AuthError, Identity};
 use aws_lc_rs::{digest, hmac};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
+use rookery_base::config::{ConfigError, Scope, Secret};
 use serde_json::Value;
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -45,7 +45,7 @@ const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The reasons are for the log, and contain no secret.
 #[derive(Debug)]
-pub(crate) enum OidcError {
+pub enum OidcError {
     Refused(String),
     Unavailable(String),
 }
@@ -57,7 +57,7 @@ impl From<AuthError> for OidcError {
 }
 
 /// What the browser has when it returns from the provider.
-pub(crate) struct Callback<'a> {
+pub struct Callback<'a> {
     pub attempt: &'a str,
     pub state: &'a str,
     pub code: &'a str,
@@ -65,7 +65,7 @@ pub(crate) struct Callback<'a> {
     pub from: IpAddr,
 }
 
-pub(crate) struct OidcClient {
+pub struct OidcClient {
     pub issuer: String,
     client_id: String,
     client_secret: Option<Secret>,

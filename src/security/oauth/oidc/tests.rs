@@ -1,8 +1,8 @@
 //! Responses that a correct provider never sends. `tests/console/oidc.spec.js` uses a real one.
 
 use super::*;
-use crate::config::Settings;
-use crate::security::oauth::tests::{jwk, token};
+use crate::oauth::tests::{jwk, token};
+use rookery_base::config::Settings;
 use serde_json::json;
 use std::collections::BTreeMap;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};

@@ -2,7 +2,7 @@
 
 use super::vouching::{CA, Holder};
 use super::*;
-use crate::security::tls::options::CRL;
+use crate::tls::options::CRL;
 use rcgen::{CertificateRevocationList, CertificateRevocationListParams, IsCa, KeyIdMethod, RevokedCertParams};
 use std::fs;
 

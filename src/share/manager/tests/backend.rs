@@ -1,11 +1,11 @@
 //! A coordinator and a dead-letter topic in memory.
 
 use super::*;
-use crate::coordinator::group::share::{
+use crate::dead_letter::DeadLetters;
+use crate::manager::backend::{Reply, StateBackend};
+use rookery_coordinator::group::share::{
     FencingToken, LoadState, LoadedState, SharePartitionKey, StateEnd, StateMemory, StateRange, Unfinished, WriteState,
 };
-use crate::share::dead_letter::DeadLetters;
-use crate::share::manager::backend::{Reply, StateBackend};
 use std::collections::BTreeMap;
 
 #[derive(Default)]

@@ -1,10 +1,10 @@
 //! What a response holds.
 
 use super::*;
-use crate::coordinator::group::share::StateMemory;
-use crate::share::manager::batches::is_compressed;
-use crate::storage::MarkerRules;
+use crate::manager::batches::is_compressed;
+use rookery_coordinator::group::share::StateMemory;
 use rookery_protocol::batch::TransactionMarker;
+use rookery_storage::MarkerRules;
 
 #[tokio::test(start_paused = true)]
 pub(super) async fn only_batches_that_fit_the_response_are_acquired() {

@@ -1,7 +1,7 @@
 //! State writes, fencing, loading and unloading.
 
 use super::*;
-use crate::share::manager::task::IDLE_MAX;
+use crate::manager::task::IDLE_MAX;
 use rookery_raft::ids::NodeId;
 
 #[tokio::test(start_paused = true)]

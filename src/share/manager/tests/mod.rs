@@ -6,20 +6,20 @@ mod durability;
 mod polling;
 
 use super::*;
-use crate::replica::testing::{self, Log, ME, OTHER_TOPIC, P, Q, TOPIC, TestClock, Wire, acks_of_leader, alone};
-use crate::replica::{Partition, ReplicaManager};
-use crate::share::partition::{Ack, AckKind, Holder};
-use crate::share::rpc::RpcError;
-use crate::state_budget::{StateBudget, StateKind};
-use crate::storage::MemoryStore;
+use crate::partition::{Ack, AckKind, Holder};
+use crate::rpc::RpcError;
 use backend::Backend;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder};
 use rookery_protocol::compression::Compression;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use rookery_raft::record::{ConfigResource, ConfigResourceType, MetadataRecord};
+use rookery_replica::testing::{self, Log, ME, OTHER_TOPIC, P, Q, TOPIC, TestClock, Wire, acks_of_leader, alone};
+use rookery_replica::{Partition, ReplicaManager};
+use rookery_storage::MemoryStore;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -59,7 +59,7 @@ impl Leader {
     }
 
     fn with(backend: Arc<Backend>, memory_bytes: usize) -> Self {
-        crate::storage::inline::turn_on();
+        rookery_storage::inline::turn_on();
         let store = testing::store();
         let clock = Arc::new(TestClock::default());
         let replicas = Wire::default().start(ME, &store, clock.clone());

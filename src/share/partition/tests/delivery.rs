@@ -1,7 +1,7 @@
 //! Kafka's rules: acquisition, acknowledgement, locks and the delivery limit.
 
 use super::*;
-use crate::coordinator::group::share::DeadLetterCause;
+use rookery_coordinator::group::share::DeadLetterCause;
 use rookery_protocol::error::ErrorCode::{InvalidRecordState, InvalidRequest};
 use std::time::Duration;
 

@@ -6,9 +6,9 @@ pub(crate) mod simulation;
 mod waiting;
 
 use super::*;
-use crate::coordinator::group::ProtocolConfigs;
-use crate::coordinator::group::share::Unfinished;
-use crate::share::policy::DeadLetterPolicy;
+use crate::policy::DeadLetterPolicy;
+use rookery_coordinator::group::ProtocolConfigs;
+use rookery_coordinator::group::share::Unfinished;
 use rookery_raft::image::MetadataImage;
 use std::ops::RangeInclusive;
 

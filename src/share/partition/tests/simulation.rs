@@ -4,11 +4,11 @@
 //! returns to the last stored copy on a reload. The parent module lists the invariants.
 
 use super::*;
-use crate::share::policy::Backoff;
-use crate::simulation::invariants::Violation;
-use crate::simulation::{every_seed, seeds};
+use crate::policy::Backoff;
 use rand::RngExt;
 use rand::seq::IteratorRandom;
+use rookery_testing::invariants::Violation;
+use rookery_testing::{every_seed, seeds};
 use std::num::NonZeroU64;
 
 const STEPS: usize = 800;

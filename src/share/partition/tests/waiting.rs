@@ -47,7 +47,7 @@ fn a_delay_header_is_capped_and_a_malformed_one_means_now() {
     let mut f = Fixture::new(|policy| policy.max_header_delay_ms = Some(500));
     let soon = (f.now.wall_ms + 100).to_string();
     for value in [soon.as_str(), "9223372036854775807", "1", "tomorrow", "", "-5"] {
-        produce_with(&mut f, None, &[(DELIVER_AT_HEADER, value)]);
+        produce_with(&mut f, None, &[(rookery_base::DELIVER_AT_HEADER, value)]);
     }
     assert_eq!(f.fetch("a"), [2, 3, 4, 5]);
     assert_eq!(f.partition.take_counters().malformed_delays, 3);

@@ -16,7 +16,6 @@
 use super::session::{BY_ID, PartitionName, Session, Wanted};
 use super::{Client, NODES, TOPICS, Violation};
 use crate::simulation::cluster::workload::records::{Content, fetched_records};
-use crate::simulation::invariants::Value;
 use futures_util::FutureExt;
 use futures_util::future::select_all;
 use rookery_protocol::error::ErrorCode;
@@ -28,6 +27,7 @@ use rookery_protocol::messages::{
     FetchRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest, Request,
 };
 use rookery_raft::ids::{NodeId, TopicId};
+use rookery_testing::invariants::Value;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;

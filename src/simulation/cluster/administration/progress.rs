@@ -3,7 +3,7 @@
 use super::consumer::{Consumer, FETCH_MAX_WAIT_MS, METADATA_MAX_AGE_MS};
 use super::writers::write_batch;
 use super::{Client, NODES, Stage, TOPIC, Violation, partitions};
-use crate::simulation::invariants::Acknowledged;
+use rookery_testing::invariants::Acknowledged;
 use std::rc::Rc;
 
 /// Allows for an abandoned transaction, which holds back `read_committed` until its timeout.

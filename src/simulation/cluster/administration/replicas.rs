@@ -3,11 +3,11 @@
 
 use super::topics::has_short_retention;
 use super::{LedPartition, Shared, TOPICS, Violation, World, partitions};
-use crate::replica::partition::Role;
 use crate::simulation::cluster::workload::records::{Content, FetchedRecord, fetched_records};
-use crate::storage::{PartitionLog, ReadLimit};
 use rookery_protocol::messages::fetch::{AbortedTransaction, PartitionData};
 use rookery_raft::image::MetadataImage;
+use rookery_replica::partition::Role;
+use rookery_storage::{PartitionLog, ReadLimit};
 use std::fmt::Write;
 
 const CHECK_INTERVAL_MS: u64 = 50;

@@ -2,13 +2,13 @@
 //! was emptied.
 
 use super::{Call, Client, Late, LedPartition, REQUEST_TIMEOUT_MS, Stage, TOPIC, Target, Violation, partitions};
-use crate::coordinator::transaction::TransactionVersion;
 use crate::simulation::cluster::transactions::producer::Producer;
 use crate::simulation::cluster::workload::client::Stop;
-use crate::simulation::invariants::{Acknowledged, Outcome, Value};
+use rookery_coordinator::transaction::TransactionVersion;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::messages::ProduceRequest;
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
+use rookery_testing::invariants::{Acknowledged, Outcome, Value};
 
 fn acknowledged(to: LedPartition, sent_at: u64, offset: i64, value: Value) -> Acknowledged {
     Acknowledged { topic: to.topic, id: to.id, offset, value, sent_at, leader_epoch: to.leader_epoch }

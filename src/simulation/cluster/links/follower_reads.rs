@@ -4,10 +4,10 @@
 //! returns to the leader when its follower is cut off (`stall`).
 
 use super::{BETWEEN_BROKERS, Seen, TOPIC, Violation, World, require, run_world};
-use crate::simulation::{every_seed, seeds};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::FetchRequest;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
+use rookery_testing::{every_seed, seeds};
 
 /// Far below `replica.fetch.wait.max.ms`, after which every follower gets the high watermark.
 const PROMPT_MS: i32 = 100;

@@ -2,13 +2,13 @@
 //! and requests metadata from the broker that it used last for as long as that broker is listed.
 
 use super::{STALL_MAX_MS, TOPIC, Violation, World, require};
-use crate::replica::partition_leader::AckWait;
-use crate::replica::purgatory::DelayedProduce;
-use crate::replica::testing::{acks_of_leader, batch};
-use crate::replica::{AppendRequest, RequiredAcks, Role};
 use rookery_protocol::messages::MetadataRequest;
 use rookery_protocol::messages::metadata::MetadataRequestTopic;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
+use rookery_replica::partition_leader::AckWait;
+use rookery_replica::purgatory::DelayedProduce;
+use rookery_replica::testing::{acks_of_leader, batch};
+use rookery_replica::{AppendRequest, RequiredAcks, Role};
 
 /// The pause between two records, and `retry.backoff.ms`.
 const PAUSE_MS: u64 = 100;

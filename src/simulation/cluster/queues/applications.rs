@@ -6,13 +6,13 @@ use crate::simulation::cluster::START_UNIX_MS;
 use crate::simulation::cluster::workload::client::{Call, Client, Stop, Target};
 use crate::simulation::cluster::workload::delivery::Late;
 use crate::simulation::cluster::workload::{Application, Shared, Stage, TOPIC};
-use crate::simulation::invariants::queue::{DELIVER_AT, GROUP_DELAY_MS};
 use futures_util::FutureExt;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup;
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use rookery_protocol::messages::{DescribeShareGroupOffsetsRequest, ProduceRequest, ShareGroupHeartbeatRequest};
 use rookery_raft::image::MetadataImage;
+use rookery_testing::invariants::queue::{DELIVER_AT, GROUP_DELAY_MS};
 use std::cell::RefCell;
 use std::rc::Rc;
 

@@ -4,11 +4,11 @@ use super::{GROUP, decode};
 use crate::simulation::cluster::workload::TOPIC;
 use crate::simulation::cluster::workload::client::{Call, Client, Target};
 use crate::simulation::cluster::workload::delivery::Late;
-use crate::simulation::invariants::queue::{Ack, Action, Delivery};
 use rookery_protocol::messages::share_acknowledge::{self, AcknowledgePartition, AcknowledgeTopic};
 use rookery_protocol::messages::share_fetch::{AcknowledgementBatch, FetchPartition, FetchTopic, PartitionData};
 use rookery_protocol::messages::{Request, ShareAcknowledgeRequest, ShareFetchRequest};
 use rookery_protocol::{ErrorCode, SmolStr};
+use rookery_testing::invariants::queue::{Ack, Action, Delivery};
 use uuid::Uuid;
 
 const TIMEOUT_MS: u64 = 500;

@@ -9,9 +9,9 @@ use super::client::{Client, Stop};
 use super::consumer::{Consumer, Member};
 use super::producer::{Producer, TRANSACTION_TIMEOUT_MS};
 use super::{Application, INPUTS, OUTPUTS, Shared, Stage};
-use crate::coordinator::transaction::TransactionVersion;
-use crate::simulation::invariants::Violation;
 use futures_util::FutureExt;
+use rookery_coordinator::transaction::TransactionVersion;
+use rookery_testing::invariants::Violation;
 use std::cell::RefCell;
 use std::rc::Rc;
 

@@ -4,13 +4,13 @@ use super::client::{Call, Client, Stop, Target};
 use super::delivery::Late;
 use super::{Stage, TOPIC};
 use crate::simulation::cluster::workload::records::{Content, fetched_records};
-use crate::simulation::invariants::Value;
 use bytes::Bytes;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use rookery_protocol::messages::join_group::JoinGroupRequestProtocol;
 use rookery_protocol::messages::offset_fetch::OffsetFetchRequestTopic;
 use rookery_protocol::messages::{FetchRequest, JoinGroupRequest, OffsetFetchRequest, SyncGroupRequest};
+use rookery_testing::invariants::Value;
 
 /// The only member of a group. It is static, so joining fences its predecessor.
 pub(in crate::simulation::cluster) struct Member {

@@ -3,11 +3,11 @@
 use super::client::{Client, Stop};
 use super::producer::Producer;
 use super::{Application, INPUTS, OUTPUTS, Stage, Workload};
-use crate::coordinator::transaction::TransactionVersion;
 use crate::simulation::cluster::{Seen, Violation, World, run_world};
-use crate::simulation::every_seed;
 use futures_util::FutureExt;
 use rand::RngExt;
+use rookery_coordinator::transaction::TransactionVersion;
+use rookery_testing::every_seed;
 
 async fn commit_forever(client: &Client, version: TransactionVersion) -> Result<(), Stop> {
     let mut producer = Producer::start(client, "writer", version).await?;

@@ -4,11 +4,11 @@ use super::client::{Client, Stop};
 use super::consumer::{Consumer, Member};
 use super::producer::Producer;
 use super::{Application, INPUTS, Stage};
-use crate::coordinator::transaction::TransactionVersion;
 use crate::simulation::cluster::{Seen, Violation, World, schedules, stuck};
-use crate::simulation::{every_seed, seeds};
 use futures_util::FutureExt;
 use futures_util::future::try_join;
+use rookery_coordinator::transaction::TransactionVersion;
+use rookery_testing::{every_seed, seeds};
 use tokio::sync::oneshot;
 
 const OFFSET: i64 = 5;

@@ -9,8 +9,7 @@ use super::TOPIC;
 use super::client::{Call, Client, Stop, Target};
 use super::consumer::Member;
 use super::delivery::Late;
-use crate::coordinator::transaction::TransactionVersion;
-use crate::simulation::invariants::{Outcome, Value};
+use rookery_coordinator::transaction::TransactionVersion;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
@@ -19,6 +18,7 @@ use rookery_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, ProduceRequest,
     TxnOffsetCommitRequest,
 };
+use rookery_testing::invariants::{Outcome, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const TRANSACTION_TIMEOUT_MS: u64 = 1_200;

@@ -5,17 +5,17 @@
 
 use super::delivery::{Flight, Late, delay};
 use super::{Shared, Stage, TOPIC};
-use crate::coordinator::group::partition_of;
 use crate::simulation::cluster::kafka::encode;
-use crate::simulation::invariants::{Violation, stuck};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use rookery_coordinator::group::partition_of;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::Request;
 use rookery_protocol::messages::header::read_response;
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_testing::invariants::{Violation, stuck};
 use std::cell::{Cell, RefCell, RefMut};
 use std::future::poll_fn;
 use std::ops::Range;

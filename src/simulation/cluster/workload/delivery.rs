@@ -1,8 +1,5 @@
 //! Carries client requests to the handlers, and delays some requests between brokers.
 
-use crate::coordinator::transaction::{KIND_MARKER, KIND_VERIFY};
-use crate::peer::{Lane, PeerError};
-use crate::share::rpc;
 use crate::simulation::cluster::kafka::exchange;
 use crate::simulation::cluster::{World, life_of};
 use crate::simulation::network::{Arrival, Sent};
@@ -10,7 +7,10 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use rand::RngExt;
 use rand::rngs::StdRng;
+use rookery_coordinator::transaction::{KIND_MARKER, KIND_VERIFY};
+use rookery_peer::{Lane, PeerError};
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
+use rookery_share::rpc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;

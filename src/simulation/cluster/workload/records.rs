@@ -1,8 +1,8 @@
 //! Decodes fetched batches, and finds the aborted records as Kafka's consumers do.
 
-use crate::simulation::invariants::Value;
 use rookery_protocol::batch::{ControlRecordType, RecordBatches};
 use rookery_protocol::messages::fetch::PartitionData;
+use rookery_testing::invariants::Value;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! How much of a log may be cleaned, and whether a pass is due.
 
 use super::super::{LogState, PartitionLog};
-use crate::planted::planted;
-use crate::storage::error::StorageError;
+use crate::error::StorageError;
+use rookery_base::planted::planted;
 
 /// Kafka never cleans the active segment, so a small, new topic keeps its history. Here the dirty
 /// ratio counts from this many dirty bytes, or as soon as Kafka would have rolled a segment.
@@ -12,7 +12,7 @@ const GRACE_MS: i64 = 1000;
 
 /// The settings for cleaning one log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CleanerPolicy {
+pub struct CleanerPolicy {
     /// `min.cleanable.dirty.ratio`.
     pub min_dirty_ratio: f64,
     /// `min.compaction.lag.ms`.
@@ -33,14 +33,14 @@ pub(crate) struct CleanerPolicy {
 
 /// What this replica knows to be decided.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CleanerBounds {
+pub struct CleanerBounds {
     pub high_watermark: i64,
     pub last_stable_offset: i64,
 }
 
 /// The work that a log has for the cleaner.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CleanerBacklog {
+pub struct CleanerBacklog {
     /// Whether the policy calls for a pass.
     pub is_due: bool,
     /// Cleanable bytes above the clean offset. Only an upper bound if they do not make a pass due.
@@ -99,7 +99,8 @@ impl LogState {
 
 impl PartitionLog {
     /// **Blocks**, but repeated calls read nothing until a pass may be due.
-    pub(crate) fn cleaner_backlog(
+    #[doc(hidden)]
+    pub fn cleaner_backlog(
         &self,
         policy: &CleanerPolicy,
         bounds: CleanerBounds,

@@ -1,8 +1,8 @@
 //! Decides what stays of each batch. Does no I/O.
 
 use super::offset_map::OffsetMap;
-use crate::planted::planted;
-use crate::storage::producer_state::ProducerState;
+use crate::producer_state::ProducerState;
+use rookery_base::planted::planted;
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
 use rookery_protocol::compression::DecompressionLimits;
 use std::ops::ControlFlow;

@@ -55,15 +55,15 @@ mod span;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use backlog::{CleanerBacklog, CleanerBounds, CleanerPolicy};
-pub(crate) use pass::{CleanerError, CleanerPass, CleanerStep};
+pub use backlog::{CleanerBacklog, CleanerBounds, CleanerPolicy};
+pub use pass::{CleanerError, CleanerPass, CleanerStep};
 
 use super::{LogOffsets, LogState, PartitionLog};
-use crate::storage::cleaner_meta::{CleanerMeta, CompactionState};
-use crate::storage::error::StorageError;
-use crate::storage::log_store::{Durability, ExtendedOp, ExtendedWrite, StoreOp, StoreWrite};
-use crate::storage::partition_meta::PartitionMeta;
-use crate::storage::time_index::TimeIndexEntry;
+use crate::cleaner_meta::{CleanerMeta, CompactionState};
+use crate::error::StorageError;
+use crate::log_store::{Durability, ExtendedOp, ExtendedWrite, StoreOp, StoreWrite};
+use crate::partition_meta::PartitionMeta;
+use crate::time_index::TimeIndexEntry;
 use smallvec::SmallVec;
 use std::ops::Range;
 use std::sync::Arc;
@@ -127,13 +127,15 @@ impl LogState {
 
 impl PartitionLog {
     /// How far the log is compacted. The clean offset is on disk, and may be below the log start.
-    pub(crate) fn compaction_state(&self) -> CompactionState {
+    #[doc(hidden)]
+    pub fn compaction_state(&self) -> CompactionState {
         self.state.lock().compaction_state()
     }
 
     /// Lets `update` change everything but the clean offset, and queues a write if it did. The
     /// write is ordered before later appends.
-    pub(crate) fn update_compaction_state(
+    #[doc(hidden)]
+    pub fn update_compaction_state(
         self: &Arc<Self>,
         update: impl FnOnce(&mut CompactionState, LogOffsets),
     ) -> Result<(), StorageError> {
@@ -151,12 +153,14 @@ impl PartitionLog {
     }
 
     /// Whether the next step of a pass has to wait for the write of the previous one.
-    pub(crate) fn has_step_in_flight(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_step_in_flight(&self) -> bool {
         self.state.lock().step_in_flight().is_some()
     }
 
     /// Changes when a step that rewrites batches is queued, and again when it is on disk.
-    pub(crate) fn cleaner_rewrites(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn cleaner_rewrites(&self) -> u64 {
         let state = self.state.lock();
         2 * state.cleaner.writes - u64::from(state.step_in_flight().is_some())
     }

@@ -6,9 +6,9 @@ use super::filter::Filter;
 use super::offset_map::OffsetMap;
 use super::rewrite::Cursor;
 use super::span::metered;
-use crate::planted::planted;
-use crate::storage::error::StorageError;
-use crate::storage::producer_state::ProducerState;
+use crate::error::StorageError;
+use crate::producer_state::ProducerState;
+use rookery_base::planted::planted;
 use rookery_protocol::batch::BatchError;
 use rookery_protocol::compression::DecompressionLimits;
 use std::ops::ControlFlow;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Why a step failed. It has changed nothing in the log.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CleanerError {
+pub enum CleanerError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// Skipping the batch is not safe: it may hold an old value of a deleted key.
@@ -31,14 +31,14 @@ pub(crate) enum CleanerError {
 
 impl CleanerError {
     /// Whether the step may succeed with higher decompression limits.
-    pub(crate) fn is_beyond_limit(&self) -> bool {
+    pub fn is_beyond_limit(&self) -> bool {
         matches!(self, Self::Records { source, .. } if source.is_beyond_limit())
     }
 }
 
 /// What one step did.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CleanerStep {
+pub struct CleanerStep {
     /// The pass is complete and on disk.
     pub is_done: bool,
     pub read_bytes: u64,
@@ -55,7 +55,7 @@ pub(super) enum Phase {
 }
 
 /// A pass in progress. Dropping it cancels it, and keeps what its steps have removed.
-pub(crate) struct CleanerPass {
+pub struct CleanerPass {
     pub(super) log: Arc<PartitionLog>,
     pub(super) filter: Filter,
     pub(super) phase: Phase,
@@ -71,7 +71,8 @@ pub(crate) struct CleanerPass {
 impl PartitionLog {
     /// Begins a pass, due or not, whose offset map takes at most `map_bytes`. `None` if there is
     /// nothing to clean. From then on the directory has format 3. **Blocks.**
-    pub(crate) fn begin_cleaning(
+    #[doc(hidden)]
+    pub fn begin_cleaning(
         self: &Arc<Self>,
         policy: &CleanerPolicy,
         bounds: CleanerBounds,
@@ -132,7 +133,7 @@ impl CleanerPass {
     /// Works on about `max_bytes` of batches, and queues at most one write. Does nothing while the
     /// previous one is in flight: await [`PartitionLog::when_written`] between steps. A step that
     /// failed may be retried. **Blocks**, but never waits for a commit.
-    pub(crate) fn step(
+    pub fn step(
         &mut self,
         max_bytes: usize,
         limits: DecompressionLimits,

@@ -1,8 +1,8 @@
 //! The batches that one step works on.
 
 use super::super::PartitionLog;
-use crate::storage::AbortedTransaction;
-use crate::storage::error::StorageError;
+use crate::AbortedTransaction;
+use crate::error::StorageError;
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
 use rookery_protocol::compression::DecompressionLimits;
 use std::ops::Range;

@@ -1,10 +1,8 @@
 //! The policy, and the failures that `storage::compaction_model` does not inject.
 
 use super::*;
-use crate::storage::compaction_model::{
-    EAGER, LIMITS, PARTITION, as_leader, memory_store, open_log, read_all, records_of,
-};
-use crate::storage::{LogStore, MemoryStore};
+use crate::compaction_model::{EAGER, LIMITS, PARTITION, as_leader, memory_store, open_log, read_all, records_of};
+use crate::{LogStore, MemoryStore};
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::compression::{Compression, DecompressionLimits};
 use std::sync::atomic::{AtomicUsize, Ordering};

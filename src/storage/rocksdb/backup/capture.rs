@@ -16,7 +16,7 @@ use super::super::{inspection, witness, writer};
 use super::files::{at, files_below, if_present, names_in, refusal};
 use super::pins::{self, PINS, Pins};
 use super::{LOG_LOST, RESTORED};
-use crate::storage::journal::{self, Position, SegmentId};
+use crate::journal::{self, Position, SegmentId};
 use ::rocksdb::ReadTier;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read};

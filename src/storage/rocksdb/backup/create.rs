@@ -5,7 +5,7 @@ use super::files::{FileSum, Step, at, files_below, if_present, refusal, remove};
 use super::manifest::Manifest;
 use super::target::{Target, TargetKind};
 use super::{LOG_LOST, check};
-use crate::storage::backup::{BackupSummary, OnProgress};
+use crate::backup::{BackupSummary, OnProgress};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -15,7 +15,7 @@ type FileSums = BTreeMap<PathBuf, FileSum>;
 
 /// Backs up the data directory of a running or stopped node into the empty directory `to`. Fails on
 /// a damaged batch unless `allows_damage`. After an error, `to` is as it was. Blocks.
-pub(crate) fn create(data_dir: &Path, to: &Path, allows_damage: bool, report: OnProgress) -> io::Result<BackupSummary> {
+pub fn create(data_dir: &Path, to: &Path, allows_damage: bool, report: OnProgress) -> io::Result<BackupSummary> {
     let created_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
     let source = Source::open(data_dir)?;
     let target = Target::claim(to, TargetKind::Backup, data_dir)?;

@@ -1,7 +1,7 @@
 //! Copies and checksums files, and reports progress. Every error names its file.
 
-use crate::storage::backup::{BackupProgress, OnProgress};
-use crate::storage::journal::UncachedFile;
+use crate::backup::{BackupProgress, OnProgress};
+use crate::journal::UncachedFile;
 use rookery_protocol::checksum::crc32c_append;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File, Permissions};

@@ -5,8 +5,8 @@
 use super::DATA;
 use super::files::{FileSum, at, if_present, refusal};
 use super::target::TargetKind;
-use crate::storage::backup::BackupSummary;
-use crate::storage::rocksdb::data_directory::PROPERTIES;
+use crate::backup::BackupSummary;
+use crate::rocksdb::data_directory::PROPERTIES;
 use rookery_protocol::checksum::crc32c_append;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

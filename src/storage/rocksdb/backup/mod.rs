@@ -40,12 +40,12 @@ mod target;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use create::create;
-pub(crate) use new_cluster::make_new_cluster;
-pub(crate) use pins::release_pins;
-pub(crate) use restore::{restore, verify};
+pub use create::create;
+pub use new_cluster::make_new_cluster;
+pub use pins::release_pins;
+pub use restore::{restore, verify};
 
-use crate::storage::restore_marker::RESTORED;
+use crate::restore_marker::RESTORED;
 
 /// The subdirectory of a backup, or of an unfinished restore, that holds the node's files.
 const DATA: &str = "data";

@@ -12,15 +12,15 @@ use super::super::quorum_rebuild::{self, at};
 use super::super::quorum_recover::{self, RecoverError};
 use super::RESTORED;
 use super::files::{plain, refusal};
-use crate::storage::backup::{NewCluster, RestoredNode};
-use crate::storage::fs::{sync_parent, write_durably};
+use crate::backup::{NewCluster, RestoredNode};
+use crate::fs::{sync_parent, write_durably};
 use rookery_raft::ids::ClusterId;
 use serde_json::json;
 use std::path::Path;
 use std::{fs, io};
 
 /// Converts the directory of a stopped node in place. Its old metadata log is kept aside. Blocks.
-pub(crate) fn make_new_cluster(data_dir: &Path, part: &NewCluster) -> io::Result<RestoredNode> {
+pub fn make_new_cluster(data_dir: &Path, part: &NewCluster) -> io::Result<RestoredNode> {
     let mut directory = quorum_rebuild::lock(data_dir).map_err(plain)?;
     let old_id = directory.cluster_id().ok_or_else(|| refusal(data_dir, "does not belong to a cluster"))?;
     let node_id = directory.voter_id().node_id;

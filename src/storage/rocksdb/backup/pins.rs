@@ -80,7 +80,7 @@ fn try_lock(path: &Path) -> io::Result<Option<File>> {
 
 /// The node's part: removes the links of a backup that was killed, or of any backup if
 /// `is_disk_short`. Blocks.
-pub(crate) fn release_pins(data_dir: &Path, is_disk_short: bool) -> io::Result<()> {
+pub fn release_pins(data_dir: &Path, is_disk_short: bool) -> io::Result<()> {
     let path = data_dir.join(PINS);
     if let Some(_lock) = try_lock(&path)? {
         tracing::info!("releasing the files of an interrupted backup");

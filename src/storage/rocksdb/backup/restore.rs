@@ -6,15 +6,15 @@ use super::files::{FileSum, Step, at, names_in, plain, refusal, remove};
 use super::manifest::Manifest;
 use super::target::{Target, TargetKind};
 use super::{DATA, LOG_LOST, RESTORED, make_new_cluster};
-use crate::storage::backup::{BackupSummary, ExpectedOrigin, NewCluster, OnProgress, RestoredNode};
-use crate::storage::fs::write_durably;
+use crate::backup::{BackupSummary, ExpectedOrigin, NewCluster, OnProgress, RestoredNode};
+use crate::fs::write_durably;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
 
 /// Reads a whole backup and compares it with its manifest, and checks that `data_dir` could take
 /// it. Writes nothing. Blocks.
-pub(crate) fn verify(
+pub fn verify(
     backup: &Path,
     data_dir: Option<&Path>,
     origin: ExpectedOrigin,
@@ -31,7 +31,7 @@ pub(crate) fn verify(
 }
 
 /// Restores a backup into the empty directory `data_dir`, which an error leaves as it was. Blocks.
-pub(crate) fn restore(
+pub fn restore(
     backup: &Path,
     data_dir: &Path,
     origin: ExpectedOrigin,

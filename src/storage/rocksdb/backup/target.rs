@@ -11,9 +11,9 @@
 
 use super::DATA;
 use super::files::{at, create_directory, files_below, if_present, is_at, names_in, protect_and_sync, refusal, remove};
-use crate::storage::disk_space::FileSystemSpace;
-use crate::storage::fs::sync_parent;
-use crate::storage::rocksdb::data_directory::{PROPERTIES, RESTORING, is_stray};
+use crate::disk_space::FileSystemSpace;
+use crate::fs::sync_parent;
+use crate::rocksdb::data_directory::{PROPERTIES, RESTORING, is_stray};
 use rustix::fs::Access;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};

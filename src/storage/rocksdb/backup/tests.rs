@@ -4,9 +4,9 @@ use super::super::tests::{EVERYTHING, append, copy, files_ending, logs, new_part
 use super::files::{files_below, names_in};
 use super::pins::PINS;
 use super::*;
-use crate::storage::backup::{BackupProgress, ExpectedOrigin, OnProgress};
-use crate::storage::disk_space::SpacePressure;
-use crate::storage::{DataDirectory, Durability, LogClass, LogDirectory, LogStore, PartitionLog, RocksDbStore};
+use crate::backup::{BackupProgress, ExpectedOrigin, OnProgress};
+use crate::disk_space::SpacePressure;
+use crate::{DataDirectory, Durability, LogClass, LogDirectory, LogStore, PartitionLog, RocksDbStore};
 use bytes::Bytes;
 use rookery_raft::ids::NodeId;
 use std::os::unix::fs::{FileExt, MetadataExt};

@@ -20,7 +20,7 @@
 //! 4. Chores keep their place before the next group, and only the commit thread runs them.
 
 use super::{CommitQueue, Committer, QueuedWrite, State};
-use crate::storage::StorageError;
+use crate::StorageError;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -41,7 +41,7 @@ thread_local! {
 /// Runs `append`, then commits the writes that it has queued, unless the commit thread is the
 /// better choice. **Blocks** for the disk. The caller must hold no lock, because completions run
 /// here, and `append` must not wait for its writes.
-pub(crate) fn commit_on_this_thread<T>(append: impl FnOnce() -> T) -> T {
+pub fn commit_on_this_thread<T>(append: impl FnOnce() -> T) -> T {
     let _scope = Scope;
     IS_COLLECTING.set(true);
     let result = append();

@@ -10,7 +10,7 @@
 //! mistaken for a hole (`wal_scan`). `journal/trash` deletes segments in the same way.
 #![allow(unsafe_code)]
 
-use crate::storage::fs::{PIECE, RATE};
+use crate::fs::{PIECE, RATE};
 use ::rocksdb::{AsRawPtr, Options};
 
 /// Above this ratio of trash to live data, RocksDB deletes files in one step.
@@ -36,7 +36,7 @@ pub fn delete_in_pieces(options: &mut Options) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::rocksdb::options;
+    use crate::rocksdb::options;
     use ::rocksdb::{DB, WriteBufferManager};
     use std::fs::{self, File};
     use std::path::PathBuf;

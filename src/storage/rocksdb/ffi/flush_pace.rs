@@ -9,7 +9,7 @@
 //! 128 MiB, a load of 15 MB/s has one memtable flushing at about 25 MB/s, and a load of 100 MB/s
 //! has 55 MiB waiting. With all memtables in use, flushes are practically unthrottled. A small disk
 //! has a lower limit, because the memtables must fit its
-//! [`DiskReserve`](crate::storage::disk_reserve::DiskReserve). RocksDB's compactions get the rest
+//! [`DiskReserve`](crate::disk_reserve::DiskReserve). RocksDB's compactions get the rest
 //! of the rate, which rises if they fall behind.
 #![allow(unsafe_code)]
 

@@ -9,7 +9,7 @@
 //! | `exit` | ends the process without running RocksDB's static destructors |
 //! | `c_handles.h` | the private structs of RocksDB's C interface that the glue looks into |
 //!
-//! No other module calls `librocksdb_sys`. `scripts/build.rs` compiles the C++ files.
+//! No other module calls `librocksdb_sys`. `build.rs` compiles the C++ files.
 //!
 //! `Cargo.toml` pins RocksDB exactly, and `c_handles.h` refuses to compile against another version.
 //! To upgrade, compare that header with the new `db/c.cc`, then change the version in both files.

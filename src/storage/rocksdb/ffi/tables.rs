@@ -3,7 +3,7 @@
 #![allow(unsafe_code)]
 
 use super::super::super::error::StorageError;
-use crate::storage::rocksdb::database::Database;
+use crate::rocksdb::database::Database;
 use ::rocksdb::{AsColumnFamilyRef, AsRawPtr, Options};
 use librocksdb_sys as sys;
 use std::cell::RefCell;

@@ -1,7 +1,7 @@
 //! RocksDB switches that the `rocksdb` crate does not expose.
 #![allow(unsafe_code)]
 
-use crate::storage::rocksdb::database::Database;
+use crate::rocksdb::database::Database;
 use ::rocksdb::{AsRawPtr, Options};
 
 unsafe extern "C" {

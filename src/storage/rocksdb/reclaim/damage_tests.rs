@@ -7,8 +7,8 @@ use super::super::tests::{EVERYTHING, append, files_ending, logs, new_partition,
 use super::tables::SMALL_TABLES_MAX;
 use super::tests::{SHORT, seal, tables, with_pass};
 use super::*;
-use crate::storage::rocksdb::database::class_family;
-use crate::storage::rocksdb::errors::store_error;
+use crate::rocksdb::database::class_family;
+use crate::rocksdb::errors::store_error;
 use bytes::Bytes;
 use std::fs;
 use std::os::unix::fs::FileExt;

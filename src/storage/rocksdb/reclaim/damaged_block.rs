@@ -6,7 +6,7 @@
 //! bytes shared with the previous entry, other key bytes, value bytes), the other key bytes, and
 //! the value. Tables are not compressed (`options`).
 
-use crate::storage::journal::{Location, SegmentId};
+use crate::journal::{Location, SegmentId};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -5,7 +5,7 @@
 //! holds while the balancer removes one replica after another.
 
 use super::selection::{AGE_MIN, File};
-use crate::storage::journal::SegmentId;
+use crate::journal::SegmentId;
 use std::collections::HashMap;
 use std::time::Instant;
 

@@ -17,8 +17,8 @@ use super::super::keys::{META_PREFIX, offset_key, partition_of_meta};
 use super::Pass;
 use super::damaged_block::table_number;
 use super::walk::key_of;
-use crate::storage::journal::{Location, SegmentId};
-use crate::storage::rocksdb::errors::store_error;
+use crate::journal::{Location, SegmentId};
+use crate::rocksdb::errors::store_error;
 use ::rocksdb::WriteOptions;
 use std::ops::Range;
 

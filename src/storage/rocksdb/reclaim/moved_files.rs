@@ -10,8 +10,8 @@
 //! fast as it fills them, so it writes over those in the trash instead of allocating more space.
 
 use super::selection::AGE_MIN;
-use crate::storage::journal::{Appender, Location, SEGMENT_BYTES, SegmentId, Segments};
-use crate::storage::log_store::{Durability, StagedBatch};
+use crate::journal::{Appender, Location, SEGMENT_BYTES, SegmentId, Segments};
+use crate::log_store::{Durability, StagedBatch};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -10,8 +10,8 @@ use super::super::super::log_store::Durability;
 use super::super::writer::Move;
 use super::selection::Portion;
 use super::{MIB, Pass};
-use crate::storage::fs::io_error;
-use crate::storage::journal::{Appender, Location, SEGMENT_BYTES, SegmentId};
+use crate::fs::io_error;
+use crate::journal::{Appender, Location, SEGMENT_BYTES, SegmentId};
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 

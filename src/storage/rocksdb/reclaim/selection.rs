@@ -21,7 +21,7 @@
 use super::super::super::disk_space::SpacePressure;
 use super::super::super::log_class::LogClass;
 use super::{MIB, PORTION};
-use crate::storage::journal::{SEGMENT_BYTES, SegmentId};
+use crate::journal::{SEGMENT_BYTES, SegmentId};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::time::Duration;

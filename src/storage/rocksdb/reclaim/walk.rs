@@ -17,9 +17,9 @@
 
 use super::super::super::error::StorageError;
 use super::{Pass, damaged_block};
-use crate::storage::fs::io_error;
-use crate::storage::journal::{Location, SegmentId};
-use crate::storage::rocksdb::ffi::tables::{Cursor, Scope, TableFilter};
+use crate::fs::io_error;
+use crate::journal::{Location, SegmentId};
+use crate::rocksdb::ffi::tables::{Cursor, Scope, TableFilter};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 

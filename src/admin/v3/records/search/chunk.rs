@@ -2,7 +2,7 @@
 
 use super::filter::Matcher;
 use super::found::{FoundRecord, length};
-use crate::admin::record_reader::PlainBatches;
+use crate::record_reader::PlainBatches;
 use rookery_protocol::batch::{BatchError, RecordRef, RecordRefs};
 use std::collections::VecDeque;
 use std::ops::Range;

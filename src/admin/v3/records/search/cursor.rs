@@ -1,6 +1,6 @@
 //! The state of a search between two pages. The client holds it, so any node can continue.
 
-use crate::admin::Problem;
+use crate::Problem;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use rookery_raft::ids::TopicId;

@@ -1,6 +1,6 @@
 //! Decides whether a record matches, in time linear in its size.
 
-use crate::admin::Problem;
+use crate::Problem;
 use regex::bytes::{Regex, RegexBuilder};
 use rookery_protocol::batch::RecordRef;
 use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};

@@ -1,7 +1,7 @@
 //! A matching record, copied out of its batch and truncated.
 
 use super::super::Data;
-use crate::admin::record_reader::escape_bytes;
+use crate::record_reader::escape_bytes;
 use rookery_protocol::batch::{RecordBatchHeader, RecordRef};
 use serde::Serialize;
 use utoipa::ToSchema;

@@ -2,8 +2,7 @@
 
 use super::merge::RecordSource;
 use super::*;
-use crate::admin::memory::Memory;
-use crate::replica::Unpackers;
+use crate::memory::Memory;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -12,6 +11,7 @@ use rand::{RngExt, SeedableRng};
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder, TransactionMarker};
 use rookery_protocol::compression::Compression;
 use rookery_protocol::messages::fetch::{AbortedTransaction, PartitionData};
+use rookery_replica::Unpackers;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
@@ -135,7 +135,7 @@ fn uniform_log(batches: usize, records: usize, value: &[u8], codec: Compression)
 
 #[tokio::test]
 async fn pages_return_each_visible_match_once_and_in_order() {
-    crate::storage::inline::turn_on();
+    rookery_storage::inline::turn_on();
     for seed in 0..64 {
         let rng = &mut StdRng::seed_from_u64(seed);
         let [is_backward, is_filtered, has_faults, has_ordered_times] = [1, 2, 4, 8].map(|bit| seed & bit != 0);

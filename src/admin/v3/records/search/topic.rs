@@ -2,13 +2,13 @@
 
 use super::cursor::{Cursor, RecordOrder, Unread};
 use super::merge::RecordSource;
-use crate::admin::kafka::Kafka;
-use crate::admin::leaders::{ByLeader, PartitionResults, within};
-use crate::admin::positions::list_offsets;
-use crate::admin::record_reader::{Fetched, fetch};
-use crate::admin::{Api, Problem};
-use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST};
+use crate::kafka::Kafka;
+use crate::leaders::{ByLeader, PartitionResults, within};
+use crate::positions::list_offsets;
+use crate::record_reader::{Fetched, fetch};
+use crate::{Api, Problem};
 use futures_util::future::BoxFuture;
+use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST};
 use rookery_protocol::messages::fetch::PartitionData;
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::image::TopicImage;

@@ -1,23 +1,21 @@
 //! A simulated consumer, with at most one request in flight.
 
 use super::ensure;
-use crate::coordinator::group::consumer::classic_members::Subscription;
-use crate::coordinator::group::consumer::fixture::{self, Fixture, GROUP, Request, partitions_in};
-use crate::coordinator::group::consumer::heartbeat::HeartbeatResult;
-use crate::coordinator::group::consumer::member::{LEAVE_EPOCH, Partitions, STATIC_LEAVE_EPOCH};
-use crate::coordinator::group::consumer::migration::parse_assignment;
-use crate::coordinator::group::consumer::request::Heartbeat;
-use crate::coordinator::group::modern::heartbeat_access;
-use crate::coordinator::group::{
-    GroupRequest, GroupResponse, JoinGroupRequest, JoinGroupResponse, JoinProtocol, MemberId, bench,
-};
-use crate::coordinator::{CoordinatorError, RequestId};
-use crate::simulation::invariants::Violation;
+use crate::group::consumer::classic_members::Subscription;
+use crate::group::consumer::fixture::{self, Fixture, GROUP, Request, partitions_in};
+use crate::group::consumer::heartbeat::HeartbeatResult;
+use crate::group::consumer::member::{LEAVE_EPOCH, Partitions, STATIC_LEAVE_EPOCH};
+use crate::group::consumer::migration::parse_assignment;
+use crate::group::consumer::request::Heartbeat;
+use crate::group::modern::heartbeat_access;
+use crate::group::{GroupRequest, GroupResponse, JoinGroupRequest, JoinGroupResponse, JoinProtocol, MemberId, bench};
+use crate::{CoordinatorError, RequestId};
 use bytes::Bytes;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
+use rookery_testing::invariants::Violation;
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 

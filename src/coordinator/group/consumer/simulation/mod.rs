@@ -19,11 +19,11 @@ mod client;
 use super::fixture::{Fixture, GROUP};
 use super::group::ConsumerGroup;
 use super::member::Partitions;
-use crate::simulation::invariants::Violation;
-use crate::simulation::{every_seed, seeds};
 use client::{Client, Protocol};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rookery_testing::invariants::Violation;
+use rookery_testing::{every_seed, seeds};
 use std::time::Duration;
 
 const STEP: Duration = Duration::from_millis(100);

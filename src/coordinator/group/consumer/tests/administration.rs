@@ -1,10 +1,10 @@
 //! Offsets, the administrative APIs, and the stored records.
 
 use super::*;
-use crate::coordinator::group::modern::LoadedRecords;
-use crate::coordinator::group::offset_rules::Committer;
-use crate::coordinator::group::{ListGroupsFilter, OffsetDeleteRequest};
-use crate::coordinator::{CoordinatorRecord, DecodeError};
+use crate::group::modern::LoadedRecords;
+use crate::group::offset_rules::Committer;
+use crate::group::{ListGroupsFilter, OffsetDeleteRequest};
+use crate::{CoordinatorRecord, DecodeError};
 
 /// Commits offset 7 as an administrator.
 fn commit(f: &mut Fixture, topic: &str) {

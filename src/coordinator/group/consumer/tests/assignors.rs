@@ -1,7 +1,7 @@
 //! The assignors, on random subscriptions and previous assignments.
 
 use super::*;
-use crate::coordinator::group::consumer::assignor::{Assignor, Subscriber};
+use crate::group::consumer::assignor::{Assignor, Subscriber};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::sync::Arc;

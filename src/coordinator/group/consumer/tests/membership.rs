@@ -1,8 +1,8 @@
 //! Reconciliation, timeouts, static members, patterns and pacing.
 
 use super::*;
-use crate::coordinator::effects::Effect;
-use crate::coordinator::group::consumer::pattern::compile;
+use crate::effects::Effect;
+use crate::group::consumer::pattern::compile;
 
 #[test]
 fn a_partition_moves_only_after_its_owner_confirms_the_revocation() {

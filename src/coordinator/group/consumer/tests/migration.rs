@@ -1,8 +1,8 @@
 //! Conversions, and classic members in a consumer group.
 
 use super::*;
-use crate::coordinator::group::consumer::migration::parse_assignment;
-use crate::coordinator::group::{JoinGroupRequest, JoinGroupResponse, JoinProtocol};
+use crate::group::consumer::migration::parse_assignment;
+use crate::group::{JoinGroupRequest, JoinGroupResponse, JoinProtocol};
 use CoordinatorError::{IllegalGeneration, InconsistentGroupProtocol, RebalanceInProgress, UnknownMemberId};
 use bytes::Bytes;
 

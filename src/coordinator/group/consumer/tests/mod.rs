@@ -8,8 +8,8 @@ mod refusals;
 
 use super::fixture::{Fixture, GROUP, REBALANCE_TIMEOUT, Request, heartbeat, join, partitions_in};
 use super::member::Partitions;
-use crate::coordinator::CoordinatorError;
-use crate::coordinator::group::{GroupRequest, GroupResponse, bench};
+use crate::CoordinatorError;
+use crate::group::{GroupRequest, GroupResponse, bench};
 use rookery_protocol::error::ErrorCode;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Invalid requests and limits.
 
 use super::*;
-use crate::state_budget::{StateBudget, StateKind};
+use rookery_base::state_budget::{StateBudget, StateKind};
 
 #[test]
 fn an_invalid_heartbeat_gets_kafkas_error_and_changes_nothing() {

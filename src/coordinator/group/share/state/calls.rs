@@ -2,12 +2,12 @@
 
 use super::ranges;
 use super::types::{FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, StateMemory, WriteState};
-use crate::coordinator::group::modern::DELIVERY_BYTES_MAX;
-use crate::coordinator::group::share::group::ShareGroup;
-use crate::coordinator::group::{GroupCoordinator, GroupShard};
-use crate::coordinator::{Access, CoordinatorLog, Now, ShardOutput};
-use crate::state_budget::Growth;
+use crate::group::modern::DELIVERY_BYTES_MAX;
+use crate::group::share::group::ShareGroup;
+use crate::group::{GroupCoordinator, GroupShard};
+use crate::{Access, CoordinatorLog, Now, ShardOutput};
 use futures_util::future::join_all;
+use rookery_base::state_budget::Growth;
 use rookery_protocol::error::ErrorCode;
 
 type Out = ShardOutput<GroupShard>;
@@ -28,7 +28,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// | GROUP_ID_NOT_FOUND | the partition has no state, and the load no `initial` |
     /// | UNKNOWN_TOPIC_OR_PARTITION | unknown here, or new to the group without `create_group` |
     /// | GROUP_MAX_SIZE_REACHED | there is no memory for a new share-partition |
-    pub(crate) async fn load_share_state(&self, load: LoadState) -> Result<LoadedState, ErrorCode> {
+    #[doc(hidden)]
+    pub async fn load_share_state(&self, load: LoadState) -> Result<LoadedState, ErrorCode> {
         let id = load.key.group_id.clone();
         self.call(&id, WRITE, move |shard, now, out| shard.load_share_state(now, &load, out)).await?
     }
@@ -40,14 +41,16 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// | FENCED_STATE_EPOCH | a later load, a reset or a deletion |
     /// | INVALID_REQUEST | malformed ranges, or a gap in the sequence |
     /// | GROUP_MAX_SIZE_REACHED | beyond [`RANGES_MAX`], or the group's [`DELIVERY_BYTES_MAX`] |
-    pub(crate) async fn write_share_state(&self, write: WriteState) -> Result<StateMemory, ErrorCode> {
+    #[doc(hidden)]
+    pub async fn write_share_state(&self, write: WriteState) -> Result<StateMemory, ErrorCode> {
         let id = write.key.group_id.clone();
         self.call(&id, WRITE, move |shard, now, out| shard.write_share_state(now, &write, out)).await?
     }
 
     /// FENCED_STATE_EPOCH unless the token is current. It writes nothing, so a deposed coordinator
     /// may accept an old token until its lease ends.
-    pub(crate) async fn check_share_state(
+    #[doc(hidden)]
+    pub async fn check_share_state(
         &self,
         key: SharePartitionKey,
         token: FencingToken,
@@ -58,7 +61,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
 
     /// The share-partitions with records that await their dead-letter topic, in all shards of this
     /// broker. The flag is set if a shard did not respond, for example because it is loading.
-    pub(crate) async fn archiving_share_partitions(&self) -> (Vec<SharePartitionKey>, bool) {
+    #[doc(hidden)]
+    pub async fn archiving_share_partitions(&self) -> (Vec<SharePartitionKey>, bool) {
         let list =
             |partition| self.runtime.call(partition, Access::Read, |shard, _, _| shard.archiving_share_partitions());
         let results = join_all(self.runtime.partitions().into_iter().map(list)).await;
@@ -68,7 +72,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
 }
 
 impl GroupShard {
-    pub(in crate::coordinator::group::share) fn archiving_share_partitions(&self) -> Vec<SharePartitionKey> {
+    pub(in crate::group::share) fn archiving_share_partitions(&self) -> Vec<SharePartitionKey> {
         let mut keys = Vec::new();
         for group in self.share_groups() {
             keys.extend(
@@ -78,7 +82,7 @@ impl GroupShard {
         keys
     }
 
-    pub(in crate::coordinator::group::share) fn load_share_state(
+    pub(in crate::group::share) fn load_share_state(
         &mut self,
         now: Now,
         load: &LoadState,
@@ -91,7 +95,7 @@ impl GroupShard {
             .map_err(|error| error.code)
     }
 
-    pub(in crate::coordinator::group::share) fn write_share_state(
+    pub(in crate::group::share) fn write_share_state(
         &mut self,
         now: Now,
         write: &WriteState,
@@ -112,7 +116,7 @@ impl GroupShard {
         self.check_share_state(&write.key, write.token)
     }
 
-    pub(in crate::coordinator::group::share) fn check_share_state(
+    pub(in crate::group::share) fn check_share_state(
         &self,
         key: &SharePartitionKey,
         token: FencingToken,

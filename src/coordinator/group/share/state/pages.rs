@@ -11,7 +11,7 @@
 
 use super::types::StateRange;
 use super::{range_codec, ranges};
-use crate::state_budget::allocation_bytes;
+use rookery_base::state_budget::allocation_bytes;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The bound of the tail.

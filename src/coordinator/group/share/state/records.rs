@@ -11,8 +11,8 @@
 
 use super::pages::{Page, TAIL};
 use super::types::{FencingToken, StateEnd};
-use crate::coordinator::DecodeError;
-use crate::coordinator::group::modern::{GroupContext, ModernRecord};
+use crate::DecodeError;
+use crate::group::modern::{GroupContext, ModernRecord};
 use bytes::{Buf, BufMut};
 use rookery_raft::ids::{LeaderEpoch, MetadataOffset, TopicId, TopicIdPartition};
 use uuid::Uuid;

@@ -4,15 +4,13 @@ use super::pages::{Page, PageEdits, Pages, TAIL};
 use super::ranges;
 use super::records::{self, Head, KEY_FIELD_BYTES, StateRecord, TrackedTopic};
 use super::types::{FencingToken, LoadState, LoadedState, RANGES_MAX, StateEnd, StateRange, Unfinished, WriteState};
-use crate::coordinator::DecodeError;
-use crate::coordinator::group::modern::{
-    DELIVERY_BYTES_MAX, GroupContext, GroupError, ModernRecord, record_bytes, whole_topic,
-};
-use crate::coordinator::group::records::group_key_bytes;
-use crate::coordinator::group::share::ShareOffset;
-use crate::planted::planted;
-use crate::state_budget::map_entry_bytes;
+use crate::DecodeError;
+use crate::group::modern::{DELIVERY_BYTES_MAX, GroupContext, GroupError, ModernRecord, record_bytes, whole_topic};
+use crate::group::records::group_key_bytes;
+use crate::group::share::ShareOffset;
 use rand::RngExt;
+use rookery_base::planted::planted;
+use rookery_base::state_budget::map_entry_bytes;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
@@ -32,7 +30,7 @@ struct StoredPartition {
 
 /// Invariant: the topic of every partition is tracked.
 #[derive(Debug)]
-pub(in crate::coordinator::group::share) struct DeliveryState {
+pub(in crate::group::share) struct DeliveryState {
     topics: BTreeMap<TopicId, TrackedTopic>,
     partitions: BTreeMap<TopicIdPartition, StoredPartition>,
     /// The memory that the runtime uses for one live record.

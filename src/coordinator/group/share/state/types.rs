@@ -1,15 +1,15 @@
 //! What a partition leader and the coordinator exchange. The serde names are a peer format.
 
-use crate::coordinator::group::types::GroupId;
+use crate::group::types::GroupId;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 
 /// The most ranges that one share-partition stores, and that one write changes.
-pub(crate) const RANGES_MAX: usize = 1 << 20;
+pub const RANGES_MAX: usize = 1 << 20;
 
 /// One partition as one share group consumes it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct SharePartitionKey {
+pub struct SharePartitionKey {
     pub group_id: GroupId,
     pub partition: TopicIdPartition,
 }
@@ -17,11 +17,11 @@ pub(crate) struct SharePartitionKey {
 /// Identifies one load. It is random, because no counter outlives the deletion of its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct FencingToken(pub u64);
+pub struct FencingToken(pub u64);
 
 /// Where the stored state ends. No record at or above `offset` is finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StateEnd {
+pub struct StateEnd {
     pub offset: i64,
     /// A leader epoch in which the log reached `offset`, to detect truncation. `None` if unknown.
     pub epoch: Option<LeaderEpoch>,
@@ -29,14 +29,14 @@ pub(crate) struct StateEnd {
 
 /// Why a record goes to the dead-letter topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum DeadLetterCause {
+pub enum DeadLetterCause {
     Rejected,
     DeliveryLimit,
 }
 
 /// The stored state of a record that is not finished. The default was never delivered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Unfinished {
+pub struct Unfinished {
     pub delivery_count: i16,
     /// The record is not delivered before this time; 0 for none.
     pub due_unix_ms: i64,
@@ -48,7 +48,7 @@ pub(crate) struct Unfinished {
 
 /// The offsets `first..=last`, which all have the same state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct StateRange {
+pub struct StateRange {
     pub first: i64,
     pub last: i64,
     /// `None` if the records are finished: acknowledged or archived.
@@ -57,7 +57,7 @@ pub(crate) struct StateRange {
 
 /// Takes over a share-partition, which fences every earlier load.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LoadState {
+pub struct LoadState {
     pub key: SharePartitionKey,
     pub leader_epoch: LeaderEpoch,
     /// The result of `share.auto.offset.reset`. Ignored if the start is already decided. With
@@ -69,7 +69,7 @@ pub(crate) struct LoadState {
 
 /// The committed state of a share-partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LoadedState {
+pub struct LoadedState {
     pub token: FencingToken,
     pub end: StateEnd,
     /// Ascending, disjoint and below the end. All other offsets below the end are finished.
@@ -79,7 +79,7 @@ pub(crate) struct LoadedState {
 
 /// An atomic change of a share-partition's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct WriteState {
+pub struct WriteState {
     pub key: SharePartitionKey,
     pub token: FencingToken,
     /// 1 for the first write after a load. A retry must repeat the write unchanged.
@@ -94,7 +94,7 @@ pub(crate) struct WriteState {
 /// Whether the coordinator has memory for more waiting records. If not, the leader must stop adding
 /// them. Refusing its writes instead would also refuse the acknowledgements that free memory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum StateMemory {
+pub enum StateMemory {
     #[default]
     Available,
     Exhausted,

@@ -1,7 +1,7 @@
 //! The `simple` assignor.
 
 use super::*;
-use crate::coordinator::group::share::assignor::{Subscriber, assign};
+use crate::group::share::assignor::{Subscriber, assign};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::sync::Arc;

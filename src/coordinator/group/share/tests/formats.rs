@@ -1,8 +1,8 @@
 //! The bytes on disk and between nodes. They were derived by hand from the documented formats.
 
 use super::*;
-use crate::coordinator::group::modern::LoadedRecords;
-use crate::coordinator::{CoordinatorRecord, DecodeError};
+use crate::group::modern::LoadedRecords;
+use crate::{CoordinatorRecord, DecodeError};
 use bytes::Bytes;
 use proptest::prelude::*;
 

@@ -12,10 +12,10 @@
 //! | `liveness` | without faults, exactly the running members come to cover their topics |
 
 use super::*;
-use crate::coordinator::group::modern::heartbeat_access;
-use crate::simulation::{every_seed, seeds};
+use crate::group::modern::heartbeat_access;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rookery_testing::{every_seed, seeds};
 
 const STEP: Duration = Duration::from_secs(1);
 const FAULTY_STEPS: usize = 80;

@@ -1,8 +1,8 @@
 //! Heartbeats, their refusals, and the other group APIs.
 
 use super::*;
-use crate::coordinator::group::modern::heartbeat_access;
-use crate::coordinator::group::{ListGroupsFilter, OffsetDeleteRequest, bench};
+use crate::group::modern::heartbeat_access;
+use crate::group::{ListGroupsFilter, OffsetDeleteRequest, bench};
 use rookery_protocol::messages::ConsumerGroupHeartbeatRequest;
 
 #[test]

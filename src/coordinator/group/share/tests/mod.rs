@@ -12,11 +12,10 @@ pub(crate) use state_simulation::simulate_state;
 
 use super::heartbeat::{Heartbeat, HeartbeatResult};
 use super::*;
-use crate::coordinator::CoordinatorError;
-use crate::coordinator::group::modern::fixture::{Fixture, GROUP};
-use crate::coordinator::group::modern::{Partitions, of_topic};
-use crate::coordinator::group::{GroupRequest, GroupResponse};
-use crate::simulation::invariants::Violation;
+use crate::CoordinatorError;
+use crate::group::modern::fixture::{Fixture, GROUP};
+use crate::group::modern::{Partitions, of_topic};
+use crate::group::{GroupRequest, GroupResponse};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::alter_share_group_offsets::{
@@ -30,6 +29,7 @@ use rookery_protocol::messages::{
 };
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use rookery_raft::record::{FeatureLevel, MetadataRecord};
+use rookery_testing::invariants::Violation;
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Duration;

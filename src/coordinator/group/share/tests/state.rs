@@ -1,8 +1,8 @@
 //! The start, lifetime, limits and cost of share-partition state.
 
 use super::*;
-use crate::coordinator::group::share::state::calls::WRITE;
-use crate::state_budget::{StateBudget, StateKind};
+use crate::group::share::state::calls::WRITE;
+use rookery_base::state_budget::{StateBudget, StateKind};
 
 #[test]
 fn the_first_load_decides_the_start_except_in_partitions_added_later() {

@@ -9,13 +9,13 @@
 //! | `state` | the state is the result of all surviving requests, each applied once and whole |
 
 use super::*;
-use crate::coordinator::group::GroupShard;
-use crate::coordinator::group::share::state::calls::WRITE;
-use crate::coordinator::{Now, ShardOutput};
-use crate::simulation::{every_seed, seeds};
+use crate::group::GroupShard;
+use crate::group::share::state::calls::WRITE;
+use crate::{Now, ShardOutput};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
+use rookery_testing::{every_seed, seeds};
 use std::collections::BTreeMap;
 
 const STEPS: usize = 300;

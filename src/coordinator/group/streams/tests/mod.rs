@@ -14,10 +14,9 @@ use super::requests::HeartbeatOutcome;
 use super::status::StatusCode;
 use super::task::{Role, Task, TaskId, Tasks};
 use super::validation::Heartbeat;
-use crate::coordinator::group::bench::{self, Bench};
-use crate::coordinator::group::modern::{GroupError, ModernGroup, ProtocolConfigs};
-use crate::coordinator::group::offset_rules::Committer;
-use crate::scenario::Scenario;
+use crate::group::bench::{self, Bench};
+use crate::group::modern::{GroupError, ModernGroup, ProtocolConfigs};
+use crate::group::offset_rules::Committer;
 use client::Client;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::streams_group_describe::DescribedGroup;
@@ -26,6 +25,7 @@ use rookery_protocol::messages::{StreamsGroupHeartbeatRequest as Request, Stream
 use rookery_raft::controller::{ControllerRequest, CreateTopicsRequest, NewTopic};
 use rookery_raft::ids::NodeId;
 use rookery_raft::record::{ConfigResource, ConfigResourceType, MetadataRecord};
+use rookery_testing::scenario::Scenario;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Membership, timers, configs, offsets and the other group APIs.
 
 use super::*;
-use crate::coordinator::CoordinatorError;
-use crate::coordinator::group::{GroupRequest, GroupResponse};
+use crate::CoordinatorError;
+use crate::group::{GroupRequest, GroupResponse};
 use std::collections::{BTreeMap, BTreeSet};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -2,7 +2,7 @@
 
 use super::super::topology::SUBTOPOLOGIES_MAX;
 use super::*;
-use crate::state_budget::{StateBudget, StateKind};
+use rookery_base::state_budget::{StateBudget, StateKind};
 
 fn join(number: usize) -> Request {
     Client::new(number, number).request()

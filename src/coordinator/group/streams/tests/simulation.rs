@@ -13,12 +13,12 @@
 //! | `convergence` | once the faults stop |
 
 use super::*;
-use crate::coordinator::{Access, CoordinatorError};
-use crate::simulation::invariants::Violation;
-use crate::simulation::{every_seed, seeds};
+use crate::{Access, CoordinatorError};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
+use rookery_testing::invariants::Violation;
+use rookery_testing::{every_seed, seeds};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::oneshot;
 

@@ -1,7 +1,7 @@
 use super::*;
-use crate::storage::log_store::{StoreOp, StoreWrite, WriteCompletion};
-use crate::storage::rocksdb::tests::open;
-use crate::storage::{Durability, LogStore, RocksDbStore};
+use crate::log_store::{StoreOp, StoreWrite, WriteCompletion};
+use crate::rocksdb::tests::open;
+use crate::{Durability, LogStore, RocksDbStore};
 use parking_lot::Mutex;
 use std::sync::mpsc;
 use std::thread::{self, ThreadId};

@@ -1,0 +1,31 @@
+//! What every other crate of the broker uses: settings, logs, metrics and limits.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`config`], [`telemetry`] | node settings; logs and metrics |
+//! | [`memory`], [`state_budget`] | memory limits for buffers, and for groups and producers |
+//! | [`quota`] | client quotas: byte rates, request time, mutations, connections |
+//! | [`principal`] | the identity on whose behalf a request runs |
+//! | [`scheduling`] | keeps a small request on the worker thread that received it |
+//! | [`outgoing`] | frames that wait for a vectored write |
+//! | [`stalls`] | work that keeps failing, and its cause, for health and `why` |
+//! | [`secret`] | passwords and keys, which never print |
+//! | [`text`], [`encoding`] | escapes text from clients for terminals and logs; byte-order marks |
+//! | [`mod@planted`] | mutations that the tests must catch |
+
+pub mod config;
+pub mod encoding;
+pub mod memory;
+pub mod outgoing;
+pub mod planted;
+pub mod principal;
+pub mod quota;
+pub mod scheduling;
+pub mod secret;
+pub mod stalls;
+pub mod state_budget;
+pub mod telemetry;
+pub mod text;
+
+/// The header that delays a queue's record until a time, in decimal Unix milliseconds.
+pub const DELIVER_AT_HEADER: &str = "rookery.deliver.at";

@@ -1,0 +1,16 @@
+//! The simulations that `mutations.tsv` names.
+
+use rookery_testing::mutations::{Simulation, check};
+
+const SIMULATIONS: &[(&str, Simulation)] = &[
+    ("replicas", |seed| crate::simulation::run(seed).map(drop)),
+    ("newcomers", |seed| crate::simulation::newcomers::run(seed).map(drop)),
+    ("compacted", |seed| crate::simulation::compacted::run(seed).map(drop)),
+    ("diverged", |seed| crate::simulation::rollback::run(seed).map(drop)),
+    ("lives", crate::simulation::run_lives),
+];
+
+#[test]
+fn simulations_catch_the_mutations() {
+    check("replica", SIMULATIONS);
+}

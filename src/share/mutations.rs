@@ -1,0 +1,16 @@
+//! The simulations that `mutations.tsv` names.
+
+use rookery_testing::mutations::{Simulation, check};
+
+const SIMULATIONS: &[(&str, Simulation)] = &[
+    ("share_manager", |seed| {
+        crate::manager::tests::run_scenario(seed);
+        Ok(())
+    }),
+    ("share_partition", |seed| crate::partition::tests::simulation::simulate(seed).map(drop)),
+];
+
+#[test]
+fn simulations_catch_the_mutations() {
+    check("share", SIMULATIONS);
+}
