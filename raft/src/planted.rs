@@ -1,10 +1,14 @@
-//! Mistakes built in on purpose, to see that the simulations would notice.
+//! Mutations: deliberate bugs that check whether the simulations detect them.
 //!
-//! Shipped code asks `planted!(Mistake)` at the very line that the mistake is about. In a shipped build that is the word
-//! `false`: the list, the question and the switch exist in tests and with the feature `testing` only. (So in the binary that integration tests drive the question
-//! is there; the switch is a function that nothing in that binary calls.) The switch belongs to the thread, because a simulated cluster runs on one: nothing has to be carried through the types, and tests beside each other do not meet.
+//! Production code evaluates `planted!(Name)` on the line that the mutation changes. In a release
+//! build the macro expands to `false`: the mutations and their switch exist only in tests and with
+//! the feature `testing`. The binary that integration tests run contains the checks, but never
+//! enables a mutation.
+//!
+//! The switch is thread-local. A simulated cluster runs on one thread, so no type has to carry the
+//! switch, and concurrent tests do not affect each other.
 
-/// `true` while the named [`Mistake`](crate::planted::Mistake) is planted on this thread.
+/// `true` while the named [`Mistake`] or [`Mutation`] is enabled on this thread.
 #[cfg(any(test, feature = "testing"))]
 macro_rules! planted {
     ($mistake:ident) => {
@@ -36,56 +40,57 @@ mod switch {
             pub enum $name { $($(#[$doc])* $mistake,)* }
 
             impl $name {
-                /// All of them.
+                /// Every variant.
                 pub const ALL: &[$name] = &[$($name::$mistake,)*];
             }
         };
     }
 
     mistakes! {
-        /// What the quorum or the controller can be made to do wrong.
+        /// A mutation of the quorum or the controller.
         Mistake:
-        /// An ISR change is taken whatever epochs it was proposed in.
+        /// AlterPartition is accepted with a stale leader epoch or partition epoch.
         SkipEpochsOfIsrChange,
-        /// An ISR change is taken whatever registration of the same leader epoch it was based on.
+        /// AlterPartition is accepted with a stale partition epoch.
         SkipPartitionEpochOfIsrChange,
-        /// A replica may join an ISR with the broker epoch of an earlier life (KIP-903).
+        /// A replica joins the ISR with a stale broker epoch (KIP-903).
         SkipBrokerEpochOfMember,
-        /// A request is taken from whatever life of the broker.
+        /// A request is accepted with any broker epoch.
         SkipBrokerEpochCheck,
         /// A fenced broker may join an ISR.
         FencedBrokerJoinsIsr,
-        /// An election that finds nobody clean takes any replica that is up.
+        /// An election without a clean candidate picks any running replica.
         ElectOutsideIsr,
-        /// A fence leaves the broker in its ISRs.
+        /// Fencing leaves the broker in its ISRs.
         FenceKeepsIsr,
         /// A registration leaves the broker in its ISRs.
         RegistrationKeepsIsr,
-        /// A leader elected from the ELR joins the ISR that was there instead of being the whole of it.
+        /// A leader elected from the ELR joins the previous ISR instead of replacing it.
         ElrWinnerJoinsOldIsr,
-        /// Who leaves an ISR stays a candidate although commits go on without it.
+        /// A replica that leaves the ISR enters the ELR although commits continue without it.
         ElrAboveMinIsr,
-        /// Who lost synced data counts as before.
+        /// A replica that lost synced data stays eligible.
         LogLostCounts,
-        /// Who may lack records that counted before they were synced counts as before.
+        /// A replica that may have lost acknowledged, unsynced records stays eligible.
         UnsyncedCounts,
-        /// A replica that has given its log up can be elected.
+        /// A replica that has discarded its damaged log can be elected.
         GivenUpCanLead,
-        /// A wiped directory counts as the one that was there before.
+        /// A replica on a wiped directory stays eligible.
         WipedDirectoryCounts,
-        /// A new leader, in the epoch of the one before.
+        /// A new leader keeps the previous leader epoch.
         LeaderWithoutNewEpoch,
-        /// A leader whose store was reopened goes on in its epoch.
+        /// A leader whose store was reopened keeps its leader epoch.
         ReopenedLeaderKeepsEpoch,
         /// A broker is unfenced before it has caught up with its own registration.
         UnfenceBeforeCaughtUp,
-        /// Replicas move before the new ones are in sync.
+        /// A reassignment completes before the new replicas are in sync.
         MoveBeforeCaughtUp,
-        /// A replica that leaves the assignment does not end the leader epoch: what it said counts if it is added again.
+        /// Removing a replica does not bump the leader epoch, so its old fetch position counts if
+        /// it is added again.
         RemovedReplicaIsBelieved,
-        /// An answer without records does not need the lease.
+        /// The controller responds without a lease if the decision wrote no records.
         AnswerWithoutLease,
-        /// A voter answers a request that means another directory: a wiped voter votes.
+        /// A voter accepts a request for another directory id, so a wiped voter votes.
         WipedVoterVotes,
     }
 
@@ -145,19 +150,19 @@ mod switch {
         static PLANTED: Cell<Option<Mistake>> = const { Cell::new(None) };
     }
 
-    /// Whether this mistake is planted on this thread.
+    /// Whether this mutation is enabled on this thread.
     pub fn is(mistake: Mistake) -> bool {
         PLANTED.get() == Some(mistake)
     }
 
-    /// Plants a mistake on this thread until the guard is dropped.
+    /// Enables a mutation on this thread until the guard is dropped.
     #[must_use]
     pub fn plant(mistake: Mistake) -> Planted {
         PLANTED.set(Some(mistake));
         Planted(())
     }
 
-    /// Takes the mistake away again.
+    /// Disables the mutation when dropped.
     pub struct Planted(());
 
     impl Drop for Planted {

@@ -1,28 +1,30 @@
-//! Where the replicas of a partition are, and where they move (KIP-455).
+//! A partition's replica assignment, and how a reassignment changes it (KIP-455).
 //!
 //! # States
 //!
 //! | state | replicas | adding | removing |
 //! |---|---|---|---|
-//! | settled | those that it has | – | – |
-//! | moving | the target, then whoever is to go | members of the target that are new | members of before that are not in the target |
+//! | settled | the current replicas | – | – |
+//! | reassigning | the target, then the replicas to remove | new replicas in the target | original replicas outside the target |
 //!
 //! | from | to | when |
 //! |---|---|---|
-//! | any | moving | an operator names a target ([`Assignment::towards`]); who was only being added, and is not in it, goes at once |
-//! | moving | settled, as before | the target is what was there before: the move is cancelled |
-//! | moving | settled, at the target | the target is in sync ([`Assignment::reached`]), looked at with every change of the partition |
+//! | any | reassigning | a target is set ([`Assignment::towards`]); adding replicas outside it are dropped at once |
+//! | reassigning | settled, unchanged | the target is the original assignment, which cancels the reassignment |
+//! | reassigning | settled, at the target | the target is in sync ([`Assignment::reached`]), checked at every partition change |
 //!
-//! # What a move never does
+//! # Invariants
 //!
-//! - **It throws no copy away that is needed.** Who is to go stays a full member of the ISR until everybody new is in sync and at least
-//!   min.insync.replicas of the target are; a move to fewer replicas waits for all of the target. A cancelled one may end only where enough
-//!   of the replicas of before hold everything committed ([`super::partition_control`] refuses it else).
-//! - **It does not change how many replicas a commit needs** until it is over: replicas that are being added do not count
-//!   ([`PartitionRegistration::replication_factor`]), so a partition of one replica takes records while it gets its second.
-//! - **Who has gone is not believed any more.** Whenever a replica leaves the assignment the leader epoch grows
-//!   ([`super::partition_change_builder`]): it deletes its log, and if it is added again it begins with nothing, while what it said before may still
-//!   be on its way.
+//! - **No needed copy is dropped.** A removing replica stays a full ISR member until all adding
+//!   replicas, and at least `min.insync.replicas` of the target, are in sync. A reassignment to
+//!   fewer replicas waits for the whole target. [`super::reassignment`] refuses a cancellation
+//!   unless enough original replicas hold every committed record.
+//! - **The number of replicas that a commit needs changes only on completion.** Adding replicas do
+//!   not count ([`PartitionRegistration::replication_factor`]), so a partition with one replica
+//!   accepts writes while its second catches up.
+//! - **A removed replica's fetches stop counting.** Removing a replica bumps the leader epoch
+//!   ([`super::partition_change_builder`]). The replica deletes its log and starts empty if it is
+//!   added again, while its earlier fetch requests may still be in flight.
 
 use crate::ids::{DirectoryId, NodeId};
 use crate::planted::planted;
@@ -33,11 +35,11 @@ use crate::record::{DirectoryList, PartitionRegistration, ReplicaList};
 pub(super) struct Assignment {
     /// Every replica; the preferred leader first.
     pub replicas: ReplicaList,
-    /// The directory of each.
+    /// The directory of each replica.
     pub directories: DirectoryList,
-    /// Those that a running move adds.
+    /// The replicas that a running reassignment adds.
     pub adding: ReplicaList,
-    /// Those that it removes.
+    /// The replicas that it removes.
     pub removing: ReplicaList,
 }
 
@@ -64,7 +66,8 @@ impl Assignment {
         }
     }
 
-    /// On the way to `target`, from wherever a move that is under way has begun. `home` says in which directory a new replica will be.
+    /// Starts a reassignment from the original replicas to `target`, replacing any running one.
+    /// `home` returns the directory of a new replica.
     pub(super) fn towards(&self, target: &[NodeId], home: impl Fn(NodeId) -> DirectoryId) -> Self {
         let before: ReplicaList = self.replicas.iter().copied().filter(|r| !self.adding.contains(r)).collect();
         let removing: ReplicaList = before.iter().copied().filter(|r| !target.contains(r)).collect();
@@ -78,7 +81,7 @@ impl Assignment {
         }
     }
 
-    /// The settled assignment at the end of the move, if this ISR allows to end it.
+    /// The assignment after the running reassignment, if `isr` allows it to complete.
     pub(super) fn reached(&self, isr: &[NodeId], min_insync_replicas: usize) -> Option<Self> {
         if self.adding.is_empty() && self.removing.is_empty() {
             return None;
@@ -99,7 +102,7 @@ impl Assignment {
         })
     }
 
-    /// How many replicas a commit is counted against.
+    /// The number of replicas, without those being added. It caps `min.insync.replicas`.
     pub(super) fn replication_factor(&self) -> usize {
         self.replicas.len().saturating_sub(self.adding.len())
     }

@@ -18,7 +18,8 @@
 //! | register, fence, shut down, unregister, report directories | partition changes, then the broker's record | The broker has only lost leaderships and ISR places early. Its record is missing, so the decision is made again. |
 //! | unfence | the broker's record, then elections | The next controller elects the missing leaders. |
 //!
-//! So once a broker's record is applied, all that it ends has ended, as if it were one entry.
+//! So once a broker's record is applied, the partition changes that it requires are applied too, as
+//! if the decision were one entry.
 
 use super::ControllerError;
 use crate::delta::MetadataDelta;
@@ -35,7 +36,7 @@ use std::sync::Arc;
 /// A batch with this many records takes no more requests. One request may still bring more.
 const FULL_BATCH_RECORDS: usize = 10_000;
 
-/// Who decides a batch, and when, for the event log.
+/// The controller that decides a batch, and the time, for the event log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Author {
     /// The active controller.
@@ -271,7 +272,7 @@ impl Batch {
         MetadataRecord::Provenance(Provenance { controller, term, unix_ms, cause })
     }
 
-    /// The image these records would make; the batch stays as it is.
+    /// The image with `records` applied. Does not change the batch.
     pub(super) fn preview(&self, records: &[MetadataRecord]) -> Result<Arc<MetadataImage>, ControllerError> {
         let version = self.image.features.metadata_version();
         if records.iter().any(|record| record.min_metadata_version() > version) {

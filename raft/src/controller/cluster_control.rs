@@ -1,6 +1,6 @@
-//! Brokers: registration, sessions, fencing, directories, leaving.
+//! Broker registration, sessions, fencing, controlled shutdown and disks.
 //!
-//! # A broker's life
+//! # States of a broker
 //!
 //! ```text
 //!              register (new epoch)
@@ -11,40 +11,50 @@
 //!                                        want_shutdown
 //! ```
 //!
-//! The log holds these states. Soft state, rebuilt by every new active controller: when a broker was last heard of,
-//! up to where it has applied, whether its heartbeat connection closed, how its disk does.
+//! The metadata log stores these states. Each new active controller rebuilds the soft state from
+//! heartbeats: a broker's last contact, its applied offset, whether its heartbeat connection has
+//! closed, and the condition of its disk.
 //!
-//! # What follows in the same entry
+//! # Partition changes in the same entry
 //!
 //! A decision that exceeds one entry is split with the same effect (`batch`).
 //!
-//! - **Fenced, shutting down, directory offline**: the replica leaves the ISR and stays eligible (ELR); leaders move.
-//! - **Registration**: as fenced, for every partition of the broker, whether it was fenced before or not. A partition
-//!   it led has a new leader or none, so the leader epoch of its earlier life is over. A replica whose recorded
-//!   directory is not listed is *wiped*, one in a `log_lost` directory *lost*: both leave ISR and ELR. A directory
-//!   listed as offline keeps its place in the ELR: by its id it is the same disk, nobody can lead from it while it is
-//!   offline, and it has to be listed again, with its state, before anybody can.
-//!   So does a replica *in doubt* (its topic lets records count before they are synced, and the machine went down), unless nobody else has more.
-//! - **Unfenced, directory back**: partitions without leader are looked at again.
+//! - **Fenced, shutting down, directory offline**: the replica leaves the ISR but stays eligible
+//!   (ELR), and leadership moves.
+//! - **Registration**: the same, for every partition of the broker, even if it was never fenced. A
+//!   partition that it led gets another leader or none, which ends the leader epoch of the previous
+//!   incarnation. In addition:
+//!   - A replica is *wiped* if the broker no longer lists its directory, and *lost* if the
+//!     directory is `log_lost`. Both leave the ISR and the ELR.
+//!   - A replica in an offline directory stays in the ELR. The directory id shows that it is the
+//!     same disk, and the replica cannot lead until the broker reports the directory's state again.
+//!   - A replica is *in doubt* if its topic acknowledges records before they are synced and the
+//!     machine crashed. It leaves the ISR and the ELR, unless it is their last member.
+//! - **Unfenced, directory online again**: partitions without a leader repeat their election.
 //!
-//! # Disks that hang or fill up
+//! # Stalled and full disks
 //!
-//! Such a broker looks alive to every detector; its heartbeats say what its disk does (and new partitions go elsewhere, where there are others:
-//! [`Placement`](super::Placement)):
+//! A broker with such a disk looks alive to every failure detector, so its heartbeats report the
+//! disk's condition. New partitions prefer other brokers
+//! ([`Placement`](crate::controller::Placement)).
 //!
-//! | disk | leaderships | ISR places |
+//! | disk | leadership | ISR membership |
 //! |---|---|---|
-//! | short of space ([`DiskSpace::Low`]) | move where another in-sync replica suits better | stay: it follows |
-//! | full ([`DiskSpace::Reserve`]) | the same | are given up where min.insync.replicas are left without it |
-//! | stalled: it is at one commit for too long | the same | are given up where another in-sync replica can lead |
+//! | low on space ([`DiskSpace::Low`]) | moves to a more suitable in-sync replica | stays |
+//! | full ([`DiskSpace::Reserve`]) | the same | ends if `min.insync.replicas` others remain and one can lead |
+//! | stalled: one commit takes too long | the same | ends if another in-sync replica can lead |
 //!
-//! A replica that gave up its place may not take it again while its disk is full or stalled. Where nobody else can lead, it
-//! leads on; and a full one is elected where nobody else can be: records can still be read there, and retention, which gives
-//! space back, runs where a leader is. When more than half of the brokers are full it is not the brokers, and nobody leaves an ISR for
-//! that; when more than half of them wait for their disks, none is taken for stalled ([`ClusterControl::do_most_wait`]).
+//! A replica cannot rejoin the ISR while its disk is full or stalled. A leader without a
+//! replacement keeps leading. A replica on a full disk can even be elected if no other can: it
+//! still serves reads, and retention, which frees space, needs a leader.
 //!
-//! What follows is looked for when a broker's disk changes and every few seconds
-//! ([`ClusterControl::relieve_impaired`]), from the conditions and the image alone: it does not matter which change made it possible.
+//! If more than half of the brokers are full, the cause is cluster-wide, and no replica leaves an
+//! ISR for it. If more than half have slow commits, none counts as stalled
+//! ([`ClusterControl::do_most_wait`]).
+//!
+//! The controller applies these rules when a disk's condition changes, and every few seconds
+//! ([`ClusterControl::relieve_impaired`]). They depend only on the conditions and the image, so it
+//! does not matter which event made a change possible.
 
 use super::balancer_control::{end_of_maintenance, maintenance_deadline};
 use super::log_election::LogReports;
@@ -69,7 +79,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a registration may bring at most; more is a mistake or an attack.
+/// Limits on the size of a registration. A correct broker stays far below them.
 const LISTENERS_MAX: usize = 64;
 const DIRECTORIES_MAX: usize = 256;
 const FEATURES_MAX: usize = 256;
@@ -79,10 +89,10 @@ const NAME_BYTES_MAX: usize = 1024;
 /// check. An entry should be applied within an election timeout.
 const EXPIRED_REPLICAS_MAX: usize = 20_000;
 
-/// Who has been silent for so long follows the log no more, as far as people are told (Kafka's observers go by the same time).
+/// DescribeQuorum omits a broker after this much silence, as Kafka does for observers.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(300);
 
-/// What a broker's disk does, as its last heartbeat said.
+/// The condition of a broker's disk, from its last heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct DiskCondition {
     stalled: bool,
@@ -90,12 +100,12 @@ struct DiskCondition {
 }
 
 impl DiskCondition {
-    /// Records cannot be appended there for now: the replica is no member of an ISR.
+    /// Whether the disk cannot take appends now, which keeps its replicas from joining an ISR.
     fn is_out(self) -> bool {
         self.stalled || self.space == DiskSpace::Reserve
     }
 
-    /// The worst of it.
+    /// The most severe condition.
     fn report(self) -> DiskReport {
         match self.space {
             _ if self.stalled => DiskReport::Stalled,
@@ -106,7 +116,7 @@ impl DiskCondition {
     }
 }
 
-/// Soft state about one broker in one life.
+/// Soft state of one broker, for one broker epoch.
 #[derive(Clone, Debug)]
 struct Session {
     epoch: BrokerEpoch,
@@ -115,13 +125,13 @@ struct Session {
     /// When this controller last received a heartbeat.
     last_heartbeat: Option<Duration>,
     applied: MetadataOffset,
-    /// When it last said that it had applied everything.
+    /// When the broker last reported that it had applied the whole log.
     caught_up: Option<Duration>,
     connection_closed: bool,
     disk: DiskCondition,
-    /// For how long its disk had been at one commit at its last heartbeat.
+    /// The age of its oldest unfinished commit, from its last heartbeat.
     commit_age: Duration,
-    /// Everybody must have applied up to here before the broker may go.
+    /// The offset that all active brokers must apply before this broker may shut down.
     shutdown_offset: Option<MetadataOffset>,
 }
 
@@ -168,7 +178,7 @@ impl ClusterControl {
         self.log_reports.clear();
     }
 
-    /// What brokers said from `since` to `now` was refused: that time is no silence of theirs.
+    /// Excludes `since..now` from all timers, because the controller refused heartbeats then.
     pub(super) fn stood_by(&mut self, since: Duration, now: Duration) {
         let gap = now.saturating_sub(since);
         self.log_reports.pause(gap);
@@ -192,7 +202,7 @@ impl ClusterControl {
         self.sessions.get(&id).map(|s| s.disk).unwrap_or_default()
     }
 
-    /// How well a replica could lead: its broker active, its directory usable, its disk in order.
+    /// How well a replica could lead, given the state of its broker, directory and disk.
     pub(super) fn suitability(
         &self,
         image: &MetadataImage,
@@ -202,7 +212,7 @@ impl ClusterControl {
         self.suitability_in(image, partition.directory_of(id).unwrap_or_default(), id, partition.leader == id)
     }
 
-    /// The same, where the replica is or will be in that directory.
+    /// [`Self::suitability`] of a replica that is, or will be, in `directory`.
     pub(super) fn suitability_in(
         &self,
         image: &MetadataImage,
@@ -214,7 +224,7 @@ impl ClusterControl {
         let disk = self.disk(id);
         match image.cluster.broker(id).is_some_and(hosted) {
             false => Suitability::Unable,
-            // A leader whom nobody could replace stays: no leader at all would be no better.
+            // A stalled leader without a replacement stays: having no leader would be no better.
             true if disk.stalled && !leads => Suitability::Unable,
             true if disk.is_out() => Suitability::ReadOnly,
             true if maintenance_deadline(image, id).is_some() && !planted!(Mutation::MaintenanceKeepsLeaders) => {
@@ -240,7 +250,7 @@ impl ClusterControl {
         }
     }
 
-    /// The broker of a request, in the life the request means.
+    /// The registration of broker `id`. Fails unless `epoch` is its current broker epoch.
     pub(super) fn checked(
         image: &MetadataImage,
         id: NodeId,
@@ -264,7 +274,8 @@ impl ClusterControl {
                 return Err(ControllerError::NotReady(format!("broker {} is being registered", request.id)));
             }
             if old.record.incarnation != request.incarnation && !old.fenced && self.session_is_alive(old, now) {
-                // A duplicate exits, so only a heartbeat counts as proof of another process.
+                // A broker that is refused as a duplicate exits, so only a recent heartbeat counts
+                // as proof of another process.
                 let heartbeat = self.sessions.get(&request.id).and_then(|session| session.last_heartbeat);
                 if heartbeat.is_some_and(|at| now.saturating_sub(at) <= self.config.session_timeout) {
                     return Err(ControllerError::DuplicateBrokerRegistration(request.id));
@@ -308,7 +319,8 @@ impl ClusterControl {
         Ok(ControllerResponse::RegisterBroker { epoch })
     }
 
-    /// How far the brokers have the log that have sent a heartbeat since this node took office, and within [`FORGOTTEN_AFTER`].
+    /// The applied offsets of the brokers that have sent this controller a heartbeat within
+    /// [`FORGOTTEN_AFTER`].
     pub(super) fn describe_brokers(&self, image: &MetadataImage, now: Duration) -> ControllerResponse {
         let heard = |broker: &Arc<BrokerRegistration>| {
             let session = self.sessions.get(&broker.id()).filter(|s| s.epoch == broker.epoch() && s.applied.0 >= 0)?;
@@ -368,7 +380,7 @@ impl ClusterControl {
         Ok(ControllerResponse::BrokerHeartbeat(response))
     }
 
-    /// One step of a controlled shutdown; whether the broker may end its process.
+    /// Advances a controlled shutdown by one step. Returns whether the broker may exit.
     fn leave(&mut self, batch: &mut Batch, broker: &BrokerRegistration) -> Result<bool, ControllerError> {
         let (id, epoch) = (broker.id(), broker.epoch());
         if broker.fenced {
@@ -382,8 +394,8 @@ impl ClusterControl {
             tracing::info!(broker = id.0, "broker is in controlled shutdown; moving its partition leadership");
             return Ok(false);
         }
-        // The entry that moved the leaderships is applied here. Once every active broker has applied it too, no client
-        // is sent to the leaving one any more.
+        // This controller has applied the entry that moved the leaderships. Once every active
+        // broker has too, no Metadata response directs clients to the stopping broker.
         let applied_here = batch.image().offset;
         let Some(session) = self.sessions.get_mut(&id) else { return Ok(false) };
         let needed = *session.shutdown_offset.get_or_insert(applied_here);
@@ -434,9 +446,10 @@ impl ClusterControl {
         blocking(|| self.relieve(batch, Some(id), Cause::DiskReported { broker: id, disk: disk.report() }))
     }
 
-    /// Whether the disks of most brokers are at one commit for half the time that makes a stall. One disk that hangs makes nobody else wait: then it
-    /// is what they have in common, a machine or its storage, and no broker's leaderships would be better off elsewhere. Looked at anew with
-    /// the next heartbeat.
+    /// Whether most active brokers report a commit older than half of `commit_stall_max`.
+    ///
+    /// One hung disk does not delay other brokers' commits. The cause is then a shared machine or
+    /// storage system, and moving leadership would not help. Each heartbeat checks this again.
     fn do_most_wait(&self, image: &MetadataImage) -> bool {
         let long = self.config.commit_stall_max / 2;
         let waits = |b: &Arc<BrokerRegistration>| self.sessions.get(&b.id()).is_some_and(|s| s.commit_age > long);
@@ -445,7 +458,8 @@ impl ClusterControl {
         waiting * 2 > all && all > 1
     }
 
-    /// Moves what can be moved by now away from brokers whose disk hangs or fills up.
+    /// Moves leadership and ISR membership off stalled or filling disks, where that is possible
+    /// now.
     pub(super) fn relieve_impaired(&self, batch: &mut Batch) -> Result<(), ControllerError> {
         self.relieve(batch, None, Cause::DisksImpaired)
     }
@@ -457,7 +471,7 @@ impl ClusterControl {
         batch.push_required(cause, records)
     }
 
-    /// Also looks at every partition of `changed`, whose disk may be in order again.
+    /// Also repeats the elections of broker `changed`, whose disk may have recovered.
     fn relieve(&self, batch: &mut Batch, changed: Option<NodeId>, cause: Cause) -> Result<(), ControllerError> {
         let impaired = |id: &NodeId| self.disk(*id) != DiskCondition::default();
         let concerned: Vec<NodeId> = self.sessions.keys().copied().filter(impaired).chain(changed).collect();
@@ -528,8 +542,8 @@ impl ClusterControl {
         self.fence_all(batch, &[(id, epoch)], cause)
     }
 
-    /// Fences several brokers at once: one change for each partition, so that no leadership moves to another that is
-    /// fenced in the same breath.
+    /// Fences several brokers with one change per partition, so that leadership never moves to a
+    /// broker that the same decision fences.
     fn fence_all(
         &mut self,
         batch: &mut Batch,
@@ -552,7 +566,7 @@ impl ClusterControl {
         Ok(())
     }
 
-    /// The failure watcher's verdict; void if the broker has begun another life or is fenced already.
+    /// Applies the failure watcher's decision, unless the broker has a new epoch or is fenced.
     pub(super) fn fence_on_evidence(
         &mut self,
         batch: &mut Batch,
@@ -570,7 +584,7 @@ impl ClusterControl {
 
     pub(super) fn expire_sessions(&mut self, batch: &mut Batch, now: Duration) -> Answer {
         let timeout = self.config.session_timeout;
-        // A controller that was itself not running (stopped, starved) has heard nobody: that proves nothing.
+        // A paused or starved controller has processed no heartbeats, so silence proves nothing.
         let own_lag = now.saturating_sub(self.last_expiry_check);
         self.last_expiry_check = now;
         if own_lag > timeout / 2 {
@@ -602,7 +616,7 @@ impl ClusterControl {
             return Err(ControllerError::NotReady(format!("broker {id} is being registered")));
         }
         let mut records = vec![MetadataRecord::UnregisterBroker { id, epoch: broker.epoch() }];
-        // Whoever has this id next is another broker, and is meant to get partitions.
+        // The next broker with this id must not inherit the cordon or maintenance mode.
         let resource = ConfigResource::broker(id);
         if image.configs.of(&resource).is_some_and(|set| set.contains_key(CORDONED_LOG_DIRS)) {
             records.push(MetadataRecord::Config { resource, name: CORDONED_LOG_DIRS.to_owned(), value: None });
@@ -641,7 +655,8 @@ impl ClusterControl {
                 Some(DirectoryState::LogLost) if was_lost => builder,
                 Some(DirectoryState::Offline) => builder.leave_isr(id),
                 Some(DirectoryState::Online) => builder,
-                // In the same life: its leader may be about to propose or count what is gone. In a new epoch it knows nothing of that.
+                // The broker epoch stays the same, so the leader could still use the replica's old
+                // fetch position for the ISR or the high watermark. A new leader epoch discards it.
                 _ => replica_after_registration(partition, id, &request.directories, home, builder).new_leader_life(),
             };
             let reopened = request.reopened.contains(&recorded) && partition.leader == id;
@@ -661,12 +676,12 @@ impl ClusterControl {
 
     // ---- what follows for partitions ----
 
-    /// Replicas of a broker have given up their logs. Also where that changes no set.
+    /// Marks replicas whose damaged logs the broker has discarded, even outside the ISR and ELR.
     fn lose_replicas(&self, image: &MetadataImage, broker: NodeId, lost: &[TopicIdPartition]) -> Vec<MetadataRecord> {
         self.change_listed(image, broker, lost, |_, builder| Some(builder.given_up(broker)))
     }
 
-    /// Replicas that had given up their logs have begun others.
+    /// Gives lost replicas a directory again, after they have started an empty log.
     fn renew_replicas(
         &self,
         image: &MetadataImage,
@@ -680,7 +695,8 @@ impl ClusterControl {
         })
     }
 
-    /// Changes those of the listed partitions that the broker has a replica of. Mostly there are none, which costs nothing.
+    /// Applies `change` to the `listed` partitions that have a replica on `broker`. The list is
+    /// usually empty, which skips the scan.
     fn change_listed<'i>(
         &self,
         image: &'i MetadataImage,
@@ -701,7 +717,7 @@ impl ClusterControl {
         )
     }
 
-    /// Changes every partition the broker has a replica of, as `change` says; `None` leaves one alone.
+    /// Applies `change` to every partition with a replica on `broker`. `None` skips a partition.
     fn change_replicas_of<'i>(
         &self,
         image: &'i MetadataImage,
@@ -736,13 +752,13 @@ impl ClusterControl {
         records
     }
 
-    /// Looks again at partitions of the broker that have no leader.
+    /// Repeats the election of the broker's partitions that have no leader.
     fn elect_leaderless_of(&self, image: &MetadataImage, broker: NodeId) -> Vec<MetadataRecord> {
         self.change_replicas_of(image, broker, |partition, builder| (!partition.has_leader()).then_some(builder))
     }
 }
 
-/// What a registration does to one replica, by the directory it was last recorded in.
+/// Updates one replica according to the state that its broker reports for its directory.
 fn replica_after_registration<'a>(
     partition: &PartitionRegistration,
     id: NodeId,
@@ -756,7 +772,7 @@ fn replica_after_registration<'a>(
         Some(DirectoryState::Offline) => builder.leave_isr(id),
         Some(DirectoryState::LogLost) if planted!(LogLostCounts) => builder,
         Some(DirectoryState::LogLost) => builder.log_lost(id),
-        // The disk is another one: what was there is gone, and the replica begins anew in a directory that exists.
+        // The disk was replaced: the log is gone, and the replica starts empty in `home`.
         None if planted!(WipedDirectoryCounts) => builder.leave_isr(id).directory(id, home),
         None => builder.wiped(id).directory(id, home),
     }
@@ -766,7 +782,7 @@ fn state_of(directories: &[Directory], id: DirectoryId) -> Option<DirectoryState
     directories.iter().find(|d| d.id == id).map(|d| d.state)
 }
 
-/// Where a replica without a directory goes: the first usable one.
+/// The directory for a new or wiped replica: the first usable one.
 pub(super) fn home_directory(directories: &[Directory]) -> DirectoryId {
     directories.iter().find(|d| d.state.is_usable()).map_or(DirectoryId::NONE, |d| d.id)
 }

@@ -1,4 +1,4 @@
-//! What an operator can set about decisions.
+//! The controller's settings.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,31 +6,38 @@ use std::time::Duration;
 /// Settings of the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerConfig {
-    /// `num.partitions`: of a topic that names no count.
+    /// `num.partitions`: the default partition count of a new topic.
     pub default_partitions: i32,
-    /// `default.replication.factor`: of a topic that names none; never more than the cluster is meant to have brokers.
+    /// `default.replication.factor`, capped at the expected number of brokers.
     pub default_replication_factor: i16,
     /// `broker.session.timeout.ms`: a broker silent for longer is fenced.
     pub session_timeout: Duration,
-    /// For how long a broker's disk may be at one and the same commit before the broker loses leaderships and ISR places.
+    /// How long one commit may take on a broker's disk before the broker loses its leaderships and
+    /// ISR memberships.
     ///
-    /// Whoever waits for an acknowledgement waits for this, for the next heartbeat (100 ms), for the decision (a commit of the metadata log on
-    /// the disks that are well), and for the new leader's first commit: a second leaves another one for all of that, which a busy machine
-    /// needs. It is twice what a sync takes now and then on such a machine, and several times what a commit takes on a disk that is only slow (eight
-    /// writes a second: 125 to 400 ms, whatever waits behind it). Where a disk that is well takes longer once, leaderships move for nothing, in
-    /// order, and come back with the next balancing.
+    /// A producer waits for this time, the next heartbeat (100 ms), a metadata commit on the
+    /// healthy disks, and the new leader's first commit. For a failover within two seconds, the
+    /// default of one second leaves another for those steps, which a busy machine needs.
+    ///
+    /// The default is twice the occasional slow sync on such a machine. It is several times a
+    /// commit on a disk that is merely slow (125 to 400 ms at eight writes per second, whatever the
+    /// backlog). If a healthy disk exceeds it once, leadership moves cleanly and returns with the
+    /// next leader rebalance.
     pub commit_stall_max: Duration,
-    /// `auto.leader.rebalance.enable`: whether leadership is moved back to preferred leaders by itself.
+    /// `auto.leader.rebalance.enable`: whether leadership returns to preferred leaders
+    /// automatically.
     pub leader_rebalance: bool,
-    /// `leader.imbalance.check.interval.seconds`: how often.
+    /// `leader.imbalance.check.interval.seconds`: the time between leader rebalances.
     pub leader_rebalance_interval: Duration,
-    /// `leader.imbalance.per.broker.percentage`: to a broker that lacks more of the leaderships meant for it, in percent.
+    /// `leader.imbalance.per.broker.percentage`: a broker gets leadership back when it does not
+    /// lead more than this percentage of the partitions that prefer it.
     pub leader_imbalance_percent: u8,
-    /// How many partitions are moved back at once.
+    /// The most partitions that change their leader in one rebalance.
     pub leader_rebalance_partitions_max: u32,
     /// How many partitions one request may create.
     pub partitions_per_request_max: i32,
-    /// The first cluster-wide configs of a cluster that this controller forms, by name; valid.
+    /// The initial cluster-wide configs, if this controller forms the cluster. The caller validates
+    /// them.
     pub first_configs: BTreeMap<String, String>,
 }
 

@@ -1,4 +1,4 @@
-//! Dynamic configs: validated here, so that whoever reads one from an image need not doubt it.
+//! Dynamic configs. They are validated here, so readers of the image can trust their values.
 
 use super::cluster_control::ClusterControl;
 use super::internal_growth::SUSPENDED;
@@ -24,7 +24,7 @@ pub(super) struct ConfigControl<'c> {
 }
 
 impl ConfigControl<'_> {
-    /// Each resource on its own: all its changes, or none.
+    /// Applies each resource's changes atomically, and independently of the other resources.
     pub(super) fn incremental_alter(
         &self,
         batch: &mut Batch,
@@ -105,7 +105,7 @@ impl ConfigControl<'_> {
         }
         let before = batch.image().clone();
         let after = batch.preview(&records)?;
-        // In the same entry: from its offset on, leaders commit by the new rule.
+        // The ELRs change in the same entry, because leaders use the new config from its offset on.
         records.extend(PartitionControl { cluster: self.cluster }.follow_configs(&before, &after, resource));
         batch.push(Cause::ConfigsRequested, records)?;
         if let Some(owner) = owner {
@@ -206,7 +206,7 @@ fn check_resource(image: &MetadataImage, resource: &ConfigResource) -> Result<()
         ConfigResourceType::Group | ConfigResourceType::ClientMetrics if name.is_empty() => {
             Err(ControllerError::InvalidRequest("The resource name must not be empty.".into()))
         }
-        // There need be no such group: nothing else bounds what is kept.
+        // The resource need not exist, so nothing else limits the size of the stored name.
         ConfigResourceType::Group | ConfigResourceType::ClientMetrics if name.len() > NAME_BYTES_MAX => {
             Err(ControllerError::InvalidRequest("The resource name is too long.".into()))
         }

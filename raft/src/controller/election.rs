@@ -1,12 +1,12 @@
-//! Who shall lead.
+//! Chooses a partition's leader.
 //!
-//! Clean candidates hold everything committed: first the ISR, then the ELR (KIP-966). An unclean election takes any
-//! replica that is up, may lose committed records, and happens only when `unclean.leader.election.enable` says so or
-//! an operator asked.
+//! Clean candidates hold every committed record: first the ISR, then the ELR (KIP-966). An unclean
+//! election picks any running replica and may lose committed records. It happens only with
+//! `unclean.leader.election.enable`, or at an operator's request.
 //!
-//! Within ISR and within ELR a replica that suits well comes before a last resort; a last resort comes before nobody.
+//! Within the ISR, and within the ELR, the replica with the best [`Suitability`] wins.
 //!
-//! In a server, `log_election` replaces every choice from outside the ISR with one by the logs.
+//! In a server, `log_election` overrides every choice from outside the ISR by comparing logs.
 
 use crate::ids::NodeId;
 use crate::planted::planted;
@@ -15,27 +15,28 @@ use crate::record::ReplicaList;
 /// The kind of election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Election {
-    /// The present leader stays if it can.
+    /// The current leader stays if it can.
     Online,
-    /// The first replica leads if it can, even if another leads well.
+    /// The preferred replica leads if it can, even if the current leader is healthy.
     Preferred,
-    /// As `Online`, and if nobody clean can lead, anybody who is up, but for replicas that a move is only adding: they have hardly anything.
+    /// Like `Online`, but falls back to any running replica. Skips replicas that a reassignment is
+    /// adding, because they may be almost empty.
     Unclean,
-    /// As `Unclean`, and in the end those, too: a person has asked for it.
+    /// Like `Unclean`, with adding replicas as the last choice. Only an operator requests this.
     Any,
 }
 
 /// How well a replica could lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Suitability {
-    /// It cannot: its broker is not active, or its directory not usable.
+    /// It cannot lead: its broker is inactive, its directory is unusable, or its disk is stalled.
     Unable,
-    /// Only where nobody else can: nothing can be appended there for now, but what it holds is read, and retention gives
-    /// space back where a leader is.
+    /// Only if no other replica can lead. It cannot append now, but it serves reads, and retention
+    /// needs a leader to free space.
     ReadOnly,
     /// Only without a better candidate: it is short of disk space, or in maintenance mode.
     LastResort,
-    /// It can.
+    /// It is healthy.
     Good,
 }
 
@@ -44,16 +45,16 @@ impl Suitability {
     const ELECTABLE: [Self; 3] = [Self::Good, Self::LastResort, Self::ReadOnly];
 }
 
-/// Who won, and from where.
+/// The result of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Winner {
     /// A member of the ISR.
     Isr(NodeId),
     /// A member of the ELR: it alone is the new ISR.
     Elr(NodeId),
-    /// Neither: it alone is the new ISR, and what others held may be lost.
+    /// A replica outside both: it alone is the new ISR, and committed records may be lost.
     Unclean(NodeId),
-    /// Nobody can lead.
+    /// No replica can lead.
     Nobody,
 }
 
@@ -61,20 +62,20 @@ pub enum Winner {
 pub struct Candidates<'a> {
     /// The assignment, preferred leader first.
     pub replicas: &'a ReplicaList,
-    /// Those of them that a move is adding.
+    /// The replicas that a reassignment is adding.
     pub adding: &'a ReplicaList,
-    /// The ISR after everybody who must leave it has left.
+    /// The ISR, without the replicas that this change removes.
     pub isr: &'a ReplicaList,
-    /// The ELR likewise.
+    /// The ELR that goes with `isr`.
     pub elr: &'a ReplicaList,
-    /// The best guesses of an unclean election, the best one first.
+    /// The candidates that an unclean election prefers, best first.
     pub last_known_elr: &'a ReplicaList,
-    /// Who leads now, or [`NodeId::NONE`].
+    /// The current leader, or [`NodeId::NONE`].
     pub leader: NodeId,
 }
 
 impl Election {
-    /// Elects. `suits` says how well a replica could lead.
+    /// Runs the election. `suits` rates each replica.
     pub fn elect(self, candidates: &Candidates<'_>, suits: impl Fn(NodeId) -> Suitability) -> Winner {
         let Candidates { replicas, adding, isr, elr, last_known_elr, leader } = *candidates;
         let in_sync = |least: Suitability| {

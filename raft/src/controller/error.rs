@@ -1,28 +1,29 @@
-//! Why the controller refuses.
+//! The errors of controller requests.
 
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::config_def::ConfigRefusal;
 use serde::{Deserialize, Serialize};
 
-/// A refusal. Each variant is one Kafka error code (the root package maps them); the text is for the client.
+/// A refused request. Each variant maps to one Kafka error code; the text is for the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ControllerError {
-    /// NOT_CONTROLLER: ask the active controller.
+    /// NOT_CONTROLLER: retry at the active controller.
     #[error("this node is not the active controller")]
     NotController,
-    /// A retriable refusal: the state the request needs is on its way (COORDINATOR_NOT_AVAILABLE or REQUEST_TIMED_OUT
-    /// on the wire, by API).
+    /// A retriable error: the state that the request needs does not exist yet. Clients see
+    /// COORDINATOR_NOT_AVAILABLE or REQUEST_TIMED_OUT, depending on the API.
     #[error("try again: {0}")]
     NotReady(String),
-    /// UNKNOWN_SERVER_ERROR: the decision would have made a state that must not be; nothing was written.
+    /// UNKNOWN_SERVER_ERROR: the decision would have produced invalid metadata, so it was not
+    /// written.
     #[error("refused to write an invalid metadata record: {0}")]
     Internal(String),
     /// INCONSISTENT_CLUSTER_ID.
     #[error("the broker belongs to cluster {theirs}, but this is cluster {ours}")]
     InconsistentClusterId {
-        /// This cluster.
+        /// This cluster's id.
         ours: String,
-        /// The broker's.
+        /// The broker's cluster id.
         theirs: String,
     },
     /// DUPLICATE_BROKER_REGISTRATION: another live process has that node id.
@@ -44,7 +45,7 @@ pub enum ControllerError {
         id: NodeId,
         /// Its epoch.
         current: BrokerEpoch,
-        /// What the request says.
+        /// The epoch in the request.
         given: BrokerEpoch,
     },
     /// INVALID_REQUEST.
@@ -83,13 +84,14 @@ pub enum ControllerError {
     /// UNKNOWN_LEADER_EPOCH: the leader epoch is newer than the controller's.
     #[error("the leader epoch is newer than the current one")]
     UnknownLeaderEpoch,
-    /// INVALID_UPDATE_VERSION: another partition epoch.
+    /// INVALID_UPDATE_VERSION: the partition epoch does not match.
     #[error("the partition epoch is not the current one")]
     InvalidUpdateVersion,
-    /// INVALID_UPDATE_VERSION: a level of a feature that cannot be finalised.
+    /// INVALID_UPDATE_VERSION: the feature level cannot be finalized.
     #[error("{0}")]
     InvalidFeatureLevel(String),
-    /// INELIGIBLE_REPLICA (KIP-903): a member of the asked ISR is fenced, shutting down or of another epoch.
+    /// INELIGIBLE_REPLICA (KIP-903): a member of the proposed ISR is fenced, is shutting down, or
+    /// has another broker epoch.
     #[error("replica {0} is not eligible for the ISR: {1}")]
     IneligibleReplica(NodeId, String),
     /// PREFERRED_LEADER_NOT_AVAILABLE.

@@ -1,60 +1,70 @@
-//! From suspicion to a verdict: which broker is dead, decided by the active controller alone.
+//! The active controller's failure detector: declares a broker dead before its session expires.
 //!
-//! Pure: evidence and time in, [`Verdict`]s out. The owner does the pings and proposes the fences. Gossip, a closed
-//! connection or silence only ever *open a case*; the verdict needs proof. The backstop for everything this watcher
-//! leaves undecided is the session timeout.
+//! The watcher does no I/O. It takes [`Evidence`] and the time, and returns [`Verdict`]s; its owner
+//! sends the pings and proposes the fencing. Gossip, a closed connection or missed heartbeats only
+//! make a broker *suspected*, and pings then confirm or refute that. The session timeout covers
+//! every failure that the watcher leaves undecided.
 //!
-//! # A case
+//! # States of a broker
 //!
-//! ```text
-//!            connection closed, gossip suspects it, no heartbeat for three intervals, or it led the quorum until just now
-//!  trusted ─────────────────────────────────────────────────────────────▶ suspected: pings at 0, 100, 200 ms
-//!     ▲  heartbeat, or a ping answered by the same incarnation                │
-//!     ├────────────────────────────────────────────────────────────────────────┤
-//!     │                                                                        ▼
-//!     │   ping answered by another incarnation, or refused while the        convicted: FenceBroker{id, epoch}
-//!     │   connection is closed or silent for three intervals: at once
-//!     └── 400 ms without answer, and no heartbeat for three intervals ─▶ convicted, unless a guard holds
-//! ```
+//! A broker is *silent* after three heartbeat intervals without a heartbeat.
 //!
-//! A refused ping says that nobody listens where the broker registered, but a firewall between the two can say the same.
-//! So it takes a second, independent sign: the last connection with that process ended without a word, or three heartbeats that
-//! did not come. The last open connection with that life counts, of whatever lane, and one that ended before this node became the active controller: that is all
-//! a new controller has on its predecessor, which never sent it a heartbeat. What it has gathered against it as a voter it takes over ([`super::leader_watch`]). A broker that has not yet found the new
-//! controller is silent too, but it answers pings; one that restarts refuses them, and then the life that is fenced is over.
+//! | from | to | when |
+//! |---|---|---|
+//! | trusted | suspected: pinged at 0, 100 and 200 ms | its connection closes, gossip suspects it, it is silent, or it was the previous quorum leader |
+//! | suspected | trusted | it sends a heartbeat, or the same incarnation responds to a ping |
+//! | suspected | dead | another incarnation responds to a ping |
+//! | suspected | dead | a ping is refused, and the broker is silent or its connection has closed |
+//! | suspected | dead, unless a guard applies | no ping gets a response within 400 ms, and the broker is silent |
 //!
-//! # Guards
+//! A refused ping suggests that no process listens at the registered address, but a firewall can
+//! refuse connections too. So it needs a second, independent signal: silence, or the abrupt end of
+//! the last connection with that incarnation. That connection may be of any lane, and may have
+//! ended before this node became active. A new controller depends on this to detect the death of
+//! its predecessor, which never sent it a heartbeat. It also continues the suspicion that it formed
+//! as a follower ([`super::leader_watch`]).
 //!
-//! - **Own lag**: a watcher that was not running for three intervals has heard nobody; all cases are dropped. Silence is therefore
-//!   judged in [`FailureWatcher::tick`] only, which knows of its own lag. A new watcher counts silence from its start.
-//! - **Standing by**: a controller whose lease has lapsed for a moment refuses heartbeats; that time is left out ([`FailureWatcher::stood_by`]).
-//! - **Lonely**: if more than half of the watched brokers are silent at once, it is rather this node that is cut off.
-//!   Silence convicts nobody then. (A refused connection and another incarnation are answers of the other host, not
-//!   silence; they convict still.)
-//!   Brokers that are cut off together fall silent, and return, up to an interval apart. So a
+//! A broker that has not found the new controller yet is silent too, but responds to pings. A
+//! restarting broker refuses them, but then the fenced incarnation has really ended.
+//!
+//! # Guards against false positives
+//!
+//! - **Watcher paused.** A watcher that did not run for three intervals has processed no
+//!   heartbeats, so it drops all suspicions. Only [`FailureWatcher::tick`] can detect such a pause,
+//!   so only it evaluates silence. A new watcher measures silence from its own start.
+//! - **Lease lapsed.** A controller without its lease refuses heartbeats, so that time does not
+//!   count as silence ([`FailureWatcher::stood_by`]).
+//! - **Controller isolated** (`lonely`). If more than half of the unfenced brokers are silent, this
+//!   node is more likely the one that is cut off, and silence alone fences no broker. A refused
+//!   ping or another incarnation still does, because the remote host has responded. Brokers that
+//!   are cut off together fall silent, and return, up to an interval apart. So for this guard a
 //!   broker counts as silent unless it was heard after the suspect's first missed heartbeat, and
 //!   when the guard ends, every suspect is pinged again.
-//! - **One proposal at a time**: a controller without a majority waits for as long as that lasts until its log has taken a fence.
-//!   The same life is not convicted again before the proposal was answered, nor soon after the answer: 50 ms, then twice as long each
-//!   time, up to a second.
-//! - **Once in ten seconds**: a broker fenced for silence that came back in the same epoch was not dead. It is not
-//!   fenced for silence again within ten seconds; flapping must not cost a fail-over each time. Unless it was **really away** and
-//!   there is a **witness** (below).
+//! - **One proposal at a time.** Without a majority, a fencing proposal can stay uncommitted
+//!   indefinitely. The watcher repeats it for a broker epoch only after the response and a backoff,
+//!   which doubles from 50 ms to one second.
+//! - **Flapping.** A broker that was fenced for silence and returned in the same epoch was not
+//!   dead. It is not fenced for silence again within ten seconds, so that it does not cause a
+//!   failover each time.
 //!
-//! # Who may be fenced for silence again
+//! # The exception to the flapping guard
 //!
-//! The guard is for a broker that answers late: one whose machine stalls for a moment more than the 0.7 s that convict, again and again. Each of these
-//! verdicts was wrong by the time it was written, and costs more than it saves. It is no help against a broker that hangs, goes on, and hangs again: that verdict was right, and
-//! the guard left its partitions without a leader until the session ended, up to three seconds. Two things together tell the one from the other:
+//! The guard is for a broker whose machine repeatedly stalls for slightly more than the 0.7 s that
+//! detection takes. Each such fencing is outdated when it is written, and costs more than it saves.
+//! But a broker that hangs, resumes and hangs again should be fenced again. Otherwise its
+//! partitions are unavailable until its session expires, for up to three seconds. So the guard does
+//! not apply if both of these are true:
 //!
-//! - It was really away: after the verdict it was silent for another second at least, longer than a late answer takes to arrive. Silence that long is a
-//!   fault by what this cluster promises, whatever its cause, and so is the next.
-//! - A witness: gossip holds that same life down. Gossip has paths of its own (datagrams, and others who ask in this node's place), and its own guard against a
-//!   node that is slow itself; it takes its accusation back when the accused refutes it. So neither a controller that is cut off from one broker nor one that lags
-//!   repeats its mistake within ten seconds.
+//! - The first outage was real: the broker stayed silent for at least one second after it was
+//!   declared dead. That is longer than a late response takes, and breaks the cluster's failover
+//!   target whatever its cause.
+//! - Gossip reports the same incarnation as down (`witnessed`). Gossip has its own network paths
+//!   (datagrams, and indirect probes through other nodes) and its own guard against a slow
+//!   observer, and a live node refutes it. So a controller that lags, or is cut off from one
+//!   broker, does not repeat its error within ten seconds.
 //!
-//! Such a broker was silent for 1.7 s and more each time, so it is fenced five times in ten seconds at most. A broker that registered anew, or was
-//! forgotten by a new controller, begins without a record, as before: its epoch or its judge is another.
+//! Such a broker is silent for at least 1.7 s each time, so it is fenced at most five times in ten
+//! seconds. A new broker epoch or a new controller resets the guard.
 
 use super::leader_watch::Suspicion;
 use crate::ids::{BrokerEpoch, IncarnationId, NodeId};
@@ -63,22 +73,23 @@ use crate::record::{Conviction, Finding, Observation};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Times of the watcher.
+/// The watcher's intervals and timeouts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailureWatcherConfig {
     /// How often brokers send heartbeats.
     pub heartbeat_interval: Duration,
-    /// When, after a case is opened, pings are sent.
+    /// When pings are sent, measured from the start of a suspicion.
     pub pings_at: [Duration; 3],
-    /// How long a case waits for an answer.
+    /// How long a suspected broker has to respond to a ping.
     pub answer_within: Duration,
-    /// How long after the answer to a fence that life is not convicted again; doubled each time.
+    /// The initial backoff between the response to a fencing proposal and the next proposal for
+    /// that broker epoch. It doubles each time.
     pub propose_again_after: Duration,
-    /// How long at most.
+    /// The maximum of that backoff.
     pub propose_again_after_max: Duration,
-    /// How long a broker fenced for silence is safe from being fenced for silence again in the same epoch.
+    /// The minimum time between two fencings for silence in one broker epoch.
     pub refence_after: Duration,
-    /// Who was silent for so long after the verdict was really away.
+    /// An outage counts as real if the broker stays silent this long after it was declared dead.
     pub really_away: Duration,
 }
 
@@ -96,73 +107,73 @@ impl Default for FailureWatcherConfig {
     }
 }
 
-/// What speaks for or against a broker.
+/// A signal that a broker is dead or alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evidence {
-    /// The last open connection with that process, of whatever lane, ended without a goodbye.
+    /// The last open connection with the process, of any lane, ended without an orderly close.
     ConnectionClosed {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
-        /// Which start of its process had opened it, or had been dialled.
+        /// The incarnation at the other end of the connection.
         incarnation: IncarnationId,
     },
-    /// Gossip suspects that life of the node.
+    /// Gossip suspects this incarnation.
     GossipSuspects {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
-        /// Which start of its process.
+        /// The suspected incarnation.
         incarnation: IncarnationId,
     },
-    /// Gossip holds that life of the node down: it did not refute in time.
+    /// Gossip has declared this incarnation down, because it did not refute a suspicion in time.
     GossipHoldsDown {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
-        /// Which start of its process.
+        /// The incarnation that is down.
         incarnation: IncarnationId,
     },
-    /// It led the quorum, and the voters elected this node in its place.
+    /// The broker's node led the quorum until the voters elected this node.
     WasDeposed {
-        /// Which broker, in whatever life.
+        /// The broker, in any epoch.
         id: NodeId,
     },
-    /// The host answered a ping: nobody listens.
+    /// The host refused the connection for a ping.
     PingRefused {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
-        /// The life that was pinged.
+        /// The broker epoch from [`Verdict::Ping`].
         epoch: BrokerEpoch,
     },
-    /// Somebody answered a ping.
+    /// A process responded to a ping.
     PingAnswered {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
-        /// Which start of its process answered.
+        /// The incarnation that responded.
         incarnation: IncarnationId,
     },
 }
 
-/// What the owner shall do.
+/// An action for the watcher's owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Ping that broker now, on a connection of its own, and tell how it went.
+    /// Ping the broker now, on a separate connection, and report the result as [`Evidence`].
     Ping {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
-        /// The life the case is about; goes back with a refusal.
+        /// The suspected broker epoch, for [`Evidence::PingRefused`].
         epoch: BrokerEpoch,
     },
-    /// It is dead: propose [`super::ControllerRequest::FenceBroker`].
+    /// The broker is dead: propose [`super::ControllerRequest::FenceBroker`].
     Fence {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
-        /// In which life.
+        /// The broker epoch to fence.
         epoch: BrokerEpoch,
-        /// On what grounds.
+        /// The evidence.
         why: Conviction,
     },
 }
 
-/// Pings that nobody has answered yet.
+/// An open suspicion: the broker has not responded to its pings yet.
 #[derive(Clone, Debug)]
 pub(super) struct Case {
     pub(super) opened: Duration,
@@ -176,12 +187,12 @@ impl Case {
     }
 }
 
-/// Whether a verdict may be proposed.
+/// When fencing may be proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Proposal {
-    /// From then on.
+    /// From this time on.
     From(Duration),
-    /// Not before the last one was answered. (A fence that was written ends the case by way of the log.)
+    /// Not until the last proposal has its response, or the image shows the broker as fenced.
     Waits,
 }
 
@@ -189,26 +200,26 @@ enum Proposal {
 struct Watched {
     epoch: BrokerEpoch,
     incarnation: IncarnationId,
-    /// Whether the log says it is unfenced: only those are judged.
+    /// Whether the broker is unfenced in the image. Fenced brokers are not checked.
     unfenced: bool,
     last_heartbeat: Duration,
     connection_closed: bool,
     case: Option<Case>,
-    /// Whether it was silent when last looked at.
+    /// Whether it was silent at the last tick.
     silent: bool,
-    /// Whether gossip holds it down, and nothing has been heard of it since.
+    /// Whether gossip has declared it down since its last heartbeat or ping response.
     witnessed: bool,
     fenced_for_silence: Option<Absence>,
     proposal: Proposal,
-    /// From the next answer to the next proposal.
+    /// The backoff after the next response to a proposal.
     pause: Duration,
 }
 
-/// What became of a broker that was found silent.
+/// An outage for which a broker was declared dead by silence.
 #[derive(Clone, Copy, Debug)]
 struct Absence {
     convicted: Duration,
-    /// Its first word after that.
+    /// The time of its first heartbeat or ping response afterwards.
     back: Option<Duration>,
 }
 
@@ -224,7 +235,7 @@ pub struct FailureWatcher {
     findings: Findings,
 }
 
-/// What was seen, for the event log and for metrics: one for each broker and kind, with how often.
+/// Observations for the event log and metrics, counted by broker and kind.
 #[derive(Debug, Default)]
 struct Findings(BTreeMap<(NodeId, Finding), Observation>);
 
@@ -239,7 +250,7 @@ impl Findings {
 }
 
 impl FailureWatcher {
-    /// A watcher for a controller that has just become active; `own_id` is its own node, which it never judges.
+    /// A watcher for a controller that has just become active. It never suspects `own_id`.
     pub fn new(config: FailureWatcherConfig, own_id: NodeId, now: Duration) -> Self {
         Self {
             config,
@@ -251,7 +262,7 @@ impl FailureWatcher {
         }
     }
 
-    /// Takes over what the log says about the brokers; call after every metadata update that changed one.
+    /// Updates the watched brokers. Call after every metadata update that changes a broker.
     pub fn on_cluster(&mut self, cluster: &ClusterImage, now: Duration) {
         self.brokers.retain(|id, watched| cluster.broker(*id).is_some_and(|b| b.epoch() == watched.epoch));
         for broker in cluster.brokers() {
@@ -281,7 +292,7 @@ impl FailureWatcher {
         }
     }
 
-    /// Takes over what this node has gathered, as a voter, against the controller before it. Call after [`Self::on_cluster`].
+    /// Continues this node's suspicion of the previous controller. Call after [`Self::on_cluster`].
     pub fn take_over(&mut self, Suspicion { of, case, .. }: Suspicion) {
         let own_id = self.own_id;
         let watched = self.brokers.get_mut(&of.id).filter(|w| w.unfenced && w.epoch == of.epoch && of.id != own_id);
@@ -292,12 +303,12 @@ impl FailureWatcher {
         }
     }
 
-    /// What was seen since this was last asked, with how often.
+    /// Returns the observations since the last call, with their counts.
     pub fn take_findings(&mut self) -> Vec<Observation> {
         std::mem::take(&mut self.findings.0).into_values().collect()
     }
 
-    /// A broker lives: every case against that life is closed.
+    /// Records a heartbeat, which ends any suspicion of that broker epoch.
     pub fn on_heartbeat(&mut self, id: NodeId, epoch: BrokerEpoch, now: Duration) {
         if let Some(watched) = self.brokers.get_mut(&id).filter(|w| w.epoch == epoch) {
             watched.last_heartbeat = now;
@@ -309,8 +320,8 @@ impl FailureWatcher {
         }
     }
 
-    /// From `since` to `now` this node refused what brokers said, for want of its lease, and did not look at them either: that time is no
-    /// silence of theirs. It was not ticked meanwhile.
+    /// Excludes `since..now` from all timers. The controller had no lease then, so it refused
+    /// heartbeats and did not call [`Self::tick`].
     pub fn stood_by(&mut self, since: Duration, now: Duration) {
         let gap = now.saturating_sub(since);
         let later = |at: Duration| (at + gap).min(now);
@@ -323,7 +334,7 @@ impl FailureWatcher {
         }
     }
 
-    /// A proposed fence was carried out, or refused.
+    /// Records that a fencing proposal was committed or refused, and starts the backoff.
     pub fn on_answer(&mut self, id: NodeId, epoch: BrokerEpoch, now: Duration) {
         if let Some(watched) = self.brokers.get_mut(&id).filter(|w| w.epoch == epoch && w.proposal == Proposal::Waits) {
             watched.proposal = Proposal::From(now + watched.pause);
@@ -331,7 +342,7 @@ impl FailureWatcher {
         }
     }
 
-    /// Something speaks for or against a broker.
+    /// Records evidence, and returns the actions that it triggers.
     pub fn on_evidence(&mut self, evidence: Evidence, now: Duration) -> Vec<Verdict> {
         let (id, ours) = match evidence {
             Evidence::PingRefused { id, epoch } => (id, self.brokers.get(&id).is_some_and(|w| w.epoch == epoch)),
@@ -454,7 +465,7 @@ impl FailureWatcher {
         unfenced().filter(|(id, watched)| **id != self.own_id && silent(watched)).count() * 2 > unfenced().count()
     }
 
-    /// A case nobody answered.
+    /// Closes a suspicion whose pings timed out. Fences a silent broker unless a guard applies.
     fn judge_silence(&mut self, id: NodeId, now: Duration, silence: Duration, lonely: bool) -> Option<Verdict> {
         let FailureWatcherConfig { refence_after, really_away, heartbeat_interval, .. } = self.config;
         // Half an interval allows for late heartbeats.
@@ -486,7 +497,7 @@ impl FailureWatcher {
         let Some(case) = &mut watched.case else { return vec![] };
         let elapsed = now.saturating_sub(case.opened);
         let due = self.config.pings_at.iter().filter(|at| **at <= elapsed).count();
-        // One ping catches up with several that are late.
+        // If several pings are overdue, one replaces them.
         let send = due > case.pings_sent;
         case.pings_sent = due.max(case.pings_sent);
         if send { vec![Verdict::Ping { id, epoch }] } else { vec![] }
@@ -566,7 +577,7 @@ mod tests {
         delta.apply().cluster
     }
 
-    /// Runs ticks with heartbeats of all but the silent brokers; returns the verdicts with their times.
+    /// Ticks, with heartbeats from all brokers except `silent`. Returns each action with its time.
     fn run(watcher: &mut FailureWatcher, from: u64, to: u64, all: i32, silent: &[i32]) -> Vec<(u64, Verdict)> {
         let mut verdicts = Vec::new();
         for at in (from..to).step_by(20) {
@@ -636,7 +647,7 @@ mod tests {
         watcher
     }
 
-    /// The voters had waited for it in vain until they elected; the new controller waited for three more intervals before it asked.
+    /// The voters have already timed out on it, so the new controller pings it at once.
     #[test]
     fn a_controller_that_hung_was_suspected_only_after_three_more_intervals() {
         let (id, epoch) = (NodeId(2), BrokerEpoch(2));
@@ -650,7 +661,8 @@ mod tests {
         assert_eq!(fences(&run(&mut alive, 0, 1000, 3, &[])), [], "its heartbeats acquit it");
     }
 
-    /// The voter had asked it in vain for as long as the election took; the new controller began anew, and took another 400 ms.
+    /// The pings sent during the election count, so the new controller does not wait another 400
+    /// ms.
     #[test]
     fn a_controller_that_hung_was_asked_anew_after_the_election() {
         let (id, epoch) = (NodeId(2), BrokerEpoch(2));
@@ -698,7 +710,7 @@ mod tests {
 
     #[test]
     fn a_new_controller_convicts_a_silent_broker_whose_host_refuses_connections() {
-        // It never held a connection of that broker, and nobody told it that one closed.
+        // The controller never had a connection to the broker, so none is reported as closed.
         let mut w = watcher(3);
         let (id, epoch) = (NodeId(2), BrokerEpoch(2));
         assert_eq!(run(&mut w, 0, 340, 3, &[2]), [(320, Verdict::Ping { id, epoch })]);
@@ -718,10 +730,10 @@ mod tests {
             w.on_evidence(Evidence::ConnectionClosed { id, incarnation: incarnation(2) }, ms(at));
             w.on_evidence(Evidence::PingRefused { id, epoch }, ms(at + 1))
         };
-        // The log has not taken it yet.
+        // The proposal is not committed yet.
         assert_eq!(fences(&run(&mut w, 20, 5000, 3, &[2])), []);
         assert_eq!(refused(&mut w, 5000), []);
-        // It never will: this controller was deposed, or has no lease.
+        // The proposal fails: this controller was deposed, or has no lease.
         w.on_answer(id, epoch, ms(5010));
         assert_eq!(refused(&mut w, 5020), []);
         assert_eq!(fences(&run(&mut w, 5040, 5500, 3, &[2])), [id], "it is as dead as before");
@@ -729,7 +741,7 @@ mod tests {
         assert_eq!(refused(&mut w, 5520), []);
         assert_eq!(fences(&run(&mut w, 5540, 5600, 3, &[2])), [], "later each time");
         assert_eq!(fences(&run(&mut w, 5600, 6000, 3, &[2])), [id]);
-        // It was written, and the broker came back in the same life: a new death is judged at once.
+        // It is committed, and the broker returns in the same epoch: the backoff is reset.
         w.on_cluster(&cluster(1..=3, &[2]), ms(6050));
         w.on_cluster(&cluster(1..=3, &[]), ms(6060));
         assert_eq!(refused(&mut w, 6070), [Verdict::Fence { id, epoch, why }]);
@@ -737,7 +749,7 @@ mod tests {
 
     #[test]
     fn a_refused_ping_alone_convicts_nobody() {
-        // Something between the two refuses connections; the heartbeats go on.
+        // A firewall refuses new connections, while heartbeats continue.
         let mut w = watcher(3);
         let (id, epoch) = (NodeId(2), BrokerEpoch(2));
         for at in (0..3000).step_by(100) {
@@ -758,7 +770,7 @@ mod tests {
         assert_eq!(w.tick(ms(60_000)), []);
     }
 
-    /// How often each was seen, of whom.
+    /// The broker, kind and count of each observation.
     fn findings(watcher: &mut FailureWatcher) -> Vec<(i32, Finding, u32)> {
         watcher.take_findings().into_iter().map(|o| (o.broker.0, o.finding, o.count)).collect()
     }
@@ -876,7 +888,7 @@ mod tests {
         assert_eq!(fences(&run(&mut w, 60_000, 60_300, 3, &[])), []);
     }
 
-    /// Node 2 of three is fenced for silence at about 700 ms, and speaks again at `back`.
+    /// Node 2 of three is fenced for silence at about 700 ms, and resumes heartbeats at `back`.
     fn fenced_once(back: u64) -> FailureWatcher {
         let mut w = watcher(3);
         assert_eq!(fences(&run(&mut w, 0, 900, 3, &[2])), [NodeId(2)]);
@@ -894,7 +906,7 @@ mod tests {
 
     #[test]
     fn a_flapping_broker_is_fenced_for_silence_once_in_ten_seconds() {
-        // It answers late each time, and gossip is taken in by it, too.
+        // The broker responds late each time, which misleads gossip too.
         let mut w = fenced_once(1000);
         assert_eq!(fences(&run(&mut w, 1200, 1700, 3, &[2])), []);
         down(&mut w, 1700);
@@ -917,7 +929,7 @@ mod tests {
     fn nobody_is_fenced_for_silence_again_without_a_witness() {
         let mut w = fenced_once(3000);
         assert_eq!(fences(&run(&mut w, 3200, 8000, 3, &[2])), [], "this controller alone hears nothing of it");
-        // Gossip had held it down, and then it spoke.
+        // A heartbeat arrives after gossip has declared the broker down.
         let mut w = fenced_once(3000);
         down(&mut w, 3200);
         w.on_heartbeat(NodeId(2), BrokerEpoch(2), ms(3210));

@@ -1,35 +1,38 @@
-//! What a voter gathers against the controller that it follows, so that its successor need not begin anew.
+//! Lets a voter suspect the quorum leader before the election, which shortens a failover.
 //!
-//! A controller that hangs or is cut off is silent to the voters first. They wait a lease and an election time-out for it; and the new controller, which never
-//! had a heartbeat of it, would then wait once more, for three pings. So every voter asks for itself as soon as the leader's messages stay away, and the one
-//! that comes to lead has the open case already ([`FailureWatcher::take_over`](super::failure_watcher::FailureWatcher::take_over)).
+//! The voters are the first to notice a controller that hangs or is cut off. They wait for a lease
+//! and an election timeout. The new controller never had a heartbeat from its predecessor, and
+//! would then wait again, for three pings. So every voter starts pinging as soon as the leader's
+//! messages stop, and the winner continues its suspicion
+//! ([`FailureWatcher::take_over`](super::failure_watcher::FailureWatcher::take_over)).
 //!
-//! | state | becomes |
-//! |---|---|
-//! | trusted | asked, when two intervals between heartbeats have brought nothing of the leader: a ping every 100 ms |
-//! | asked | trusted, by a message of the leader, an answered ping, another leader, another life of its broker; or when this voter itself stood still |
-//! | either | the same, while this voter is elected: what it has asked it asks on, but it suspects nobody anew |
+//! | from | to | when |
+//! |---|---|---|
+//! | trusted | suspected: pinged every 100 ms | the leader sends nothing for two heartbeat intervals |
+//! | suspected | trusted | a message or ping response arrives, the leader or its broker epoch changes, or this voter was paused |
+//! | either | unchanged | this voter is elected: it keeps pinging a suspect, but starts no new suspicion |
 //!
-//! Nothing is decided here, and nothing becomes easier to prove. What convicts a broker is what convicted it before: 400 ms in which it answers no ping, at the
-//! end of three intervals without a word of it. Only that both may have begun before the election; and an election says
-//! besides that a majority of the voters has waited for it in vain. A voter that was not running has heard nobody, so its own lag drops the case.
+//! This module decides nothing, and does not weaken the rule for fencing: 400 ms without a ping
+//! response, and three intervals of silence. Both periods may merely start before the election,
+//! which itself shows that a majority of the voters has timed out on the leader. A paused voter has
+//! processed no messages, so a pause drops the suspicion.
 
 use super::failure_watcher::{Case, Evidence, FailureWatcherConfig, Verdict};
 use crate::ids::{BrokerEpoch, NodeId};
 use std::time::Duration;
 
-/// The leader, as a voter that follows it knows it.
+/// A follower's view of the quorum leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Followed {
-    /// Its node.
+    /// The leader's node id.
     pub id: NodeId,
-    /// The life in which its broker is registered.
+    /// The epoch of the broker on that node.
     pub epoch: BrokerEpoch,
     /// When its last message came.
     pub heard: Duration,
 }
 
-/// A leader that answers nothing.
+/// An open suspicion of an unresponsive leader.
 #[derive(Debug)]
 pub struct Suspicion {
     pub(super) of: Followed,
@@ -42,19 +45,20 @@ pub struct Suspicion {
 pub struct LeaderWatch {
     config: FailureWatcherConfig,
     last_tick: Duration,
-    /// What is older than this is no silence: this voter did not run, or led itself, or the leader has answered a ping.
+    /// Silence counts only from this time. Until then this voter was paused or was the leader, or
+    /// the leader responded to a ping.
     not_before: Duration,
     suspicion: Option<Suspicion>,
 }
 
 impl LeaderWatch {
-    /// Suspects nobody.
+    /// Starts without a suspicion.
     pub fn new(config: FailureWatcherConfig, now: Duration) -> Self {
         Self { config, last_tick: now, not_before: now, suspicion: None }
     }
 
-    /// Time has passed; call about every 20 ms while this voter is not the active controller. `leader` is who led last, as far as this voter has heard, and none once
-    /// it leads itself.
+    /// Call about every 20 ms while this voter is not the active controller. `leader` is the last
+    /// known leader, or `None` once this voter leads.
     pub fn tick(&mut self, leader: Option<Followed>, now: Duration) -> Option<Verdict> {
         let own_lag = now.saturating_sub(self.last_tick);
         self.last_tick = now;
@@ -70,7 +74,7 @@ impl LeaderWatch {
         if now < *next_ping {
             return None;
         }
-        // An answer to the newest one may still be under way; so there is always one that is newer than what is known.
+        // The latest ping may still get a response, so keep sending: one is always outstanding.
         *next_ping = now + self.config.heartbeat_interval;
         case.pings_sent += 1;
         Some(Verdict::Ping { id: of.id, epoch: of.epoch })
@@ -83,7 +87,8 @@ impl LeaderWatch {
     }
 
     fn follow(&mut self, of: Followed, now: Duration) {
-        // A case opens after two intervals of silence, so a message that ends it is later than the last one by more than one.
+        // A suspicion starts after two intervals of silence, so a new message is more than one
+        // interval later than the previous one.
         let spoke = |before: Followed| of.heard.saturating_sub(before.heard) > self.config.heartbeat_interval;
         let another = |before: Followed| (before.id, before.epoch) != (of.id, of.epoch);
         if self.suspicion.as_ref().is_some_and(|suspicion| another(suspicion.of) || spoke(suspicion.of)) {
@@ -94,14 +99,14 @@ impl LeaderWatch {
         }
     }
 
-    /// How a ping went.
+    /// Records the result of a ping.
     pub fn on_evidence(&mut self, evidence: Evidence, now: Duration) {
         let Some(suspicion) = &mut self.suspicion else { return };
         match evidence {
             Evidence::PingRefused { id, epoch } if (id, epoch) == (suspicion.of.id, suspicion.of.epoch) => {
                 suspicion.case.refused = true;
             }
-            // In whatever life: that one is not silent.
+            // A response from any incarnation ends the silence.
             Evidence::PingAnswered { id, .. } if id == suspicion.of.id => {
                 self.not_before = now;
                 self.suspicion = None;
@@ -110,7 +115,7 @@ impl LeaderWatch {
         }
     }
 
-    /// What speaks against the leader before it on the day this voter becomes the active controller.
+    /// Takes the suspicion of the previous leader, when this voter becomes the active controller.
     pub fn take(&mut self) -> Option<Suspicion> {
         self.suspicion.take()
     }
@@ -133,7 +138,7 @@ mod tests {
         Some(Followed { id: LEADER, epoch: EPOCH, heard: ms(heard) })
     }
 
-    /// Ticks during which the leader says nothing; when pings went out.
+    /// Ticks while the leader is silent. Returns the times of the pings.
     fn silence(watch: &mut LeaderWatch, from: u64, to: u64, heard: u64) -> Vec<u64> {
         (from..to).step_by(20).filter(|at| watch.tick(followed(heard), ms(*at)).is_some()).collect()
     }

@@ -1,20 +1,22 @@
-//! The active controller: records out of requests.
+//! The active controller, which turns requests into metadata records.
 //!
-//! Pure and synchronous. In: an image, a [`ControllerRequest`], `now` on the monotonic clock, and a seed once. Out:
-//! records and a response. Never: a clock, a socket, a lock, a hash map's order. Two controllers with the same image,
-//! soft state, seed and requests decide the same, so that a simulation can replay one.
+//! It is synchronous and deterministic. It takes an image, a [`ControllerRequest`], the monotonic
+//! time and an initial seed, and returns records and a response. It never uses a clock, a socket, a
+//! lock or a hash map's order. The same image, soft state, seed and requests give the same
+//! decisions, so a simulation can replay them.
 //!
 //! # States
 //!
-//! | state | who is in it | leaves it by |
+//! | state | nodes | ends with |
 //! |---|---|---|
-//! | standby | every node with the controller role that does not lead the quorum | [`Controller::activate`], called once the node has **applied its own term's first entry**: only then does its image hold everything earlier leaders committed |
-//! | active | the quorum's leader | [`Controller::resign`], on losing leadership, for whatever reason, or the lease for good |
+//! | standby | controllers that do not lead the quorum | [`Controller::activate`], once the node has **applied the first entry of its own term**: only then does its image hold all that earlier leaders committed |
+//! | active | the quorum leader | [`Controller::resign`], when it loses leadership, or loses its lease permanently |
 //!
-//! A standby controller refuses everything with `NotController`. Soft state (sessions, applied offsets, stalls) exists
-//! only while active. Activation gives every unfenced broker a fresh session, because nobody knows when the last
-//! controller heard of it: a fail-over fences nobody. A leader whose lease has lapsed for a moment is asked nothing
-//! meanwhile; it keeps its soft state, and that moment counts for no broker's silence ([`Controller::stood_by`]).
+//! A standby controller refuses every request with `NotController`. Soft state (sessions, applied
+//! offsets, disk conditions) exists only while active. The previous controller's heartbeat times
+//! are unknown, so activation gives every broker a fresh session, and a failover expires none. A
+//! leader whose lease lapses briefly handles no requests meanwhile. It keeps its soft state, and
+//! that time does not count towards session timeouts ([`Controller::stood_by`]).
 //!
 //! # Batches
 //!
@@ -24,19 +26,20 @@
 //! Entries are proposed under the term of the batch (`with_leader(term)`), so that a deposed
 //! controller's decision can never follow another's.
 //!
-//! Every decision is replayed on the working image **before** it may be written ([`Batch::push`]): a record that could
-//! not be applied stops every node of the cluster for ever, so one that is impossible is refused here, while it still
-//! is only a bug.
+//! Every decision is replayed on the batch's image **before** it is written (`Batch::push`). A
+//! committed record that cannot be applied would stop every node permanently, so a bug that
+//! produces one must fail the request instead.
 //!
-//! # Invariants held here
+//! # Invariants
 //!
-//! - A broker epoch is the applied offset plus one at the time of the decision: above every earlier epoch of that
-//!   broker, since each batch starts from a higher offset than the one before, and never above the index of its entry.
-//!   (The log index itself is known only after the decision; a broker is unfenced only once it has applied the entry,
-//!   whose index the image keeps as `registered_at`.)
-//! - A registration takes, in the same entry, every leadership from the broker's earlier life and every ISR or ELR
-//!   place from replicas whose directory is gone or lost data ([`cluster_control`]).
-//! - Partition changes are made by [`partition_change_builder`] only, which keeps ISR, ELR and epochs sound.
+//! - A broker epoch is the applied offset plus one at the time of the decision. It exceeds every
+//!   earlier epoch of that broker, because each batch starts from a higher offset, and never
+//!   exceeds the index of its entry. That index is known only after the decision. The image keeps
+//!   it as `registered_at`, and a broker is unfenced only once it has applied that entry.
+//! - The entry that registers a broker also ends every leadership of its previous incarnation, and
+//!   removes replicas whose directory is gone or lost data from the ISR and ELR
+//!   (`cluster_control`).
+//! - Only [`PartitionChangeBuilder`] changes partitions. It keeps the ISR, ELR and epochs valid.
 //! - A feature level is finalized only if every broker and voter supports it (`feature_control`).
 
 mod assignment;
@@ -97,18 +100,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use topic_control::TopicControl;
 
-/// What a request came to: for the log, and for the caller once the log has it.
+/// The result of a request. The caller receives it once the request's records are committed.
 pub type Answer = Result<ControllerResponse, ControllerError>;
 
-/// How often it is looked for who could take over from brokers whose disk hangs or fills up.
+/// How often the controller tries to move leadership off stalled or filling disks.
 const RELIEF_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The decisions of one request on their own.
+/// The outcome of a single request.
 #[derive(Debug)]
 pub struct Decision {
-    /// For the log.
+    /// The records to write.
     pub records: Vec<MetadataRecord>,
-    /// For the caller, once the records are committed and applied.
+    /// The response to send once the records are committed and applied.
     pub response: Answer,
 }
 
@@ -127,7 +130,8 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// A standby controller. The seed makes topic ids and placements; take it from the operating system.
+    /// A standby controller. `seed` determines topic ids and placements, so it should come from the
+    /// operating system.
     pub fn new(config: ControllerConfig, seed: [u8; 32]) -> Self {
         Self {
             cluster: ClusterControl::new(config.clone()),
@@ -141,7 +145,8 @@ impl Controller {
         }
     }
 
-    /// The node leads the quorum in `term` and has applied that term's first entry: `image` holds it.
+    /// Becomes active. The node must lead the quorum, and `image` must include the first entry of
+    /// `term`.
     pub fn activate(&mut self, term: u64, image: &MetadataImage, now: Duration) {
         tracing::info!(term, offset = %image.offset, "this node is the active controller");
         self.active_term = Some(term);
@@ -150,13 +155,13 @@ impl Controller {
         self.cluster.restart(image, now);
     }
 
-    /// From `since` to `now` this node could not answer for want of its lease, and it leads in the same term still. What it has learned stays, and
-    /// no session has grown older.
+    /// Resumes in the same term after the lease lapsed from `since` to `now`. The soft state stays,
+    /// and that time does not count towards session timeouts.
     pub fn stood_by(&mut self, since: Duration, now: Duration) {
         self.cluster.stood_by(since, now);
     }
 
-    /// The node no longer leads.
+    /// Returns to standby and drops the soft state.
     pub fn resign(&mut self) {
         if let Some(term) = self.active_term.take() {
             tracing::info!(term, "this node is no longer the active controller");
@@ -169,21 +174,21 @@ impl Controller {
         self.active_term
     }
 
-    /// Notes that the connection a broker sends its heartbeats on has closed: its session no longer speaks against
-    /// another process that registers under its id.
+    /// Records that a broker's heartbeat connection has closed. Its session then no longer blocks
+    /// the registration of another process with the same id.
     pub fn heartbeat_connection_closed(&mut self, id: NodeId, epoch: BrokerEpoch) {
         self.cluster.connection_closed(id, epoch);
     }
 
-    /// Notes soft evidence for the event log; nothing is decided by it.
+    /// Queues observations for the event log. They affect no decision.
     pub fn observed(&mut self, observations: &[Observation], now: Duration) {
         if self.active_term.is_some() {
             observations.iter().for_each(|observation| self.cluster.observations.note(*observation, now));
         }
     }
 
-    /// Gives a batch that is complete the observations that are due along: all of them if it decides something, else those that
-    /// have waited long enough.
+    /// Adds the due observations to a complete batch. An empty batch gets them only once they have
+    /// waited long enough.
     pub fn tell_observations(&mut self, batch: &mut Batch, now: Duration) {
         if batch.is_full() {
             return;
@@ -202,7 +207,8 @@ impl Controller {
         batch.identify_term(TermId(self.term_id_base.wrapping_add(batch.author.term)));
     }
 
-    /// Decides one request on its own, for tests and simulations: nobody in particular does, and `now` is the only clock.
+    /// Decides one request in its own batch, for tests and simulations. The batch names no
+    /// controller, and uses `now` as its wall clock.
     pub fn decide(&mut self, applied: &Arc<MetadataImage>, request: &ControllerRequest, now: Duration) -> Decision {
         let unix_ms = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
         let author = Author { controller: NodeId::NONE, term: self.active_term.unwrap_or_default(), unix_ms };
@@ -275,7 +281,7 @@ impl Controller {
             blocking(|| self.cluster.elect_missing_leaders(batch))?;
         }
         self.cluster.expire_maintenance(batch)?;
-        // A disk that cannot take records does not wait for an operator's idea of balance.
+        // Leadership leaves impaired disks even if automatic leader rebalancing is off.
         if now.saturating_sub(self.last_relief) >= RELIEF_INTERVAL {
             self.last_relief = now;
             blocking(|| self.cluster.log_reports.prune(batch.image(), now));

@@ -1,38 +1,39 @@
-//! Soft evidence on its way into the event log.
+//! Queues the failure detector's and disks' observations for the event log.
 //!
-//! What was seen is written along with the next decision, or alone after [`ALONE_AFTER`]. Of one kind about one broker it is told once
-//! in [`AGAIN_AFTER`], with a count: a network that flaps must not fill the metadata log. It goes with the office: what a
-//! deposed controller has not written is in its own log (tracing) only. Nothing is decided by it.
+//! An observation is written with the next decision, or alone after [`ALONE_AFTER`]. Each kind is
+//! written at most once per broker in [`AGAIN_AFTER`], with a count, so that a flapping network
+//! cannot fill the metadata log. A deposed controller drops its queue, which then appears only in
+//! its process log. No decision depends on observations.
 //!
-//! Who votes in the metadata quorum is no soft evidence: Raft's own entries change it. They carry neither time nor author, so the active controller tells
-//! what has changed since it looked last, at once and each change.
+//! Voter changes are Raft membership entries, which have neither a time nor an author. So the
+//! active controller also writes an observation for each of them, without delay.
 
 use crate::ids::{BrokerEpoch, NodeId, QuorumNodeId};
 use crate::record::{Finding, Observation, Voter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long something waits for a decision to go along with.
+/// How long an observation waits to share an entry with a decision.
 const ALONE_AFTER: Duration = Duration::from_secs(1);
-/// How long the same is only counted after it was told.
+/// How long repeats of a written observation are only counted.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
-/// Of more pairs of broker and finding nothing is kept.
+/// The most pairs of broker and finding that are tracked. Further ones are dropped.
 const PAIRS_MAX: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct Observations {
     seen: BTreeMap<(NodeId, Finding), Seen>,
-    /// Counts everything that was noted.
+    /// The sequence number of the latest observation.
     noted: u64,
-    /// Who voted at the last look.
+    /// The voters at the last check.
     voters: BTreeSet<QuorumNodeId>,
 }
 
 struct Seen {
-    /// What is to be told; a count of 0 once it was.
+    /// The pending observation. Its count is 0 once it is written.
     untold: Observation,
     since: Duration,
-    /// Which of all that was noted was the last of these.
+    /// The sequence number of its latest occurrence.
     last: u64,
     told: Option<Duration>,
 }
@@ -44,12 +45,13 @@ impl Seen {
 }
 
 impl Observations {
-    /// A new office begins, with these voters.
+    /// Drops the queue, when the controller becomes active or resigns.
     pub(super) fn restart(&mut self, voters: &[Voter]) {
         *self = Self { voters: ids(voters), ..Self::default() };
     }
 
-    /// Who votes since the last look, and who does so no more. A node with another disk is another voter, and did not go.
+    /// The voters added and removed since the last call. A node with a new directory id counts as
+    /// added, but not as removed.
     pub(super) fn voters(&mut self, now: &[Voter]) -> Vec<Observation> {
         if now.len() == self.voters.len() && now.iter().all(|voter| self.voters.contains(&voter.id)) {
             return Vec::new();
@@ -79,7 +81,8 @@ impl Observations {
         seen.untold.count = seen.untold.count.saturating_add(observation.count);
     }
 
-    /// What is to be written now, in the order in which it was seen last; with company sooner than alone.
+    /// Takes the due observations, ordered by their latest occurrence. `company` means that an
+    /// entry is written anyway, so they need not wait.
     pub(super) fn take(&mut self, company: bool, now: Duration) -> Vec<Observation> {
         let waited = |seen: &Seen| seen.is_due(now) && now.saturating_sub(seen.since) >= ALONE_AFTER;
         if !company && !self.seen.values().any(waited) {
@@ -161,7 +164,7 @@ mod tests {
         assert_eq!(last.map(|o| o.finding), Some(Finding::DiskFull));
     }
 
-    /// One after the other within ten seconds, they were told as one, or not at all.
+    /// Voter changes within ten seconds of each other are neither merged nor dropped.
     #[test]
     fn each_change_of_the_voters_is_told_at_once() {
         let of = |voters: &[(i32, u128)]| -> Vec<Voter> {

@@ -1,20 +1,24 @@
-//! From "these replicas left, those joined" to one `PartitionChange`.
+//! Builds one `PartitionChange` from the events that affect a partition's replicas.
 //!
-//! Every change of a partition goes through here, so that the rules hold whoever asks:
+//! Every partition change goes through this builder, so these rules hold for all callers:
 //!
-//! - **ELR (KIP-966).** While |ISR| < min ISR nothing commits (the high watermark stands still), so whoever was in ISR
-//!   or ELR before still holds everything committed and is kept in the ELR. Once |ISR| ≥ min ISR commits go on without
-//!   them, and the ELR is empty. Hence |ISR| + |ELR| ≥ min ISR for ever, unless replicas lose data or an election is
-//!   unclean. The rule needs only the min ISR in force *after* the change, so a config change that lowers it clears
-//!   exactly the ELRs that are no longer true, and one that does not touch their truth keeps them.
-//! - **Lost replicas** (wiped directory, `log_lost`, given up) leave both. `last_known_elr` is what an unclean election prefers, best first: who
-//!   lost its log's tail (the second kind) has the most; then, once a disk was wiped, whoever else is assigned; wiped ones come last, in the
-//!   order in which they were wiped. An empty disk must not win against a replica that merely missed the end. One that has given its log
-//!   up is in no directory ([`DirectoryId::LOST`]) until it says that it has begun another: until then no election takes it. (It could
-//!   not lead, would say so again, and be elected again.)
-//! - **Leader epoch.** A new leader, none at all, the same one in a new life, or a replica that is none any more: one up. An ISR change alone does
-//!   not count (followers notice it by the partition epoch).
-//! - **Moves (KIP-455).** Whatever the change is for, it also ends a move whose target is in sync by it ([`super::assignment`]).
+//! - **ELR (KIP-966).** While |ISR| < min ISR, the high watermark does not advance. Earlier ISR and
+//!   ELR members therefore still hold every committed record, and stay in the ELR. Once |ISR| ≥ min
+//!   ISR, commits continue without them, and the ELR is empty. So |ISR| + |ELR| ≥ min ISR stays
+//!   true, unless replicas lose data or an election is unclean. The rule uses only the min ISR
+//!   *after* the change, so a config change clears exactly the ELRs that it invalidates.
+//! - **Replicas that lost data** (wiped directory, `log_lost`, discarded log) leave both sets.
+//!   `last_known_elr` ranks the candidates of an unclean election. First come replicas that lost
+//!   only the log's tail; then, once a disk was wiped, the other assigned replicas; last the wiped
+//!   ones, in the order of wiping. An empty disk must not beat a replica that merely lags.
+//! - **A replica that discarded its log** has the directory [`DirectoryId::LOST`], and cannot be
+//!   elected, until it reports a new log. Otherwise it would be elected, fail to lead, report the
+//!   loss and be elected again, in a loop.
+//! - **The leader epoch** increases when the leader changes or is lost, when the same leader must
+//!   reset its state, and when a replica is removed. An ISR change alone bumps only the partition
+//!   epoch.
+//! - **Reassignments (KIP-455).** Any change that leaves the target in sync also completes the
+//!   reassignment ([`super::assignment`]).
 
 use super::assignment::Assignment;
 use super::election::{Candidates, Election, Suitability, Winner};
@@ -39,16 +43,16 @@ pub struct PartitionChangeBuilder<'a> {
     new_life: bool,
 }
 
-/// A change, and how its leader was found.
+/// A partition change, and whether its election was unclean.
 pub struct BuiltChange {
-    /// For the log.
+    /// The record to write.
     pub change: PartitionChange,
-    /// Whether committed records may be missing from what the leader has.
+    /// Whether the leader may lack committed records.
     pub unclean: bool,
 }
 
 impl<'a> PartitionChangeBuilder<'a> {
-    /// Begins with nothing changed. `min_insync_replicas` is the topic's after this decision.
+    /// Starts with no change. `min_insync_replicas` is the topic's value after this decision.
     pub fn new(topic_id: TopicId, partition: i32, old: &'a PartitionRegistration, min_insync_replicas: usize) -> Self {
         Self {
             topic_id,
@@ -66,7 +70,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
     }
 
-    /// How the leader is found.
+    /// Sets the kind of election.
     #[must_use]
     pub fn election(mut self, election: Election) -> Self {
         self.election = election;
@@ -78,44 +82,45 @@ impl<'a> PartitionChangeBuilder<'a> {
         self.outside_isr.get_or_insert(winner);
         self
     }
-    /// The whole ISR, as its leader asks for it.
+    /// Replaces the ISR with the leader's proposal.
     #[must_use]
     pub fn isr(mut self, isr: ReplicaList) -> Self {
         self.isr = isr;
         self
     }
-    /// A replica leaves the ISR; it still holds everything committed.
+    /// Removes a replica from the ISR. It still holds every committed record.
     #[must_use]
     pub fn leave_isr(mut self, replica: NodeId) -> Self {
         self.isr.retain(|r| *r != replica);
         self
     }
-    /// Whether commits could go on without this replica.
+    /// Whether the ISR would keep `min.insync.replicas` without this replica.
     pub fn can_spare(&self, replica: NodeId) -> bool {
         self.isr.iter().filter(|r| **r != replica).count() >= self.min_isr()
     }
-    /// The replicas move to these brokers; to those that it had before a move that is under way ends that one. `home` says in which directory a
-    /// new replica will be.
+    /// Reassigns the partition to `target`. Passing the original replicas cancels a running
+    /// reassignment. `home` returns the directory of a new replica.
     #[must_use]
     pub fn move_to(mut self, target: &[NodeId], home: impl Fn(NodeId) -> DirectoryId) -> Self {
         self.assignment = self.assignment.towards(target, home);
         self.isr.retain(|replica| self.assignment.replicas.contains(replica));
         self
     }
-    /// A replica's directory is gone.
+    /// Records that a replica's directory is gone.
     #[must_use]
     pub fn wiped(mut self, replica: NodeId) -> Self {
         self.wiped.push(replica);
         self.leave_isr(replica)
     }
-    /// A replica lost synced data.
+    /// Records that a replica lost synced data.
     #[must_use]
     pub fn log_lost(mut self, replica: NodeId) -> Self {
         self.log_lost.push(replica);
         self.leave_isr(replica)
     }
-    /// A replica may lack records that counted before they were synced. It is lost as long as somebody else holds everything. The last who did
-    /// has the most there is: it may lead, and that election counts as unclean.
+    /// Records that a replica may have lost records that were acknowledged before they were synced.
+    /// It counts as lost if another ISR or ELR member remains. The last member has the best
+    /// remaining log, so it may lead, but its election is reported as unclean.
     #[must_use]
     pub fn in_doubt(mut self, replica: NodeId) -> Self {
         let holders = self.holders();
@@ -127,8 +132,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
         self.leave_isr(replica)
     }
-    /// A replica's broker has given its log up. Its leader may have heard that it has caught up, and be about to propose it, or count it: in a
-    /// new epoch it knows nothing of that.
+    /// Records that a replica has discarded its damaged log. The leader could still use its old
+    /// fetch position for the ISR or the high watermark, so this bumps the leader epoch.
     #[must_use]
     pub fn given_up(self, replica: NodeId) -> Self {
         if planted!(GivenUpCanLead) {
@@ -136,36 +141,37 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
         self.wiped(replica).directory(replica, DirectoryId::LOST).new_leader_life()
     }
-    /// A replica lives in another directory from now on.
+    /// Sets a replica's directory.
     #[must_use]
     pub fn directory(mut self, replica: NodeId, directory: DirectoryId) -> Self {
         self.assignment.set_directory(replica, directory);
         self
     }
-    /// The leader has recovered, or not yet.
+    /// Sets the leader recovery state.
     #[must_use]
     pub fn recovery_state(mut self, state: LeaderRecoveryState) -> Self {
         self.recovery_state = state;
         self
     }
-    /// The leader's store was reopened: even the same leader needs a new epoch.
+    /// Bumps the leader epoch even if the leader stays, such as after its store was reopened.
     #[must_use]
     pub fn new_leader_life(mut self) -> Self {
         self.new_life = true;
         self
     }
 
-    /// In sync, at least, before anything commits.
+    /// `min.insync.replicas`, capped at the replication factor.
     fn min_isr(&self) -> usize {
         self.min_insync_replicas.min(self.assignment.replication_factor())
     }
 
-    /// The change, or `None` if nothing changes. `suits` is asked about a replica in the directory in which it will be.
+    /// The change, or `None` if nothing changes. `suits` rates a replica in the directory that it
+    /// has after the change.
     pub fn build(mut self, suits: impl Fn(NodeId, DirectoryId) -> Suitability) -> Option<BuiltChange> {
         let old = self.old;
         let assignment_before = Assignment::of(old);
         self.end_move(|assignment, isr| {
-            // Whoever leads well stays until somebody is left who would.
+            // Complete only if a remaining ISR member could lead as well as the current leader.
             let now = suits(old.leader, assignment_before.directory_of(old.leader));
             let then = isr.iter().map(|r| suits(*r, assignment.directory_of(*r))).max();
             old.leader == NodeId::NONE || then.is_some_and(|then| then > Suitability::Unable && then >= now)
@@ -195,7 +201,7 @@ impl<'a> PartitionChangeBuilder<'a> {
                 leader
             }
             Winner::Unclean(leader) => {
-                // The new leader's log is the truth from here on: what others hold proves nothing any more.
+                // The new leader's log now defines the history, so no other replica is eligible.
                 holders.clear();
                 self.isr = ReplicaList::from_slice(&[leader]);
                 self.recovery_state = LeaderRecoveryState::Recovering;
@@ -205,7 +211,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         };
         let unclean = matches!(winner, Winner::Unclean(_));
         let is_told = unclean || (leader != NodeId::NONE && old.is_in_doubt());
-        // Even the same broker, elected from outside the ISR, goes on from another log than the one it led with.
+        // A leader from outside the ISR needs a new epoch even if it is the same broker: its log
+        // may differ from the one that it led with.
         let from_outside = matches!(winner, Winner::Elr(_) | Winner::Unclean(_));
         self.new_life |= from_outside;
         if matches!(winner, Winner::Elr(_)) {
@@ -217,7 +224,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         self.finish(leader, elr, last_known_elr).map(|change| BuiltChange { change, unclean: is_told })
     }
 
-    /// Ends a move whose target is in sync now, if what is left may be.
+    /// Completes a reassignment whose target is in sync, if `may` accepts the result.
     fn end_move(&mut self, may: impl Fn(&Assignment, &ReplicaList) -> bool) {
         let Some(settled) = self.assignment.reached(&self.isr, self.min_insync_replicas) else { return };
         let isr: ReplicaList = self.isr.iter().copied().filter(|r| settled.replicas.contains(r)).collect();
@@ -226,7 +233,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
     }
 
-    /// Everybody who held everything committed, and still does.
+    /// The previous ISR and ELR members that still hold every committed record.
     fn holders(&self) -> ReplicaList {
         let mut holders = ReplicaList::new();
         let holds =
@@ -253,7 +260,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
         let counted = |r: &&NodeId| self.old.isr.contains(r) || self.old.elr.contains(r);
         let lost = self.log_lost.iter().filter(counted);
-        // Who is being added may have copied much, which an empty disk has not.
+        // An adding replica may have copied much of the log, so it ranks above a wiped one.
         let (added, settled): (Vec<&NodeId>, Vec<&NodeId>) =
             self.assignment.replicas.iter().partition(|r| self.assignment.adding.contains(r));
         let others = settled.into_iter().chain(added).filter(|_| !self.wiped.is_empty());
@@ -339,7 +346,8 @@ mod tests {
         assert_eq!((one.leader, &one.isr, &one.elr), (NodeId(3), &list(&[3]), &list(&[2])));
         let none = after(&one, builder(&one).leave_isr(NodeId(3)), &[]);
         assert_eq!((none.leader, &none.isr, &none.elr), (NodeId::NONE, &list(&[]), &list(&[3, 2])));
-        // Broker 1 was out before the last commit: it must not lead although it is the first to be back.
+        // Broker 1 left the ISR before the last commit, so it must not lead even if it returns
+        // first.
         assert!(builder(&none).build(|r, _| suits(r.0 == 1)).is_none());
         let back = after(&none, builder(&none), &[2]);
         assert_eq!((back.leader, &back.isr, &back.elr), (NodeId(2), &list(&[2]), &list(&[3])));
@@ -360,7 +368,7 @@ mod tests {
 
     #[test]
     fn an_unclean_election_took_a_wiped_disk_although_a_stale_replica_was_there() {
-        // Broker 3 fell out long ago; the disks of 1 and 2 are gone.
+        // Broker 3 left the ISR long ago; the disks of 1 and 2 are wiped.
         let none = old(&[], &[1, 2], -1);
         let first = after(&none, builder(&none).wiped(NodeId(1)), &[]);
         assert_eq!((&first.elr, &first.last_known_elr), (&list(&[2]), &list(&[3, 1])));
@@ -374,7 +382,8 @@ mod tests {
 
     #[test]
     fn a_stale_replica_was_forgotten_when_a_disk_was_wiped_after_another_log_was_lost() {
-        // Broker 2 is stale, 3 has lost its log's tail, then the disk of 1 is wiped; 3 is down when the election is asked for.
+        // Broker 2 is stale, 3 loses its log's tail, then 1 is wiped. 3 is down during the
+        // election.
         let two = old(&[1, 3], &[], 1);
         let lost = after(&two, builder(&two).log_lost(NodeId(3)), &[1]);
         assert_eq!((&lost.isr, &lost.last_known_elr), (&list(&[1]), &list(&[3])));

@@ -1,5 +1,5 @@
-//! Partitions that exist: ISR changes, elections, rebalancing (Kafka's `ReplicationControl`, second half; the first is
-//! [`super::topic_control`]).
+//! ISR changes, elections and leader rebalancing. Together with [`super::topic_control`], this
+//! corresponds to Kafka's `ReplicationControlManager`.
 
 use super::cluster_control::ClusterControl;
 use super::partition_change_builder::{BuiltChange, PartitionChangeBuilder};
@@ -18,14 +18,14 @@ use crate::record::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// One request elects for so many partitions at most: what it makes is one entry of the log.
+/// The most elections in one request, whose changes must fit into one log entry.
 const ELECTIONS_MAX: usize = 10_000;
 
 /// The configs of a topic that its partitions' changes depend on.
 #[derive(PartialEq)]
 pub(super) struct TopicRules {
     pub(super) min_insync_replicas: usize,
-    /// The election that runs by itself: unclean only where that is enabled.
+    /// The kind of automatic election: unclean only if the topic enables it.
     pub(super) election: Election,
 }
 
@@ -52,7 +52,7 @@ impl PartitionControl<'_> {
             .election(rules.election)
     }
 
-    /// Builds a change on an image that already holds what caused it (a fenced broker is fenced there).
+    /// Builds a change. `image` must already include its cause, such as the fencing of a broker.
     pub(super) fn build(
         &self,
         image: &MetadataImage,
@@ -113,7 +113,7 @@ impl PartitionControl<'_> {
         Ok(after.as_ref().clone())
     }
 
-    /// Stale first, then impossible, then not now.
+    /// Checks for stale epochs first, then for an invalid ISR and ineligible members.
     fn check_isr_change(
         &self,
         image: &MetadataImage,
@@ -155,7 +155,7 @@ impl PartitionControl<'_> {
         Ok(())
     }
 
-    /// KIP-903: a member counts only in the life in which it caught up.
+    /// KIP-903: a replica is eligible only under the broker epoch in which it caught up.
     fn check_member(
         &self,
         image: &MetadataImage,
@@ -171,8 +171,8 @@ impl PartitionControl<'_> {
         if epoch == BrokerEpoch::UNKNOWN && !partition.isr.contains(&replica) {
             return refuse("its broker epoch is missing");
         }
-        // Who is in the ISR was left there by the controller itself, whatever its disk does: that is no reason to refuse
-        // others. Fenced brokers and those that leave are out of every ISR already.
+        // Only new members are checked. If the controller left a replica with an impaired disk in
+        // the ISR, that must not block other changes. Fenced and stopping brokers are in no ISR.
         if !partition.isr.contains(&replica)
             && self.cluster.suitability(image, partition, replica) < Suitability::LastResort
             && !planted!(FencedBrokerJoinsIsr)
@@ -246,7 +246,7 @@ impl PartitionControl<'_> {
         }
     }
 
-    /// Moves at most `limit` leaderships back to brokers that lack more than `percent` of those meant for them.
+    /// Returns at most `limit` partitions to preferred leaders whose imbalance exceeds `percent`.
     pub(super) fn rebalance_leaders(&self, batch: &mut Batch, limit: usize, percent: u8) -> Answer {
         let image = batch.image().clone();
         let imbalanced = imbalanced(&image, percent);
@@ -276,8 +276,8 @@ impl PartitionControl<'_> {
 
     // ---- configs ----
 
-    /// What follows from changed configs: ELRs that are no longer true are cleared, and partitions without leader get
-    /// one if an unclean election is allowed now.
+    /// The partition changes that a config change requires: clears ELRs that it invalidates, and
+    /// elects missing leaders if it enables unclean elections.
     pub(super) fn follow_configs(
         &self,
         before: &MetadataImage,
@@ -304,7 +304,7 @@ impl PartitionControl<'_> {
     }
 }
 
-/// Active brokers that do not lead more than `percent` of the partitions that prefer them.
+/// Active brokers for which more than `percent` of their preferred partitions are not led by them.
 fn imbalanced(image: &MetadataImage, percent: u8) -> BTreeSet<NodeId> {
     let mut of_broker: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
     // At 0 percent only the missing partitions matter, which saves a lookup for each other one.
@@ -320,7 +320,7 @@ fn imbalanced(image: &MetadataImage, percent: u8) -> BTreeSet<NodeId> {
     lacking.filter(|id| image.cluster.is_active(*id)).collect()
 }
 
-/// Every partition an election of that kind is for.
+/// The partitions that need an election of this kind.
 fn needing(image: &MetadataImage, election: Election) -> Vec<TopicPartition> {
     let needs = |partition: &PartitionRegistration| match election {
         Election::Preferred => !partition.has_preferred_leader(),

@@ -1,9 +1,10 @@
-//! Which brokers get a new partition.
+//! Chooses the brokers of new partitions.
 //!
-//! The brokers form a ring in which racks take turns. A partition's first replica is the next broker of the ring, the
-//! others follow in ring order from a distance that grows with every turn, so that the load of one broker's failure
-//! spreads over many. No rack gets a second replica before every rack has one. A broker whose disk hangs or is short of space gets one
-//! only when there are too few others, and a fenced one when there are too few active ones.
+//! The brokers form a ring in which racks alternate. A partition's first replica is the next broker
+//! in the ring. Its followers come in ring order, from a distance that grows with each round, so
+//! that a failed broker's load spreads over many others. No rack gets a second replica before every
+//! rack has one. An impaired broker is used only if there are too few healthy ones, and a fenced
+//! broker only if there are too few active ones.
 
 use crate::ids::NodeId;
 use crate::record::ReplicaList;
@@ -15,28 +16,28 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct PlacementBroker {
     /// Its id.
     pub id: NodeId,
-    /// Its failure domain.
+    /// Its rack.
     pub rack: Option<String>,
-    /// How well it could take one.
+    /// How well it could host a new replica.
     pub fitness: Fitness,
 }
 
-/// How well a broker could take a new partition now; the better the greater.
+/// How well a broker could host a new replica now. Greater is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fitness {
-    /// It is fenced, or has no directory in order.
+    /// It is fenced or shutting down, or has no usable directory.
     Inactive,
-    /// It is active, but its disk hangs, or takes no records until there is more space.
+    /// It is active, but in maintenance, or its disk is stalled or short of space.
     Impaired,
-    /// Nothing speaks against it.
+    /// It is healthy.
     Fit,
 }
 
 /// Places partitions on brokers.
 pub struct Placement {
-    /// The best there are, in whose ring the partitions go round.
+    /// The active brokers with the best fitness.
     ring: Vec<PlacementBroker>,
-    /// Those who are taken only when these are too few, the better first.
+    /// The other brokers, grouped by descending fitness. Used only if `ring` is too small.
     others: Vec<Vec<PlacementBroker>>,
     next: usize,
 }
@@ -59,17 +60,18 @@ impl Placement {
         Self { ring: best, others, next }
     }
 
-    /// How many brokers there are.
+    /// The number of brokers.
     pub fn len(&self) -> usize {
         self.ring.len() + self.others.iter().map(Vec::len).sum::<usize>()
     }
 
-    /// Whether there are none.
+    /// Whether there are no brokers.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Replicas for the next partition, preferred leader first; `None` without an active broker or with too few.
+    /// Replicas for the next partition, preferred leader first; `None` without an active broker or
+    /// with too few.
     pub fn place(&mut self, replication_factor: usize) -> Option<ReplicaList> {
         let brokers = self.ring.len();
         if brokers == 0 || replication_factor == 0 || replication_factor > self.len() {
@@ -78,7 +80,7 @@ impl Placement {
         let first = self.next % brokers;
         let turn = self.next / brokers;
         self.next += 1;
-        // Followers begin at another distance each turn; the first replica keeps its place in front.
+        // The followers start at a different distance from the first replica in each round.
         let shift = if brokers > 1 { turn % (brokers - 1) } else { 0 };
         let followers = (0..brokers - 1).map(|i| (first + 1 + (shift + i) % (brokers - 1)) % brokers);
         let best = std::iter::once(first).chain(followers).map(|at| &self.ring[at]).collect();
@@ -91,7 +93,7 @@ fn spread<'a>(groups: impl Iterator<Item = Vec<&'a PlacementBroker>>, replicatio
     let mut chosen = ReplicaList::new();
     let mut racks: BTreeSet<&Option<String>> = BTreeSet::new();
     for group in groups {
-        // First one of each rack, then whoever is left.
+        // First one broker of each rack, then any broker.
         for fresh_rack_only in [true, false] {
             for broker in &group {
                 let fresh = !racks.contains(&broker.rack);
@@ -106,7 +108,7 @@ fn spread<'a>(groups: impl Iterator<Item = Vec<&'a PlacementBroker>>, replicatio
     chosen
 }
 
-/// Racks take turns; inside a rack the order is random.
+/// Orders brokers so that racks alternate. The order within a rack is random.
 fn ring(mut brokers: Vec<PlacementBroker>, random: &mut impl Rng) -> Vec<PlacementBroker> {
     brokers.sort_by_key(|b| b.id);
     for i in (1..brokers.len()).rev() {

@@ -1,4 +1,4 @@
-//! Producer ids, handed out in blocks: no id is ever given twice, and one that a broker does not use is lost.
+//! Allocates producer ids in blocks. No id is allocated twice, even if its broker never uses it.
 
 use super::cluster_control::ClusterControl;
 use super::{Answer, Batch, ControllerError, ControllerResponse};

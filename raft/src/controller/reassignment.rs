@@ -1,4 +1,4 @@
-//! Replicas that an operator moves to other brokers (KIP-455, KIP-860). How a move goes on by itself: [`super::assignment`].
+//! Starts and cancels reassignments (KIP-455, KIP-860). [`super::assignment`] completes them.
 
 use super::balancer_control::overrides;
 use super::cluster_control::home_directory;
@@ -14,7 +14,7 @@ use crate::image::MetadataImage;
 use crate::record::{Cause, MetadataRecord, PartitionChange, PartitionRegistration};
 use std::collections::BTreeSet;
 
-/// One request changes so many partitions at most: what it makes is one entry of the log.
+/// The most partitions in one request, whose changes must fit into one log entry.
 pub(super) const REASSIGNMENTS_MAX: usize = 10_000;
 
 impl PartitionControl<'_> {
@@ -69,7 +69,7 @@ impl PartitionControl<'_> {
         self.change_assignment(image, id, &target, Election::Online)
     }
 
-    /// The change that starts a move to `target`, which the caller has validated.
+    /// The change that starts a reassignment to `target`, which the caller has validated.
     pub(super) fn change_assignment(
         &self,
         image: &MetadataImage,
@@ -93,7 +93,8 @@ impl PartitionControl<'_> {
     }
 }
 
-/// Who is dropped at once (by a move that is cancelled, or by another target) may be needed still.
+/// A cancellation or a new target drops adding replicas at once. Refuses that if it leaves too few
+/// copies of the committed records, or no leader.
 fn check_copies(
     old: &PartitionRegistration,
     new: &PartitionRegistration,

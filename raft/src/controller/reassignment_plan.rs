@@ -1,14 +1,17 @@
-//! Where replicas should move: away from brokers that are to leave, and to brokers that have few.
+//! Plans reassignments that drain brokers and even out replica counts.
 //!
-//! In: an image. Out: [`PartitionReassignment`]s that bring it there, for somebody who looks at them and asks for them. Nothing here is
-//! decided, and nothing moves by itself.
+//! The planner takes an image and returns [`PartitionReassignment`]s for the caller to review and
+//! submit. It changes nothing itself.
 //!
-//! Racks come first, as for new partitions: no replica joins another one in a rack while a rack without one has a broker for it. What a fenced or
-//! cordoned broker keeps counts there too, because it will serve again. Then every broker gets its share of each topic, and then of all of them together:
-//! partitions of one topic are about as large and as busy as each other, those of two topics need not be. Replicas and preferred leaders are counted, not bytes.
+//! Racks come first, as for new partitions: no replica joins another in a rack while an unused rack
+//! has a broker for it. Replicas on fenced or cordoned brokers count for this, because they will
+//! serve again. Next, each topic is spread evenly, and then the total: partitions of one topic have
+//! similar size and load, while those of different topics may not. The planner counts replicas and
+//! preferred leaders, not bytes.
 //!
-//! What need not move stays: a partition is touched to leave a broker, or, when balance is asked for, to part replicas that share a rack, or to go where that
-//! evens something out ([`Share::evens`]). A cordoned broker gets nothing.
+//! A partition changes only to leave a drained broker or, if balancing is requested, to separate
+//! replicas in one rack or to improve the balance (`Share::evens`). A cordoned broker receives no
+//! replicas.
 
 mod replication_factor;
 
@@ -22,7 +25,7 @@ use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Passes over all partitions: each evens out further, and the last one of a usual cluster is the third.
+/// The most passes over all partitions. A typical cluster converges in three.
 const PASSES_MAX: usize = 16;
 
 /// There are not enough brokers for the replicas.
@@ -34,15 +37,15 @@ const PASSES_MAX: usize = 16;
     partition.topic
 )]
 pub struct TooFewBrokers {
-    /// The first partition for which there are too few.
+    /// The first partition that cannot be placed.
     pub partition: TopicPartition,
-    /// How many replicas it has.
+    /// Its replication factor.
     pub replicas: usize,
-    /// How many brokers could have them.
+    /// The number of brokers that accept replicas.
     pub brokers: usize,
 }
 
-/// Empties the brokers that are `leaving` (those that are no longer registered, too), and evens out the others if `balance` is asked for.
+/// Drains the `leaving` brokers and all unregistered ones. With `balance`, also evens out the rest.
 pub fn plan(
     image: &MetadataImage,
     leaving: &BTreeSet<NodeId>,
@@ -55,7 +58,8 @@ pub fn plan(
         brokers.turn_to(topic);
         topic.iter_mut().try_for_each(|partition| partition.leave(image, leaving, &mut brokers))?;
     }
-    // Each topic by itself first. If small ones made room for a large one that moves itself, they would have moved for nothing.
+    // Balance each topic first. Otherwise small topics would move to compensate for a large one
+    // that is about to be spread anyway.
     for aim in [Aim::Topics, Aim::All] {
         for _ in 0..PASSES_MAX {
             let mut moved = false;
@@ -77,20 +81,20 @@ struct Partition {
     after: ReplicaList,
 }
 
-/// What is to be evened out.
+/// What a pass balances.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Aim {
     /// Each topic.
     Topics,
-    /// Also all of them together, as far as no topic gets less even.
+    /// Also the total, as long as no topic becomes less balanced.
     All,
 }
 
-/// Those that stay.
+/// The brokers that are not being drained.
 struct Brokers<'i> {
-    /// Who may get replicas, in the order of their ids.
+    /// The brokers that accept replicas, sorted by id.
     takers: Vec<Taker<'i>>,
-    /// Where they are, and those that only keep what they have.
+    /// The racks, including those of brokers that accept no new replicas.
     racks: BTreeMap<NodeId, &'i str>,
 }
 
@@ -101,7 +105,7 @@ struct Taker<'i> {
     preferred: Share,
 }
 
-/// How much a broker has of the topic whose turn it is, and of all.
+/// A broker's count for the current topic, and for all topics.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Share {
     of_topic: isize,
@@ -109,7 +113,7 @@ struct Share {
 }
 
 impl Share {
-    /// Whether both are more even when one goes from here to there.
+    /// Whether moving one unit from `self` to `there` improves the balance.
     fn evens(self, there: Self, aim: Aim) -> bool {
         match self.of_topic - there.of_topic {
             2.. => true,
@@ -144,7 +148,7 @@ impl<'i> Brokers<'i> {
         self.takers.binary_search_by_key(&id, |taker| taker.id).ok().map(|at| &self.takers[at])
     }
 
-    /// From here on the shares are those of this topic.
+    /// Makes `topic` the current topic, and recounts its shares.
     fn turn_to(&mut self, topic: &[Partition]) {
         for taker in &mut self.takers {
             (taker.replicas.of_topic, taker.preferred.of_topic) = (0, 0);
@@ -172,14 +176,14 @@ impl<'i> Brokers<'i> {
         }
     }
 
-    /// In which racks these replicas are, but for the one at `at`.
+    /// The racks of `replicas`, except for the one at index `at`.
     fn racks_beside(&self, replicas: &[NodeId], at: usize) -> SmallVec<[&'i str; 4]> {
         let others = replicas.iter().enumerate().filter(|(other, _)| *other != at);
         others.filter_map(|(_, id)| self.racks.get(id).copied()).collect()
     }
 
-    /// Who would take the place of the replica at `at` best: in a rack of its own, with little to do. Before its id: how many neighbours it would have,
-    /// and its share of replicas.
+    /// The best broker for index `at`: the fewest other replicas in its rack, then the least load.
+    /// Returns that number of replicas, the broker's share and its id.
     fn best_for(&self, replicas: &[NodeId], at: usize) -> Option<(usize, Share, NodeId)> {
         let racks = self.racks_beside(replicas, at);
         let free = self.takers.iter().filter(|taker| !replicas.contains(&taker.id));
@@ -191,7 +195,7 @@ impl<'i> Brokers<'i> {
     }
 }
 
-/// How many of these racks are that one.
+/// How often `rack` occurs in `racks`.
 fn neighbours(rack: Option<&str>, racks: &[&str]) -> usize {
     racks.iter().filter(|other| Some(**other) == rack).count()
 }
@@ -247,12 +251,12 @@ impl Partition {
         Ok(())
     }
 
-    /// One step towards evenness; whether there was one.
+    /// Improves the balance by one step. Returns whether the assignment changed.
     fn even_out(&mut self, balance: bool, aim: Aim, brokers: &mut Brokers<'_>) -> bool {
         let mut moved = false;
         for at in (0..self.after.len()).filter(|_| balance) {
             let from = self.after[at];
-            // One that takes nothing now keeps what it has: it is counted nowhere.
+            // A broker that accepts no replicas has no counts, and keeps the replicas it has.
             let Some(taker) = brokers.taker(from) else { continue };
             let Some((neighbours_there, share_there, to)) = brokers.best_for(&self.after, at) else { continue };
             let neighbours = neighbours(taker.rack, &brokers.racks_beside(&self.after, at));
@@ -263,7 +267,7 @@ impl Partition {
                 moved = true;
             }
         }
-        // Another order copies nothing; but who did not ask for balance wants no other change than that somebody goes.
+        // Reordering copies no data, but a plain drain must not touch unaffected partitions.
         if balance || self.after != self.before {
             moved |= self.prefer_another(aim, brokers);
         }

@@ -21,7 +21,7 @@ pub enum RecoveryCommand {
     Adopt {
         /// The topic id of the logs.
         topic_id: TopicId,
-        /// Brokers do not store it.
+        /// The topic's name, which the logs do not store.
         name: String,
         /// The brokers that have each partition's log. Gaps become empty partitions.
         holders: BTreeMap<i32, BTreeSet<NodeId>>,

@@ -1,7 +1,8 @@
-//! What the controller is asked, and what it answers.
+//! The controller's requests and responses.
 //!
-//! Requests travel between nodes (any node forwards to the active controller) as MessagePack with field names
-//! (`rmp_serde::to_vec_named`): a field added later carries `#[serde(default)]`, and an older node ignores it.
+//! Requests travel between nodes (any node forwards to the active controller) as MessagePack with
+//! field names (`rmp_serde::to_vec_named`): a field added later carries `#[serde(default)]`, and an
+//! older node ignores it.
 
 use super::ControllerError;
 use crate::ids::{
@@ -18,69 +19,69 @@ use std::time::Duration;
 /// A request to the active controller.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ControllerRequest {
-    /// Writes the cluster's first records, once; a second one is answered and ignored. Only the node itself asks.
+    /// Writes the cluster's first records. A repeat succeeds without effect. Local requests only.
     Form(FormRequest),
     /// A broker registers.
     RegisterBroker(RegisterBrokerRequest),
-    /// A broker says that it lives.
+    /// A broker renews its session.
     BrokerHeartbeat(BrokerHeartbeatRequest),
     /// A broker's directories failed, came back, or were reopened.
     UpdateDirectories(UpdateDirectoriesRequest),
-    /// Forgets a broker.
+    /// Removes a broker's registration.
     UnregisterBroker {
-        /// Which.
+        /// The broker.
         id: NodeId,
     },
-    /// The failure watcher's verdict.
+    /// Fences a broker that the failure watcher has declared dead.
     FenceBroker {
-        /// Which.
+        /// The broker.
         id: NodeId,
-        /// In which life; a verdict on an earlier one is void.
+        /// The broker epoch to fence. The request has no effect on any other epoch.
         epoch: BrokerEpoch,
-        /// On what grounds.
+        /// The evidence.
         why: Conviction,
     },
-    /// Creates topics, each on its own.
+    /// Creates topics. Each succeeds or fails independently.
     CreateTopics(CreateTopicsRequest),
-    /// Deletes topics, each on its own.
+    /// Deletes topics. Each succeeds or fails independently.
     DeleteTopics {
-        /// Which.
+        /// The topics to delete.
         topics: Vec<TopicRef>,
     },
     /// Adds partitions.
     CreatePartitions(CreatePartitionsRequest),
-    /// Creates a topic of the cluster's own, unless it exists.
-    /// If it exists, adds the replicas that are due ([`super::internal_growth`]).
+    /// Creates an internal topic or, if it exists, adds the replicas that are due
+    /// ([`super::internal_growth`]).
     EnsureInternalTopic(EnsureInternalTopicRequest),
     /// A leader changes ISRs.
     AlterPartition(AlterPartitionRequest),
     /// Elects leaders.
     ElectLeaders(ElectLeadersRequest),
-    /// Moves replicas to other brokers, or ends such moves.
+    /// Starts or cancels reassignments.
     AlterPartitionReassignments(AlterPartitionReassignmentsRequest),
-    /// Sets, deletes, extends configs.
+    /// Changes individual configs.
     IncrementalAlterConfigs(IncrementalAlterConfigsRequest),
     /// Replaces all configs of resources.
     AlterConfigs(AlterConfigsRequest),
-    /// Finalises levels of features.
+    /// Finalizes feature levels.
     UpdateFeatures(UpdateFeaturesRequest),
-    /// How far everybody has the metadata log.
+    /// Describes each node's progress in the metadata log.
     DescribeQuorum,
     /// Reserves producer ids.
     AllocateProducerIds {
-        /// For which broker.
+        /// The requesting broker.
         broker: NodeId,
         /// Its epoch.
         epoch: BrokerEpoch,
     },
-    /// Fences every broker whose session ran out. Only the node itself asks, a few times per session timeout.
+    /// Fences brokers whose sessions have expired. Sent locally, a few times per session timeout.
     ExpireSessions,
-    /// Moves leadership of some partitions back to their preferred leaders. Only the node itself asks.
+    /// Returns some partitions to their preferred leaders. Local requests only.
     RebalanceLeaders,
 }
 
 impl ControllerRequest {
-    /// The broker that speaks for itself here: nobody else may send it. `None` for what any node may ask.
+    /// The only broker that may send this request, or `None` if it is not tied to a broker.
     pub fn speaker(&self) -> Option<NodeId> {
         use ControllerRequest::*;
         match self {
@@ -108,49 +109,49 @@ impl ControllerRequest {
     }
 }
 
-/// An answer of the active controller.
+/// A response of the active controller.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ControllerResponse {
-    /// Done; there is nothing to say.
+    /// Success, without a result.
     Done,
     /// The broker is registered.
     RegisterBroker {
-        /// Under this epoch.
+        /// Its new broker epoch.
         epoch: BrokerEpoch,
     },
-    /// The heartbeat counts.
+    /// The heartbeat was accepted.
     BrokerHeartbeat(BrokerHeartbeatResponse),
-    /// One result for each topic, in the order asked.
+    /// One result for each topic, in request order.
     CreateTopics(Vec<Result<TopicCreated, ControllerError>>),
-    /// One result for each topic, in the order asked.
+    /// One result for each topic, in request order.
     DeleteTopics(Vec<Result<TopicDeleted, ControllerError>>),
-    /// One result for each topic, in the order asked.
+    /// One result for each topic, in request order.
     CreatePartitions(Vec<Result<(), ControllerError>>),
     /// The topic exists.
     InternalTopic {
         /// Its id.
         id: TopicId,
     },
-    /// One result for each partition, in the order asked: its registration after the change.
+    /// One result for each partition, in request order: its state after the change.
     AlterPartition(Vec<Result<PartitionRegistration, ControllerError>>),
-    /// One result for each partition where anything was asked or done.
+    /// One result for each partition that was named or needed an election.
     ElectLeaders(Vec<(TopicPartition, Result<ElectedLeader, ControllerError>)>),
-    /// One result for each partition, in the order asked.
+    /// One result for each partition, in request order.
     AlterPartitionReassignments(Vec<Result<(), ControllerError>>),
-    /// One result for each resource, in the order asked.
+    /// One result for each resource, in request order.
     AlterConfigs(Vec<Result<(), ControllerError>>),
     /// The metadata quorum.
     DescribeQuorum(QuorumDescription),
     /// A block of producer ids.
     ProducerIds {
-        /// The first.
+        /// The first id.
         first: i64,
-        /// How many.
+        /// The number of ids.
         count: i32,
     },
     /// These brokers were fenced.
     Fenced(Vec<NodeId>),
-    /// So many partitions got their preferred leader.
+    /// The number of partitions that returned to their preferred leader.
     Rebalanced(u32),
 }
 
@@ -166,13 +167,13 @@ pub struct FormRequest {
 /// See [`ControllerRequest::RegisterBroker`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterBrokerRequest {
-    /// The cluster the broker believes to belong to.
+    /// The broker's cluster id.
     pub cluster_id: ClusterId,
     /// Kafka's `node.id`.
     pub id: NodeId,
-    /// Which start of the process.
+    /// Identifies this run of the broker's process.
     pub incarnation: IncarnationId,
-    /// The epoch it had before; `UNKNOWN` if it does not know.
+    /// Its previous broker epoch, or `UNKNOWN`.
     pub previous_epoch: BrokerEpoch,
     /// Advertised listeners.
     pub listeners: Vec<Listener>,
@@ -181,7 +182,7 @@ pub struct RegisterBrokerRequest {
     /// Where gossip reaches it.
     #[serde(default)]
     pub gossip_address: Option<Address>,
-    /// Failure domain.
+    /// `broker.rack`.
     #[serde(default)]
     pub rack: Option<String>,
     /// Supported features.
@@ -189,7 +190,7 @@ pub struct RegisterBrokerRequest {
     pub features: BTreeMap<String, FeatureRange>,
     /// Every configured data directory.
     pub directories: Vec<Directory>,
-    /// Replicas that may lack records which counted before they were synced: the machine went down meanwhile.
+    /// Replicas that may have lost acknowledged, unsynced records because the machine crashed.
     #[serde(default)]
     pub in_doubt: Vec<TopicIdPartition>,
     /// Whether the node is a controller too.
@@ -200,65 +201,66 @@ pub struct RegisterBrokerRequest {
 /// See [`ControllerRequest::BrokerHeartbeat`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerHeartbeatRequest {
-    /// Which broker.
+    /// The broker.
     pub id: NodeId,
     /// Its epoch.
     pub epoch: BrokerEpoch,
-    /// Up to where it has applied the metadata log.
+    /// The last metadata offset that it has applied.
     pub applied_offset: MetadataOffset,
     /// It wants to be (or stay) fenced.
     #[serde(default)]
     pub want_fence: bool,
-    /// It wants to leave in order.
+    /// It requests a controlled shutdown.
     #[serde(default)]
     pub want_shutdown: bool,
-    /// For how long its disks have not finished the commit they are at, of records or of metadata; zero when there is none.
+    /// The age of its oldest running disk commit, of records or metadata. Zero if there is none.
     #[serde(default)]
     pub oldest_unfinished_commit: Duration,
-    /// How much room its data directory has.
+    /// The free space of its data directory.
     #[serde(default)]
     pub disk_space: DiskSpace,
 }
 
-/// How much room a broker's data directory has. Each level refuses what the one before does, and more.
+/// The free space of a broker's data directory. Each level adds to the previous one's restrictions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum DiskSpace {
-    /// Enough for everything.
+    /// No restrictions.
     #[default]
     Ample,
-    /// Below the soft watermark: clients' records are refused; what others have acknowledged is still replicated.
+    /// Below the soft watermark: Produce requests are refused, but replication continues.
     Low,
-    /// Below the hard watermark: what is left is for the metadata log, for internal topics, and for deleting.
+    /// Below the hard watermark: the rest is reserved for metadata, internal topics and deletions.
     Reserve,
 }
 
-/// The state of a broker as its heartbeat found it.
+/// A broker's state after its heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerHeartbeatResponse {
     /// Whether it has applied its own registration.
     pub is_caught_up: bool,
-    /// Whether it is fenced (after the decision this answer belongs to).
+    /// Whether it is fenced.
     pub is_fenced: bool,
-    /// Whether it may end its process now.
+    /// Whether its process may exit now.
     pub should_shut_down: bool,
 }
 
 /// See [`ControllerRequest::UpdateDirectories`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateDirectoriesRequest {
-    /// Which broker.
+    /// The broker.
     pub id: NodeId,
     /// Its epoch.
     pub epoch: BrokerEpoch,
     /// All its directories, as they are now.
     pub directories: Vec<Directory>,
-    /// Directories whose store was closed and opened again, or whose commit failed: their leaders need new epochs.
+    /// Directories whose store was closed and opened again, or whose commit failed: their leaders
+    /// need new epochs.
     #[serde(default)]
     pub reopened: Vec<DirectoryId>,
-    /// Replicas in them whose log is damaged and was given up: they are lost, and nothing that they have said counts.
+    /// Replicas whose damaged logs were discarded. Their earlier fetch positions no longer count.
     #[serde(default)]
     pub lost: Vec<TopicIdPartition>,
-    /// Replicas that were lost in this way and have begun an empty log: they may be copied to, and lead, again.
+    /// Lost replicas that have started an empty log, and may follow and lead again.
     #[serde(default)]
     pub renewed: Vec<TopicIdPartition>,
 }
@@ -266,9 +268,9 @@ pub struct UpdateDirectoriesRequest {
 /// See [`ControllerRequest::CreateTopics`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTopicsRequest {
-    /// Which.
+    /// The topics to create.
     pub topics: Vec<NewTopic>,
-    /// Check and answer, but create nothing.
+    /// Whether to validate the request without applying it.
     #[serde(default)]
     pub validate_only: bool,
 }
@@ -278,11 +280,11 @@ pub struct CreateTopicsRequest {
 pub struct NewTopic {
     /// Its name.
     pub name: String,
-    /// How many partitions; −1 for the default.
+    /// The partition count; −1 for the default.
     pub partitions: i32,
-    /// How many replicas; −1 for the default.
+    /// The replication factor; −1 for the default.
     pub replication_factor: i16,
-    /// Which brokers, by partition; empty to let the controller choose.
+    /// The replicas of each partition; empty to let the controller choose.
     #[serde(default)]
     pub assignments: BTreeMap<i32, Vec<NodeId>>,
     /// Its configs.
@@ -290,14 +292,14 @@ pub struct NewTopic {
     pub configs: BTreeMap<String, Option<String>>,
 }
 
-/// A topic was created (or could be).
+/// A topic that was created, or passed validation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicCreated {
     /// Its id; zero when only validated.
     pub id: TopicId,
-    /// How many partitions.
+    /// The partition count.
     pub partitions: i32,
-    /// How many replicas.
+    /// The replication factor.
     pub replication_factor: i16,
 }
 
@@ -322,9 +324,9 @@ pub struct TopicDeleted {
 /// See [`ControllerRequest::CreatePartitions`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatePartitionsRequest {
-    /// Which.
+    /// The topics to extend.
     pub topics: Vec<NewPartitions>,
-    /// Check and answer, but create nothing.
+    /// Whether to validate the request without applying it.
     #[serde(default)]
     pub validate_only: bool,
 }
@@ -332,11 +334,11 @@ pub struct CreatePartitionsRequest {
 /// Partitions to add.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewPartitions {
-    /// To which topic.
+    /// The topic's name.
     pub topic: String,
-    /// How many it shall have then.
+    /// The new total number of partitions.
     pub count: i32,
-    /// Which brokers, one list for each new partition; `None` to let the controller choose.
+    /// The replicas of each new partition; `None` to let the controller choose.
     #[serde(default)]
     pub assignments: Option<Vec<Vec<NodeId>>>,
 }
@@ -346,9 +348,9 @@ pub struct NewPartitions {
 pub struct EnsureInternalTopicRequest {
     /// Its name, for instance `__consumer_offsets`.
     pub name: String,
-    /// How many partitions.
+    /// The partition count.
     pub partitions: i32,
-    /// How many replicas it shall have; fewer only when the whole cluster is smaller.
+    /// The replication factor, which is capped at the expected number of brokers.
     pub replication_factor: i16,
     /// Its configs.
     #[serde(default)]
@@ -358,26 +360,26 @@ pub struct EnsureInternalTopicRequest {
 /// See [`ControllerRequest::AlterPartition`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterPartitionRequest {
-    /// The leader that asks.
+    /// The partitions' leader.
     pub broker: NodeId,
     /// Its epoch.
     pub epoch: BrokerEpoch,
-    /// What it asks.
+    /// The proposed changes.
     pub partitions: Vec<IsrChange>,
 }
 
 /// A new ISR for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IsrChange {
-    /// Which partition.
+    /// The partition.
     pub partition: TopicIdPartition,
     /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch it knows.
+    /// The partition epoch on which the proposal is based.
     pub partition_epoch: PartitionEpoch,
-    /// The ISR it asks for, with the broker epoch under which each member caught up (KIP-903).
+    /// The proposed ISR, with the broker epoch under which each member caught up (KIP-903).
     pub isr: Vec<(NodeId, BrokerEpoch)>,
-    /// Whether it has recovered from an unclean election.
+    /// Whether the leader has recovered from an unclean election.
     #[serde(default)]
     pub recovery_state: LeaderRecoveryState,
 }
@@ -385,25 +387,25 @@ pub struct IsrChange {
 /// See [`ControllerRequest::ElectLeaders`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectLeadersRequest {
-    /// Which kind of election.
+    /// The kind of election.
     pub election: ElectionRequest,
-    /// Which partitions; `None` for all that need it.
+    /// The partitions; `None` for all that need the election.
     pub partitions: Option<Vec<TopicPartition>>,
 }
 
-/// The election an operator asks for.
+/// The kind of election that an operator requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ElectionRequest {
-    /// The first replica shall lead, if it is in sync.
+    /// Elects the preferred replica, if it is in sync.
     Preferred,
-    /// Any available replica shall lead a partition that has no leader, at the price of committed records.
+    /// Elects any available replica of a leaderless partition. May lose committed records.
     Unclean,
 }
 
 /// An election's winner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectedLeader {
-    /// Who leads now.
+    /// The new leader.
     pub leader: NodeId,
     /// Whether it was outside ISR and ELR: committed records may be lost.
     pub unclean: bool,
@@ -412,27 +414,27 @@ pub struct ElectedLeader {
 /// See [`ControllerRequest::AlterPartitionReassignments`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterPartitionReassignmentsRequest {
-    /// What moves where.
+    /// The reassignments to start or cancel.
     pub partitions: Vec<PartitionReassignment>,
     /// A partition may have more or fewer replicas afterwards (KIP-860).
     pub allow_replication_factor_change: bool,
 }
 
-/// Where the replicas of one partition shall be.
+/// The target assignment of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionReassignment {
-    /// Which partition.
+    /// The partition.
     pub partition: TopicPartition,
-    /// The brokers, the preferred leader first; `None` to end a move that is under way, where it began.
+    /// The replicas, preferred leader first; `None` cancels a running reassignment.
     pub replicas: Option<Vec<NodeId>>,
 }
 
 /// See [`ControllerRequest::IncrementalAlterConfigs`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncrementalAlterConfigsRequest {
-    /// What to do, by resource.
+    /// The changes of each resource.
     pub resources: Vec<(ConfigResource, Vec<ConfigChange>)>,
-    /// Check and answer, but change nothing.
+    /// Whether to validate the request without applying it.
     #[serde(default)]
     pub validate_only: bool,
 }
@@ -440,31 +442,31 @@ pub struct IncrementalAlterConfigsRequest {
 /// One change of one config.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigChange {
-    /// Kafka's name.
+    /// The config's name.
     pub name: String,
-    /// What to do.
+    /// The operation.
     pub op: ConfigOp,
 }
 
-/// What to do to a config.
+/// An operation of IncrementalAlterConfigs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigOp {
-    /// Sets it.
+    /// Sets the value.
     Set(String),
-    /// Back to the default.
+    /// Restores the default.
     Delete,
     /// Adds to a list.
     Append(String),
-    /// Takes from a list.
+    /// Removes from a list.
     Subtract(String),
 }
 
 /// See [`ControllerRequest::AlterConfigs`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterConfigsRequest {
-    /// The configs each resource shall have, and no others.
+    /// The complete new configs of each resource.
     pub resources: Vec<(ConfigResource, BTreeMap<String, String>)>,
-    /// Check and answer, but change nothing.
+    /// Whether to validate the request without applying it.
     #[serde(default)]
     pub validate_only: bool,
 }
@@ -472,36 +474,36 @@ pub struct AlterConfigsRequest {
 /// See [`ControllerRequest::UpdateFeatures`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateFeaturesRequest {
-    /// All of them, or none.
+    /// The updates, which are applied atomically.
     pub updates: Vec<FeatureUpdate>,
-    /// Check and answer, but change nothing.
+    /// Whether to validate the request without applying it.
     #[serde(default)]
     pub validate_only: bool,
 }
 
-/// The level that one feature shall have.
+/// The requested level of one feature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureUpdate {
     /// Its name.
     pub feature: String,
-    /// Its level; 0 takes it out of force.
+    /// Its level; 0 means disabled.
     pub level: i16,
-    /// In which direction, so that nobody goes back by mistake.
+    /// The intended direction, which prevents an accidental downgrade.
     pub direction: FeatureDirection,
 }
 
-/// In which direction a feature's level is meant to go.
+/// The upgrade type of UpdateFeatures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FeatureDirection {
-    /// Up.
+    /// Raises the level.
     Upgrade,
-    /// Down, if nothing is lost by it.
+    /// Lowers the level if no metadata is lost.
     SafeDowngrade,
-    /// Down, at the price of metadata.
+    /// Lowers the level even if metadata is lost.
     UnsafeDowngrade,
 }
 
-/// Who leads the metadata quorum, and how far everybody has its log.
+/// The quorum's leader, and each node's progress in the metadata log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumDescription {
     /// Its leader, the active controller.
@@ -510,25 +512,26 @@ pub struct QuorumDescription {
     pub term: u64,
     /// The last committed entry.
     pub committed: MetadataOffset,
-    /// Who votes.
+    /// The voters.
     pub voters: Vec<LogProgress>,
     /// Brokers that have no vote.
     pub observers: Vec<LogProgress>,
 }
 
-/// How far a node has the metadata log, as the active controller heard it. Times are ages: nobody's wall clock is in them.
+/// A node's progress in the metadata log, as the active controller knows it. Times are ages, so
+/// they depend on no wall clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogProgress {
-    /// Which node.
+    /// The node.
     pub id: NodeId,
-    /// With which disk.
+    /// Its directory id.
     pub directory: DirectoryId,
     /// Where other nodes reach it; `None` if that is not known.
     pub address: Option<Address>,
-    /// The last entry it has; −1 if it has none, or has not said.
+    /// Its last entry; −1 if it has none or has not reported one.
     pub log_end: MetadataOffset,
-    /// How long ago it was last heard of.
+    /// The time since its last message.
     pub heard: Option<Duration>,
-    /// How long ago it was last known to have everything.
+    /// The time since it was last caught up.
     pub caught_up: Option<Duration>,
 }

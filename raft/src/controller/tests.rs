@@ -1,4 +1,4 @@
-//! Decisions one by one, and random histories that must keep the invariants.
+//! Tests of single decisions, and random histories that must keep the invariants.
 
 mod authorization;
 mod balancer_configs;
@@ -39,7 +39,7 @@ fn list(ids: &[i32]) -> ReplicaList {
     ids.iter().copied().map(NodeId).collect()
 }
 
-/// One controller, its log, and the brokers as they remember themselves.
+/// One controller, its log, and the epochs that the brokers hold.
 struct Cluster {
     controller: Controller,
     image: Arc<MetadataImage>,
@@ -208,7 +208,7 @@ impl Cluster {
         }
     }
 
-    /// Moves a partition's replicas there, or ends a move.
+    /// Reassigns a partition to `target`. `None` cancels its reassignment.
     fn move_to(&mut self, id: TopicIdPartition, target: Option<&[i32]>) -> Result<(), ControllerError> {
         let topic = self.image.topics.by_id(id.topic_id).expect("it exists").name.clone();
         let replicas = target.map(|target| target.iter().copied().map(NodeId).collect());
@@ -292,7 +292,7 @@ fn a_log_that_was_lost_counts_no_longer() {
     }
     let after = cluster.partition(id);
     assert_eq!((after.leader, &after.isr, &after.elr), (NodeId::NONE, &list(&[]), &list(&[])));
-    // Broker 1 was out before the last commit; it must not lead by itself either.
+    // Broker 1 left the ISR before the last commit, so it is not elected automatically either.
     cluster.start(1);
     assert_eq!(cluster.partition(id).leader, NodeId::NONE);
     let request = ElectLeadersRequest { election: ElectionRequest::Unclean, partitions: None };
@@ -327,7 +327,7 @@ fn who_may_lack_records_that_counted_before_their_sync_leads_only_when_everybody
     assert_eq!(after_an_end_of_the_machine(&mut cluster, 1), (NodeId(2), list(&[2, 3]), list(&[])));
     assert_eq!(after_an_end_of_the_machine(&mut cluster, 2), (NodeId(3), list(&[3]), list(&[])));
     assert!(cluster.partition(other).isr.len() + cluster.partition(other).elr.len() > 1, "only what is in doubt");
-    // Nobody has more than the last who had everything.
+    // The last ISR member has the best remaining log.
     assert_eq!(after_an_end_of_the_machine(&mut cluster, 3), (NodeId(3), list(&[3]), list(&[])));
     assert_eq!(cluster.partition(id).recovery_state, LeaderRecoveryState::Recovering, "records may be missing");
     let kinds = cluster.image.events.range(0..).filter_map(|(_, event)| match &event.what {
@@ -405,7 +405,7 @@ fn a_replica_that_gave_its_log_up_is_lost_and_its_partition_gets_a_new_epoch() {
     assert_eq!(stranger, leader);
 }
 
-/// It said so again at once, was out of office, and was elected again: two thousand leader epochs in a minute.
+/// Such a leader would report the loss again and be re-elected, bumping the leader epoch in a loop.
 #[test]
 fn an_unclean_election_took_a_replica_that_had_given_its_log_up() {
     let mut cluster = Cluster::with_brokers(3);
@@ -421,7 +421,7 @@ fn an_unclean_election_took_a_replica_that_had_given_its_log_up() {
         cluster.ask(ControllerRequest::ElectLeaders(request)).expect("answered");
         cluster.partition(id).leader
     };
-    // 2 and 3 fell out, then 1 gives up; nobody else is up.
+    // 2 and 3 leave the ISR and stop, then 1 discards its log.
     cluster.alter_isr(id, &[1]).expect("alone");
     cluster.fence(2);
     cluster.fence(3);
@@ -524,7 +524,7 @@ fn heartbeats_that_a_controller_refused_while_it_stood_by_were_missed_by_its_ses
         cluster.now += Duration::from_millis(400);
         cluster.controller.stood_by(since, cluster.now);
         cluster.now += Duration::from_millis(100);
-        // Most heartbeats come while it stands by.
+        // Most heartbeats arrive while the controller has no lease.
         if turns % 10 == 9 {
             cluster.heartbeat(2);
             cluster.heartbeat(3);
@@ -614,7 +614,7 @@ fn a_broker_short_of_space_leads_only_where_nobody_else_can_and_follows_on() {
     assert_eq!(cluster.partition(shared).leader, NodeId(3), "no one is better");
     cluster.beat(2, space(DiskSpace::Ample)).expect("heartbeat");
     assert_eq!(cluster.partition(shared).leader, NodeId(2), "now one is");
-    // Nobody but the last resort is left.
+    // Only the last-resort replica remains.
     cluster.fence(2);
     assert_eq!(cluster.partition(shared).leader, NodeId(1), "records can be read");
 }
@@ -665,7 +665,7 @@ fn a_full_disk_leaves_the_isr_only_where_commits_go_on_without_it() {
     assert_eq!(cluster.partition(three).leader, NodeId(1), "its leaderships come back");
 }
 
-/// Retention and deletion of records run on leaders: without one nothing would ever give space back.
+/// Retention and DeleteRecords run on leaders, so without one no space would ever be freed.
 #[test]
 fn when_all_disks_were_full_a_restart_left_partitions_without_a_leader() {
     let mut cluster = Cluster::with_brokers(3);
@@ -735,7 +735,7 @@ fn min_isr_that_sinks_clears_the_elr_in_the_same_entry() {
     let entries = cluster.log.len();
     cluster.set_config(ConfigResource::cluster(), MIN_INSYNC_REPLICAS, ConfigOp::Set("1".into())).expect("set");
     assert_eq!((cluster.partition(id).elr, cluster.log.len()), (list(&[]), entries + 1));
-    // The topic's own value wins, and what is true stays.
+    // The topic's own value overrides the cluster's.
     cluster.set_config(ConfigResource::topic("t"), MIN_INSYNC_REPLICAS, ConfigOp::Set("2".into())).expect("set");
     cluster.set_config(ConfigResource::cluster(), MIN_INSYNC_REPLICAS, ConfigOp::Delete).expect("deleted");
     assert_eq!(cluster.image.min_isr("t", 3), 2);
@@ -748,7 +748,7 @@ fn the_forming_controllers_settings_are_the_clusters_first_configs() {
     let mut cluster = Cluster::formed_with(ControllerConfig { first_configs, ..ControllerConfig::default() }, 3);
     assert_eq!(cluster.image.min_isr("t", 3), 3);
     assert_eq!(cluster.log.len(), 1, "in the entry that forms it: no partition is ever decided on without them");
-    // Another controller's settings count no more.
+    // A later controller's initial configs are ignored.
     let voters = cluster.image.cluster.formation().expect("formed").voters.clone();
     let first_configs = BTreeMap::from([(MIN_INSYNC_REPLICAS.to_owned(), "1".to_owned())]);
     cluster.controller = Controller::new(ControllerConfig { first_configs, ..ControllerConfig::default() }, [8; 32]);
@@ -797,7 +797,8 @@ fn preferred_leaders_come_back() {
     assert_eq!(cluster.partition(id).leader, NodeId(1));
 }
 
-/// Broker 1 is preferred for all of `topics` partitions, and leads none of them although it is in sync again.
+/// Broker 1 is preferred for all of `topics` partitions, and leads none of them although it is in
+/// sync again.
 fn all_led_by_another(config: ControllerConfig, topics: usize) -> (Cluster, Vec<TopicIdPartition>) {
     let mut cluster = Cluster::formed_with(config, 3);
     (1..=3).for_each(|id| cluster.start(id));
@@ -835,7 +836,7 @@ fn leadership_goes_back_in_small_batches_and_only_where_it_is_asked_for() {
     assert_eq!(rebalance(&mut cluster), Ok(ControllerResponse::Rebalanced(0)));
     assert_eq!(led_by(&cluster, &ids, 1), 0);
 
-    // Of seven it may lack half, which is three.
+    // An imbalance of 50 percent tolerates three of seven partitions.
     let half = ControllerConfig { leader_imbalance_percent: 50, ..small };
     let (mut cluster, ids) = all_led_by_another(half, 7);
     for (moved, leads) in [(3, 3), (3, 6), (0, 6)] {
@@ -917,7 +918,7 @@ fn defaults_fit_the_cluster() {
     assert_eq!(three.create(named("t", -1, -1)).expect("created").replication_factor, 3);
     let mut one = Cluster::with_brokers(1);
     assert_eq!(one.create(named("t", -1, -1)).expect("created").replication_factor, 1);
-    // Two of three voters have not arrived: not a reason for a topic with one replica.
+    // Two of three voters have not registered yet. That must not lower the replication factor.
     let mut filling = Cluster::formed(3);
     filling.start(1);
     assert!(matches!(filling.create(named("t", -1, -1)), Err(ControllerError::InvalidReplicationFactor(_))));
@@ -951,7 +952,7 @@ fn internal_topics_wait_for_brokers() {
 fn new_partitions_go_where_they_are_told_with_as_many_replicas_as_the_others_will_have() {
     let mut cluster = Cluster::with_brokers(4);
     let id = cluster.create(named("t", 1, 2)).expect("created").id;
-    // The first one moves: it has its old replicas and its new ones.
+    // The first partition is being reassigned, so it lists both old and new replicas.
     cluster.commit(vec![MetadataRecord::PartitionChange(PartitionChange {
         replicas: Some(list(&[1, 2, 3, 4])),
         directories: Some((1..=4).map(|id| directory(id, 0)).collect()),

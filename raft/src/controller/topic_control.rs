@@ -1,4 +1,4 @@
-//! Topics and partitions that come and go (Kafka's `ReplicationControl`, first half).
+//! Creates and deletes topics, and adds partitions (part of Kafka's `ReplicationControlManager`).
 
 use super::cluster_control::ClusterControl;
 use super::partition_control::PartitionControl;
@@ -120,7 +120,7 @@ impl TopicControl<'_> {
         };
         check_budget(partitions, budget)?;
         let replication_factor = match topic.replication_factor {
-            // A cluster that is meant to have fewer brokers than the default cannot be asked for more.
+            // The default is capped, so that it also works in a smaller cluster.
             -1 => (self.config.default_replication_factor.max(1) as usize).min(image.cluster.expected_brokers()),
             n if n > 0 => n as usize,
             _ => {
@@ -163,8 +163,9 @@ impl TopicControl<'_> {
         })
     }
 
-    /// A new partition's state: in sync are the replicas whose brokers can take part now, but not one whose disk hangs or is full while
-    /// there are others, and the first of them leads whose disk is in order, if there is one.
+    /// The initial state of a partition. The ISR has the replicas on active brokers, without
+    /// stalled or full disks unless that leaves none. Its first healthy member leads, or else its
+    /// first.
     fn new_partition(
         &mut self,
         image: &MetadataImage,

@@ -1,4 +1,4 @@
-//! What decisions leave in the event log: for each, its cause and what happened.
+//! The events that decisions produce, with their causes.
 
 use super::*;
 use crate::image::events::{
@@ -6,7 +6,7 @@ use crate::image::events::{
 };
 use crate::record::{Cause, DiskReport, Finding, Observation};
 
-/// What the last entry made happen, and why.
+/// The events of the last entry, with their causes.
 fn last(cluster: &Cluster) -> Vec<(Cause, Happening)> {
     let offset = cluster.image.offset;
     let of_entry =
@@ -47,7 +47,7 @@ fn the_life_of_a_broker() {
     assert_eq!((moved.leader_before, moved.leader, moved.leader_epoch), (NodeId(1), NodeId(2), LeaderEpoch(1)));
     assert_eq!((&moved.isr_before, &moved.isr, &moved.elr), (&list(&[1, 2]), &list(&[2]), &list(&[1])));
     assert_eq!(happened.len(), 2);
-    // The last one goes by itself.
+    // The last replica's broker does a controlled shutdown.
     cluster.beat(2, |beat| beat.want_shutdown = true).expect("heartbeat");
     assert_eq!(
         kinds(&cluster),
@@ -143,14 +143,14 @@ fn elections() {
     };
     let cause = Cause::ElectionRequested { unclean: false };
     assert_eq!(elect(&mut cluster, ElectionRequest::Preferred), [(cause, "leader_elected")]);
-    // Broker 2 falls out and both eligible disks are lost: who leads then may miss committed records.
+    // Broker 2 leaves the ISR and the only eligible replica is fenced, so the election is unclean.
     cluster.set_config(ConfigResource::topic("t"), MIN_INSYNC_REPLICAS, ConfigOp::Set("1".into())).expect("set");
     cluster.alter_isr(id, &[1]).expect("shrunk");
     cluster.fence(1);
     assert_eq!(kinds(&cluster)[1].1, "leader_lost");
     let cause = Cause::ElectionRequested { unclean: true };
     assert_eq!(elect(&mut cluster, ElectionRequest::Unclean), [(cause, "unclean_leader_elected")]);
-    // Again, while it has not recovered from the first: no less unclean.
+    // A second election before the leader has recovered is reported as unclean too.
     cluster.fence(2);
     cluster.heartbeat(1);
     assert_eq!(elect(&mut cluster, ElectionRequest::Unclean), [(cause, "unclean_leader_elected")]);
@@ -275,7 +275,7 @@ fn what_was_seen_goes_along_before_the_decision_and_decides_nothing() {
         kinds(&cluster),
         [(Cause::Observed, "suspected_by_gossip"), (convicted, "broker_fenced"), (convicted, "leader_elected")]
     );
-    // What a deposed controller has not written is gone with its office.
+    // A deposed controller drops the observations that it has not written.
     cluster.controller.observed(&[seen(Finding::Acquitted)], cluster.now);
     cluster.controller.resign();
     cluster.controller.observed(&[seen(Finding::Acquitted)], cluster.now);

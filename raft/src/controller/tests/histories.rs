@@ -1,4 +1,5 @@
-//! Random histories: whatever brokers, operators and failures do, the invariants hold after every entry.
+//! Random histories: whatever brokers, operators and failures do, the invariants hold after every
+//! entry.
 
 use super::*;
 use crate::image::{first_release_features, read_snapshot, write_snapshot};
@@ -31,7 +32,7 @@ enum Step {
         state: DirectoryState,
         reopened: bool,
     },
-    /// A broker gives up the log of some partition, or has begun another since.
+    /// A broker discards a partition's log or, with `renewed`, starts a new one.
     GiveUp {
         broker: i32,
         pick: prop::sample::Index,
@@ -52,12 +53,12 @@ enum Step {
         topic: u8,
         partitions: i32,
     },
-    /// The leader of some partition asks for the ISR this mask picks out of the replicas.
+    /// A partition's leader proposes the replicas that `mask` selects as the ISR.
     Isr {
         pick: prop::sample::Index,
         mask: u8,
     },
-    /// Some partition's replicas are to move to these brokers; to none: the move ends where it began.
+    /// Reassigns a partition. An empty target cancels its reassignment.
     Move {
         pick: prop::sample::Index,
         target: Vec<i32>,
@@ -137,8 +138,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Which replicas truly hold everything committed, kept beside the controller and by another rule than its own: a set
-/// per partition that loses who is out of a committing ISR, and whose disk lost data.
+/// The replicas that really hold every committed record, tracked independently of the controller. A
+/// replica leaves the set when the ISR commits without it, or when its disk loses data.
 type Holders = BTreeMap<TopicIdPartition, ReplicaList>;
 
 struct History {
@@ -157,7 +158,7 @@ impl History {
         let before = self.cluster.image.clone();
         self.unclean_asked = matches!(step, Step::Elect { unclean: true });
         self.lose_data(step);
-        // Requests may be refused; what matters is what they leave behind.
+        // Requests may be refused; only the resulting state is checked.
         let _ = self.ask(step);
         let after = self.cluster.image.clone();
         self.check(&before, &after);
@@ -185,7 +186,7 @@ impl History {
             }
             _ => return,
         };
-        // Only if the request is accepted; a refused one is not a life. Checked by its epoch below.
+        // The loss counts only if the controller accepts the request that reports it.
         let accepted = self.would_be_accepted(step, broker);
         if accepted {
             self.holders.values_mut().for_each(|holders| holders.retain(|r| r.0 != broker));
@@ -359,7 +360,7 @@ impl History {
         if isr.iter().any(|r| !self.cluster.epochs.contains_key(&NodeId(*r))) {
             return None;
         }
-        // Who joins has caught up with the leader first, so it holds everything.
+        // A replica catches up before it joins the ISR, so it holds every committed record.
         if let Ok(after) = self.cluster.alter_isr(id, &isr) {
             let holders = self.holders.entry(id).or_default();
             for replica in after.isr {
@@ -371,7 +372,7 @@ impl History {
         None
     }
 
-    // ---- what must hold ----
+    // ---- invariants ----
 
     fn check(&mut self, before: &Arc<MetadataImage>, after: &Arc<MetadataImage>) {
         self.holders.retain(|id, _| after.partition(*id).is_some());
@@ -409,7 +410,7 @@ impl History {
         }
     }
 
-    /// Every ISR and ELR member holds everything committed; and nobody is forgotten who does, while he is needed.
+    /// Every ISR and ELR member holds every committed record, and stays while min ISR needs it.
     fn check_holders(
         &mut self,
         image: &MetadataImage,
@@ -421,7 +422,7 @@ impl History {
         let min_isr = image.min_isr(&topic, partition.replication_factor());
         let enabled = image.topic_config(&topic, UNCLEAN_LEADER_ELECTION_ENABLE) == Some("true");
         let holders = self.holders.entry(id).or_insert_with(|| partition.isr.clone());
-        // Who is no replica any more deletes its log.
+        // A removed replica deletes its log.
         holders.retain(|r| partition.replicas.contains(r));
         let new_leader = old.is_some_and(|old| old.leader_epoch != partition.leader_epoch) && partition.has_leader();
         if new_leader && !holders.contains(&partition.leader) {
@@ -429,7 +430,7 @@ impl History {
             assert_eq!(partition.recovery_state, LeaderRecoveryState::Recovering, "{id}: and nobody says so");
         }
         if new_leader && (enabled || self.unclean_asked) && partition.isr.len() == 1 && partition.elr.is_empty() {
-            // What the new leader has is the truth now, whatever others hold.
+            // The new leader's log now defines the history.
             *holders = ReplicaList::from_slice(&[partition.leader]);
         }
         if partition.has_leader() && partition.isr.len() >= min_isr {
@@ -439,7 +440,7 @@ impl History {
         for member in partition.isr.iter().chain(&partition.elr) {
             assert!(holders.contains(member), "{id}: {member} counts without holding everything: {partition:?}");
         }
-        // Who counted before and still holds everything counts on, as far as min ISR needs them.
+        // Previous members with complete logs stay in the ISR or ELR, up to min ISR.
         let Some(old) = old else { return };
         let counted = partition.isr.len() + partition.elr.len();
         let still = old.isr.iter().chain(&old.elr).filter(|r| holders.contains(r)).count();

@@ -1,4 +1,4 @@
-//! Replicas that move to other brokers.
+//! Reassignments.
 
 use super::*;
 
@@ -29,7 +29,7 @@ fn the_old_replicas_stay_until_the_new_ones_are_in_sync() {
     assert_eq!(cluster.move_to(id, None), Err(ControllerError::NoReassignmentInProgress));
 }
 
-/// It would begin with nothing, and its word of before could still be on its way.
+/// The replica starts empty, while its earlier fetch requests could still be in flight.
 #[test]
 fn a_replica_that_went_and_came_back_was_believed_what_it_had_said_before() {
     let (mut cluster, id) = cluster();

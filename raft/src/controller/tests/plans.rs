@@ -1,4 +1,4 @@
-//! Where replicas should move, carried out.
+//! Reassignment plans, and their results once applied.
 
 use super::*;
 use crate::controller::reassignment_plan::{UnreachableFactor, plan, plan_replication_factor};
@@ -16,7 +16,7 @@ fn loads(image: &MetadataImage) -> BTreeMap<i32, (usize, usize)> {
     loads
 }
 
-/// Everything moves, and every new replica catches up.
+/// Starts the reassignments, and lets every new replica catch up.
 fn carry_out(cluster: &mut Cluster, partitions: Vec<PartitionReassignment>) {
     complete(cluster, AlterPartitionReassignmentsRequest { partitions, allow_replication_factor_change: false });
 }
@@ -52,7 +52,7 @@ fn a_new_broker_gets_its_share_and_one_that_leaves_is_emptied() {
     assert_eq!(refused.map_err(|e| (e.replicas, e.brokers)), Err((3, 2)));
 }
 
-/// It got the partitions of the topic whose name comes first, which was empty, and nothing of the one that was full.
+/// Balancing only the total could give the new broker nothing but partitions of the empty topic.
 #[test]
 fn a_new_broker_gets_its_share_of_every_topic() {
     let mut cluster = Cluster::with_brokers(3);
@@ -77,7 +77,7 @@ fn a_new_broker_gets_its_share_of_every_topic() {
     assert_eq!(plan(&cluster.image, &BTreeSet::new(), true), Ok(vec![]), "even is even");
 }
 
-/// Half of the small topics moved to make room for the large one, and others moved back.
+/// Small topics must not move to compensate for a large one that is spread anyway.
 #[test]
 fn no_topic_moves_because_of_another_one_that_moves_itself() {
     let mut cluster = Cluster::with_brokers(2);
@@ -119,7 +119,7 @@ fn a_cordoned_broker_gets_no_new_partitions_and_keeps_those_it_has() {
     assert!(!cluster.image.is_cordoned(NodeId(4)), "the next broker of this id");
 }
 
-/// Three racks take turns: brokers 1, 4 and 7 are in one.
+/// Three racks alternate: brokers 1, 4 and 7 share one.
 fn rack(broker: NodeId) -> i32 {
     broker.0 % 3
 }
@@ -139,7 +139,7 @@ fn in_three_racks(brokers: i32) -> Cluster {
     cluster
 }
 
-/// In how many racks partitions are; one number if all are in as many.
+/// The distinct numbers of racks that the partitions span.
 fn racks_of_partitions(image: &MetadataImage) -> Vec<usize> {
     let racks = |p: &PartitionRegistration| p.replicas.iter().map(|r| rack(*r)).collect::<BTreeSet<_>>().len();
     image.topics.partitions().map(|(_, p)| racks(p)).collect::<BTreeSet<_>>().into_iter().collect()
@@ -186,7 +186,7 @@ fn a_rack_that_leaves_is_done_without_and_gets_its_replicas_again_when_it_is_bac
 fn a_replica_moved_into_the_rack_of_another_whose_broker_was_only_away() {
     let mut cluster = in_three_racks(6);
     cluster.create_on("t", &[1, 2, 3]);
-    // 5 has nothing to do, but is where 2 is.
+    // Broker 5 is empty, but shares a rack with broker 2.
     cluster.create_on("other", &[6]);
     cluster.fence(2);
     let moves = plan(&cluster.image, &BTreeSet::from([NodeId(3)]), false).expect("possible");
