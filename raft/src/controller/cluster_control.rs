@@ -56,15 +56,13 @@
 //! ([`ClusterControl::relieve_impaired`]). They depend only on the conditions and the image, so it
 //! does not matter which event made a change possible.
 
-use super::balancer_control::{end_of_maintenance, maintenance_deadline};
-use super::log_election::LogReports;
+use super::log_reports::LogReports;
 use super::observations::Observations;
-use super::partition_change_builder::PartitionChangeBuilder;
-use super::partition_control::{self, PartitionControl};
+use super::partition_change_builder::{BuiltChange, PartitionChangeBuilder, TopicRules};
 use super::{
     Answer, Batch, BrokerHeartbeatRequest, BrokerHeartbeatResponse, ControllerConfig, ControllerError,
     ControllerResponse, DiskSpace, Fitness, LogProgress, QuorumDescription, RegisterBrokerRequest, Suitability,
-    UpdateDirectoriesRequest,
+    UpdateDirectoriesRequest, Winner,
 };
 use crate::control_runtime::blocking;
 use crate::ids::{BrokerEpoch, DirectoryId, MetadataOffset, NodeId, TopicIdPartition};
@@ -73,7 +71,7 @@ use crate::image::{BrokerRegistration, MetadataImage};
 use crate::planted::planted;
 use crate::record::{
     Cause, ConfigResource, Conviction, Directory, DirectoryState, DiskReport, Finding, MetadataRecord, Observation,
-    PartitionRegistration, RegisterBroker,
+    PartitionRegistration, RegisterBroker, StateTable,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -739,17 +737,47 @@ impl ClusterControl {
         ) -> Option<PartitionChangeBuilder<'i>>,
     ) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
-        let control = PartitionControl { cluster: self };
         for of_topic in image.topics.hosted_by(brokers).chunk_by(|(a, ..), (b, ..)| a.id == b.id) {
             let mut rules = None;
             for &(topic, number, partition) in of_topic {
-                let rules = rules.get_or_insert_with(|| partition_control::TopicRules::of(image, &topic.name));
+                let rules = rules.get_or_insert_with(|| TopicRules::of(image, &topic.name));
                 let id = TopicIdPartition { topic_id: topic.id, partition: number };
-                let builder = control.builder(id, partition, rules);
-                records.extend(change(id, partition, builder).and_then(|b| control.build(image, id, partition, b)));
+                let builder = rules.builder(id, partition);
+                records.extend(change(id, partition, builder).and_then(|b| self.build(image, id, partition, b)));
             }
         }
         records
+    }
+
+    /// Builds a change. `image` must already include its cause, such as the fencing of a broker.
+    pub(super) fn build(
+        &self,
+        image: &MetadataImage,
+        id: TopicIdPartition,
+        partition: &PartitionRegistration,
+        builder: PartitionChangeBuilder<'_>,
+    ) -> Option<MetadataRecord> {
+        let built = self.decide(image, partition, builder)?;
+        if built.unclean {
+            let leader = built.change.leader.unwrap_or(partition.leader);
+            tracing::warn!(
+                target: "rookery_raft::controller::partition_control",
+                partition = %id, leader = leader.0, "UNCLEAN leader election: committed records may be lost"
+            );
+        }
+        Some(MetadataRecord::PartitionChange(built.change))
+    }
+
+    pub(super) fn decide(
+        &self,
+        image: &MetadataImage,
+        partition: &PartitionRegistration,
+        mut builder: PartitionChangeBuilder<'_>,
+    ) -> Option<BuiltChange> {
+        if self.log_reports.are_required(image, partition) {
+            builder = builder.outside_isr(Winner::Nobody);
+        }
+        builder.build(|replica, directory| self.suitability_in(image, directory, replica, partition.leader == replica))
     }
 
     /// Repeats the election of the broker's partitions that have no leader.
@@ -840,4 +868,15 @@ fn check_directories(image: &MetadataImage, id: NodeId, directories: &[Directory
         }
     }
     Ok(())
+}
+
+/// When the broker's maintenance ends, in milliseconds since 1970. `None` outside maintenance.
+pub fn maintenance_deadline(image: &MetadataImage, broker: NodeId) -> Option<i64> {
+    let table = image.configs.table(StateTable::Maintenance);
+    if table.is_empty() { None } else { table.get(&broker.to_string())?.parse().ok() }
+}
+
+/// The record that clears the broker's maintenance flag, if it is set.
+pub(super) fn end_of_maintenance(image: &MetadataImage, broker: NodeId) -> Option<MetadataRecord> {
+    maintenance_deadline(image, broker).map(|_| StateTable::Maintenance.remove(broker.to_string()))
 }

@@ -66,7 +66,6 @@
 //! Such a broker is silent for at least 1.7 s each time, so it is fenced at most five times in ten
 //! seconds. A new broker epoch or a new controller resets the guard.
 
-use super::leader_watch::Suspicion;
 use crate::ids::{BrokerEpoch, IncarnationId, NodeId};
 use crate::image::ClusterImage;
 use crate::record::{Conviction, Finding, Observation};
@@ -292,14 +291,13 @@ impl FailureWatcher {
         }
     }
 
-    /// Continues this node's suspicion of the previous controller. Call after [`Self::on_cluster`].
-    pub fn take_over(&mut self, Suspicion { of, case, .. }: Suspicion) {
+    pub(super) fn continue_case(&mut self, id: NodeId, epoch: BrokerEpoch, heard: Duration, case: Case) {
         let own_id = self.own_id;
-        let watched = self.brokers.get_mut(&of.id).filter(|w| w.unfenced && w.epoch == of.epoch && of.id != own_id);
+        let watched = self.brokers.get_mut(&id).filter(|w| w.unfenced && w.epoch == epoch && id != own_id);
         if let Some(watched) = watched {
-            watched.last_heartbeat = of.heard;
+            watched.last_heartbeat = heard;
             watched.case = Some(case);
-            self.findings.note(of.id, of.epoch, Finding::Deposed);
+            self.findings.note(id, epoch, Finding::Deposed);
         }
     }
 

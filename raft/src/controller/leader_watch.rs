@@ -4,7 +4,7 @@
 //! and an election timeout. The new controller never had a heartbeat from its predecessor, and
 //! would then wait again, for three pings. So every voter starts pinging as soon as the leader's
 //! messages stop, and the winner continues its suspicion
-//! ([`FailureWatcher::take_over`](super::failure_watcher::FailureWatcher::take_over)).
+//! ([`FailureWatcher::take_over`]).
 //!
 //! | from | to | when |
 //! |---|---|---|
@@ -17,7 +17,7 @@
 //! which itself shows that a majority of the voters has timed out on the leader. A paused voter has
 //! processed no messages, so a pause drops the suspicion.
 
-use super::failure_watcher::{Case, Evidence, FailureWatcherConfig, Verdict};
+use super::failure_watcher::{Case, Evidence, FailureWatcher, FailureWatcherConfig, Verdict};
 use crate::ids::{BrokerEpoch, NodeId};
 use std::time::Duration;
 
@@ -35,8 +35,8 @@ pub struct Followed {
 /// An open suspicion of an unresponsive leader.
 #[derive(Debug)]
 pub struct Suspicion {
-    pub(super) of: Followed,
-    pub(super) case: Case,
+    of: Followed,
+    case: Case,
     next_ping: Duration,
 }
 
@@ -118,6 +118,13 @@ impl LeaderWatch {
     /// Takes the suspicion of the previous leader, when this voter becomes the active controller.
     pub fn take(&mut self) -> Option<Suspicion> {
         self.suspicion.take()
+    }
+}
+
+impl FailureWatcher {
+    /// Continues this node's suspicion of the previous controller. Call after [`Self::on_cluster`].
+    pub fn take_over(&mut self, Suspicion { of, case, .. }: Suspicion) {
+        self.continue_case(of.id, of.epoch, of.heard, case);
     }
 }
 

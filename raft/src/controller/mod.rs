@@ -57,12 +57,15 @@ pub mod internal_growth;
 pub mod leader_watch;
 #[doc(hidden)]
 pub mod log_election;
+mod log_reports;
+mod log_summary;
 mod observations;
 mod partition_change_builder;
 mod partition_control;
 mod placement;
 mod producer_id_control;
 mod reassignment;
+mod reassignment_control;
 pub mod reassignment_plan;
 #[doc(hidden)]
 pub mod recovery_control;

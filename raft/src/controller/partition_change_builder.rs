@@ -22,9 +22,35 @@
 
 use super::assignment::Assignment;
 use super::election::{Candidates, Election, Suitability, Winner};
-use crate::ids::{DirectoryId, NodeId, TopicId};
+use crate::ids::{DirectoryId, NodeId, TopicId, TopicIdPartition};
+use crate::image::MetadataImage;
+use crate::image::config_def::UNCLEAN_LEADER_ELECTION_ENABLE;
 use crate::planted::planted;
 use crate::record::{LeaderRecoveryState, PartitionChange, PartitionRegistration, ReplicaList};
+
+/// The configs of a topic that its partitions' changes depend on.
+#[derive(PartialEq)]
+pub(super) struct TopicRules {
+    pub(super) min_insync_replicas: usize,
+    /// The kind of automatic election: unclean only if the topic enables it.
+    pub(super) election: Election,
+}
+
+impl TopicRules {
+    pub(super) fn of(image: &MetadataImage, topic: &str) -> Self {
+        let may_lose = image.topic_config(topic, UNCLEAN_LEADER_ELECTION_ENABLE) == Some("true");
+        let election = if may_lose { Election::Unclean } else { Election::Online };
+        Self { min_insync_replicas: image.min_isr(topic, usize::MAX), election }
+    }
+
+    pub(super) fn builder<'p>(
+        &self,
+        id: TopicIdPartition,
+        old: &'p PartitionRegistration,
+    ) -> PartitionChangeBuilder<'p> {
+        PartitionChangeBuilder::new(id.topic_id, id.partition, old, self.min_insync_replicas).election(self.election)
+    }
+}
 
 /// Builds one change of one partition.
 pub struct PartitionChangeBuilder<'a> {

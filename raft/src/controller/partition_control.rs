@@ -2,14 +2,13 @@
 //! corresponds to Kafka's `ReplicationControlManager`.
 
 use super::cluster_control::ClusterControl;
-use super::partition_change_builder::{BuiltChange, PartitionChangeBuilder};
+use super::partition_change_builder::TopicRules;
 use super::{
     AlterPartitionRequest, Answer, Batch, ControllerError, ControllerResponse, ElectLeadersRequest, ElectedLeader,
-    Election, ElectionRequest, IsrChange, Suitability, Winner,
+    Election, ElectionRequest, IsrChange, Suitability,
 };
 use crate::ids::{BrokerEpoch, NodeId, TopicIdPartition, TopicPartition};
 use crate::image::MetadataImage;
-use crate::image::config_def::UNCLEAN_LEADER_ELECTION_ENABLE;
 use crate::planted::planted;
 use crate::record::{
     Cause, ConfigResource, ConfigResourceType, LeaderRecoveryState, MetadataRecord, PartitionChange,
@@ -21,67 +20,11 @@ use std::time::Duration;
 /// The most elections in one request, whose changes must fit into one log entry.
 const ELECTIONS_MAX: usize = 10_000;
 
-/// The configs of a topic that its partitions' changes depend on.
-#[derive(PartialEq)]
-pub(super) struct TopicRules {
-    pub(super) min_insync_replicas: usize,
-    /// The kind of automatic election: unclean only if the topic enables it.
-    pub(super) election: Election,
-}
-
-impl TopicRules {
-    pub(super) fn of(image: &MetadataImage, topic: &str) -> Self {
-        let may_lose = image.topic_config(topic, UNCLEAN_LEADER_ELECTION_ENABLE) == Some("true");
-        let election = if may_lose { Election::Unclean } else { Election::Online };
-        Self { min_insync_replicas: image.min_isr(topic, usize::MAX), election }
-    }
-}
-
 pub(super) struct PartitionControl<'c> {
     pub(super) cluster: &'c ClusterControl,
 }
 
 impl PartitionControl<'_> {
-    pub(super) fn builder<'p>(
-        &self,
-        id: TopicIdPartition,
-        partition: &'p PartitionRegistration,
-        rules: &TopicRules,
-    ) -> PartitionChangeBuilder<'p> {
-        PartitionChangeBuilder::new(id.topic_id, id.partition, partition, rules.min_insync_replicas)
-            .election(rules.election)
-    }
-
-    /// Builds a change. `image` must already include its cause, such as the fencing of a broker.
-    pub(super) fn build(
-        &self,
-        image: &MetadataImage,
-        id: TopicIdPartition,
-        partition: &PartitionRegistration,
-        builder: PartitionChangeBuilder<'_>,
-    ) -> Option<MetadataRecord> {
-        let built = self.decide(image, partition, builder)?;
-        if built.unclean {
-            let leader = built.change.leader.unwrap_or(partition.leader);
-            tracing::warn!(partition = %id, leader = leader.0, "UNCLEAN leader election: committed records may be lost");
-        }
-        Some(MetadataRecord::PartitionChange(built.change))
-    }
-
-    pub(super) fn decide(
-        &self,
-        image: &MetadataImage,
-        partition: &PartitionRegistration,
-        mut builder: PartitionChangeBuilder<'_>,
-    ) -> Option<BuiltChange> {
-        if self.cluster.log_reports.are_required(image, partition) {
-            builder = builder.outside_isr(Winner::Nobody);
-        }
-        builder.build(|replica, directory| {
-            self.cluster.suitability_in(image, directory, replica, partition.leader == replica)
-        })
-    }
-
     // ---- ISR ----
 
     pub(super) fn alter_partition(&self, batch: &mut Batch, request: &AlterPartitionRequest) -> Answer {
@@ -102,11 +45,9 @@ impl PartitionControl<'_> {
         let partition = topic.partition(id.partition).ok_or(ControllerError::UnknownTopicOrPartition)?;
         self.check_isr_change(&image, partition, leader, change)?;
         let isr: ReplicaList = change.isr.iter().map(|(replica, _)| *replica).collect();
-        let builder = self
-            .builder(id, partition, &TopicRules::of(&image, &topic.name))
-            .isr(isr)
-            .recovery_state(change.recovery_state);
-        if let Some(record) = self.build(&image, id, partition, builder) {
+        let builder =
+            TopicRules::of(&image, &topic.name).builder(id, partition).isr(isr).recovery_state(change.recovery_state);
+        if let Some(record) = self.cluster.build(&image, id, partition, builder) {
             batch.push(Cause::IsrProposed { leader }, vec![record])?;
         }
         let after = batch.image().partition(id).ok_or(ControllerError::UnknownTopicOrPartition)?;
@@ -228,11 +169,11 @@ impl PartitionControl<'_> {
             return Err(ControllerError::ElectionNotNeeded);
         }
         let id = TopicIdPartition { topic_id: topic.id, partition: name.partition };
-        let mut builder = self.builder(id, partition, &TopicRules::of(image, &topic.name)).election(election);
+        let mut builder = TopicRules::of(image, &topic.name).builder(id, partition).election(election);
         if election == Election::Any && self.cluster.log_reports.are_required(image, partition) {
-            builder = self.with_best_log(image, id, partition, builder, now)?;
+            builder = self.cluster.with_best_log(image, id, partition, builder, now)?;
         }
-        let built = self.decide(image, partition, builder);
+        let built = self.cluster.decide(image, partition, builder);
         let elected = built.as_ref().and_then(|built| built.change.leader).filter(|leader| *leader != NodeId::NONE);
         match (elected, built) {
             (Some(leader), Some(built)) if election != Election::Preferred || partition.replicas[0] == leader => {
@@ -262,8 +203,8 @@ impl PartitionControl<'_> {
                     continue;
                 }
                 let id = TopicIdPartition { topic_id: topic.id, partition: number };
-                let builder = self.builder(id, partition, &TopicRules::of(&image, &topic.name));
-                records.extend(self.build(&image, id, partition, builder.election(Election::Preferred)));
+                let builder = TopicRules::of(&image, &topic.name).builder(id, partition);
+                records.extend(self.cluster.build(&image, id, partition, builder.election(Election::Preferred)));
                 if records.len() >= limit {
                     break 'topics;
                 }
@@ -297,7 +238,7 @@ impl PartitionControl<'_> {
             }
             for (number, partition) in topic.iter() {
                 let id = TopicIdPartition { topic_id: topic.id, partition: number };
-                records.extend(self.build(after, id, partition, self.builder(id, partition, &new)));
+                records.extend(self.cluster.build(after, id, partition, new.builder(id, partition)));
             }
         }
         records

@@ -1,48 +1,17 @@
 //! Starts and cancels reassignments (KIP-455, KIP-860). [`super::assignment`] completes them.
 
-use super::balancer_control::overrides;
 use super::cluster_control::home_directory;
-use super::internal_growth::suspension_change;
-use super::partition_control::{PartitionControl, TopicRules};
-use super::topic_control::checked_replicas;
-use super::{
-    AlterPartitionReassignmentsRequest, Answer, Batch, ControllerError, ControllerResponse, Election,
-    PartitionReassignment,
-};
+use super::partition_change_builder::TopicRules;
+use super::partition_control::PartitionControl;
+use super::{ControllerError, Election, PartitionReassignment};
 use crate::ids::{DirectoryId, NodeId, TopicIdPartition};
 use crate::image::MetadataImage;
-use crate::record::{Cause, MetadataRecord, PartitionChange, PartitionRegistration};
-use std::collections::BTreeSet;
+use crate::record::{PartitionChange, PartitionRegistration, ReplicaList};
 
 /// The most partitions in one request, whose changes must fit into one log entry.
 pub(super) const REASSIGNMENTS_MAX: usize = 10_000;
 
 impl PartitionControl<'_> {
-    pub(super) fn reassign(&self, batch: &mut Batch, request: &AlterPartitionReassignmentsRequest) -> Answer {
-        let image = batch.image().clone();
-        let (mut seen, mut changes) = (BTreeSet::new(), Vec::new());
-        let mut reassign = |asked: &PartitionReassignment| {
-            if !seen.insert(asked.partition.clone()) {
-                return Err(ControllerError::InvalidRequest(format!("{} is named twice.", asked.partition)));
-            }
-            if changes.len() >= REASSIGNMENTS_MAX {
-                let why = format!("a request can reassign at most {REASSIGNMENTS_MAX} partitions");
-                return Err(ControllerError::NotReady(why));
-            }
-            let change = self.reassign_one(&image, asked, request.allow_replication_factor_change)?;
-            changes.extend(change.map(MetadataRecord::PartitionChange));
-            Ok(())
-        };
-        let results: Vec<_> = request.partitions.iter().map(&mut reassign).collect();
-        let accepted = request.partitions.iter().zip(&results).filter(|(_, result)| result.is_ok());
-        for topic in crate::image::COORDINATOR_TOPICS {
-            changes.extend(suspension_change(&image, topic, accepted.clone().map(|(reassignment, _)| reassignment)));
-        }
-        changes.extend(overrides(&image, accepted.map(|(reassignment, _)| reassignment)));
-        batch.push(Cause::ReassignmentRequested, changes)?;
-        Ok(ControllerResponse::AlterPartitionReassignments(results))
-    }
-
     pub(super) fn reassign_one(
         &self,
         image: &MetadataImage,
@@ -84,7 +53,7 @@ impl PartitionControl<'_> {
             image.cluster.broker(broker).map_or(DirectoryId::NONE, |b| home_directory(&b.record.directories))
         };
         let Some(built) =
-            self.decide(image, old, self.builder(id, old, &rules).election(election).move_to(target, home))
+            self.cluster.decide(image, old, rules.builder(id, old).election(election).move_to(target, home))
         else {
             return Ok(None);
         };
@@ -113,4 +82,31 @@ fn check_copies(
          record, but min.insync.replicas requires {needed}. Wait until more of them are in sync, or keep it in the \
          assignment."
     )))
+}
+
+pub(super) fn checked_replicas(
+    image: &MetadataImage,
+    replicas: &[NodeId],
+    replication_factor: Option<usize>,
+) -> Result<ReplicaList, ControllerError> {
+    let invalid = |why: String| Err(ControllerError::InvalidReplicaAssignment(why));
+    if replicas.is_empty() {
+        return invalid("The manual partition assignment includes an empty replica list.".into());
+    }
+    if replication_factor.is_some_and(|factor| factor != replicas.len()) {
+        return invalid(
+            "The manual partition assignment includes partitions with different replication factors.".into(),
+        );
+    }
+    for (i, replica) in replicas.iter().enumerate() {
+        if image.cluster.broker(*replica).is_none() {
+            return invalid(format!(
+                "The manual partition assignment includes broker {replica}, but no such broker is registered."
+            ));
+        }
+        if replicas[..i].contains(replica) {
+            return invalid(format!("The manual partition assignment includes the broker {replica} more than once."));
+        }
+    }
+    Ok(ReplicaList::from_slice(replicas))
 }

@@ -2,6 +2,7 @@
 
 use super::cluster_control::ClusterControl;
 use super::partition_control::PartitionControl;
+use super::reassignment::checked_replicas;
 use super::{
     Answer, Batch, ControllerConfig, ControllerError, ControllerResponse, CreatePartitionsRequest, CreateTopicsRequest,
     EnsureInternalTopicRequest, Fitness, NewPartitions, NewTopic, Placement, PlacementBroker, TopicCreated,
@@ -354,33 +355,6 @@ fn manual_assignment(
     check_budget(count, budget)?;
     let replication_factor = topic.assignments.values().next().map(Vec::len);
     topic.assignments.values().map(|list| checked_replicas(image, list, replication_factor)).collect()
-}
-
-pub(super) fn checked_replicas(
-    image: &MetadataImage,
-    replicas: &[NodeId],
-    replication_factor: Option<usize>,
-) -> Result<ReplicaList, ControllerError> {
-    let invalid = |why: String| Err(ControllerError::InvalidReplicaAssignment(why));
-    if replicas.is_empty() {
-        return invalid("The manual partition assignment includes an empty replica list.".into());
-    }
-    if replication_factor.is_some_and(|factor| factor != replicas.len()) {
-        return invalid(
-            "The manual partition assignment includes partitions with different replication factors.".into(),
-        );
-    }
-    for (i, replica) in replicas.iter().enumerate() {
-        if image.cluster.broker(*replica).is_none() {
-            return invalid(format!(
-                "The manual partition assignment includes broker {replica}, but no such broker is registered."
-            ));
-        }
-        if replicas[..i].contains(replica) {
-            return invalid(format!("The manual partition assignment includes the broker {replica} more than once."));
-        }
-    }
-    Ok(ReplicaList::from_slice(replicas))
 }
 
 /// Kafka's rule for topic names.

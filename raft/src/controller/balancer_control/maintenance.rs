@@ -5,12 +5,12 @@
 //! clock time because it must outlast a controller; a wrong clock only shifts the end of the mode.
 
 use crate::control_runtime::blocking;
-use crate::controller::cluster_control::ClusterControl;
+use crate::controller::cluster_control::{ClusterControl, end_of_maintenance, maintenance_deadline};
 use crate::controller::{Batch, ControllerError};
 use crate::ids::{NodeId, TopicPartition};
 use crate::image::MetadataImage;
 use crate::planted::planted;
-use crate::record::{BalancerCause, MetadataRecord, StateTable};
+use crate::record::{BalancerCause, StateTable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -87,19 +87,8 @@ impl StopCheck {
     }
 }
 
-/// When the broker's maintenance ends, in milliseconds since 1970. `None` outside maintenance.
-pub fn maintenance_deadline(image: &MetadataImage, broker: NodeId) -> Option<i64> {
-    let table = image.configs.table(TABLE);
-    if table.is_empty() { None } else { table.get(&broker.to_string())?.parse().ok() }
-}
-
 fn brokers_in_maintenance(image: &MetadataImage) -> impl Iterator<Item = NodeId> {
     image.configs.table(TABLE).iter().filter_map(|(id, _)| id.parse().ok().map(NodeId))
-}
-
-/// The record that clears the broker's flag, if it is set.
-pub(in crate::controller) fn end_of_maintenance(image: &MetadataImage, broker: NodeId) -> Option<MetadataRecord> {
-    maintenance_deadline(image, broker).map(|_| TABLE.remove(broker.to_string()))
 }
 
 pub(super) fn deadline_after(batch: &Batch, duration: Duration) -> Result<i64, ControllerError> {

@@ -28,9 +28,9 @@ mod maintenance;
 mod marks;
 mod moves;
 
+pub use super::cluster_control::maintenance_deadline;
 pub use crate::record::MoveReason;
-pub(super) use maintenance::end_of_maintenance;
-pub use maintenance::{BlockedPartition, MAINTENANCE_MAX, StopCheck, maintenance_deadline};
+pub use maintenance::{BlockedPartition, MAINTENANCE_MAX, StopCheck};
 pub(super) use marks::overrides;
 pub use marks::{MarkState, MoveMark, marks, running_move};
 

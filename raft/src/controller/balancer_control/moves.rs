@@ -3,7 +3,7 @@
 use super::marks::{queue_removals, removal};
 use super::{MarkState, MoveMark, ProposedMove, is_opted_out, running_move};
 use crate::controller::partition_control::PartitionControl;
-use crate::controller::topic_control::checked_replicas;
+use crate::controller::reassignment::checked_replicas;
 use crate::controller::{Batch, ControllerError, Election, Fitness};
 use crate::ids::{NodeId, TopicIdPartition};
 use crate::image::{MetadataImage, PartitionRegistration, TopicImage};

@@ -3,7 +3,7 @@
 //! A restarted broker may have an older state of its disk, so ELR membership alone proves nothing.
 //! While a partition has no leader, its brokers repeat a [`LogReport`]. Each report makes the
 //! controller decide again, so it needs no timer, and a new controller needs no handover. `rules`
-//! picks the leader, and `reports` decides when.
+//! picks the leader, and `poll` decides when.
 //!
 //! | the partition has | it elects |
 //! |---|---|
@@ -17,60 +17,32 @@
 //! # Invariants
 //!
 //! 1. From `metadata.version` 7, only this module elects one of several replicas from outside the
-//!    ISR. `PartitionControl::decide` leaves the partition without a leader instead.
+//!    ISR. `ClusterControl::decide` leaves the partition without a leader instead.
 //! 2. A report counts only under its broker epoch and partition epoch. A log without a leader
 //!    loses synced records only together with a change of one of them.
 //! 3. Unless a disk was rolled back, no member leaves the ELR here, and a clean winner has every
 //!    committed record.
 
-mod reports;
+mod poll;
 mod rules;
-mod summary;
 
-pub(super) use reports::LogReports;
-pub use reports::{WAIT_FOR_ABSENT, WAIT_FOR_RUNNING};
-pub use summary::LogSummary;
+pub use super::log_reports::LogReport;
+pub use super::log_summary::LogSummary;
+pub use poll::{WAIT_FOR_ABSENT, WAIT_FOR_RUNNING};
 
 use super::cluster_control::ClusterControl;
-use super::partition_control::{PartitionControl, TopicRules};
+use super::partition_change_builder::TopicRules;
 use super::{Batch, Controller, ControllerError, Election, PartitionChangeBuilder, Suitability, Winner};
-use crate::ids::{BrokerEpoch, NodeId, PartitionEpoch, TopicIdPartition};
+use crate::ids::{BrokerEpoch, NodeId, TopicIdPartition};
 use crate::image::MetadataImage;
 use crate::record::{Cause, MetadataRecord, PartitionRegistration};
-use reports::Poll;
+use poll::Poll;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The most reports in one command.
 pub const REPORTS_MAX: usize = 1000;
-
-/// One replica of a partition without a leader.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct LogReport {
-    /// The partition.
-    pub partition: TopicIdPartition,
-    /// The state of the partition that the replica had applied when it read its log.
-    pub partition_epoch: PartitionEpoch,
-    /// `None` while the log is offline.
-    pub log: Option<LogSummary>,
-    /// Whether the replica has been in the ISR since its store was opened.
-    pub has_been_in_isr: bool,
-    /// Whether `rookery restore` wrote the data directory.
-    pub is_restored: bool,
-}
-
-impl LogReport {
-    /// The report of a replica that has restarted.
-    pub fn new(partition: TopicIdPartition, partition_epoch: PartitionEpoch, log: Option<LogSummary>) -> Self {
-        Self { partition, partition_epoch, log, has_been_in_isr: false, is_restored: false }
-    }
-
-    fn is_current(&self, image: &MetadataImage) -> bool {
-        image.partition(self.partition).is_some_and(|p| !p.has_leader() && p.partition_epoch == self.partition_epoch)
-    }
-}
 
 /// An input to elections from outside the ISR.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -127,7 +99,7 @@ impl Controller {
                 Ok(())
             }
             ElectionCommand::Report { broker, epoch, logs } => self.take_reports(batch, broker, epoch, logs, now),
-            ElectionCommand::Choose { partition, leader } => self.partitions().choose(batch, partition, leader),
+            ElectionCommand::Choose { partition, leader } => self.cluster.choose(batch, partition, leader),
         }
     }
 
@@ -156,18 +128,18 @@ impl Controller {
                 self.cluster.log_reports.insert(broker, epoch, report, now);
             }
         }
-        let records = reported.into_iter().filter_map(|id| self.partitions().compare_logs(&image, id, now)).collect();
+        let records = reported.into_iter().filter_map(|id| self.cluster.compare_logs(&image, id, now)).collect();
         batch.push_required(Cause::DirectoriesReported { broker, reopened: false }, records)
     }
 }
 
-impl PartitionControl<'_> {
+impl ClusterControl {
     fn compare_logs(&self, image: &MetadataImage, id: TopicIdPartition, now: Duration) -> Option<MetadataRecord> {
         let topic = image.topics.by_id(id.topic_id)?;
         let partition = topic.partition(id.partition)?;
         let rules = TopicRules::of(image, &topic.name);
-        let poll = Poll::of(self.cluster, image, id, partition, now);
-        let builder = with_result(self.builder(id, partition, &rules), id, &poll, poll.winner(rules.election));
+        let poll = Poll::of(self, image, id, partition, now);
+        let builder = with_result(rules.builder(id, partition), id, &poll, poll.winner(rules.election));
         self.build(image, id, partition, builder)
     }
 
@@ -180,7 +152,7 @@ impl PartitionControl<'_> {
         builder: PartitionChangeBuilder<'p>,
         now: Duration,
     ) -> Result<PartitionChangeBuilder<'p>, ControllerError> {
-        let poll = Poll::of(self.cluster, image, id, partition, now);
+        let poll = Poll::of(self, image, id, partition, now);
         match (poll.winner(Election::Any), poll.expected.first()) {
             (Winner::Nobody, Some(broker)) => {
                 Err(ControllerError::NotReady(format!("broker {broker} has not reported its log yet")))
@@ -198,11 +170,11 @@ impl PartitionControl<'_> {
             let why = format!("broker {leader} has no replica of {}-{}", topic.name, id.partition);
             return Err(ControllerError::InvalidRequest(why));
         }
-        if self.cluster.suitability(&image, partition, leader) == Suitability::Unable {
+        if self.suitability(&image, partition, leader) == Suitability::Unable {
             return Err(ControllerError::EligibleLeadersNotAvailable);
         }
         // With an empty ISR, neither the present leader stays nor a reassignment ends.
-        let builder = self.builder(id, partition, &TopicRules::of(&image, &topic.name)).isr(Default::default());
+        let builder = TopicRules::of(&image, &topic.name).builder(id, partition).isr(Default::default());
         let record = self.build(&image, id, partition, builder.outside_isr(Winner::Unclean(leader)));
         batch.push(Cause::ElectionRequested { unclean: true }, record.into_iter().collect())
     }

@@ -1,88 +1,18 @@
-//! The reports that the active controller has received, and how long it waits for the others.
+//! Decides when an election has waited long enough for log reports.
 
-use super::LogReport;
 use super::rules::{Comparison, Replica};
 use crate::controller::cluster_control::ClusterControl;
 use crate::controller::{Election, Winner};
-use crate::ids::{BrokerEpoch, DirectoryId, NodeId, TopicIdPartition};
+use crate::ids::{DirectoryId, NodeId, TopicIdPartition};
 use crate::image::MetadataImage;
 use crate::planted::planted;
-use crate::record::{FeatureLevel, PartitionRegistration, ReplicaList};
-use std::collections::BTreeMap;
+use crate::record::{PartitionRegistration, ReplicaList};
 use std::time::Duration;
 
 /// How long an election waits for a replica that is down.
 pub const WAIT_FOR_ABSENT: Duration = Duration::from_secs(5);
 /// How long it waits for a broker that runs or is starting, but has not reported yet.
 pub const WAIT_FOR_RUNNING: Duration = Duration::from_secs(60);
-/// A broker counts as starting for this long after it last said so.
-const STARTING_EXPIRES: Duration = Duration::from_secs(4);
-
-struct Received {
-    report: LogReport,
-    broker_epoch: BrokerEpoch,
-    first_at: Duration,
-}
-
-impl Received {
-    fn is_current(&self, image: &MetadataImage, broker: NodeId) -> bool {
-        image.cluster.broker(broker).is_some_and(|broker| broker.epoch() == self.broker_epoch)
-            && self.report.is_current(image)
-    }
-}
-
-/// Soft state: at most one report for each replica.
-#[derive(Default)]
-pub(in crate::controller) struct LogReports {
-    pub(super) is_enabled: bool,
-    received: BTreeMap<(TopicIdPartition, NodeId), Received>,
-    starting: BTreeMap<NodeId, Duration>,
-    /// The time without a lease, in which no broker could report. Stored times exclude it.
-    paused: Duration,
-}
-
-impl LogReports {
-    /// Whether only a comparison may elect a leader from outside the ISR.
-    pub fn are_required(&self, image: &MetadataImage, partition: &PartitionRegistration) -> bool {
-        self.is_enabled && partition.replicas.len() > 1 && image.features.is_finalized(FeatureLevel::METADATA_7)
-    }
-
-    pub fn clear(&mut self) {
-        *self = Self { is_enabled: self.is_enabled, ..Self::default() };
-    }
-
-    pub fn pause(&mut self, duration: Duration) {
-        self.paused += duration;
-    }
-
-    fn age(&self, at: Duration, now: Duration) -> Duration {
-        now.saturating_sub(self.paused + at)
-    }
-
-    /// Drops what no election can use any more.
-    pub fn prune(&mut self, image: &MetadataImage, now: Duration) {
-        self.received.retain(|(_, broker), received| received.is_current(image, *broker));
-        self.starting.retain(|_, at| now < *at + self.paused + STARTING_EXPIRES);
-    }
-
-    pub fn note_starting(&mut self, broker: NodeId, now: Duration) {
-        self.starting.insert(broker, now.saturating_sub(self.paused));
-    }
-
-    pub(super) fn insert(&mut self, broker: NodeId, broker_epoch: BrokerEpoch, report: LogReport, now: Duration) {
-        let key = (report.partition, broker);
-        let earlier = self.received.get(&key).filter(|earlier| {
-            earlier.broker_epoch == broker_epoch && earlier.report.partition_epoch == report.partition_epoch
-        });
-        let first_at = earlier.map_or(now.saturating_sub(self.paused), |earlier| earlier.first_at);
-        self.received.insert(key, Received { report, broker_epoch, first_at });
-    }
-
-    fn is_running(&self, image: &MetadataImage, broker: NodeId, now: Duration) -> bool {
-        image.cluster.is_active(broker)
-            || self.starting.get(&broker).is_some_and(|at| self.age(*at, now) < STARTING_EXPIRES)
-    }
-}
 
 /// The state of one partition's election.
 pub(super) struct Poll<'a> {
@@ -108,14 +38,14 @@ impl<'a> Poll<'a> {
         let mut replicas = Vec::new();
         let mut expected = ReplicaList::new();
         for &broker in &brokers {
-            match reports.received.get(&(id, broker)).filter(|received| received.is_current(image, broker)) {
-                Some(Received { report, first_at, .. }) => replicas.extend(report.log.as_ref().map(|log| Replica {
+            match reports.get(image, id, broker, now) {
+                Some((report, waited)) => replicas.extend(report.log.as_ref().map(|log| Replica {
                     id: broker,
                     log,
                     has_been_in_isr: report.has_been_in_isr,
                     is_restored: report.is_restored && !report.has_been_in_isr,
                     suitability: cluster.suitability(image, partition, broker),
-                    waited: reports.age(*first_at, now),
+                    waited,
                 })),
                 None if reports.is_running(image, broker, now) => expected.push(broker),
                 None => {}

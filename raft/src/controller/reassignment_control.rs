@@ -1,0 +1,38 @@
+//! An operator's AlterPartitionReassignments, which overrides the balancer and topic growth.
+
+use super::balancer_control::overrides;
+use super::internal_growth::suspension_change;
+use super::partition_control::PartitionControl;
+use super::reassignment::REASSIGNMENTS_MAX;
+use super::{
+    AlterPartitionReassignmentsRequest, Answer, Batch, ControllerError, ControllerResponse, PartitionReassignment,
+};
+use crate::record::{Cause, MetadataRecord};
+use std::collections::BTreeSet;
+
+impl PartitionControl<'_> {
+    pub(super) fn reassign(&self, batch: &mut Batch, request: &AlterPartitionReassignmentsRequest) -> Answer {
+        let image = batch.image().clone();
+        let (mut seen, mut changes) = (BTreeSet::new(), Vec::new());
+        let mut reassign = |asked: &PartitionReassignment| {
+            if !seen.insert(asked.partition.clone()) {
+                return Err(ControllerError::InvalidRequest(format!("{} is named twice.", asked.partition)));
+            }
+            if changes.len() >= REASSIGNMENTS_MAX {
+                let why = format!("a request can reassign at most {REASSIGNMENTS_MAX} partitions");
+                return Err(ControllerError::NotReady(why));
+            }
+            let change = self.reassign_one(&image, asked, request.allow_replication_factor_change)?;
+            changes.extend(change.map(MetadataRecord::PartitionChange));
+            Ok(())
+        };
+        let results: Vec<_> = request.partitions.iter().map(&mut reassign).collect();
+        let accepted = request.partitions.iter().zip(&results).filter(|(_, result)| result.is_ok());
+        for topic in crate::image::COORDINATOR_TOPICS {
+            changes.extend(suspension_change(&image, topic, accepted.clone().map(|(reassignment, _)| reassignment)));
+        }
+        changes.extend(overrides(&image, accepted.map(|(reassignment, _)| reassignment)));
+        batch.push(Cause::ReassignmentRequested, changes)?;
+        Ok(ControllerResponse::AlterPartitionReassignments(results))
+    }
+}
