@@ -1,0 +1,128 @@
+//! Moves leadership and ISR membership off stalled and full disks.
+//!
+//! A broker with such a disk looks alive to every failure detector, so its heartbeats report the
+//! disk's condition. New partitions prefer other brokers
+//! ([`Placement`](crate::controller::Placement)).
+//!
+//! | disk | leadership | ISR membership |
+//! |---|---|---|
+//! | low on space ([`DiskSpace::Low`]) | moves to a more suitable in-sync replica | stays |
+//! | full ([`DiskSpace::Reserve`]) | the same | ends if `min.insync.replicas` others remain and one can lead |
+//! | stalled: one commit takes too long | the same | ends if another in-sync replica can lead |
+//!
+//! A replica cannot rejoin the ISR while its disk is full or stalled. A leader without a
+//! replacement keeps leading. A replica on a full disk can even be elected if no other can: it
+//! still serves reads, and retention, which frees space, needs a leader.
+//!
+//! If more than half of the brokers are full, the cause is cluster-wide, and no replica leaves an
+//! ISR for it. If more than half have slow commits, none counts as stalled
+//! ([`ClusterControl::do_most_wait`]).
+//!
+//! The controller applies these rules when a disk's condition changes, and every few seconds
+//! ([`ClusterControl::relieve_impaired`]). They depend only on the conditions and the image, so it
+//! does not matter which event made a change possible.
+
+use super::{ClusterControl, DiskCondition};
+use crate::control_runtime::blocking;
+use crate::controller::{Batch, BrokerHeartbeatRequest, ControllerError, DiskSpace, Suitability};
+use crate::ids::NodeId;
+use crate::image::{BrokerRegistration, MetadataImage};
+use crate::record::{Cause, DiskReport, Finding, Observation};
+use std::sync::Arc;
+use std::time::Duration;
+
+impl ClusterControl {
+    pub(super) fn watch_disk(
+        &mut self,
+        batch: &mut Batch,
+        request: &BrokerHeartbeatRequest,
+        now: Duration,
+    ) -> Result<(), ControllerError> {
+        let (id, oldest) = (request.id, request.oldest_unfinished_commit);
+        if let Some(session) = self.sessions.get_mut(&id) {
+            session.commit_age = oldest;
+        }
+        let stalled = oldest > self.config.commit_stall_max && !self.do_most_wait(batch.image());
+        let disk = DiskCondition { stalled, space: request.disk_space };
+        let Some(session) = self.sessions.get_mut(&id) else { return Ok(()) };
+        let before = std::mem::replace(&mut session.disk, disk);
+        if before == disk {
+            return Ok(());
+        }
+        match (before.stalled, disk.stalled) {
+            (false, true) => {
+                tracing::warn!(broker = id.0, ?oldest, "broker's disk is stalled; moving its partition leadership")
+            }
+            (true, false) => tracing::info!(broker = id.0, "broker's disk is no longer stalled"),
+            _ => {}
+        }
+        if before.space != disk.space {
+            tracing::warn!(broker = id.0, before = ?before.space, now = ?disk.space, "broker's disk space level changed");
+        }
+        if before.report() != disk.report() {
+            let finding = match disk.report() {
+                DiskReport::InOrder => Finding::DiskInOrder,
+                DiskReport::Low => Finding::DiskLow,
+                DiskReport::Full => Finding::DiskFull,
+                DiskReport::Stalled => Finding::DiskStalled,
+            };
+            self.observations.note(Observation { broker: id, epoch: request.epoch, finding, count: 1 }, now);
+        }
+        blocking(|| self.relieve(batch, Some(id), Cause::DiskReported { broker: id, disk: disk.report() }))
+    }
+
+    /// Whether most active brokers report a commit older than half of `commit_stall_max`.
+    ///
+    /// One hung disk does not delay other brokers' commits. The cause is then a shared machine or
+    /// storage system, and moving leadership would not help. Each heartbeat checks this again.
+    fn do_most_wait(&self, image: &MetadataImage) -> bool {
+        let long = self.config.commit_stall_max / 2;
+        let waits = |b: &Arc<BrokerRegistration>| self.sessions.get(&b.id()).is_some_and(|s| s.commit_age > long);
+        let active = image.cluster.brokers().filter(|b| b.is_active());
+        let (all, waiting) = active.fold((0, 0), |(all, waiting), b| (all + 1, waiting + usize::from(waits(b))));
+        waiting * 2 > all && all > 1
+    }
+
+    /// Moves leadership and ISR membership off stalled or filling disks, where that is possible
+    /// now.
+    pub fn relieve_impaired(&self, batch: &mut Batch) -> Result<(), ControllerError> {
+        self.relieve(batch, None, Cause::DisksImpaired)
+    }
+
+    /// Also repeats the elections of broker `changed`, whose disk may have recovered.
+    fn relieve(&self, batch: &mut Batch, changed: Option<NodeId>, cause: Cause) -> Result<(), ControllerError> {
+        let impaired = |id: &NodeId| self.disk(*id) != DiskCondition::default();
+        let concerned: Vec<NodeId> = self.sessions.keys().copied().filter(impaired).chain(changed).collect();
+        if concerned.is_empty() {
+            return Ok(());
+        }
+        let image = batch.image().clone();
+        let active = image.cluster.brokers().filter(|b| b.is_active());
+        let (all, stalled, full) = active.fold((0, 0, 0), |(all, stalled, full), b| {
+            let disk = self.disk(b.id());
+            (all + 1, stalled + usize::from(disk.stalled), full + usize::from(disk.space == DiskSpace::Reserve))
+        });
+        let are_most = |some: usize| some * 2 > all && all > 1;
+        let (most_stall, most_are_full) = (are_most(stalled), are_most(full));
+        if most_stall || most_are_full {
+            tracing::warn!(stalled, full, all, "most brokers' disks are stalled or full; not removing them from ISRs");
+        }
+        let must_go =
+            |disk: DiskCondition| (disk.stalled && !most_stall) || (disk.space == DiskSpace::Reserve && !most_are_full);
+        let records = self.change_partitions(&image, &concerned, |_, partition, mut builder| {
+            for id in partition.isr.iter().copied().filter(|id| must_go(self.disk(*id))) {
+                let other = |r: &NodeId| {
+                    let suits = self.suitability(&image, partition, *r);
+                    *r != id
+                        && (suits >= Suitability::LastResort || (suits > Suitability::Unable && *r == partition.leader))
+                };
+                let replaceable = partition.isr.iter().any(other);
+                if replaceable && (self.disk(id).stalled || builder.can_spare(id)) {
+                    builder = builder.leave_isr(id);
+                }
+            }
+            Some(builder)
+        });
+        batch.push_required(cause, records)
+    }
+}
