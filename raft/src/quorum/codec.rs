@@ -1,8 +1,9 @@
-//! Bytes of everything the quorum writes to disk or sends to a peer: our own encoding, never serde of openraft's types.
+//! The encoding of everything that the quorum stores or sends. It never uses openraft's serde.
 //!
-//! Integers are big-endian, lists and byte strings are preceded by a `u32` count. What goes to disk is
-//! sealed: one format byte, the CRC-32C of the rest, the rest. A format byte above [`FORMAT`] is refused, a checksum
-//! that does not fit is corruption. No count is trusted: memory grows with the bytes that are really there.
+//! Integers are big-endian, and a `u32` count precedes lists and byte strings. A stored value is
+//! *sealed*: one format byte, the body's CRC-32C, then the body. A format above [`FORMAT`] is
+//! refused, and a checksum mismatch is corruption. Counts are not trusted: the decoder allocates
+//! only for bytes that are present.
 
 use super::types::{Decision, LogEntry, LogIndexId, MembershipConfig, QuorumNode, StoredMembershipConfig, VoteValue};
 use crate::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
@@ -16,7 +17,7 @@ use uuid::Uuid;
 /// The format this version writes.
 pub(crate) const FORMAT: u8 = 1;
 
-/// Bytes that cannot be read as what they should be.
+/// Why a value cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Fewer bytes than the value needs.
@@ -28,17 +29,17 @@ pub enum DecodeError {
     /// A value outside its range.
     #[error("{what} has the invalid value {value}")]
     Invalid {
-        /// Of what.
+        /// The field's name.
         what: &'static str,
         /// The number found.
         value: u64,
     },
-    /// The checksum does not fit.
+    /// The checksum does not match.
     #[error("checksum is {found:08x}, expected {expected:08x}")]
     Checksum {
         /// Computed from the bytes.
         found: u32,
-        /// Written beside them.
+        /// Stored with the bytes.
         expected: u32,
     },
     /// Written by a newer version.
@@ -51,7 +52,7 @@ pub enum DecodeError {
     },
 }
 
-/// Wraps `body` for the disk.
+/// Prefixes `body` with the format and its checksum.
 pub(crate) fn seal(body: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(body.len() + 5);
     out.put_u8(FORMAT);
@@ -78,29 +79,24 @@ pub(crate) fn unseal(bytes: &Bytes) -> Result<Bytes, DecodeError> {
 
 /// A value with an encoding.
 pub(crate) trait Encode: Sized {
-    /// Appends the value.
     fn encode(&self, out: &mut BytesMut);
-    /// Reads the value from the front.
     fn decode(reader: &mut Reader) -> Result<Self, DecodeError>;
 
-    /// The value alone.
     fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::new();
         self.encode(&mut out);
         out.freeze()
     }
-    /// The value from bytes that hold nothing else.
+    /// Decodes a value, and rejects trailing bytes.
     fn from_bytes(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let value = Self::decode(&mut reader)?;
         reader.finish()?;
         Ok(value)
     }
-    /// The value as it goes to disk.
     fn to_sealed(&self) -> Bytes {
         seal(&self.to_bytes())
     }
-    /// The value as it comes from disk.
     fn from_sealed(bytes: &Bytes) -> Result<Self, DecodeError> {
         Self::from_bytes(unseal(bytes)?)
     }

@@ -1,4 +1,4 @@
-//! What a voter is told at its start.
+//! A voter's settings.
 
 use super::error::QuorumError;
 use super::network::RpcTimeouts;
@@ -10,19 +10,20 @@ use openraft::{SnapshotPolicy, StepDownPolicy};
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A voter's settings. Times are the defaults of a local network; slow disks want them doubled.
+/// A voter's settings. The default times suit a local network; double them for slow disks.
 #[derive(Clone, Debug)]
 pub struct QuorumConfig {
-    /// Who this node is: its id and the directory id on its disk.
+    /// This node's id and the directory id on its disk.
     pub me: QuorumNodeId,
-    /// The voters of the command line, for the first formation; later, whom to ask before the metadata are there. A node that is not among them waits
-    /// for a cluster to take it in.
+    /// The configured voters. They form the cluster, and later serve as bootstrap addresses. A node
+    /// that is not among them waits until it is added as a voter.
     pub voters: BTreeMap<NodeId, QuorumNode>,
-    /// A random id; becomes the cluster's if this node comes to form it.
+    /// A random id, which becomes the cluster id if this node forms the cluster.
     pub new_cluster_id: ClusterId,
-    /// Between two heartbeats of the leader.
+    /// The interval between the leader's heartbeats.
     pub heartbeat: Duration,
-    /// The shortest election timeout, above the heartbeat; also how long a heartbeat or a vote may take.
+    /// The shortest election timeout, which must exceed `heartbeat`. Also the timeout of heartbeat
+    /// and vote requests.
     pub election_min: Duration,
     /// The longest election timeout; also the leader's lease.
     pub election_max: Duration,
@@ -30,16 +31,21 @@ pub struct QuorumConfig {
     pub snapshot_after: u64,
     /// Entries kept behind a snapshot for followers and observers that lag.
     pub keep_entries: u64,
-    /// Between two attempts of the first formation.
+    /// The interval between attempts to form the cluster.
     pub formation_retry: Duration,
-    /// Before an empty node forms a cluster: time for one that counts on it to call, which it tries at least once a second.
+    /// How long an empty node waits before it forms a cluster. An existing cluster that lists it as
+    /// a voter contacts it at least once a second.
     pub formation_patience: Duration,
-    /// Between two looks of the active controller at its brokers' sessions, and at leaders to move back.
+    /// The interval between the active controller's session checks and leader rebalance checks.
     pub controller_tick: Duration,
-    /// A leader whose disk has not finished a write for so long gives up the leadership. Above the controller's own limit for brokers
-    /// ([`ControllerConfig::commit_stall_max`](crate::controller::ControllerConfig::commit_stall_max)): a controller whose disk hangs still decides, by
-    /// the others' disks, and moves its own node's leaderships away before it goes. With the election that follows (100 to 300 ms) its office has
-    /// moved within two seconds. It is higher because it costs more: the log is opened anew, and this voter is out for two seconds at least.
+    /// A leader steps down when one write to its disk takes this long.
+    ///
+    /// This exceeds the limit for brokers
+    /// ([`commit_stall_max`](crate::controller::ControllerConfig::commit_stall_max)), because the
+    /// controller can still commit on the other voters' disks, and should first move its own
+    /// broker's partition leaderships. Stepping down also costs more: the log is reopened, and the
+    /// voter is out for at least two seconds. With the election (100 to 300 ms), the default gives
+    /// a controller failover within two seconds.
     pub disk_stall_max: Duration,
     /// Where the disk's blocking calls run.
     pub execution: StorageExecution,
@@ -87,7 +93,7 @@ impl QuorumConfig {
         let election_max = ms(self.election_max);
         let config = openraft::Config {
             cluster_name: "metadata".into(),
-            // How long an answer may take; the heartbeats themselves are the lease's.
+            // This serves only as the response timeout; `lease` triggers the heartbeats.
             heartbeat_interval: ms(self.election_min).saturating_sub(1),
             enable_heartbeat: false,
             election_timeout_min: ms(self.election_min),
@@ -100,7 +106,7 @@ impl QuorumConfig {
             enable_pre_vote: Some(true),
             // A restarted leader lacks its soft state: it has to be elected again.
             enable_leader_restore: Some(false),
-            // Told of in `network`.
+            // `network` logs an error when a follower's log reverts.
             allow_log_reversion: Some(true),
             backoff: Some("50ms 100ms 200ms ...400ms".into()),
             ..openraft::Config::default()

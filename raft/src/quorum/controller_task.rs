@@ -4,16 +4,19 @@
 //!
 //! | state | what it does |
 //! |---|---|
-//! | `Standby` | answers every request with `NotController` |
-//! | `Active(term)` | entered when this node leads, has applied the first entry of its own term, and holds the leader's lease; the [`Controller`] is activated |
-//! | `StandsBy(term)` | the lease has lapsed (`lease`): answers every request with `NotController`, takes in evidence, and is `Active` again as soon as a majority answers |
+//! | `Standby` | refuses every request with `NotController` |
+//! | `Active(term)` | runs the [`Controller`]: this node leads, has applied the first entry of its term, and holds the lease |
+//! | `StandsBy(term)` | the lease has lapsed (`lease`): refuses requests but records evidence, until a majority responds |
 //!
-//! It leaves the office when the term or the leader changes, the lease has been away for too long (`lease`), or a batch with records fails. The controller resigns then and
-//! forgets its soft state; what waits in the queue is answered with `NotController`. A batch that was proposed before the lease ran out is waited for: a
-//! majority that comes back may yet commit it. Who comes meanwhile is refused. What is due while it stands by is done when it is active again, and
-//! sessions are older then by what it was active only: nobody could be heard of meanwhile.
+//! The controller resigns when the term or leader changes, the lease stays lapsed for too long, or
+//! a batch with records fails. It then drops its soft state and refuses the queued requests.
 //!
-//! # Why decisions are sound
+//! The task waits for a batch that it proposed before the lease lapsed, because a returning
+//! majority may still commit it. It refuses new requests meanwhile. Periodic work waits until the
+//! controller is active again. Sessions age only while it is active, because no heartbeat is
+//! accepted otherwise.
+//!
+//! # Why decisions are consistent
 //!
 //! One batch is in flight. It is decided on the image that holds all that this task ever proposed,
 //! plus the batch's earlier records, and written under the term in which it was decided
@@ -63,7 +66,7 @@ pub(crate) const QUEUE: usize = 4096;
 const BATCH_REQUESTS: usize = 1024;
 /// A batch with this many records takes no heartbeat either: a disk report can add records.
 const BATCH_RECORDS: usize = 100_000;
-/// Before trying again after a batch failed in an office that was kept.
+/// The delay before reactivating, after a batch failed while this node remained the leader.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Where the outcome of a [`Call`] goes.
@@ -140,12 +143,12 @@ fn is_periodic(request: &ControllerRequest, image: &MetadataImage) -> bool {
     }
 }
 
-/// What waits for the task.
+/// An item in the task's queue.
 pub(crate) enum Submission {
     Call(Call),
     /// The connection a broker sends its heartbeats on has closed.
     HeartbeatConnectionClosed(NodeId, BrokerEpoch),
-    /// Soft evidence for the event log.
+    /// Observations for the event log.
     Observed(Vec<Observation>),
 }
 
@@ -166,18 +169,18 @@ pub(crate) struct ControllerTask<Rt: AsyncRuntime> {
     pub(crate) office: Office,
 }
 
-/// What has become of the office of the term that is served.
+/// The controller's state in the current term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Office {
     Active,
     StandsBy {
         since: Duration,
     },
-    /// For good: it can only be taken anew.
+    /// The controller must resign, and needs a new activation.
     Lost,
 }
 
-/// The office of this term is lost.
+/// The controller must resign.
 struct Lost;
 
 impl<Rt: AsyncRuntime> ControllerTask<Rt> {
@@ -189,7 +192,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
                 self.controller.resign();
                 self.refuse_waiting();
                 if self.holds(leadership.term) {
-                    // A batch could not be written although the office was kept: not at once again.
+                    // A write failed although this node still leads. Avoid a busy loop.
                     let _ = Rt::timeout(PAUSE, self.stop.cancelled()).await;
                 }
                 continue;
@@ -207,11 +210,11 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
 
     fn not_controller(&self) -> QuorumError {
         let leadership = self.leadership.borrow();
-        // This node is no hint to itself.
+        // Never redirect the caller to this node.
         QuorumError::NotController(leadership.leader.clone().filter(|leader| leader.id != self.peers.me))
     }
 
-    /// Takes in what is only evidence, and gives a request back.
+    /// Passes evidence to the controller, and returns only calls.
     fn sift(&mut self, submission: Submission) -> Option<Call> {
         match submission {
             Submission::Call(call) => return Some(call),
@@ -255,7 +258,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         leadership.active && leadership.term == term
     }
 
-    /// Sees what has become of the office of `term`.
+    /// Updates the controller's state in `term` from the current leadership.
     fn follow(&mut self, term: u64) -> Office {
         let [active, in_office] = {
             let leadership = self.leadership.borrow();
@@ -278,7 +281,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         Rt::Instant::now() - self.began
     }
 
-    /// Serves until the office is lost.
+    /// Activates the controller, and serves requests until it must resign.
     async fn serve(&mut self, term: u64) {
         let image = self.image.borrow().clone();
         self.controller.activate(term, &image, self.now());
@@ -337,13 +340,13 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         self.own_request(ControllerRequest::RebalanceLeaders).await
     }
 
-    /// A request of the task itself; what waits in the queue goes along.
+    /// Submits a request of the task itself. Queued requests join its batch.
     async fn own_request(&mut self, request: ControllerRequest) -> Result<(), Lost> {
         let (answer, result) = oneshot::channel();
         let request = QueuedRequest::prepare(request, &self.peers, &self.raft, &self.changing).await;
         self.batch(Some(Submission::Call(Call::Request(request, answer)))).await?;
         match result.await {
-            // Without the lease it is asked again with the next tick.
+            // Without the lease, the next tick repeats the request.
             Ok(Ok(_) | Err(QuorumError::NotController(_))) => Ok(()),
             Ok(Err(error)) => {
                 tracing::warn!(%error, "an internal controller request failed");
@@ -353,7 +356,8 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         }
     }
 
-    /// Decides `next` and what waits, writes it, answers; while it stands by, it refuses.
+    /// Decides `next` and the queued requests, writes the batch and responds. Without the lease,
+    /// refuses `next`.
     async fn batch(&mut self, mut next: Option<Submission>) -> Result<(), Lost> {
         let term = self.controller.active_term().ok_or(Lost)?;
         if self.follow(term) != Office::Active {
@@ -394,7 +398,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
                 answers.into_iter().for_each(|respond| respond(Ok(())));
                 Ok(())
             }
-            // Only the lease was missing, and nothing rests on what was not to be written.
+            // Only the lease check failed. No records were lost, so the soft state stays valid.
             Err(error) if batch.records().is_empty() => {
                 answers.into_iter().for_each(|respond| respond(Err(error.clone())));
                 Ok(())
@@ -460,7 +464,8 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         };
         match outcome {
             Ok(Ok(_)) => Ok(()),
-            // Refused, or thrown away by the next leader, or, rarely, kept by it: unknown, and so to be tried again.
+            // The entry was refused, or the next leader discards it or, rarely, commits it. The
+            // outcome is unknown, so the caller must retry.
             Ok(Err(_)) | Err(_) => Err(self.not_controller()),
         }
     }

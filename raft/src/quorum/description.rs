@@ -1,4 +1,4 @@
-//! The quorum for people: who has how much of the log (Kafka's DescribeQuorum).
+//! Builds the DescribeQuorum response.
 
 use super::status::QuorumStatus;
 use crate::controller::{LogProgress, QuorumDescription};
@@ -6,8 +6,9 @@ use crate::ids::MetadataOffset;
 use crate::record::Address;
 use std::time::Duration;
 
-/// Adds what Raft knows on the leader to what the controller knows of the brokers. A voter that is a broker, too, is told of once: its
-/// heartbeats say when it had everything, where Raft only knows whether it has.
+/// Merges the leader's Raft state with the controller's view of the brokers. A voter that is also a
+/// broker appears once. Raft knows only whether it is caught up now; its broker heartbeats show
+/// when it last was.
 pub(super) fn complete(brokers: QuorumDescription, status: &QuorumStatus) -> QuorumDescription {
     let leadership = &status.leadership;
     let voters = leadership.voters.iter().map(|voter| {
@@ -33,7 +34,7 @@ pub(super) fn complete(brokers: QuorumDescription, status: &QuorumStatus) -> Quo
     QuorumDescription {
         leader: status.me.node_id,
         term: leadership.term,
-        // What is applied is committed, also where Raft has not told so yet.
+        // Applied entries are committed, even if Raft's metrics lag.
         committed: status.committed.max(status.applied),
         voters: voters.collect(),
         observers: brokers.observers.into_iter().filter(|broker| !votes(broker)).collect(),

@@ -1,7 +1,8 @@
-//! Why this node's Raft stands still, where its disk is the reason.
+//! Records the disk error that stopped Raft on this node.
 //!
-//! openraft stops for good on any error of a disk and tells it as text. What can be done about it depends on the disk alone, so
-//! whoever meets the error notes it here; the first one stays. One of these belongs to one open of the disk.
+//! openraft stops on any disk error, and reports it only as text. Recovery depends on the kind of
+//! error, so the code that sees the error records it here. The first one is kept until the log is
+//! reopened.
 
 use super::storage::QuorumStorageError;
 use parking_lot::Mutex;
@@ -17,13 +18,13 @@ impl DiskFailure {
         self.0.lock().get_or_insert_with(|| error.clone());
     }
 
-    /// A file of a snapshot. One that is not what was written is no failure of the disk.
+    /// Records an error of a snapshot file. Invalid contents do not count as a disk failure.
     pub(crate) fn note_file(&self, error: &io::Error) {
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
                 self.note(&QuorumStorageError::DiskFull(error.to_string()));
             }
-            // Ours, from formats and checksums.
+            // These come from our own format and checksum checks.
             io::ErrorKind::InvalidData | io::ErrorKind::Other => {}
             _ => self.note(&QuorumStorageError::Io(error.to_string())),
         }

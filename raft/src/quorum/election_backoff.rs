@@ -1,40 +1,43 @@
-//! When a voter has heard its leader, and how long it bears with one that is silent.
+//! Tracks when a voter last heard its leader, and delays its candidacy after repeated elections.
 //!
-//! On starved machines every leader stalls for longer than an election time-out, and its successor is no better: elections follow each other, and no
-//! controller stays long enough to decide anything. So a voter counts terms that end early, and waits longer before it stands.
+//! On starved machines every leader stalls for longer than an election timeout. Elections then
+//! follow each other, and no controller lasts long enough to decide anything. So a voter counts the
+//! terms that end early, and waits longer before it campaigns.
 //!
-//! | early ends counted | it stands when the leader has been silent for |
+//! | terms that ended early | the voter campaigns after a silence of |
 //! |---|---|
-//! | 0, 1 | a lease and an election time-out: Raft's own |
+//! | 0, 1 | a lease and an election timeout, as in openraft |
 //! | 2 | 4 leases (1.4 s) |
-//! | 3, the most | 8 leases (2.8 s) |
+//! | 3 (the maximum) | 8 leases (2.8 s) |
 //!
-//! One is forgotten every [`FORGOTTEN_AFTER`]. A term that ends without a silence was handed over, and does not count.
+//! The count drops by one every [`FORGOTTEN_AFTER`]. A term that ends without a silence was a
+//! leadership transfer, and does not count.
 //!
 //! # Invariants
 //!
-//! 1. Only this voter's own pre-votes are held back. Whom it votes for, and the lease, are as without it: safety does not rest on this file.
-//! 2. Nobody bears with a leader that is known to be dead (which is known of brokers only).
-//! 3. A leader that can send but not hear is replaced. It probes for one lease between its silences (`lease`), so the silence is counted from the
-//!    last time that it spoke for longer than three: an entry that it sends again may lengthen a probe at both ends.
+//! 1. Only this voter's own pre-vote requests are delayed. Its votes and the lease are unaffected,
+//!    so safety does not depend on this module.
+//! 2. There is no backoff for a leader that is known to be dead. Only a broker's death is known.
+//! 3. A leader that can send but not receive is still replaced. It probes for one lease between its
+//!    silences (`lease`), and resent entries can extend a probe at both ends. So the silence counts
+//!    from the last time that the leader was heard continuously for more than three leases.
 //!
-//! It belongs to the lock in [`Peers`](super::network::Peers), and to one run.
+//! The state belongs to one run, under its lock in [`Peers`](super::network::Peers).
 
 use crate::ids::NodeId;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A term that lasts for fewer leases, beside what its leader is borne with, has ended early.
+/// A term has ended early if it lasted less than this many leases plus the current backoff.
 const EARLY: u32 = 8;
 const EARLY_ENDS_MAX: u32 = 3;
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct ElectionBackoff {
     lease: Duration,
     term: Option<Term>,
-    /// How many, as of the last one.
+    /// The count, and the time of its last increase.
     early_ends: Option<(u32, Instant)>,
 }
 
@@ -47,7 +50,7 @@ struct Term {
     heard: Instant,
     /// The end of its last silence.
     speaks_since: Instant,
-    /// From when it is borne with; never, if it is dead.
+    /// The start of the backoff. `None` if the leader is dead.
     steady_until: Option<Instant>,
 }
 
@@ -56,16 +59,16 @@ impl ElectionBackoff {
         Self { lease, ..Self::default() }
     }
 
-    /// Which leader spoke last, and when.
+    /// The leader that was last heard, and when.
     pub(crate) fn heard(&self) -> Option<(NodeId, Instant)> {
         self.term.map(|term| (term.leader, term.heard))
     }
 
-    /// The leader of this term has spoken.
+    /// Records a message from the leader of term `number`.
     pub(crate) fn hear(&mut self, number: u64, leader: NodeId, now: Instant) {
         let was_silent = self.term.is_some_and(|term| now - term.heard > self.lease);
         match &mut self.term {
-            // An answer that the next leader's has overtaken.
+            // A message of the next leader has overtaken this one.
             Some(term) if term.number > number => {}
             Some(term) if term.number == number => {
                 term.heard = now;
@@ -78,7 +81,7 @@ impl ElectionBackoff {
             term => {
                 let next = Term { number, leader, began: now, heard: now, speaks_since: now, steady_until: Some(now) };
                 if let Some(before) = term.replace(next).filter(|before| was_silent && before.steady_until.is_some()) {
-                    // Those between were this voter's own, or nobody's.
+                    // The terms in between had this voter as their leader, or none.
                     let terms = u32::try_from(number - before.number).unwrap_or(u32::MAX);
                     self.ended((now - before.began) / terms, now);
                 }
@@ -86,14 +89,14 @@ impl ElectionBackoff {
         }
     }
 
-    /// The process of this node has ended.
+    /// Records that the process of `node` has ended.
     pub(crate) fn note_death(&mut self, node: NodeId) {
         if let Some(term) = self.term.as_mut().filter(|term| term.leader == node) {
             term.steady_until = None;
         }
     }
 
-    /// Whether this voter does not stand yet, though Raft would.
+    /// Whether this voter must delay a candidacy that openraft would start.
     pub(crate) fn holds_back(&self, now: Instant) -> bool {
         self.term.and_then(|term| term.steady_until).is_some_and(|steady| now - steady < self.patience(now))
     }
@@ -129,7 +132,7 @@ mod tests {
     const LEADER: NodeId = NodeId(1);
     const HEARTBEAT: u64 = 50;
 
-    /// After a leader has spoken and then was silent, for so many milliseconds, in each of these terms.
+    /// The state after `spells`: each is a term, then milliseconds of heartbeats and of silence.
     fn after(spells: &[(u64, u64, u64)]) -> (ElectionBackoff, Instant) {
         let (mut backoff, mut now) = (ElectionBackoff::new(Duration::from_millis(350)), Instant::now());
         for (term, speaks, silent) in spells {

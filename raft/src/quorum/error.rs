@@ -1,38 +1,38 @@
-//! Why the quorum cannot do what it is asked.
+//! The quorum's errors.
 
 use super::storage::QuorumStorageError;
 use super::types::QuorumNode;
 use crate::controller::ControllerError;
 use crate::ids::QuorumNodeId;
 
-/// A voter that may be asked instead.
+/// A voter to which a request can be redirected.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LeaderHint {
-    /// Who.
+    /// Its identity.
     pub id: QuorumNodeId,
-    /// Where.
+    /// Its address.
     pub node: QuorumNode,
 }
 
-/// Why the quorum cannot do what it is asked.
+/// Why a quorum operation failed.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum QuorumError {
-    /// A setting that makes no sense.
+    /// An invalid setting.
     #[error("metadata quorum: {0}")]
     Config(String),
-    /// The metadata log's disk.
+    /// The metadata log failed.
     #[error(transparent)]
     Storage(#[from] QuorumStorageError),
-    /// The snapshot's disk.
+    /// The snapshot store failed.
     #[error("metadata snapshot: {0}")]
     Snapshot(String),
-    /// Raft has stopped on this node; it must be closed and opened anew.
+    /// Raft has stopped on this node; it must be closed and reopened.
     #[error("the metadata quorum has stopped on this node: {0}")]
     Stopped(String),
-    /// Another node is the active controller. Whether an outstanding request was carried out is unknown.
+    /// This node is not the active controller. A request in flight may still take effect.
     #[error("this node is not the active controller")]
     NotController(Option<LeaderHint>),
-    /// The active controller refuses.
+    /// The active controller refused the request.
     #[error(transparent)]
     Refused(#[from] ControllerError),
     /// A change of voters that cannot be made.

@@ -1,41 +1,48 @@
-//! How a cluster comes into being exactly once: a state machine without clock, disk or network.
+//! Forms a cluster exactly once. This state machine uses no clock, disk or network.
 //!
-//! # The danger
-//!
-//! A node with an empty disk cannot know whether it is new or was wiped. If empty nodes formed a cluster among themselves, two wiped nodes of three would
-//! become a second cluster beside the remains of the first. So nobody forms unless **all** listed voters are there and have nothing.
+//! A node with an empty disk cannot know whether it is new or was wiped. If a majority of empty
+//! nodes could form a cluster, two wiped nodes of three would start a second cluster beside the
+//! first. So formation needs **all** listed voters to be reachable and empty.
 //!
 //! # States of a node
 //!
-//! | state | on disk | leaves by |
+//! | state | on disk | next |
 //! |---|---|---|
-//! | `Empty` | its directory id only | `Prepared`: it agreed to a proposal; `Joined`: a listed voter knows a cluster |
-//! | `Prepared {cluster, voters}` | that set, synced before anyone hears of it | its own Raft log begins: `Formed` |
-//! | `Joined {cluster}` | the cluster id, perhaps a log: of before it was removed, or of a change that came to nothing | an observer, until it is taken in (`standby`): `Formed` |
-//! | `Formed {cluster}` | a vote, a log or a snapshot | its removal from the voters: `Joined` |
+//! | `Empty` | only its directory id | `Prepared` when it accepts a proposal; `Joined` when it learns of a cluster |
+//! | `Prepared {cluster, voters}` | the voter set, synced before it is sent or accepted | `Formed` when its Raft log begins |
+//! | `Joined {cluster}` | the cluster id, and perhaps a log from before its removal or from a failed voter change | it observes, and is `Formed` once it is added as a voter (`standby`) |
+//! | `Formed {cluster}` | a vote, a log or a snapshot | `Joined` when it is removed from the voters |
 //!
-//! A node becomes `Formed` only when no change of leaders can undo it: a first voter is named by the first entry of every
-//! log of the cluster, any other by a membership that is committed, which every later leader has. So whoever leads replicates to it.
+//! A node becomes `Formed` only when no leader change can undo its membership. The first entry of
+//! every log names the initial voters, and a committed membership entry names any later one. So
+//! every future leader replicates to it.
 //!
-//! # Who does what
+//! # Protocol
 //!
-//! The listed voter with the lowest id is the coordinator. It asks all others for a [`Report`].
-//! 1. Any report of `Formed` or `Joined`: it becomes `Joined` itself and never forms.
-//! 2. All `Empty`, and so is it: it makes the set out of the directory ids, keeps it (`Prepared`), and only then
-//! 3. proposes it to all. A voter keeps the set before it accepts, and accepts only the set that it keeps, that names it by its directory id, and whose node ids are
-//!    those of its own list.
-//! 4. All have accepted: the coordinator calls `initialize`, which writes the first entry of the log.
+//! The listed voter with the lowest id is the coordinator. It requests a [`Report`] from the
+//! others.
+//! 1. If any reports `Formed` or `Joined`, the coordinator becomes `Joined` and forms no cluster.
+//! 2. If all are `Empty`, itself included, it stores their directory ids as the set (`Prepared`).
+//! 3. Only then does it propose the set. A voter stores the set before it accepts. It refuses if it
+//!    stores another set, if the set lacks its directory id, or if the node ids differ from its
+//!    list.
+//! 4. Once all have accepted, the coordinator calls `initialize`, which writes the first log entry.
 //!
-//! Restarted in `Prepared`, it goes on at 3 with the same set. Everybody else waits, and becomes `Joined` in case 1.
+//! After a restart in `Prepared`, the coordinator resumes at step 3 with the same set. The other
+//! nodes wait, and apply step 1 too.
 //!
-//! # Why there is only one
+//! # Why only one cluster forms
 //!
-//! The list may be older than the cluster: voters were added since, and all who are listed lost their disks. So a coordinator with an empty disk first waits for
-//! a moment, in which a cluster that counts on it would call: a leader sends heartbeats to each voter by the directory it had. Whoever is called so is `Joined`.
+//! Every listed voter stores the set before the first entry is written. A second cluster needs all
+//! of them to accept another set, which is possible only if **all** were wiped.
 //!
-//! `initialize` writes the first log entry under a set that every listed voter keeps. For a second cluster to form, every listed voter must
-//! accept another set, and one that still keeps the first refuses. Only when **all** of them were wiped does none of them remember. A set whose voter was wiped in the middle can never be completed: that node says so, and a person erases the
-//! directories (nothing was stored yet). It is safe for `initialize` to be repeated after a crash, since openraft refuses it on a log that exists.
+//! Even then the cluster may live on, in voters that were added later. So an empty coordinator
+//! first waits briefly. An existing leader sends heartbeats to each voter's old directory id, and a
+//! node that receives one becomes `Joined`.
+//!
+//! If a voter is wiped during formation, the set can never be completed. The node reports that, and
+//! the operator erases the directories, which hold no data yet. Repeating `initialize` after a
+//! crash is safe, because openraft refuses it on an existing log.
 
 use super::codec::{DecodeError, Encode, Reader};
 use super::membership::without_vote;
@@ -67,7 +74,7 @@ impl Encode for FirstVoters {
     }
 }
 
-/// What a node keeps about its cluster.
+/// A node's stored formation state.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Standing {
     /// Nothing: new or wiped.
@@ -75,9 +82,9 @@ pub enum Standing {
     Empty,
     /// It agreed to these first voters.
     Prepared(FirstVoters),
-    /// It knows the cluster from others, did not take part in forming it and is not taken in yet.
+    /// It has learned the cluster id, but is not a voter.
     Joined(ClusterId),
-    /// It is a member for good and its Raft state has begun.
+    /// It is a voter, and has Raft state.
     Formed(ClusterId),
 }
 
@@ -126,12 +133,12 @@ impl Encode for Standing {
     }
 }
 
-/// What a node says about itself when asked.
+/// A node's response to a status request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Report {
-    /// Who it is.
+    /// Its identity.
     pub id: QuorumNodeId,
-    /// What it keeps.
+    /// Its stored state.
     pub standing: Standing,
 }
 
@@ -148,25 +155,25 @@ impl Encode for Report {
 /// Why a proposal was not accepted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
-    /// It belongs to a cluster, or agreed to another set.
+    /// The node belongs to a cluster, or has accepted another set.
     #[error("it already stores {0}")]
     Keeps(String),
-    /// The set does not name it, or by another directory.
+    /// The set does not include the node with its directory id.
     #[error("the proposed voters do not include it as {0}")]
     NotNamed(QuorumNodeId),
-    /// Its own list of voters is another.
+    /// The node is configured with other voters.
     #[error("its own list of voters is {0}")]
     OtherList(String),
 }
 
-/// What the node should do next. Asking and proposing may be repeated at any time.
+/// The node's next action. `Ask` and `Propose` are safe to repeat.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Ask these for a report.
+    /// Request a report from these nodes.
     Ask(Vec<NodeId>),
-    /// Keep this on disk, synced, then say [`Formation::kept`].
+    /// Store and sync this state, then call [`Formation::kept`].
     Keep(Standing),
-    /// Propose the set to these.
+    /// Propose the set to these voters.
     Propose(FirstVoters, Vec<QuorumNodeId>),
     /// Begin the Raft log with these voters.
     Initialize(FirstVoters),
@@ -179,16 +186,16 @@ pub struct Formation {
     me: QuorumNodeId,
     listed: BTreeMap<NodeId, QuorumNode>,
     standing: Standing,
-    /// The id of the cluster, should this node come to form it.
+    /// The cluster id, if this node forms the cluster.
     new_cluster_id: ClusterId,
-    /// Reports since the last step that used them.
+    /// The latest report of each reachable voter.
     reports: BTreeMap<NodeId, Report>,
     accepted: BTreeSet<QuorumNodeId>,
     trouble: Option<String>,
 }
 
 impl Formation {
-    /// A node with the list of voters it was given and what it found on its disk.
+    /// Starts from the configured voters and the stored state.
     pub fn new(
         me: QuorumNodeId,
         listed: BTreeMap<NodeId, QuorumNode>,
@@ -199,17 +206,17 @@ impl Formation {
         Self { me, listed, standing, new_cluster_id, reports: BTreeMap::new(), accepted, trouble: None }
     }
 
-    /// What this node keeps.
+    /// This node's stored state.
     pub fn standing(&self) -> &Standing {
         &self.standing
     }
 
-    /// What this node answers when asked.
+    /// This node's response to a status request.
     pub fn report(&self) -> Report {
         Report { id: self.me, standing: self.standing.clone() }
     }
 
-    /// Whether it is for this node to form a cluster.
+    /// Whether this node is the listed voter with the lowest id.
     pub fn is_coordinator(&self) -> bool {
         self.listed.first_key_value().is_some_and(|(lowest, _)| *lowest == self.me.node_id)
     }
@@ -248,9 +255,10 @@ impl Formation {
         let known = self.known_cluster();
         match (&self.standing, known) {
             (Standing::Empty, Some(id)) => Step::Keep(Standing::Joined(id)),
-            // A voter that agreed to this cluster's first set is one of its voters: its log begins by itself.
+            // A voter that agreed to this cluster's first set is one of its voters: its log begins
+            // by itself.
             (Standing::Prepared(set), Some(id)) if set.cluster_id == id => Step::Done(id),
-            // Another cluster formed meanwhile: asking on, and saying why, is all that is left.
+            // Another cluster has formed meanwhile. Keep polling; `why` reports the state.
             _ => Step::Ask(self.others().collect()),
         }
     }
@@ -273,20 +281,20 @@ impl Formation {
         voters.contains_key(&self.me).then_some(FirstVoters { cluster_id: self.new_cluster_id, voters })
     }
 
-    /// A listed voter answered, or, with `None`, could not be reached.
+    /// Records a listed voter's report. `None` means that it was unreachable.
     pub fn on_report(&mut self, from: NodeId, report: Option<Report>) {
         match report {
             Some(report) => {
                 self.reports.insert(from, report);
             }
-            // What it said before says nothing about now: it may be gone for ever, and "all reachable" is asked for.
+            // Drop its earlier report: formation needs all voters to be reachable now.
             None => {
                 self.reports.remove(&from);
             }
         }
     }
 
-    /// A voter answered the proposal of `set`.
+    /// Records a voter's response to the proposal of `set`.
     pub fn on_answer(&mut self, set: &FirstVoters, from: QuorumNodeId, answer: Result<(), Refusal>) {
         if self.standing != Standing::Prepared(set.clone()) {
             return;
@@ -300,7 +308,7 @@ impl Formation {
         }
     }
 
-    /// Another node proposes `set`: what to keep before accepting (`None`: it is kept already).
+    /// Checks a proposal. Returns the state to store before accepting, or `None` if it is stored.
     pub fn on_proposal(&self, set: &FirstVoters) -> Result<Option<Standing>, Refusal> {
         match &self.standing {
             Standing::Prepared(kept) if kept == set => return Ok(None),
@@ -318,12 +326,13 @@ impl Formation {
         Ok(Some(Standing::Prepared(set.clone())))
     }
 
-    /// A cluster calls this node by a directory that is gone: what to keep, unless it keeps something already.
+    /// Handles a cluster's request to this node's former directory id. Returns the state to store,
+    /// if this node is empty.
     pub fn on_claim(&self, cluster_id: ClusterId) -> Option<Standing> {
         (self.standing == Standing::Empty).then_some(Standing::Joined(cluster_id))
     }
 
-    /// `standing` is on disk.
+    /// Records that `standing` is synced.
     pub fn kept(&mut self, standing: Standing) {
         self.standing = standing;
         self.accepted.clear();
@@ -334,7 +343,7 @@ impl Formation {
         format!("{id} at {address}")
     }
 
-    /// Why the cluster is not there yet, for people.
+    /// Describes for operators what formation is waiting for.
     pub fn why(&self) -> String {
         if let Some(trouble) = &self.trouble {
             return trouble.clone();
@@ -384,7 +393,7 @@ mod tests {
     use proptest::prelude::*;
     use uuid::Uuid;
 
-    /// A node with a disk, for as long as its process runs.
+    /// A node's disk and, while it runs, its state machine.
     struct Node {
         disk: Standing,
         directory: u128,
@@ -428,13 +437,13 @@ mod tests {
             self.nodes[i].disk = standing.clone();
             self.nodes[i].formation.as_mut().expect("runs").kept(standing);
         }
-        /// The Raft log of `i` has its first entry of that cluster.
+        /// Replicates the cluster's first log entry.
         fn replicate(&mut self, from: usize, to: usize) {
             let (Standing::Formed(cluster), true) = (&self.nodes[from].disk, self.nodes[to].formation.is_some()) else {
                 return;
             };
             let cluster = *cluster;
-            // Raft messages go to a directory; only one that agreed, or is formed, has this address in the membership.
+            // Raft messages name a directory id, so they reach only a node in the voter set.
             if matches!(&self.nodes[to].disk, Standing::Prepared(set)
                 if set.cluster_id == cluster && set.voters.contains_key(&self.id(to)))
             {
@@ -597,8 +606,8 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
-        /// Whatever order of starts, stops, wipes and lost messages: while one disk remembers a cluster that could have
-        /// committed something, no other cluster begins.
+        /// In any order of starts, stops, wipes and lost messages, no second cluster forms while
+        /// one disk stores a cluster that could have committed an entry.
         #[test]
         fn a_cluster_that_is_remembered_stays_the_only_one(acts in proptest::collection::vec(act(), 0..120)) {
             let mut world = World::new(3);

@@ -1,6 +1,7 @@
-//! The loop around [`Formation`]: it asks, keeps and proposes what the state machine says, until the cluster is known.
+//! The task that owns the [`Formation`] state machine and performs its I/O.
 //!
-//! The task owns the state machine. What others propose comes through a bounded mailbox; what this node keeps and why it waits is published in a watch.
+//! Proposals from peers arrive through a bounded mailbox. A watch channel publishes the stored
+//! state and the reason for waiting.
 
 use super::codec::Encode;
 use super::formation::{FirstVoters, Formation, Refusal, Report, Standing, Step};
@@ -21,30 +22,30 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Proposals that may wait; a peer repeats what was refused.
+/// The mailbox's capacity. A peer repeats a proposal that fails.
 const MAILBOX: usize = 16;
 
-/// What the node keeps, and why the cluster is not there yet.
+/// The progress of cluster formation on this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FormationStatus {
-    /// What it tells others.
+    /// The report that it sends to peers.
     pub report: Report,
-    /// For people.
+    /// A description for operators.
     pub why: String,
 }
 
 pub(crate) enum FormationMessage {
     /// A peer's proposal.
     Propose(FirstVoters, oneshot::Sender<Result<(), Refusal>>),
-    /// A Raft message for this directory has arrived, of the cluster it prepared for: its log begins.
+    /// A Raft message of the prepared cluster has arrived for this directory, so its log begins.
     Began(oneshot::Sender<()>),
-    /// A cluster calls this node by a directory that is gone.
+    /// A cluster has addressed this node by a former directory id.
     Claimed(ClusterId),
-    /// It is a member of its cluster now, or is none any more (`standby`).
+    /// This node has become a voter (`true`), or was removed (`standby`).
     Settle(bool, oneshot::Sender<()>),
 }
 
-/// Reaches the task; cheap to clone.
+/// A handle to the task; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct FormationHandle {
     mailbox: mpsc::Sender<FormationMessage>,
@@ -52,7 +53,7 @@ pub(crate) struct FormationHandle {
 }
 
 impl FormationHandle {
-    /// Of a formation that nobody works on.
+    /// A handle without a task.
     #[cfg(test)]
     pub(crate) fn idle(status: watch::Receiver<FormationStatus>) -> Self {
         Self { mailbox: mpsc::channel(1).0, status }
@@ -69,7 +70,7 @@ impl FormationHandle {
         rx.await.ok()
     }
 
-    /// Keeps whether this node is a member of its cluster; returns when that is on disk, or the task has stopped.
+    /// Stores whether this node is a voter. Returns once that is synced, or the task has stopped.
     pub(crate) async fn settle(&self, is_member: bool) {
         let (tx, rx) = oneshot::channel();
         if self.mailbox.send(FormationMessage::Settle(is_member, tx)).await.is_ok() {
@@ -77,14 +78,14 @@ impl FormationHandle {
         }
     }
 
-    /// A cluster calls this node by a directory that is gone. Lost when others wait already: it calls again.
+    /// Reports a request to a former directory id. A full mailbox drops it; the leader retries.
     pub(crate) fn claimed(&self, cluster_id: ClusterId) {
         if self.standing() == Standing::Empty {
             let _ = self.mailbox.try_send(FormationMessage::Claimed(cluster_id));
         }
     }
 
-    /// Keeps that the log has begun; `None` when the task has stopped.
+    /// Stores that the Raft log has begun. `None` if the task has stopped.
     pub(crate) async fn began(&self) -> Option<()> {
         let (tx, rx) = oneshot::channel();
         self.mailbox.send(FormationMessage::Began(tx)).await.ok()?;
@@ -99,13 +100,13 @@ pub(crate) struct FormationTask<Rt: AsyncRuntime> {
     log: LogStore<Rt>,
     raft: Raft<Rt>,
     retry: Duration,
-    /// How long a cluster has to call, before this node forms one.
+    /// How long to wait for a request from an existing cluster before forming one.
     patience: Duration,
     mailbox: mpsc::Receiver<FormationMessage>,
     status: watch::Sender<FormationStatus>,
 }
 
-/// What a round of calls brought.
+/// The responses to one round of requests.
 enum Round {
     Reports(Vec<(NodeId, Option<Report>)>),
     Answers(FirstVoters, Vec<(QuorumNodeId, Option<Result<(), Refusal>>)>),
@@ -127,7 +128,7 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
         (task, FormationHandle { mailbox: tx, status: status_rx })
     }
 
-    /// Runs until every handle is gone; an error, of the disk or of Raft, ends it for good.
+    /// Runs until every handle is dropped, or the disk or Raft fails.
     pub(crate) async fn run(mut self) -> Result<(), String> {
         let formed = self.form().await;
         formed.map_err(|error| {
@@ -182,7 +183,7 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
         });
     }
 
-    /// Runs a round of calls, then pauses if nothing follows from it; the mailbox is served meanwhile.
+    /// Runs a round of requests, and pauses if it made no progress. Serves the mailbox meanwhile.
     async fn work(&mut self, round: impl Future<Output = Round> + Send) -> Result<(), QuorumStorageError> {
         let mut round = pin!(round);
         let before = self.formation.next();
@@ -203,7 +204,7 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
         Ok(())
     }
 
-    /// Waits for so long, or until a message has come and is answered.
+    /// Waits for `length`, or until one message has been handled.
     async fn pause(&mut self, length: Duration) -> Result<(), QuorumStorageError> {
         let mut pause = Box::pin(Rt::sleep(length));
         if let Select2::Second(Some(message)) = Rt::select2(&mut pause, self.mailbox.recv()).await {
@@ -277,7 +278,7 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
                 tracing::info!(cluster_id = %set.cluster_id, voters = set.voters.len(), "formed a cluster");
                 Ok(())
             }
-            // A crash came between writing the first entry and keeping that it is written.
+            // The node crashed after writing the first entry, but before storing `Formed`.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(QuorumStorageError::Closed(error.to_string())),
         }

@@ -17,15 +17,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// One change of the voters at a time.
+/// The lock that serializes voter changes.
 pub(super) type Changing = Arc<tokio::sync::Mutex<()>>;
 
 pub(super) const UNCONFIRMED: &str = "waiting for a majority of both the old and the new voters to confirm it; metadata cannot change until then. Make \
      sure that they are running, and the change completes automatically";
-/// Between two looks for a change that is half done.
+/// The interval between checks for an unfinished change.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Brings changes to their end that were left half done, while this node is the active controller.
+/// Completes unfinished changes while this node is the active controller.
 pub(super) async fn finish_changes<Rt: AsyncRuntime>(
     raft: Raft<Rt>,
     leadership: watch::Receiver<Leadership>,
@@ -53,7 +53,7 @@ pub(super) async fn finish<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> Result<(), Quor
     finished.map(|_| ()).map_err(|error| change_failed(&error))
 }
 
-/// The voters that there are, or will be when the last change has come to its end; and whether it has.
+/// The voters after the latest change, and whether that change has left joint consensus.
 pub(super) fn intended<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> (BTreeSet<QuorumNodeId>, bool) {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -61,7 +61,7 @@ pub(super) fn intended<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> (BTreeSet<QuorumNod
     (sets.last().cloned().unwrap_or_default(), sets.len() == 1)
 }
 
-/// A change that lost its leader goes on with the next one.
+/// A lost leadership becomes `NotController`, so that the caller retries at the next leader.
 pub(super) fn change_failed<Rt: AsyncRuntime>(
     error: &RaftError<TypeConfig<Rt>, ClientWriteError<TypeConfig<Rt>>>,
 ) -> QuorumError {

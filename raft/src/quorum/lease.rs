@@ -1,50 +1,61 @@
-//! The leader's lease: what keeps it, what its end means, and when a leader falls silent.
+//! The leader's lease, and the heartbeats that renew it.
 //!
-//! Who has heard a leader votes for nobody else for the length of the lease, openraft's longest election time-out, and stands for election only after
-//! an election time-out on top of that. So a leader whom a majority has answered knows that nobody else is elected before the moment at
-//! which the answered message was **sent** plus that length. While that lasts its node is the active controller; afterwards what it knows may be over.
+//! A voter that has heard a leader votes for no other candidate for the length of the lease, which
+//! is openraft's longest election timeout. It campaigns only after a further election timeout. So
+//! once a majority has acknowledged a message, no other leader is elected until one lease after
+//! that message was **sent**. Until then the leader is the active controller; afterwards its state
+//! may be stale.
 //!
 //! # States of a leader
 //!
 //! | state | heartbeats | its controller | becomes |
 //! |---|---|---|---|
-//! | holding | at every interval | active | waiting, when the newest message that a majority has answered is older than the lease |
-//! | waiting | at every interval, for one more lease | stands by: in office still | holding, by any answer of a majority; else silent |
-//! | silent | none, for as long as others need to elect | has resigned | follower of whom they elect; else probing |
-//! | probing | at every interval, for one lease | has resigned | holding, by any answer of a majority; else silent |
+//! | holding | every interval | is active | waiting, when the newest message that a majority acknowledged is older than the lease |
+//! | waiting | every interval, for one more lease | is paused, and keeps its soft state | holding if a majority responds, else silent |
+//! | silent | none, for as long as an election takes | has resigned | a follower of the new leader, else probing |
+//! | probing | every interval, for one lease | has resigned | holding if a majority responds, else silent |
 //!
-//! [`Leadership::active`](super::Leadership::active) is true while it holds: only then is anything answered, and nothing but an answer of a majority
-//! makes it true again. [`Leadership::in_office`](super::Leadership::in_office) is true while it holds or waits: for so long the controller keeps
-//! what it has learned of the brokers. Nothing rests on that but when a broker is taken for dead, and the time of waiting counts for no broker's silence.
-//! The loss of the office is said once when it begins and once when it ends.
+//! [`Leadership::active`](super::Leadership::active) is true while holding. Only then does the
+//! controller serve requests, and only a majority's response restores it.
+//! [`Leadership::in_office`](super::Leadership::in_office) is true while holding or waiting, and
+//! preserves the controller's soft state. That affects only when a broker is declared dead, and the
+//! waiting time does not count as a broker's silence. A resignation is logged once, as is its end.
 //!
-//! # Why the office outlives the lease
+//! # Why the controller does not resign when the lease lapses
 //!
-//! One message to a follower is under way at a time. So the newest answered one is twice an answer's time old, plus an interval, when the next answer comes: the lease lapses in
-//! every turn where the fastest follower takes longer than 155 ms, and answers may take up to 249 ms. A controller that resigned each time would begin every session anew
-//! each time, and never find a broker dead. Twice the slowest answer and an interval are 538 ms, less than the 700 of holding and waiting.
+//! Only one message per follower is in flight. When a response arrives, the previously acknowledged
+//! message is therefore two round trips and one interval old. So the lease lapses in every round if
+//! the fastest follower takes more than 155 ms, although responses may take up to 249 ms. A
+//! controller that resigned each time would restart all sessions, and never detect a dead broker.
+//! Two of the slowest round trips and an interval are 538 ms, within the 700 ms of holding and
+//! waiting.
 //!
-//! # Who is elected
+//! # Avoiding split votes
 //!
 //! Each voter draws an election timeout of 250 to 350 ms, and two voters with similar ones split
-//! their votes. So the first of the remaining voters stands 60 ms before the shortest timeout ends
+//! their votes. So the first remaining voter campaigns 60 ms before the shortest timeout ends
 //! ([`leader_is_silent`](super::MetadataQuorum::leader_is_silent)). The timeouts apply if it fails.
 //!
-//! # Why it comes back, or somebody else is elected
+//! # Progress: the lease returns, or another leader is elected
 //!
-//! Heartbeats go out for as long as the leader holds, waits or probes, so within one silence and one probe of the moment at which a majority can answer
-//! in time, either it has answered or its members, who heard nothing for a lease and an election time-out, had the rest of the silence for an election.
-//! The silence is what makes room for that where a leader can send but not hear: its heartbeats would keep the others from electing for ever.
-//! (A batch in flight is sent on, once in five election time-outs, longer than a silence needs: `a_leader_that_can_send_but_not_hear…`.)
-//! Voters that have backed off take up to three silences (`election_backoff`).
-//! It begins one lease late because a stalled machine loses its lease, too, and an election would be no help to it.
+//! Once a majority can respond in time, one of two things happens within one silence and one probe.
+//! Either it acknowledges a heartbeat, or its members hear nothing for a lease and an election
+//! timeout, and have the rest of the silence for an election. Voters that have backed off take up
+//! to three silences (`election_backoff`).
 //!
-//! # Why heartbeats of our own
+//! The silence exists for a leader that can send but not receive, whose heartbeats would prevent
+//! elections forever. A batch in flight is still resent, but only once in five election timeouts,
+//! which is longer than a silence (tested by `a_leader_that_can_send_but_not_hear…`). The silence
+//! starts one lease late, because a stalled machine loses its lease too, and an election would not
+//! help it.
 //!
-//! openraft has one number for the time between two heartbeats and for the time within which one must be answered. At 40 ms a majority that took longer, on
-//! a busy machine or a slow link, never counted: there was no lease, and since the heartbeats arrived, no election either. (An entry has a
-//! limit of its own, so a proposal brought the lease back for a moment; but without a lease nobody may propose.) So openraft is told
-//! the time to answer, just below the shortest election time-out, and the heartbeats are asked for here.
+//! # Why this module triggers the heartbeats
+//!
+//! openraft uses one setting for both the heartbeat interval and the heartbeat timeout. At 40 ms,
+//! responses from a busy machine or over a slow link would never count. The leader would have no
+//! lease, yet its heartbeats would prevent an election. (Entries have their own timeout and would
+//! renew the lease, but proposing one needs the lease.) So openraft's setting is the timeout, just
+//! below the shortest election timeout, and this module triggers each heartbeat.
 //!
 //! # When a follower may start an election
 //!
@@ -53,14 +64,17 @@
 //! heartbeat interval to be heard. The checks end long before the lease and the election timeout,
 //! so no election is delayed. A node that is no longer a voter leaves the timer off (`standby`).
 //!
-//! # Never two at once
+//! # At most one active controller
 //!
-//! A voter keeps in memory whom it has heard, and when. One that starts anew therefore gives no vote and asks for none before a lease is over, unless it has never voted
-//! or the leader itself hands over. Otherwise it could elect another leader while the one it had answered counts on it.
+//! A voter keeps the time at which it last heard the leader only in memory. After a restart it
+//! therefore neither grants nor requests votes for one lease, unless it has never voted or the
+//! leader is transferring leadership. Otherwise it could elect a new leader while the old one's
+//! lease still relies on its acknowledgement.
 //!
-//! All of this takes one length of the lease for granted: where voters differ in `quorum.election.timeout.max.ms`, for the time of a rolling restart or by mistake, the
-//! one with the shorter lease may vote for another while a leader with the longer one still answers from memory, by up to the difference; what is written needs a majority in the
-//! leader's own term and is safe all the same.
+//! This assumes that all voters have the same `quorum.election.timeout.max.ms`. If they differ,
+//! during a rolling restart or by mistake, a voter with the shorter lease may elect a new leader
+//! while the old one still responds from memory, for up to the difference. Writes stay safe,
+//! because they need a majority in the leader's own term.
 
 use super::config::QuorumConfig;
 use super::network::Peers;
@@ -73,10 +87,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// The times of a lease.
+/// The lease's durations.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lease {
-    /// How long an answered message counts.
+    /// How long an acknowledged message keeps the lease valid.
     pub(crate) length: Duration,
     interval: Duration,
     silence: Duration,
@@ -84,12 +98,12 @@ pub(crate) struct Lease {
     follower_check: Duration,
 }
 
-/// How long a leader holds its lease, if it gets no further answer.
+/// The basis of this node's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Held<I> {
-    /// It does not lead, or nobody has answered it yet.
+    /// It does not lead, or no majority has responded yet.
     Not,
-    /// For as long after this message, the newest one that a majority has answered; perhaps over already.
+    /// When the newest message that a majority acknowledged was sent. The lease may have expired.
     Since(I),
     /// It is the only voter.
     Always,
@@ -98,7 +112,7 @@ pub(crate) enum Held<I> {
 impl Lease {
     pub(crate) fn new(config: &QuorumConfig) -> Self {
         let (length, short) = (config.election_max, config.timeouts().short);
-        // Their lease, their election time-out, a pre-vote and a vote.
+        // The followers' lease, their election timeout, a pre-vote and a vote.
         Self {
             length,
             interval: config.heartbeat,
@@ -107,7 +121,6 @@ impl Lease {
         }
     }
 
-    /// What these metrics say about the lease.
     pub(crate) fn held<Rt: AsyncRuntime>(&self, metrics: &RaftMetrics<TypeConfig<Rt>>) -> Held<Rt::Instant> {
         if metrics.state != ServerState::Leader {
             return Held::Not;
@@ -149,19 +162,19 @@ impl Lease {
                 raft.runtime_config().elect(elects);
             }
             let Some(answered) = answered else { continue };
-            // A Raft that has ended says why itself.
+            // Raft has stopped, and its metrics report why.
             if self.speaks(now - answered) && raft.trigger().heartbeat().await.is_err() {
                 return Ok(());
             }
         }
     }
 
-    /// How old the newest answered message of a leader gets before it falls silent and its controller resigns.
+    /// The age of the newest acknowledged message at which the leader falls silent and resigns.
     pub(crate) fn patience(&self) -> Duration {
         self.length * 2
     }
 
-    /// Whether a leader whose newest answered message is that old sends heartbeats.
+    /// Whether the leader sends heartbeats when its newest acknowledged message has this `age`.
     fn speaks(&self, age: Duration) -> bool {
         let Some(over) = age.checked_sub(self.patience()) else { return true };
         let turn = self.silence + self.length;

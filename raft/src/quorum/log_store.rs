@@ -1,16 +1,18 @@
-//! The metadata log as openraft wants it, over a [`QuorumStorage`](super::storage::QuorumStorage).
+//! openraft's log storage, on top of a [`QuorumStorage`](super::storage::QuorumStorage).
 //!
 //! # State
 //!
-//! [`View`] mirrors in memory what the storage will hold once its queue is drained: vote, purged, committed, the range of the log, and the newest
-//! entries up to a byte budget. It changes in the same critical section in which the write takes its place in the
-//! storage's queue, so view and queue have one order. RaftCore is the only writer; readers (replication, the state machine, observers) only look.
+//! [`View`] mirrors what the storage will hold once its queue is drained: the vote, the purged and
+//! committed ids, the log's range, and the newest entries up to a byte budget. RaftCore is the only
+//! writer, and updates the view as it queues each write, so both have the same order. Replication,
+//! the state machine and observers only read.
 //!
-//! # Why a read is right
+//! # Why reads are consistent
 //!
-//! An entry is in the view's cache, or the read goes through the same queue as the writes and runs after the append that wrote it. A read
-//! may find its entries purged meanwhile; it then starts again at the new first index. A vote enters the view only
-//! after it is on disk, because openraft's leaders compare it while they stream entries.
+//! A read either hits the view's cache, or goes through the write queue and so runs after the
+//! entry's append. If its entries were purged meanwhile, it restarts at the new first index. A vote
+//! enters the view only after it is synced, because openraft's leader compares it while streaming
+//! entries.
 //!
 //! # What is synced
 //!
@@ -102,7 +104,7 @@ impl View {
         self.first = self.first.max(upto.index + 1);
     }
 
-    /// The entries of `from..to` as far as they are cached without a hole from the front.
+    /// The cached prefix of `from..to`.
     fn cached(&self, from: u64, to: u64, max_bytes: usize) -> Vec<LogEntry> {
         let mut entries = Vec::new();
         let mut sum = 0;
@@ -169,7 +171,7 @@ impl<Rt> LogStore<Rt> {
         Ok((log, saved))
     }
 
-    /// Saves a single value that is not openraft's; on disk when it returns.
+    /// Stores and syncs a single value.
     pub(crate) async fn put(&self, key: MetaKey, value: Bytes) -> Result<(), QuorumStorageError> {
         self.storage.write(vec![LogWrite::Put { key, value }], Durability::Synced).await
     }
@@ -202,7 +204,8 @@ impl<Rt> LogStore<Rt> {
         self.storage.close().await;
     }
 
-    /// Entries of `from..to`, clipped to what exists; may stop early at `max_bytes`, not before one entry.
+    /// Entries of `from..to`, clipped to what exists; may stop early at `max_bytes`, not before one
+    /// entry.
     pub(crate) async fn entries(
         &self,
         from: u64,
@@ -265,7 +268,7 @@ fn decode_entry(index: u64, bytes: &Bytes) -> Result<LogEntry, QuorumStorageErro
     Ok(entry)
 }
 
-/// A single value of a loaded storage.
+/// Decodes one of the single values in `saved`.
 pub(crate) fn meta<T: Encode>(saved: &SavedState, key: MetaKey) -> Result<Option<T>, QuorumStorageError> {
     let decode = |bytes| T::from_sealed(bytes).map_err(|e| decode_error(&format!("{key:?}"), e));
     saved.meta.get(&key).map(decode).transpose()
@@ -414,7 +417,7 @@ mod tests {
         LogStore::open(Box::new(disk.open()), execution, DiskFailure::default()).await.expect("opens").0
     }
 
-    /// After every call that returns, the power goes; what the call did must be there.
+    /// Power is lost after every call, and the call's effect must survive.
     #[tokio::test]
     async fn whatever_openraft_is_told_is_done_survives_a_power_cut() {
         for execution in [StorageExecution::Thread, StorageExecution::Inline] {

@@ -5,7 +5,7 @@ use crate::ids::QuorumNodeId;
 use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, Voter};
 
-/// What a membership says to those who read records. Between two sets both vote.
+/// The record for a membership entry. During joint consensus it lists both voter sets.
 pub(super) fn record(membership: &MembershipConfig) -> MetadataRecord {
     MetadataRecord::Voters(voters(membership))
 }
@@ -19,12 +19,12 @@ pub(super) fn voters(membership: &MembershipConfig) -> Vec<Voter> {
     membership.voter_ids().map(voter).collect()
 }
 
-/// Whether this directory votes, by this image.
+/// Whether the image lists this node and directory as a voter.
 pub(super) fn votes(image: &MetadataImage, id: QuorumNodeId) -> bool {
     image.cluster.voters().iter().any(|voter| voter.id == id)
 }
 
-/// What a node without a vote says of itself, and what to do.
+/// The operator's message for a node that is not a voter, with the remedy.
 pub(super) fn without_vote(me: QuorumNodeId) -> String {
     let node = me.node_id;
     format!(

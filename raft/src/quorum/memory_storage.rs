@@ -1,7 +1,8 @@
-//! The memory twin of the metadata log's disk, with power cuts and faults.
+//! An in-memory implementation of the metadata log's disk, with power loss and fault injection.
 //!
-//! A [`MemoryDisk`] outlives the [`MemoryStorage`]s opened on it. Every write first lands in a cache of unsynced batches; a synced
-//! write moves the whole cache to the platter. [`crash`](MemoryDisk::crash) drops the cache and cuts off whoever has the disk open.
+//! A [`MemoryDisk`] outlives the [`MemoryStorage`]s opened on it. Every write first enters a cache
+//! of unsynced batches, and a synced write makes the whole cache durable.
+//! [`crash`](MemoryDisk::crash) drops the cache and invalidates the open storage.
 
 use super::storage::{Durability, LogWrite, MetaKey, QuorumStorage, QuorumStorageError, SavedState};
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Decides about one write before it happens: an error is returned to the caller and nothing is written.
+/// Runs before each write. If it returns an error, the write fails without effect.
 pub type WriteFault = Box<dyn FnMut(&[LogWrite], Durability) -> Result<(), QuorumStorageError> + Send>;
 
 #[derive(Clone, Default, Debug)]
@@ -49,7 +50,7 @@ struct Disk {
 }
 
 impl Disk {
-    /// With what is not synced; a copy only where there is something of the kind.
+    /// The contents including unsynced writes. Copies only if there are any.
     fn current(&self) -> Cow<'_, Contents> {
         if self.unsynced.is_empty() {
             return Cow::Borrowed(&self.synced);
@@ -77,7 +78,7 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// Opens the disk; whoever had it open before is cut off.
+    /// Opens the disk, and invalidates any storage opened earlier.
     pub fn open(&self) -> MemoryStorage {
         let mut disk = self.disk.lock();
         disk.generation += 1;
@@ -104,12 +105,12 @@ impl MemoryDisk {
         *disk = Disk { generation: disk.generation + 1, ..Disk::default() };
     }
 
-    /// Asks `fault` before every write from now on.
+    /// Calls `fault` before every later write.
     pub fn set_fault(&self, fault: Option<WriteFault>) {
         self.disk.lock().fault = fault;
     }
 
-    /// A planted mistake: synced writes stay in the cache. A test that does not notice is worth nothing.
+    /// A mutation that tests must detect: synced writes stay in the cache.
     pub fn lie_about_sync(&self) {
         self.disk.lock().lies_about_sync = true;
     }
@@ -120,7 +121,7 @@ impl MemoryDisk {
     }
 }
 
-/// One open of a [`MemoryDisk`].
+/// An open handle to a [`MemoryDisk`].
 pub struct MemoryStorage {
     disk: Arc<Mutex<Disk>>,
     generation: u64,

@@ -79,7 +79,7 @@ pub mod memory_storage;
 mod network;
 mod observer;
 mod publication;
-#[allow(clippy::module_inception)] // the handle is what the room is about
+#[allow(clippy::module_inception)] // `quorum` defines the handle
 mod quorum;
 mod raft_handle;
 #[doc(hidden)]

@@ -1,7 +1,8 @@
 //! openraft's network over a [`QuorumTransport`].
 //!
-//! openraft means replication to be answered within its heartbeat interval, which one fsync of a slow disk may exceed. Replication and votes
-//! therefore have limits of our own ([`RpcTimeouts`]): an append may take a while. For heartbeats openraft has the last word (see `lease`).
+//! openraft expects a replication response within its heartbeat interval, which one fsync on a slow
+//! disk can exceed. So replication and votes have their own timeouts ([`RpcTimeouts`]). openraft's
+//! timeout still applies to heartbeats (see `lease`).
 
 use super::codec::DecodeError;
 use super::divergence::Fork;
@@ -41,14 +42,14 @@ use tokio_util::sync::CancellationToken;
 /// again and again.
 const APPEND_TIME_PER_MIB: Duration = Duration::from_millis(250);
 
-/// How long a peer may take.
+/// The timeouts of requests to peers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RpcTimeouts {
-    /// For heartbeats and votes: an election.
+    /// For heartbeats and votes: the shortest election timeout.
     pub(crate) short: Duration,
     /// For entries, which the follower must sync.
     pub(crate) append: Duration,
-    /// For one part of a snapshot; the last one includes installing it.
+    /// For one snapshot chunk; the last one includes the installation.
     pub(crate) snapshot: Duration,
 }
 
@@ -61,12 +62,12 @@ pub(crate) struct Peers {
     pub(crate) sessions: AtomicU64,
     /// Whether this node takes part in elections yet (see `lease`).
     pub(crate) may_vote: AtomicBool,
-    /// Which leader spoke last, and when. Held for a glance.
+    /// The leader that was last heard, and when. Locked only briefly.
     pub(crate) backoff: Mutex<ElectionBackoff>,
     pub(crate) stalls: Mutex<Stalls>,
 }
 
-/// Why a call to a peer brought no answer.
+/// Why a request to a peer failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum CallError {
     #[error(transparent)]
@@ -84,7 +85,7 @@ pub(crate) enum CallError {
 }
 
 impl Peers {
-    /// Asks `target` and waits at most `timeout`.
+    /// Sends a request to `target`, and waits at most `timeout`.
     pub(crate) async fn call<Rt: AsyncRuntime>(
         &self,
         target: QuorumNodeId,
@@ -113,7 +114,7 @@ impl Peers {
     }
 }
 
-/// What the node at this address keeps, and the voters it knows.
+/// Requests a node's formation state and the voters that it knows.
 pub(crate) async fn ask_one<Rt: AsyncRuntime>(
     peers: &Peers,
     node_id: NodeId,
@@ -130,7 +131,7 @@ pub(crate) async fn ask_one<Rt: AsyncRuntime>(
     }
 }
 
-/// A voter has forgotten whom it has promised not to elect another for so long.
+/// A restarted voter has forgotten the lease that it granted, so it waits for it to expire.
 #[derive(Debug, thiserror::Error)]
 #[error("this voter has just started and does not vote until any previous leader's lease has expired")]
 pub(crate) struct JustStarted;
@@ -140,7 +141,7 @@ pub(crate) struct JustStarted;
 #[error("this voter has raised its election timeout after repeated elections")]
 struct BackedOff;
 
-/// Makes clients.
+/// Creates openraft's peer clients.
 pub(crate) struct Network<Rt> {
     peers: Arc<Peers>,
     stop: CancellationToken,
@@ -177,7 +178,7 @@ impl<Rt: AsyncRuntime> RaftNetworkFactory<TypeConfig<Rt>> for Network<Rt> {
     }
 }
 
-/// Speaks to one peer, in one term.
+/// The client for one peer, in one term.
 pub(crate) struct PeerClient<Rt> {
     peers: Arc<Peers>,
     /// Cancelled when the run ends. openraft leaves requests in flight after its shutdown.
@@ -185,14 +186,15 @@ pub(crate) struct PeerClient<Rt> {
     target: QuorumNodeId,
     node: QuorumNode,
     append: Duration,
-    /// The last index that the peer has said it holds.
+    /// The last index that the peer has acknowledged.
     matched: Option<u64>,
     guard: Arc<RollbackGuard<Rt>>,
 }
 
 fn rpc_error<Rt: AsyncRuntime>(error: CallError) -> RPCError<TypeConfig<Rt>> {
     match &error {
-        // openraft backs off from an unreachable peer, and tries again at once after a network error.
+        // openraft backs off from an unreachable peer, and tries again at once after a network
+        // error.
         CallError::Transport(_) | CallError::Refused(_) | CallError::Forked(_) => {
             RPCError::Unreachable(Unreachable::new(&error))
         }
@@ -252,7 +254,7 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
         self.peers.stalls.lock().failed(self.target.node_id, transfer, cause, Instant::now());
     }
 
-    /// The peer does not hold the entry at this index. Told if it has held it.
+    /// Records that the peer lacks the entry at `index`. Logs an error if it had acknowledged it.
     fn misses(&mut self, index: Option<u64>) {
         if let Some(acknowledged) = self.matched.take_if(|matched| index <= Some(*matched)) {
             tracing::error!(

@@ -1,13 +1,15 @@
-//! [`MetadataObserver`]: how a broker that is no voter follows the metadata log.
+//! [`MetadataObserver`]: follows the metadata log on a node that is not a voter.
 //!
-//! It pulls: "the committed entries from here on, and wait a moment if there is none". Any voter answers from what it has applied itself, so observers cost the leader nothing
-//! in particular; what is purged already comes as a snapshot, in parts. The observer applies through the same [`MetadataLoader`] as a voter
-//! does and keeps nothing on disk: it begins anew with a snapshot.
+//! The observer long-polls for committed entries. Any voter serves them from what it has applied,
+//! so observers put no extra load on the leader. Purged entries arrive as a snapshot, in chunks.
+//! The observer uses the same [`MetadataLoader`] as a voter. It stores nothing, and reloads the
+//! metadata after a restart.
 //!
-//! It asks the voters that the metadata name, and those it was given at first, which are all it has to begin with; if none of them votes any more, they say who does. One that fails to answer, is not of this cluster or is behind
-//! is passed over for the next one; so is one that answers but stands still, cut off from the other voters, once somebody who hears more says so
-//! ([`MetadataObserver::ask_another`]). An entry that cannot be applied
-//! stops the observer for good.
+//! It fetches from the voters in its image and from the configured ones. If those no longer vote,
+//! they report the current voters. It moves to the next voter if one fails to respond, belongs to
+//! another cluster or is behind. A voter that is cut off from the quorum responds without making
+//! progress; the caller detects that and calls [`MetadataObserver::ask_another`]. An entry that
+//! cannot be applied stops the observer permanently.
 //!
 //! Each fetch carries the stamp of the observer's image, and a voter whose history lacks it sends
 //! no entries. The observer then keeps its image, tries the other voters and reports the fork
@@ -54,15 +56,15 @@ use tokio_util::sync::CancellationToken;
 /// An observer's settings.
 #[derive(Clone, Debug)]
 pub struct ObserverConfig {
-    /// Who it is; the directory matters to nobody.
+    /// This node. Its directory id is not checked.
     pub me: QuorumNodeId,
-    /// Whom it may ask, beside those whom the metadata name.
+    /// Bootstrap voters, used in addition to those in the metadata.
     pub voters: BTreeMap<NodeId, QuorumNode>,
-    /// The cluster it belongs to, if it knows; else it learns it from the first voter that does.
+    /// The cluster id. If `None`, the observer adopts the first that a voter reports.
     pub cluster_id: Option<ClusterId>,
     /// How long a voter may keep a request waiting for the next entry.
     pub wait: Duration,
-    /// How long an answer may take beyond that.
+    /// How long a response may take beyond `wait`.
     pub timeout: Duration,
     /// The pause after all voters failed.
     pub retry: Duration,
@@ -85,14 +87,14 @@ impl ObserverConfig {
     }
 }
 
-/// What an observer knows of itself.
+/// An observer's progress.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ObserverStatus {
     /// The cluster, once it is known.
     pub cluster_id: Option<ClusterId>,
-    /// One above the last entry the asked voter had applied.
+    /// One past the last entry that the voter had applied at the latest fetch.
     pub end: MetadataOffset,
-    /// Why it has stopped for good, if it has.
+    /// Why the observer has stopped, if it failed.
     pub failure: Option<String>,
 }
 
@@ -141,8 +143,8 @@ enum Attempt {
 }
 
 impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
-    /// Begins to follow, behind an image that is known already (or the empty one). `snapshots` is where a snapshot is gathered; what is in there
-    /// is not used.
+    /// Starts fetching after the image `from`, which may be empty. `snapshots` is scratch space for
+    /// downloads; its current snapshot is ignored.
     pub fn start(
         config: ObserverConfig,
         transport: Arc<dyn QuorumTransport>,
@@ -214,7 +216,7 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
         }
     }
 
-    /// Asks the node at this address who it is and what it keeps.
+    /// Requests the identity and formation state of the node at this address.
     pub async fn identify(&self, node_id: NodeId, node: &QuorumNode) -> Option<Report> {
         ask_one::<Rt>(&self.peers, node_id, node).await.map(|(report, _)| report)
     }
@@ -224,7 +226,7 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
         poll_voters::<Rt>(&self.peers, self.image().cluster.voters()).await
     }
 
-    /// The log is known to go on where the voter that is asked has nothing more to tell: the next request goes to another one.
+    /// Switches to another voter. Call when the log is known to extend beyond what this one serves.
     pub fn ask_another(&self) {
         self.another.store(true, Ordering::Relaxed);
     }
@@ -257,7 +259,7 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
         self.stored.get_or_init(|| stamp);
     }
 
-    /// How far it is, and whether it has failed.
+    /// The observer's progress and failure.
     pub fn status(&self) -> watch::Receiver<ObserverStatus> {
         self.status.clone()
     }
@@ -335,7 +337,7 @@ impl Task {
         CallError::Forked(fork).into()
     }
 
-    /// One request and what follows from it.
+    /// Sends one fetch, and applies the response.
     async fn follow<Rt: AsyncRuntime>(&mut self, node_id: NodeId, node: &QuorumNode) -> Result<(), Attempt> {
         if *self.peers.cluster_id.read() == ClusterId::NONE {
             self.learn::<Rt>(node_id, node).await?;
@@ -395,7 +397,7 @@ impl Task {
         self.image.send_replace(image);
     }
 
-    /// Its cluster, and whom else it may ask.
+    /// Learns the cluster id and the current voters from a node.
     async fn learn<Rt: AsyncRuntime>(&mut self, node_id: NodeId, node: &QuorumNode) -> Result<(), Attempt> {
         let (report, voters) = ask_one::<Rt>(&self.peers, node_id, node).await.ok_or(Attempt::NoCluster)?;
         let mine = *self.peers.cluster_id.read();

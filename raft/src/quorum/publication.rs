@@ -1,8 +1,9 @@
-//! One line of images for those who act on them, whichever source brings an image first.
+//! Merges images from several sources into one sequence for the publishers.
 //!
-//! A voter has one source, its Raft log. A node without a vote has two: it observes, and once it is taken in, its own log
-//! begins at the beginning and catches up. Both tell the same committed log, so images of one offset are equal, and whatever is not
-//! newer than the last published image was told already. One lock orders the sources; publishers never block.
+//! A voter's source is its Raft log. A node that is becoming a voter has two: its observer, and its
+//! own log, which catches up from the start. Both deliver the same committed log, so images at one
+//! offset are equal, and any that is not newer than the last published one can be skipped. One lock
+//! orders the sources; publishers never block.
 //!
 //! After a fork the two sources can have different histories. The one that publishes first wins,
 //! and `rollback_guard` then refuses the other's leader.
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Passes on what is newer than everything passed on before, as an unbroken line of deltas.
+/// Publishes each image that is newer than the last, as a gapless sequence of deltas.
 pub(crate) struct Publication {
     publishers: Mutex<Vec<Arc<dyn MetadataPublisher>>>,
     image: watch::Sender<Arc<MetadataImage>>,

@@ -1,21 +1,22 @@
-//! [`MetadataQuorum`]: a voter's handle to everything in this room.
+//! [`MetadataQuorum`]: the handle of a voter.
 //!
 //! # One handle, many runs
 //!
-//! A **run** is Raft with all its tasks on one open of the disk. The handle outlives runs: those who watch leadership and metadata need not know
-//! that a disk was full for a while.
+//! A **run** is Raft and its tasks, from opening the log to closing it. The handle outlives runs,
+//! so watchers of leadership and metadata keep working across a disk failure.
 //!
-//! | state | what holds | becomes | by |
+//! | state | behaviour | becomes | by |
 //! |---|---|---|---|
-//! | running | `failure()` is none | failed | an error of the disk, a disk that hangs under a leader, an entry that cannot be applied, a panic |
-//! | failed | `failure()` says why, and `disk_failure()` if it is the disk's; no requests, no votes | stopped | [`MetadataQuorum::stop`]: nothing of the run is left, and the disk is closed |
-//! | stopped | the same; the metadata stays as last published | running | [`MetadataQuorum::reopen`] with the disk opened anew |
+//! | running | `failure()` is `None` | failed | a disk error, a stalled disk on the leader, an entry that cannot be applied, a panic |
+//! | failed | no requests or votes; `failure()` and `disk_failure()` give the cause | stopped | [`MetadataQuorum::stop`], which ends the tasks and closes the log |
+//! | stopped | the same; the last image stays published | running | [`MetadataQuorum::reopen`] |
 //!
-//! A run that ends and the next one are to Raft a crash and a restart of this voter: nothing is carried over but what the disk holds, and a
-//! write that failed or was given up counts as one whose outcome nobody knows. What was **published** stays: it is committed, so the next
-//! run comes to the same, and what it replays below that is not told again ([`Publication`]). For the time between, the same line of images
-//! can be fed by an observer ([`MetadataQuorum::observe`]), as that of a voter that was not taken in yet. A run
-//! begins only after the one before has ended to its last task, so there are never two that answer for one identity.
+//! To Raft, a new run is a crash and restart of this voter: only the disk's contents carry over,
+//! and a failed or abandoned write has an unknown outcome. **Published** metadata stays valid,
+//! because it is committed. The next run replays to the same state, without publishing it twice
+//! ([`Publication`]). Between runs, an observer can feed the same publishers
+//! ([`MetadataQuorum::observe`]). A run starts only after every task of the previous one has ended,
+//! so two runs never respond under one identity.
 
 use super::config::QuorumConfig;
 use super::controller_task::{Call, QUEUE, QueuedRequest, Responder, Submission};
@@ -56,20 +57,21 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// A leader that has said nothing for so long is out of sight: longer than any election takes.
+/// A peer counts as unreachable after this much silence, which is longer than an election.
 pub(super) const OUT_OF_SIGHT: Duration = Duration::from_secs(2);
 /// A new voter must have caught up within this time.
 pub(super) const CATCH_UP: Duration = Duration::from_secs(60);
-/// Between two voters that stand for election in the place of a dead leader: enough for the first one to be elected.
+/// The delay between the candidacies of two voters after a leader's death: enough for one election.
 const STAGGER: Duration = Duration::from_millis(80);
-/// By how much the first voter that is left stands before the election time-outs of the others begin to end. Raft looks at the time once in a
-/// fifth of the shortest of them, so that these end in few moments, and two voters whose looks coincide would split their votes again and again.
+/// How long before the shortest election timeout the first remaining voter campaigns. openraft
+/// checks its timer only every fifth of that timeout. So timeouts fire at few distinct times, and
+/// two voters whose checks coincide would split their votes repeatedly.
 const HEAD_START: Duration = Duration::from_millis(60);
 
 /// A voter. Cheap to clone.
 ///
-/// [`stop`](Self::stop) closes the disk, so that the same directory can be opened again in this process, and [`reopen`](Self::reopen) goes on with it:
-/// that is how a node comes back after its disk was full.
+/// A node recovers from a full disk within its process: [`stop`](Self::stop) closes the log, and
+/// [`reopen`](Self::reopen) resumes on the same directory.
 pub struct MetadataQuorum<Rt: AsyncRuntime = TokioRuntime> {
     inner: Arc<Inner<Rt>>,
 }
@@ -82,30 +84,30 @@ impl<Rt: AsyncRuntime> Clone for MetadataQuorum<Rt> {
 
 struct Inner<Rt: AsyncRuntime> {
     surroundings: Surroundings,
-    /// What was published: of this node's own log, or, without a vote, of others'.
+    /// The published image, from this node's log or from an observer.
     published: watch::Receiver<Arc<MetadataImage>>,
-    /// Held for a glance, never over an await.
+    /// Locked only briefly, and never across an await.
     run: RwLock<Arc<Run<Rt>>>,
 }
 
-/// Everything a voter is made of.
+/// The inputs for starting a voter.
 pub struct QuorumParts {
     /// Its settings.
     pub config: QuorumConfig,
     /// The metadata log's disk, just opened.
     pub storage: Box<dyn QuorumStorage>,
-    /// Where its snapshots live.
+    /// Its snapshot store.
     pub snapshots: Arc<dyn SnapshotStore>,
-    /// How it reaches the others.
+    /// Its connection to the other voters.
     pub transport: Arc<dyn QuorumTransport>,
-    /// Who acts on the metadata, in order.
+    /// The receivers of metadata updates, in calling order.
     pub publishers: Vec<Arc<dyn MetadataPublisher>>,
-    /// Decides while this node is the active one.
+    /// The controller, which is active while this node leads.
     pub controller: Controller,
 }
 
 impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
-    /// Opens the node's Raft state and begins to take part. The cluster may not be formed yet when this returns.
+    /// Opens the Raft state and joins the quorum. May return before the cluster is formed.
     pub async fn start(parts: QuorumParts) -> Result<Self, QuorumError> {
         let QuorumParts { config, storage, snapshots, transport, publishers, controller } = parts;
         let publication = Publication::new(publishers);
@@ -117,7 +119,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Takes part again, on the disk opened anew. Only after [`stop`](Self::stop); the controller is a new one.
+    /// Starts a new run on the reopened log, with a new controller. Panics unless
+    /// [`stop`](Self::stop) was called.
     pub fn reopen(
         &self,
         storage: Box<dyn QuorumStorage>,
@@ -133,20 +136,20 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         .boxed()
     }
 
-    /// Follows the metadata from outside, as a node without a vote does, into the same publishers and images, from the last one on: for while
-    /// the disk is away, until the log itself has come as far again. `None` where no cluster is known.
+    /// Starts an observer that feeds the same publishers, from the last image on. Use it while the
+    /// disk has failed, until the log has caught up again. `None` if no cluster id is known.
     pub fn observe(&self) -> Option<MetadataObserver<Rt>> {
         let Surroundings { config, transport, publication, .. } = &self.inner.surroundings;
         let cluster_id = self.status().cluster_id?;
         let observer = ObserverConfig { cluster_id: Some(cluster_id), ..config.observer() };
-        // A snapshot is gathered in memory: the disk is what failed.
+        // Snapshots are downloaded into memory, because the disk has failed.
         let snapshots = Arc::new(MemorySnapshots::default());
         let from = self.image();
         Some(MetadataObserver::start(observer, transport.clone(), snapshots, from, vec![publication.clone()]))
     }
 
-    /// For how long the disk has not answered what it was asked last. While it does so this node may learn of nothing from its own log: a
-    /// follower is sent what comes next only after it has written what came before.
+    /// The age of the disk's current operation. During a stall this node's log may not advance,
+    /// because a follower receives entries only after it has written the previous ones.
     pub fn disk_stall(&self) -> Duration {
         self.run().service.log.storage().stalled_for()
     }
@@ -155,8 +158,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         self.inner.run.read().clone()
     }
 
-    /// Closes everything; the disk can be opened anew when this returns, which takes as long as the disk does. A leader should
-    /// [hand over](Self::transfer_leadership) first.
+    /// Stops Raft and closes the log, which can then be reopened. Waits for the disk without a
+    /// timeout. A leader should call [`Self::transfer_leadership`] first.
     pub async fn stop(&self) {
         let run = self.run();
         run.stop.cancel();
@@ -171,16 +174,16 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         run.service.log.close().await;
     }
 
-    /// What the disk did, if that is why Raft has stopped on this node.
+    /// The disk error that stopped Raft on this node, if any.
     pub fn disk_failure(&self) -> Option<QuorumStorageError> {
         self.failure().and_then(|_| self.run().disk.get())
     }
 
-    /// Answers a request that came over the transport.
+    /// Handles a request from the transport, and returns the response.
     pub fn handle(&self, request: Bytes) -> BoxFuture<'static, Bytes> {
         let run = self.run();
         async move {
-            // openraft takes a message after its end for an error worth telling.
+            // openraft would log an error for a message that arrives after its shutdown.
             if run.stop.is_cancelled() {
                 return Reply::Refused(Refused::NotRunning("it is shutting down".into())).seal();
             }
@@ -206,7 +209,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         applied.map(|_| ()).map_err(|_| QuorumError::Stopped("it was stopped".into()))
     }
 
-    /// Who leads, and whether it is this node; changes are seen through the watch.
+    /// Watches the quorum's leadership.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.surroundings.leadership.subscribe()
     }
@@ -216,18 +219,18 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         self.inner.surroundings.leadership.borrow().active
     }
 
-    /// Who led last as far as this voter has heard, and when it did; `None` while this node leads itself. The time is tokio's own, which every
-    /// runtime of ours goes by, so that it can be told outside this room.
+    /// The leader that this voter last heard, and when; `None` while it leads itself. All supported
+    /// runtimes use tokio's clock, so callers can compare the time with their own.
     pub fn leader_heard(&self) -> Option<(NodeId, Instant)> {
         let run = self.run();
         let leads = self.inner.surroundings.leadership.borrow().leader.as_ref().map(|leader| leader.id);
         run.service.heard().filter(|_| leads != Some(run.service.peers.me))
     }
 
-    /// The leader's process is dead: its kernel has closed every connection with this node.
+    /// Reports that the leader's process is dead: all its connections with this node have closed.
     ///
-    /// This voter then stands for election once the lease that it has given is over, and does not wait for an election time-out on top, which is there for a leader
-    /// that is late. Voters do so one after the other, that they do not split the votes.
+    /// This voter then campaigns as soon as the lease ends. It skips the election timeout, which
+    /// only protects a slow leader. Voters campaign one after another, to avoid split votes.
     pub fn leader_is_dead(&self, leader: NodeId) {
         self.run().service.peers.backoff.lock().note_death(leader);
         let config = &self.inner.surroundings.config;
@@ -236,7 +239,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         self.stand_in_for(leader, after_lease);
     }
 
-    /// The leader says nothing and answers nothing. The first of the voters that are left then stands for election a little before the others would.
+    /// Reports that the leader neither sends nor responds. The remaining voter with the lowest id
+    /// then campaigns shortly before the others' timeouts.
     pub fn leader_is_silent(&self, leader: NodeId) {
         if self.voters_before_me(leader) == 0 {
             self.stand_in_for(leader, self.inner.surroundings.config.election_min.saturating_sub(HEAD_START));
@@ -249,8 +253,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         u32::try_from(before).unwrap_or(u32::MAX)
     }
 
-    /// Stands for election so long after the end of the lease that this voter has given. Only a wish: if the leader speaks after all, nothing
-    /// happens, and a majority that hears it grants no pre-vote.
+    /// Schedules a candidacy for `after_lease` past the end of the lease. It is dropped if the
+    /// leader is heard meanwhile, and a majority that still hears the leader denies the pre-vote.
     fn stand_in_for(&self, leader: NodeId, after_lease: Duration) {
         let run = self.run();
         if !run.may_stand.load(Ordering::Relaxed) {
@@ -280,7 +284,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
                         "no heartbeat from the quorum leader; starting an election"
                     );
                 }
-                // A Raft that has ended says why itself.
+                // If Raft has stopped, its metrics report why.
                 let _ = run.service.raft.trigger().elect(true).await;
             }
             Ok(())
@@ -294,7 +298,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         *stand_in = Some(StandIn { at: now + wait, task });
     }
 
-    /// The active controller, for people: this node while it is, or the leader that it follows while that one speaks.
+    /// The active controller, for status output: this node, or a leader that it has heard recently.
     pub fn controller_in_sight(&self) -> Option<NodeId> {
         let leadership = self.inner.surroundings.leadership.borrow().clone();
         let run = self.run();
@@ -308,17 +312,18 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         in_sight.then_some(leader.node_id)
     }
 
-    /// Why Raft has stopped on this node, if it has: a failed disk, or an entry that cannot be applied.
+    /// Why Raft has stopped on this node, if it has: a failed disk, or an entry that cannot be
+    /// applied.
     pub fn failure(&self) -> Option<String> {
         self.inner.surroundings.leadership.borrow().failure.clone()
     }
 
-    /// The state of the first formation; changes are seen through the watch.
+    /// Watches the progress of cluster formation.
     pub fn formation(&self) -> watch::Receiver<FormationStatus> {
         self.run().service.formation.status.clone()
     }
 
-    /// The whole state, for people and metrics.
+    /// The quorum's state, for status output and metrics.
     pub fn status(&self) -> QuorumStatus {
         let run = self.run();
         let service = &run.service;
@@ -377,7 +382,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         stalls
     }
 
-    /// Has the active controller carry out `request`, if that is this node; answered after it was applied here.
+    /// Submits `request` to this node's controller, which must be active. Returns after its records
+    /// are applied here.
     ///
     /// Dropping the future leaves the outcome unknown.
     pub async fn submit(&self, request: ControllerRequest) -> Result<ControllerResponse, QuorumError> {
@@ -424,21 +430,22 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         result.await.unwrap_or(Err(QuorumError::NotController(None)))
     }
 
-    /// Tells the active controller, if it is this node, that a broker's heartbeat connection has closed.
+    /// Notifies this node's controller that a broker's heartbeat connection has closed.
     ///
-    /// Only evidence: lost when the queue is full.
+    /// This is only a hint, and is dropped if the queue is full.
     pub fn heartbeat_connection_closed(&self, id: NodeId, epoch: BrokerEpoch) {
         let _ = self.run().submissions.try_send(Submission::HeartbeatConnectionClosed(id, epoch));
     }
 
-    /// Tells the active controller, if it is this node, of soft evidence for the event log.
+    /// Passes observations for the event log to this node's controller, if it is active.
     ///
-    /// Lost when the queue is full; a caller that gathers for a moment leaves room in it.
+    /// They are dropped if the queue is full. Callers should batch them to save queue capacity.
     pub fn observed(&self, observations: Vec<Observation>) {
         let _ = self.run().submissions.try_send(Submission::Observed(observations));
     }
 
-    /// Hands the leadership to the voter that is furthest, if this node has it; returns whether it is gone.
+    /// Transfers leadership to the voter with the longest log. Returns whether this node is no
+    /// longer the leader.
     pub async fn transfer_leadership(&self) -> bool {
         let me = self.run().service.peers.me;
         let metrics = self.run().service.raft.metrics().borrow_watched().clone();
@@ -447,7 +454,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         let next = replicated.filter(|(id, _)| *id != me && voters.contains(id)).max_by_key(|(_, matched)| *matched);
         let Some((next, _)) = next else { return !self.is_leader() };
         tracing::info!(to = %next, "transferring quorum leadership");
-        // From then on openraft takes no entry of this leader's, and sends no heartbeat: it is for others to elect.
+        // From here on, openraft accepts no entry from this leader and sends no heartbeat.
         self.run().handed_over.send_replace(Some(metrics.current_term));
         if self.run().service.raft.trigger().transfer_leader(next).await.is_err() {
             return !self.is_leader();
@@ -468,13 +475,12 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         self.inner.surroundings.config.voters.contains_key(&id)
     }
 
-    /// How many tasks it holds on to.
     #[cfg(test)]
     pub(super) fn tasks(&self) -> usize {
         self.run().tasks.lock().len()
     }
 
-    /// The log is known to go on where this node has nothing more: one without a vote asks another voter.
+    /// Makes the standby observer switch voters, because the log is known to extend further.
     pub fn ask_another(&self) {
         self.run().another.store(true, Ordering::Relaxed);
     }

@@ -67,7 +67,7 @@ enum Phase {
 pub(super) struct OpenedStore {
     pub(super) incarnation: IncarnationId,
     pub(super) directory: DirectoryId,
-    /// That of its stamp.
+    /// The offset of its stamp.
     pub(super) offset: MetadataOffset,
 }
 

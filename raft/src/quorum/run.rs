@@ -48,13 +48,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// A disk that has not answered for so long hangs: before leaderships move away from it, so that this node learns of that at once. What it
-/// costs a disk that is only slow is a few questions to another voter.
+/// A disk counts as hung when one operation takes this long, and the node starts observing. That is
+/// before its partition leaderships move, so it learns of the move at once. If the disk is merely
+/// slow, the cost is a few fetches from another voter.
 pub(super) const HANGS: Duration = Duration::from_millis(500);
 /// The interval between checks of a disk that has a pending operation.
 const DISK_CHECK: Duration = Duration::from_millis(50);
 
-/// What every run has in common.
+/// The state that outlives a run.
 #[derive(Clone)]
 pub(super) struct Surroundings {
     pub(super) config: QuorumConfig,
@@ -65,27 +66,27 @@ pub(super) struct Surroundings {
     pub(super) poll: Arc<Mutex<RestartPoll>>,
 }
 
-/// Raft and its tasks on one open of the disk.
+/// Raft and its tasks, from opening the log to closing it.
 pub(super) struct Run<Rt: AsyncRuntime> {
     pub(super) service: Service<Rt>,
     pub(super) submissions: mpsc::Sender<Submission>,
     pub(super) disk: DiskFailure,
     pub(super) stop: CancellationToken,
     pub(super) tasks: Mutex<Vec<Rt::JoinHandle<()>>>,
-    /// The last term in which this node, its leader, has asked another one to take over.
+    /// The last term in which this node started a leadership transfer.
     pub(super) handed_over: watch::Sender<Option<u64>>,
     pub(super) stand_in: Mutex<Option<StandIn<Rt>>>,
-    /// Held by whoever changes the voters.
+    /// Held during a voter change.
     pub(super) changing: Changing,
-    /// For the observer of a node that hears nothing itself: somebody knows more than whom it asks.
+    /// Set to make the standby observer switch voters.
     pub(super) another: Arc<AtomicBool>,
-    /// `standby` says so: a node that was removed does not.
+    /// Whether this node may campaign. `standby` clears it after the node's removal.
     pub(super) may_stand: Arc<AtomicBool>,
-    /// The last term in which it was told that this voter stands in: behind a cut it tries again and again.
+    /// The last term in which an early candidacy was logged. An isolated voter repeats it often.
     pub(super) stood_in: AtomicU64,
 }
 
-/// Who stands for election in the place of a dead leader, and when; perhaps over.
+/// An early candidacy to replace a failed leader. Its time may have passed.
 pub(super) struct StandIn<Rt: AsyncRuntime> {
     pub(super) at: Instant,
     pub(super) task: Rt::JoinHandle<()>,
@@ -103,7 +104,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
         let (log, saved) = LogStore::<Rt>::open(storage, config.execution, disk.clone()).await?;
         let standing = standing(&saved)?;
         let held = Snapshots::open(snapshots.clone(), config.execution, disk.clone()).map_err(|e| match e.kind() {
-            // Trying again does not mend it.
+            // A retry cannot fix this.
             io::ErrorKind::InvalidData => QuorumStorageError::Corrupt(e.to_string()).into(),
             _ => QuorumError::Snapshot(e.to_string()),
         })?;
@@ -114,7 +115,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             cluster_id: RwLock::new(standing.cluster_id().unwrap_or(ClusterId::NONE)),
             timeouts: config.timeouts(),
             sessions: AtomicU64::new(0),
-            // Who never voted has promised nothing.
+            // A node that has never voted has granted no lease.
             may_vote: AtomicBool::new(!saved.meta.contains_key(&MetaKey::Vote)),
             backoff: Mutex::new(ElectionBackoff::new(lease.length)),
             stalls: Mutex::default(),
@@ -147,7 +148,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
         let times = (config.formation_retry, config.formation_patience);
         let (forming, formation) =
             FormationTask::new(formation, voters, peers.clone(), log.clone(), raft.clone(), times);
-        // Nobody else writes to it now: the tasks of the run before have ended.
+        // There is no other writer, because the previous run's tasks have ended.
         leadership.send_replace(Leadership::default());
         let (changing, another) = (Changing::default(), Arc::<AtomicBool>::default());
         let may_stand = Arc::new(AtomicBool::new(true));
@@ -229,7 +230,8 @@ async fn other_voters<Rt: AsyncRuntime>(
     Ok(others.map(|id| (id, membership.get_node(&id).cloned().unwrap_or_default())).collect())
 }
 
-/// Whether the log of this node is told what happens: it leads or has heard a leader lately, and its disk keeps up.
+/// Whether this node's log receives updates: it leads or has heard a leader recently, and its disk
+/// is not hung.
 fn is_told<Rt: AsyncRuntime>(
     peers: Arc<Peers>,
     raft: Raft<Rt>,
@@ -247,12 +249,12 @@ fn log_end<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> Box<dyn Fn() -> MetadataOffset 
     Box::new(move || offset_of(metrics.borrow_watched().last_log_index.unwrap_or_default()))
 }
 
-/// Applies to election timeouts (`lease`), and to standing in for a dead leader.
+/// Applies to election timeouts (`lease`), and to early candidacies.
 fn let_stand(may_stand: Arc<AtomicBool>) -> Box<dyn Fn(bool) + Send + Sync> {
     Box::new(move |stands| may_stand.store(stands, Ordering::Relaxed))
 }
 
-/// Lets this node take part in elections when whatever it promised before it started is over.
+/// Enables voting once any lease granted before this run has expired.
 async fn vote_after<Rt: AsyncRuntime>(lease: Duration, peers: Arc<Peers>) -> Result<(), String> {
     Rt::sleep(lease).await;
     peers.may_vote.store(true, Ordering::Release);
@@ -276,7 +278,7 @@ async fn watch_disk<Rt: AsyncRuntime>(
         let interval = if storage.stalled_for().is_zero() { DISK_CHECK.max(stall_max * 2 / 3) } else { DISK_CHECK };
         Rt::sleep(until_tick(interval)).await;
         let stalled = storage.stalled_for();
-        // Twice in a row: in a process that was stopped a write seems to have taken as long as that.
+        // Require two checks in a row: after a process pause, a write only appears to be stalled.
         if !std::mem::replace(&mut was_too_long, stalled > stall_max) || stalled <= stall_max {
             continue;
         }
@@ -304,7 +306,8 @@ pub(super) async fn until<Rt: AsyncRuntime>(
     }
 }
 
-/// A task that fails or panics ends this node's part in the quorum, visibly: a voter without its controller must not stay in office.
+/// Publishes a task's failure or panic as the quorum's failure on this node. A voter must not
+/// remain the active controller after one of its tasks has died.
 async fn supervise(
     name: &str,
     work: impl Future<Output = Result<(), String>> + Send,
@@ -318,7 +321,7 @@ async fn supervise(
     }
 }
 
-/// The first failure stays.
+/// Keeps only the first failure.
 fn fail(leadership: &watch::Sender<Leadership>, why: &str) {
     leadership.send_modify(|leadership| {
         (leadership.active, leadership.in_office) = (false, false);
@@ -333,22 +336,23 @@ impl SavedState {
     }
 }
 
-/// What the disk says this node is.
+/// The stored formation state.
 fn standing(saved: &SavedState) -> Result<Standing, QuorumStorageError> {
     let kept: Standing = meta(saved, MetaKey::Formation)?.unwrap_or_default();
     let has_raft_state = saved.log.is_some() || saved.meta.keys().any(|key| *key != MetaKey::Formation);
     match kept {
-        // A log without a cluster: somebody else's directory, or half of one.
+        // A log without a cluster id: the directory is foreign or incomplete.
         Standing::Empty if has_raft_state => {
             Err(QuorumStorageError::Corrupt("the log exists, but its cluster id is missing".into()))
         }
-        // The process ended between the first write of Raft and keeping that it had begun.
+        // The process ended after Raft's first write, but before it stored `Formed`.
         Standing::Prepared(set) if has_raft_state => Ok(Standing::Formed(set.cluster_id)),
         other => Ok(other),
     }
 }
 
-/// Mirrors openraft's metrics, as far as they concern leadership, until Raft ends; and the end of a lease, and that the leadership was given away, of which nobody tells.
+/// Publishes [`Leadership`] from openraft's metrics until Raft stops. Also tracks lease expiry and
+/// leadership transfers, which the metrics do not signal.
 async fn watch_leadership<Rt: AsyncRuntime>(
     raft: Raft<Rt>,
     lease: Lease,
@@ -399,7 +403,7 @@ async fn watch_leadership<Rt: AsyncRuntime>(
         };
         leadership.send_if_modified(|old| {
             if old.failure.is_some() {
-                // A task of ours has failed; Raft knows nothing of that.
+                // One of our tasks has failed, which openraft does not know.
                 now.failure.clone_from(&old.failure);
                 (now.active, now.in_office) = (false, false);
             }
@@ -423,7 +427,7 @@ async fn watch_leadership<Rt: AsyncRuntime>(
     }
 }
 
-/// As if every leader held its lease.
+/// The leadership according to openraft, without regard to the lease.
 fn leadership_of<Rt: AsyncRuntime>(metrics: &RaftMetrics<TypeConfig<Rt>>) -> Leadership {
     let membership = metrics.membership_config.membership();
     let hint = |id: QuorumNodeId| LeaderHint { id, node: membership.get_node(&id).cloned().unwrap_or_default() };

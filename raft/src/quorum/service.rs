@@ -1,7 +1,8 @@
-//! The answering side: what a request of a peer or an observer does here.
+//! Serves the requests of other voters and of observers.
 //!
-//! Everything is checked before openraft sees it, because it trusts its peers: that the request means this node, this directory and this cluster; that
-//! entries follow each other; that votes are of the kind the request needs. A request that fails a check is refused and changes nothing.
+//! openraft trusts its peers, so each request is validated first: it must address this node,
+//! directory and cluster, its entries must be consecutive, and its vote must be of the right kind.
+//! A request that fails a check is refused, and never reaches openraft.
 
 use super::codec::{DecodeError, Encode};
 use super::formation::Standing;
@@ -32,14 +33,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// An observer waits this long at most, whatever it asks for.
+/// The cap on the wait time of an observer's fetch.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// A larger snapshot is a broken one: an image of a million partitions has a few hundred MB.
+/// A larger snapshot is invalid: an image of a million partitions has a few hundred MB.
 const SNAPSHOT_BYTES_MAX: u64 = 16 << 30;
 /// Observers whose position is remembered.
 const OBSERVERS_MAX: usize = 4096;
 
-/// A snapshot on its way in.
+/// A partly received snapshot.
 struct Receiving {
     from: Envelope,
     session: u64,
@@ -47,7 +48,6 @@ struct Receiving {
     sink: Box<dyn SnapshotSink>,
 }
 
-/// Answers requests.
 pub(crate) struct Service<Rt: AsyncRuntime> {
     pub(crate) peers: Arc<Peers>,
     pub(crate) raft: Raft<Rt>,
@@ -81,17 +81,16 @@ impl<Rt: AsyncRuntime> Service<Rt> {
         }
     }
 
-    /// The first offset each observer asked for last.
+    /// Each observer's latest fetch offset.
     pub(crate) fn observers(&self) -> BTreeMap<NodeId, MetadataOffset> {
         self.observers.lock().clone()
     }
 
-    /// Which leader spoke last, and when.
+    /// The leader that was last heard, and when.
     pub(crate) fn heard(&self) -> Option<(NodeId, Instant)> {
         self.peers.backoff.lock().heard()
     }
 
-    /// Answers one request.
     pub(crate) async fn handle(&self, bytes: Bytes) -> Bytes {
         match self.answer(bytes).await {
             Ok(reply) => reply.seal(),
@@ -147,8 +146,9 @@ impl<Rt: AsyncRuntime> Service<Rt> {
             }
             raft => {
                 self.check_cluster(&envelope)?;
-                // Only a member's directory is meant by name: a first voter's part in Raft begins. One that joined may
-                // be named by a membership that is never committed; it learns from its own log whether it was taken in.
+                // Raft requests address only members, so an initial voter's log begins now. A
+                // `Joined` node may be named by a membership entry that never commits; it learns
+                // from its own log whether it became a voter.
                 if let Standing::Prepared(_) = self.formation.standing() {
                     let began = self.formation.began().await;
                     began.ok_or_else(|| Refused::NotRunning("it is shutting down".into()))?;
@@ -297,7 +297,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
         }
         let mut image = self.image.clone();
         let there = async move { image.wait_for(|image| image.offset.0 >= next).await.map(|_| ()) };
-        // Out of time is no error: the answer is empty.
+        // A timeout is not an error: the response is empty.
         let _ = Rt::timeout(wait.min(WAIT_MAX), there).await;
         let image = self.image.borrow().clone();
         if let Some(reply) = self.guard.check_observer(&image, stamp, from).await.map_err(not_running)? {
@@ -365,7 +365,7 @@ fn not_running(error: impl std::fmt::Display) -> Refused {
     Refused::NotRunning(error.to_string())
 }
 
-/// A leader's vote is committed, a candidate's is not; openraft takes that for granted.
+/// openraft assumes that a leader's vote is committed, and a candidate's is not.
 fn check_vote(vote: &VoteValue, committed: bool) -> Result<(), Refused> {
     if vote.committed == committed { Ok(()) } else { Err(Refused::Unreadable("unexpected vote type".into())) }
 }

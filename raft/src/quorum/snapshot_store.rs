@@ -1,16 +1,19 @@
-//! Where snapshots of the metadata live: files, or memory in simulations.
+//! Stores metadata snapshots in files or, for simulations, in memory.
 //!
-//! A snapshot is one blob: `"RKSN"`, a format byte, the sealed [`SnapshotMetadata`], the image's bytes, and at the end their length (`u64`) and CRC-32C.
+//! A snapshot is one blob: `"RKSN"`, a format byte, the sealed [`SnapshotMetadata`], the image's
+//! bytes, and at the end their length (`u64`) and CRC-32C.
 //!
-//! # Life of a snapshot
+//! # States of a snapshot
 //!
-//! ```text
-//! create ──write…──▶ finish (trailer, fsync) ──▶ complete, unnamed ──promote (rename, fsync directory)──▶ current
-//!    └────────────── dropped before promote: the temporary file is removed ──────────────┘
-//! ```
+//! | state | after | if dropped |
+//! |---|---|---|
+//! | partial | `create` | its temporary file is removed |
+//! | complete | `finish` (trailer, fsync) | the same |
+//! | current | `promote` (rename, fsync of the directory) | it stays |
 //!
-//! There is one current snapshot. Promoting another removes it afterwards, so a crash leaves one of the two. Left-over temporary files are removed
-//! at open. What is current was verified against its checksum when it was promoted and is again at every open.
+//! Promotion replaces the current snapshot atomically, so a crash leaves the old or the new one.
+//! Opening the store removes leftover temporary files. The checksum is verified before promotion,
+//! and again at every start.
 
 use super::codec::{DecodeError, Encode, Reader, seal, unseal};
 use super::types::{LogIndexId, StoredMembershipConfig};
@@ -60,13 +63,13 @@ impl Encode for SnapshotMetadata {
     }
 }
 
-/// A complete snapshot that can be read at any place.
+/// A complete snapshot with random access.
 pub trait SnapshotBlob: Send + Sync + 'static {
     /// Its size in bytes, trailer included.
     fn size(&self) -> u64;
     /// The `n` bytes from `offset`; an error if there are fewer.
     fn read_at(&self, offset: u64, n: usize) -> io::Result<Bytes>;
-    /// The file that must be renamed to keep it; `None` if it is kept already, or no file.
+    /// The temporary file that promotion renames, if the snapshot was written to one.
     fn temporary_path(&self) -> Option<&Path> {
         None
     }
@@ -76,17 +79,17 @@ pub trait SnapshotBlob: Send + Sync + 'static {
 pub trait SnapshotSink: Send + 'static {
     /// Appends bytes.
     fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
-    /// Makes what was written durable and readable, still unnamed.
+    /// Makes the snapshot durable and readable, but not yet current.
     fn finish(self: Box<Self>) -> io::Result<Arc<dyn SnapshotBlob>>;
 }
 
-/// A place for one current snapshot. All calls may block.
+/// Holds one current snapshot. All calls may block.
 pub trait SnapshotStore: Send + Sync + 'static {
-    /// The current one.
+    /// The current snapshot.
     fn current(&self) -> io::Result<Option<Arc<dyn SnapshotBlob>>>;
-    /// Begins a new one.
+    /// Starts writing a snapshot.
     fn create(&self) -> io::Result<Box<dyn SnapshotSink>>;
-    /// Makes a finished one current, durably, and forgets the one before. Promoting the current one does nothing.
+    /// Durably replaces the current snapshot with `blob`. Does nothing if `blob` is current.
     fn promote(&self, blob: &Arc<dyn SnapshotBlob>) -> io::Result<()>;
 }
 
@@ -221,7 +224,7 @@ fn copy(store: &dyn SnapshotStore, blob: &dyn SnapshotBlob) -> io::Result<Arc<dy
     sink.finish()
 }
 
-/// The one file with a lasting name.
+/// The file name of the current snapshot.
 const CURRENT: &str = "metadata.snapshot";
 
 /// Snapshots as files of one directory.
@@ -232,7 +235,7 @@ pub struct SnapshotFiles {
 }
 
 impl SnapshotFiles {
-    /// Opens (and makes) `directory`; removes what an interrupted write left.
+    /// Opens or creates `directory`, and removes leftover temporary files.
     pub fn open(directory: impl Into<PathBuf>) -> io::Result<Self> {
         let directory = directory.into();
         fs::create_dir_all(&directory)?;
@@ -280,11 +283,11 @@ impl SnapshotStore for SnapshotFiles {
     }
 }
 
-/// An open file. It stays readable after another took its name.
+/// An open file. It stays readable after a newer snapshot replaces it.
 struct SnapshotFile {
     file: File,
     size: u64,
-    /// Removed with this value, unless it was renamed before.
+    /// Removed on drop, unless it was renamed.
     temporary: Option<PathBuf>,
 }
 
@@ -308,7 +311,7 @@ impl SnapshotBlob for SnapshotFile {
 impl Drop for SnapshotFile {
     fn drop(&mut self) {
         if let Some(path) = &self.temporary {
-            // Already gone when it was renamed; left for the next open when the disk refuses.
+            // The file is gone if it was renamed. After any other error, the next open removes it.
             let _ = blocking(|| fs::remove_file(path));
         }
     }
@@ -337,12 +340,12 @@ pub struct MemorySnapshots {
 }
 
 impl MemorySnapshots {
-    /// Erases it.
+    /// Deletes the current snapshot.
     pub fn wipe(&self) {
         *self.current.lock() = None;
     }
 
-    /// Lets every new snapshot fail from now on.
+    /// Makes `create` fail with `kind`. `None` ends the failures.
     pub fn refuse(&self, kind: Option<io::ErrorKind>) {
         *self.refused.lock() = kind;
     }

@@ -1,29 +1,36 @@
-//! Metadata from outside: how a node that can vote follows while its own log is told nothing.
+//! Runs an observer on a controller node while its own Raft log receives no updates.
 //!
-//! | this node | follows by |
+//! | this node | gets metadata from |
 //! |---|---|
-//! | votes, and hears a leader or leads | its own log |
-//! | votes, and has heard no leader for [`SILENT`], or its disk hangs | its own log, and an observer |
-//! | is new to a cluster that is formed, or was removed from its voters | an observer, until it is taken in |
+//! | votes, and leads or hears a leader | its own log |
+//! | votes, but has heard no leader for [`SILENT`], or its disk hangs | its own log and an observer |
+//! | is new to a formed cluster, or was removed from the voters | an observer, until it is added |
 //!
-//! The observer asks the other voters, as a broker without a vote does. Both sources tell the same committed log
-//! ([`publication`](super::publication)), so it does not matter how long they run side by side.
+//! Both sources deliver the same committed log ([`publication`](super::publication)), so they can
+//! run side by side for any length of time.
 //!
-//! # When it is taken in, and when it is out
+//! # Joining and leaving the voters
 //!
-//! The metadata themselves say who votes ([`voters`](super::voters)). A node is **out** when the newest image it has, from whichever source, does not name its
-//! directory: the entry that removed it was committed, and nobody sends it that entry. It is **taken in** when that image and its own log name it, and the log is known to be up to date: a leader
-//! sends it what comes, or it has come as far as the others were when they were asked first. Raft messages alone do not make that sure: the leader that begins to take it in may die before the entry that names it is committed, and the next
-//! one may not have that entry and never call here. And the log of a removed voter that starts again still names it: so only a log that is up to date counts.
+//! The metadata lists the voters ([`voters`](super::voters)). A node is **removed** when its newest
+//! image, from either source, lacks its directory id. It needs the observer for that, because the
+//! leader does not replicate the removal to it.
 //!
-//! The standing is kept on disk ([`formation`](super::formation)) and decides nothing in Raft: whoever is asked for a vote gives it by Raft's rules alone. (A newcomer that
-//! refused could hold up the very change that takes it in.)
+//! A node is **added** when both that image and its own applied log list it, and the log is up to
+//! date: a leader replicates to it, or it has reached the end that the observer's first fetch
+//! reported. Receiving Raft messages is not enough. The leader may die before the membership entry
+//! commits, and its successor may lack the entry and never contact this node. The log must be up to
+//! date because a removed voter's old log still lists it.
 //!
-//! # Who does not stand for election
+//! The result is stored ([`formation`](super::formation)), but votes are granted by Raft's rules
+//! alone. A new voter that refused to vote could block the very change that adds it.
 //!
-//! The log of a node that was removed names it as a voter for ever, and it would ask the others for their votes for ever. So it does not while it is out by metadata that reach at
-//! least as far as its own log: whatever that log says of voters is known, and superseded. A log that goes further may hold the entry that takes it in, not known to be
-//! committed, and nobody else alive may have that entry: then it has to stand.
+//! # When a node does not campaign
+//!
+//! A removed node's log lists it as a voter forever, so it would request votes forever. It stops
+//! while an image that reaches at least to the end of its log shows it as removed, because that
+//! image supersedes every membership in the log. A longer log may hold an entry that adds the node
+//! again and is not known to be committed. No other live node may have it, so the node must
+//! campaign.
 
 use super::divergence::Divergence;
 use super::formation::Standing;
@@ -44,36 +51,37 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// A leader speaks every 40 ms, and another one is elected in less. Whoever has heard none for so long may have been removed, or be cut off from it alone.
+/// Longer than a heartbeat interval (40 ms) and an election. A voter that has heard no leader for
+/// this long may have been removed, or be cut off from the leader only.
 pub(crate) const SILENT: Duration = Duration::from_secs(1);
-/// Between two looks.
+/// The poll interval while forming or observing.
 const LOOK: Duration = Duration::from_millis(50);
 /// The poll interval while this node's own log is up to date.
 const HEALTHY_POLL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Standby {
     pub(crate) formation: FormationHandle,
-    /// What to observe with; the cluster is filled in when it is known.
+    /// The observer's settings. The cluster id is filled in once it is known.
     pub(crate) observer: ObserverConfig,
     pub(crate) transport: Arc<dyn QuorumTransport>,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) publication: Arc<Publication>,
-    /// What this node's own log has come to.
+    /// The image of this node's own log.
     pub(crate) applied: watch::Receiver<Arc<MetadataImage>>,
-    /// Who is asked has nothing more to tell, and others have.
+    /// Set to make the observer switch voters.
     pub(crate) another: Arc<AtomicBool>,
     pub(crate) divergence: Arc<Divergence>,
-    /// Whether its own log is told what happens.
+    /// Whether this node's log receives updates.
     pub(crate) is_told: Box<dyn Fn() -> bool + Send + Sync>,
     /// The last entry of its own log, committed or not.
     pub(crate) log_end: Box<dyn Fn() -> MetadataOffset + Send + Sync>,
-    /// Lets it stand for election, or not.
+    /// Allows or forbids campaigning.
     pub(crate) let_stand: Box<dyn Fn(bool) + Send + Sync>,
 }
 
 impl Standby {
-    /// Follows from outside whenever that is needed, until `stop`; no observer is left when this returns.
-    /// An error says why one has failed for good.
+    /// Runs an observer whenever one is needed, until `stop` or until the observer fails. No
+    /// observer outlives this call.
     pub(crate) async fn run<Rt: AsyncRuntime>(self, stop: CancellationToken) -> Result<(), String> {
         loop {
             let cluster_id = match Rt::select2(Box::pin(stop.cancelled()), Box::pin(self.until_untold::<Rt>())).await {
@@ -111,7 +119,7 @@ impl Standby {
         }
     }
 
-    /// Until the cluster is known and this node's own log does not tell of it.
+    /// Waits until the cluster id is known and this node's log receives no updates.
     async fn until_untold<Rt: AsyncRuntime>(&self) -> ClusterId {
         loop {
             match self.formation.standing() {
@@ -123,10 +131,10 @@ impl Standby {
         }
     }
 
-    /// Until this node votes, and its own log tells as much as the others do.
+    /// Waits until this node is a voter and its log has caught up with the observer.
     async fn until_told<Rt: AsyncRuntime>(&self, observer: &MetadataObserver<Rt>) {
         let me = self.observer.me;
-        // Where the others' log ended when they were asked first.
+        // The end of the log, as the first successful fetch reported it.
         let mut end = None;
         loop {
             Rt::sleep(LOOK).await;
@@ -172,7 +180,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::future::pending;
 
-    /// Whoever asks waits for ever, or dies of it.
+    /// A transport whose calls hang or, if `deadly`, panic.
     struct Silent {
         deadly: bool,
         waiting: watch::Sender<usize>,
@@ -246,7 +254,7 @@ mod tests {
             waiting.wait_for(|waiting| *waiting == 1).await.expect("the sender is here");
             stop.cancel();
         };
-        // On one thread: whatever ends only after this must wait for the next await.
+        // On one thread, an observer that was not awaited would still be running at the assertion.
         let (outcome, ()) = tokio::join!(standby.run::<TokioRuntime>(stop.clone()), asked);
         assert_eq!((outcome, *silent.waiting.borrow()), (Ok(()), 0), "the observer still asks");
     }

@@ -1,17 +1,17 @@
-//! What committed entries do: they become the [`MetadataImage`], through the [`MetadataLoader`] and its publishers.
+//! Applies committed entries to the [`MetadataImage`] through the [`MetadataLoader`].
 //!
-//! # State
+//! The image is in memory, and always reflects exactly the entries up to `applied`. Only snapshots
+//! are stored. At startup, openraft installs the current snapshot and replays the log up to the
+//! known commit index.
 //!
-//! The image lives in memory and always is the result of exactly the entries up to `applied`; only snapshots are on disk. After a start openraft installs the
-//! current snapshot here and replays the log from there up to what is known to be committed.
+//! One openraft task applies the entries. An entry that cannot be decoded or replayed stops Raft on
+//! this node ([`MetadataQuorum::failure`](super::MetadataQuorum::failure) gives the cause), because
+//! skipping it would make nodes diverge.
 //!
-//! Applying runs in one task of openraft's. An entry that cannot be decoded or replayed is an error to openraft, which stops this node's
-//! Raft for good ([`MetadataQuorum::failure`](super::MetadataQuorum::failure) says why): going on would mean that two nodes
-//! believe different things.
-//!
-//! A snapshot is made of the image's `Arc`, away from this task; the image cannot change under it. One that comes out older than the current
-//! one (another was installed meanwhile) is thrown away. openraft does not wait for a builder when it ends; so the end of a run closes its [`Snapshots`], after
-//! which nothing of it is made current any more: the next run may have a newer snapshot, and may have purged its log up to there.
+//! Another task builds snapshots from an immutable `Arc` of the image. The result is discarded if a
+//! newer snapshot was installed meanwhile. openraft's shutdown does not wait for the builder, so
+//! the end of a run closes its [`Snapshots`]. Otherwise a late builder could replace a newer
+//! snapshot of the next run, which may already have purged its log up to there.
 
 use super::disk_failure::DiskFailure;
 use super::membership;
@@ -32,13 +32,13 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Entries that become one delta at most.
+/// The most entries in one delta.
 const BATCH: usize = 1024;
 
 type Meta = SnapshotMeta<CommittedLeader, MembershipConfig>;
 type SnapshotOf = Snapshot<CommittedLeader, MembershipConfig, Arc<dyn SnapshotBlob>>;
 
-/// The current snapshot, shared by the state machine, builders and those who send it.
+/// The current snapshot, shared by the state machine, builders and senders.
 pub(crate) struct Snapshots {
     store: Arc<dyn SnapshotStore>,
     execution: StorageExecution,
@@ -65,7 +65,7 @@ impl Snapshots {
         Ok(Arc::new(Self { store, execution, failure, current }))
     }
 
-    /// Ignores what is there: for those who only gather snapshots.
+    /// Ignores the stored snapshot. For observers, which only download snapshots.
     pub(crate) fn empty(store: Arc<dyn SnapshotStore>, execution: StorageExecution) -> Arc<Self> {
         Arc::new(Self { store, execution, failure: DiskFailure::default(), current: Mutex::default() })
     }
@@ -75,7 +75,7 @@ impl Snapshots {
         blocking(|| self.current.lock().snapshot.clone())
     }
 
-    /// From here on nothing of this run becomes current; waits for what is just being made so, as long as the disk takes.
+    /// Prevents further promotions by this run. Waits for one in progress, without a timeout.
     pub(crate) async fn close<Rt: AsyncRuntime>(self: &Arc<Self>) {
         let closed = self.blocking::<Rt, _>(|snapshots| {
             snapshots.current.lock().closed = true;
@@ -90,7 +90,7 @@ impl Snapshots {
         &*self.store
     }
 
-    /// Makes `new` current unless what is current is newer.
+    /// Makes `new` the current snapshot, unless the current one is newer.
     fn promote(&self, new: VerifiedSnapshot) -> io::Result<()> {
         let mut current = self.current.lock();
         if current.closed {
@@ -125,7 +125,6 @@ fn openraft_snapshot(snapshot: &VerifiedSnapshot) -> SnapshotOf {
     Snapshot { meta: Meta { last_log_id: last, last_membership: membership }, snapshot: snapshot.blob.clone() }
 }
 
-/// The state machine.
 pub(crate) struct StateMachine<Rt> {
     loader: MetadataLoader,
     applied: Option<LogIndexId>,
@@ -136,7 +135,8 @@ pub(crate) struct StateMachine<Rt> {
 }
 
 impl<Rt> StateMachine<Rt> {
-    /// Begins empty; openraft installs the current snapshot and replays the log. `image` is told every new image.
+    /// Starts empty; openraft installs the snapshot and replays the log. Sends each image to
+    /// `image`.
     pub(crate) fn new(
         loader: MetadataLoader,
         snapshots: Arc<Snapshots>,
@@ -242,7 +242,7 @@ impl<Rt: AsyncRuntime> RaftStateMachine<TypeConfig<Rt>> for StateMachine<Rt> {
     }
 }
 
-/// A file's own error stays what it is: what a full disk means is decided by its kind.
+/// Preserves I/O errors, because a full disk is recognized by the error's kind.
 fn file_error(error: SnapshotError) -> io::Error {
     match error {
         SnapshotError::Io(error) => error,

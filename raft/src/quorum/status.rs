@@ -6,17 +6,18 @@ use crate::ids::{ClusterId, MetadataOffset, NodeId, QuorumNodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Who leads, as this node knows it.
+/// This node's view of the quorum's leadership.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Leadership {
     /// The term, which is the controller epoch.
     pub term: u64,
     /// The leader, if one is known.
     pub leader: Option<LeaderHint>,
-    /// Whether this node is the active controller: it leads, has applied its own term's first entry, and a majority has answered it lately.
+    /// Whether this node is the active controller: it leads, has applied the first entry of its
+    /// term, and holds the lease.
     pub active: bool,
-    /// Whether this node is the active controller, or will be again, with all that it has learned, as soon as a majority answers it: it still waits for that
-    /// after its lease has lapsed.
+    /// Whether this node is the active controller, or its lease has lapsed so recently that it
+    /// resumes with its soft state as soon as a majority responds.
     pub in_office: bool,
     /// The voters.
     pub voters: Vec<LeaderHint>,
@@ -24,16 +25,16 @@ pub struct Leadership {
     pub failure: Option<String>,
 }
 
-/// The quorum's state for people and metrics.
+/// The quorum's state, for status output and metrics.
 #[derive(Clone, PartialEq, Debug)]
 pub struct QuorumStatus {
     /// This node.
     pub me: QuorumNodeId,
     /// The cluster, once it is known.
     pub cluster_id: Option<ClusterId>,
-    /// What this node keeps about the cluster, and why it waits if it does.
+    /// The progress of cluster formation.
     pub formation: FormationStatus,
-    /// Who leads.
+    /// The leader and the voters.
     pub leadership: Leadership,
     /// The last entry in this node's log; −1 before the first.
     pub log_end: MetadataOffset,
@@ -45,9 +46,9 @@ pub struct QuorumStatus {
     pub snapshot: MetadataOffset,
     /// On the leader: how far each voter's log is known to agree with its own; −1 when unknown.
     pub replicated: BTreeMap<QuorumNodeId, MetadataOffset>,
-    /// On the leader: how long ago the message was sent that each voter answered last.
+    /// On the leader: the age of the last message that each voter acknowledged.
     pub answered: BTreeMap<QuorumNodeId, Duration>,
-    /// The offset each observer asked this node for last.
+    /// Each observer's latest fetch offset at this node.
     pub observers: BTreeMap<NodeId, MetadataOffset>,
     /// Requests that wait for the controller on this node.
     pub queued_for_controller: usize,

@@ -1,42 +1,42 @@
 //! The contract of the disk under the metadata log: [`QuorumStorage`].
 //!
-//! What the quorum must remember is small: a vote, a few other single values, and a log of entries with
-//! consecutive indexes. The trait therefore speaks of bytes only. Every encoding (format byte, checksums of
-//! entries, openraft's types) is made above it, so that an engine cannot get Raft wrong; it can only lose data, and that
-//! is what the contract is about.
+//! The quorum stores a vote, a few other single values, and a log of entries with consecutive
+//! indexes. The trait handles only bytes. All encoding (format byte, checksums, openraft's types)
+//! happens above it, so an engine can break Raft only by losing data, which the contract forbids.
 //!
-//! # Who calls it
+//! # Threading
 //!
-//! One long-lived thread owns the storage and makes every call, one after the other ([`StorageThread`](super::storage_thread)).
-//! Calls may block. Nobody else touches the engine, so an implementation needs no locks.
+//! One long-lived thread owns the storage and makes all calls in sequence (`storage_thread`). Calls
+//! may block, and an implementation needs no locks.
 //!
 //! # Contract
 //!
-//! 1. **Atomic.** [`write`](QuorumStorage::write) applies all writes of the batch in their order, or none of them, also across a crash
-//!    (one RocksDB `WriteBatch` over all column families).
-//! 2. **Durable.** When `write` returned `Ok` for [`Durability::Synced`], the batch and **everything written before it**
-//!    survive the loss of power (`WriteOptions::set_sync(true)`; RocksDB's default does not sync).
-//! 3. **In order.** After a crash the state is that of a prefix of the writes. [`Durability::Buffered`] writes may be lost,
-//!    but never while a later write survives.
+//! 1. **Atomic.** [`write`](QuorumStorage::write) applies all writes of the batch in their order,
+//!    or none of them, also across a crash (one RocksDB `WriteBatch` over all column families).
+//! 2. **Durable.** When `write` returned `Ok` for [`Durability::Synced`], the batch and
+//!    **everything written before it** survive the loss of power (`WriteOptions::set_sync(true)`;
+//!    RocksDB's default does not sync).
+//! 3. **In order.** After a crash the state is that of a prefix of the writes.
+//!    [`Durability::Buffered`] writes may be lost, but never while a later write survives.
 //! 4. **Read your writes.** [`read`](QuorumStorage::read) sees every write that returned `Ok`.
-//! 5. **No retry.** After `write` failed, nothing is known about what is on disk. The caller makes no further write on this
-//!    open storage; an engine must not resume by itself either. The storage is dropped and opened anew.
-//! 6. **Loss is an error.** An open that finds less than was synced, or a hole in the log, fails with
-//!    [`QuorumStorageError::Lost`] or [`QuorumStorageError::Corrupt`]; it never returns a shorter log. (Such a voter is a wiped
-//!    voter: it goes on under a new directory id.)
+//! 5. **No retry.** After a failed `write`, the disk's contents are unknown. The caller writes no
+//!    more, and the engine must not resume by itself. The storage is dropped and reopened.
+//! 6. **Loss is an error.** An open that finds less than was synced, or a gap in the log, fails
+//!    with [`QuorumStorageError::Lost`] or [`QuorumStorageError::Corrupt`]; it never returns a
+//!    shorter log. Such a voter counts as wiped, and continues under a new directory id.
 //! 7. **Dropping closes** the storage; its directory can be opened again in the same process.
 //!
-//! The shape of the log is the caller's duty: appended indexes follow the last entry (any index may follow an empty log),
-//! nothing is appended below a purge.
+//! The caller keeps the log contiguous: an append follows the last entry (or starts an empty log at
+//! any index), and is never below a purge.
 
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// A value of which there is at most one.
+/// The key of a single value that is stored beside the log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub enum MetaKey {
-    /// The vote: term and for whom. Losing it allows voting twice.
+    /// The term and the candidate voted for. Losing it allows voting twice.
     Vote = 1,
     /// The last log id known to be committed. Only saves time at restart.
     Committed = 2,
@@ -66,7 +66,7 @@ impl MetaKey {
 pub enum LogWrite {
     /// Sets a single value.
     Put {
-        /// Which.
+        /// The key.
         key: MetaKey,
         /// Its bytes, opaque to the engine.
         value: Bytes,
@@ -80,12 +80,12 @@ pub enum LogWrite {
     },
     /// Removes every entry with an index of at least `from`.
     Truncate {
-        /// The first index to go.
+        /// The first index to remove.
         from: u64,
     },
     /// Removes every entry with an index of at most `upto` (which may lie above the last entry).
     Purge {
-        /// The last index to go.
+        /// The last index to remove.
         upto: u64,
     },
 }
@@ -109,22 +109,22 @@ pub struct SavedState {
 }
 
 impl SavedState {
-    /// Whether nothing was ever written: the mark of a fresh or a wiped disk.
+    /// Whether nothing was ever written, as on a new or wiped disk.
     pub fn is_empty(&self) -> bool {
         self.meta.is_empty() && self.log.is_none()
     }
 }
 
-/// Why the storage cannot go on. Every one of these stops the quorum on this node until the storage is opened anew.
+/// A storage failure. It stops the quorum on this node until the storage is reopened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuorumStorageError {
-    /// The disk refused.
+    /// An I/O error.
     #[error("metadata log: {0}")]
     Io(String),
-    /// No space left: opening anew makes sense once there is some.
+    /// No space is left. Reopening can succeed once some is free.
     #[error("metadata log: disk full: {0}")]
     DiskFull(String),
-    /// What is on disk cannot be what was written.
+    /// The stored data is invalid.
     #[error("metadata log is corrupt: {0}")]
     Corrupt(String),
     /// Less is on disk than was synced.
@@ -135,7 +135,7 @@ pub enum QuorumStorageError {
     TooNew {
         /// The format byte on disk.
         found: u8,
-        /// The highest one known here.
+        /// The highest format that this version reads.
         supported: u8,
     },
     /// The storage was closed, or an earlier write on it failed.
@@ -145,15 +145,17 @@ pub enum QuorumStorageError {
 
 /// The disk under the metadata log; see the module's page for the contract.
 pub trait QuorumStorage: Send + 'static {
-    /// What is there. Called once after opening, before any write.
+    /// Returns the stored state. Called once after opening, before any write.
     fn load(&mut self) -> Result<SavedState, QuorumStorageError>;
 
-    /// Applies `batch` in order, all or nothing; with [`Durability::Synced`] it is on disk on return.
+    /// Applies `batch` in order, all or nothing; with [`Durability::Synced`] it is on disk on
+    /// return.
     fn write(&mut self, batch: &[LogWrite], durability: Durability) -> Result<(), QuorumStorageError>;
 
     /// The entries from `from` (inclusive) to `to` (exclusive), in order and without a hole.
     ///
-    /// May stop early once `max_bytes` of entries are gathered, but returns at least one entry when `from < to`.
-    /// The caller asks only for indexes that exist; a missing one is [`QuorumStorageError::Corrupt`].
+    /// May stop early once `max_bytes` of entries are gathered, but returns at least one entry when
+    /// `from < to`. The caller reads only indexes that exist; a missing one is
+    /// [`QuorumStorageError::Corrupt`].
     fn read(&mut self, from: u64, to: u64, max_bytes: usize) -> Result<Vec<Bytes>, QuorumStorageError>;
 }

@@ -1,17 +1,18 @@
-//! Who runs the blocking calls of a [`QuorumStorage`]: one thread of ours, or, in a simulation, the caller.
+//! Runs the blocking calls of a [`QuorumStorage`] on one thread or, in simulations, in the caller.
 //!
-//! [`StorageThread`] is a handle; requests go through one bounded queue, in order. The thread takes what has gathered,
-//! puts neighbouring writes into one batch (one fsync for all of them) and then runs their completions, in order.
+//! [`StorageThread`] is a handle to one bounded FIFO queue. The thread merges adjacent writes into
+//! one batch with one fsync, and then runs their completions in order.
 //!
-//! **State**: `open`, or `failed(reason)` after the first write that failed. From then on every request is answered with the reason and the engine
-//! is not asked again: after a failed fsync nobody knows what is on disk. The way out is to drop the handle and open the storage anew.
+//! The storage is *open* until a write fails. From then on it is *failed*: every request returns
+//! that error without reaching the engine, because the disk's contents are unknown after a failed
+//! fsync. To recover, close the storage and reopen it.
 //!
-//! A disk that hangs answers nothing, so nothing that waits for the thread can end it. Whoever watches for how long the thread has been at what it
-//! does now ([`StorageThread::stalled_for`]) may **abandon** the storage: everybody who waits, or comes later, is told that it has failed. What the
-//! thread still writes counts as a write whose outcome nobody knows, as after a crash. [`StorageThread::close`] waits for the thread all the same:
-//! the storage can be opened anew only when the old one has let go of it.
+//! A hung disk returns no error, so a watchdog checks [`StorageThread::stalled_for`] and may
+//! **abandon** the storage. All waiting and later callers then get an error. What the thread still
+//! writes has an unknown outcome, as after a crash. [`StorageThread::close`] waits for the thread
+//! even then, because the storage can be reopened only after the thread has released it.
 //!
-//! A completion always runs exactly once, also when the thread dies: dropping one answers "closed".
+//! Each completion runs exactly once, even if the thread dies: dropping it reports `Closed`.
 
 use super::disk_failure::DiskFailure;
 use super::storage::{Durability, LogWrite, QuorumStorage, QuorumStorageError, SavedState};
@@ -32,9 +33,9 @@ const BATCH_BYTES: usize = 4 << 20;
 /// Where blocking storage calls run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StorageExecution {
-    /// On a thread of its own: what a server uses.
+    /// On a dedicated thread, as in a server.
     Thread,
-    /// In the calling task: what a simulation uses, where a thread would bring chance.
+    /// In the calling task, which keeps simulations deterministic.
     Inline,
 }
 
@@ -72,7 +73,7 @@ pub(crate) enum Request {
     Close { done: Completion<()> },
 }
 
-/// The engine and whether it may still be asked.
+/// The storage, and the error that disabled it.
 pub(crate) struct Engine {
     storage: Option<Box<dyn QuorumStorage>>,
     failed: Option<QuorumStorageError>,
@@ -120,8 +121,8 @@ enum Route {
     Inline(Arc<Mutex<Engine>>),
 }
 
-/// Since when the thread waits for the disk; held for a glance only. A slow disk ends one thing after the other, and a busy machine's queue may
-/// be long: only a disk that hangs stays at one and the same.
+/// The start of the current disk operation. Locked only briefly. This tells a hung disk from a slow
+/// one, which may have a long queue but still finishes each operation.
 #[derive(Default)]
 struct Working(Mutex<Option<Instant>>);
 
@@ -144,7 +145,7 @@ pub(crate) struct StorageThread {
 }
 
 impl StorageThread {
-    /// Takes the storage over and says what it holds.
+    /// Takes ownership of the storage, and returns its stored state.
     pub(crate) async fn start(
         mut storage: Box<dyn QuorumStorage>,
         execution: StorageExecution,
@@ -173,7 +174,7 @@ impl StorageThread {
         Ok((Self { route: Route::Thread(tx), working, failure, abandoned }, saved))
     }
 
-    /// Takes a place in the queue; what is sent through it runs after everything sent before.
+    /// Reserves a slot in the queue. Its request runs after all that were sent before it.
     pub(crate) async fn reserve(&self) -> Result<Place<'_>, QuorumStorageError> {
         match &self.route {
             Route::Inline(engine) => Ok(Place::Inline(engine)),
@@ -184,12 +185,12 @@ impl StorageThread {
         }
     }
 
-    /// For how long the disk has not answered what it was asked last; nothing where nothing is asked of it.
+    /// The age of the current disk operation; zero if there is none.
     pub(crate) fn stalled_for(&self) -> Duration {
         self.working.0.lock().map(|since| since.elapsed()).unwrap_or_default()
     }
 
-    /// How many wait for the disk.
+    /// The number of queued requests.
     pub(crate) fn queued(&self) -> usize {
         match &self.route {
             Route::Inline(_) => 0,
@@ -197,7 +198,7 @@ impl StorageThread {
         }
     }
 
-    /// Gives up on a disk that hangs.
+    /// Fails all waiting and later callers, because the disk hangs.
     pub(crate) fn abandon(&self, why: &QuorumStorageError) {
         self.failure.note(why);
         self.abandoned.cancel();
@@ -250,11 +251,9 @@ impl StorageThread {
     }
 }
 
-/// A place in the queue, good for one write.
+/// A queue slot for one request.
 pub(crate) enum Place<'a> {
-    /// In the thread's queue.
     Thread(mpsc::Permit<'a, Request>),
-    /// The engine itself.
     Inline(&'a Mutex<Engine>),
 }
 
@@ -276,7 +275,7 @@ impl Place<'_> {
     }
 }
 
-/// The thread: until every handle is gone.
+/// The thread's loop. It ends when every handle is dropped.
 fn run(mut engine: Engine, mut rx: mpsc::Receiver<Request>, working: &Working) {
     let mut next = rx.blocking_recv();
     while let Some(request) = next.take() {

@@ -1,7 +1,8 @@
-//! Checks that every implementation of [`QuorumStorage`] has to pass, in this package and in others.
+//! Checks that every implementation of [`QuorumStorage`] has to pass, in this package and in
+//! others.
 //!
-//! [`conformance`] runs openraft's own suite on the log store over the storage; [`contract`] checks the promises of the trait's page that
-//! the suite does not see: atomic batches, order, and what is there after a new open.
+//! [`conformance`] runs openraft's suite on a log store over the storage. [`contract`] checks the
+//! guarantees that the suite does not cover: atomic batches, order, and the state after reopening.
 
 use super::disk_failure::DiskFailure;
 use super::log_store::LogStore;
@@ -51,7 +52,8 @@ where
     }
 }
 
-/// Runs openraft's conformance suite; `open` returns a fresh, empty storage and a guard that removes it. Panics on the first violation.
+/// Runs openraft's conformance suite; `open` returns a fresh, empty storage and a guard that
+/// removes it. Panics on the first violation.
 pub fn conformance<G, F>(open: F)
 where
     G: Send + Sync,
@@ -86,7 +88,7 @@ fn put(key: MetaKey, value: &'static str) -> LogWrite {
     LogWrite::Put { key, value: Bytes::from_static(value.as_bytes()) }
 }
 
-/// Checks the contract of the trait; `open` opens the **same** place every time it is called, which is empty at first.
+/// Checks the trait's contract. Every call of `open` must open the **same**, initially empty log.
 pub fn contract(open: impl Fn() -> Box<dyn QuorumStorage>) {
     let mut storage = open();
     assert!(storage.load().expect("load").is_empty(), "a new place is empty");

@@ -1,4 +1,4 @@
-//! Whole quorums on one thread: virtual time, seeded randomness, a network and disks in memory, the shipped code.
+//! Runs whole quorums on one thread, with virtual time, seeded randomness and in-memory I/O.
 
 mod backlog;
 mod healing;
@@ -40,7 +40,7 @@ use uuid::Uuid;
 type Rt = DeterministicRng<SeededRuntime>;
 type Voter = MetadataQuorum<Rt>;
 
-/// Virtual time a condition may take: far above every timeout, so that only what never happens fails.
+/// The virtual time allowed for a condition. Far above every timeout, so only a hang fails.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs a scenario on virtual time for several seeds.
@@ -54,7 +54,7 @@ fn simulate_seed(seed: u64, scenario: impl Future<Output = ()>) {
     wake_late(Duration::ZERO);
 }
 
-/// The network: who runs at which id, and which ways are cut.
+/// The network: the running nodes, and the links that are cut.
 #[derive(Default)]
 struct Hub {
     running: Mutex<BTreeMap<NodeId, Voter>>,
@@ -62,7 +62,7 @@ struct Hub {
     weather: Mutex<Weather>,
     /// Nodes that respond to a feature poll as the first release does.
     outdated: Mutex<BTreeSet<NodeId>>,
-    /// How often each has asked another for its vote.
+    /// The number of vote requests that each node has sent.
     asked_for_votes: Mutex<BTreeMap<NodeId, usize>>,
     /// Nodes whose frames are smaller than [`QUORUM_FRAME_BYTES`].
     frame_bytes: Mutex<BTreeMap<NodeId, usize>>,
@@ -83,7 +83,7 @@ impl Hub {
     }
 }
 
-/// How long a message is under way, and how late whoever it is for takes it up.
+/// The range of the network latency, and the receiver's maximum scheduling delay.
 #[derive(Clone, Copy)]
 struct Weather {
     one_way: (Duration, Duration),
@@ -92,7 +92,7 @@ struct Weather {
 
 impl Default for Weather {
     fn default() -> Self {
-        // Without latency virtual time would stand still between a request and its answer.
+        // Without latency, virtual time would not advance between a request and its response.
         Self { one_way: (Duration::from_micros(300), Duration::from_micros(300)), late: Duration::ZERO }
     }
 }
@@ -103,7 +103,7 @@ impl Weather {
             let (from, to) = (from.as_micros() as u64, to.as_micros() as u64);
             Duration::from_micros(Rt::thread_rng().random_range(from..=to))
         };
-        // Not the runtime's own, which is late besides.
+        // Not the seeded runtime's sleep, which would add its own delay.
         tokio::time::sleep(between(self.one_way.0, self.one_way.1) + between(Duration::ZERO, self.late)).await;
     }
 }
@@ -135,7 +135,7 @@ impl QuorumTransport for Wire {
             let is_dropped =
                 |request| self.hub.drops.lock().as_ref().is_some_and(|drops| drops(self.from.0, to.0, request));
             if lost(self.from, to) || asks.as_ref().is_ok_and(is_dropped) {
-                std::future::pending::<()>().await; // packets vanish; nobody says so
+                std::future::pending::<()>().await; // packets are dropped silently
             }
             self.hub.check_frame(to, &request)?;
             let voter = self.hub.running.lock().get(&to).cloned();
@@ -186,12 +186,12 @@ struct Cluster {
     hub: Arc<Hub>,
     machines: BTreeMap<NodeId, Machine>,
     next_directory: u128,
-    /// So many are listed as voters, from the first on.
+    /// Nodes 1 to `listed` are the configured voters.
     listed: i32,
     tune: fn(&mut QuorumConfig),
 }
 
-/// In which terms somebody was active, and for how many milliseconds nobody was.
+/// The terms that had an active controller, and the milliseconds without one.
 #[derive(Default, Debug, PartialEq)]
 struct Reigns {
     terms: BTreeSet<u64>,
@@ -342,12 +342,12 @@ impl Cluster {
         .await
     }
 
-    /// Writes through whoever is active, again until it is carried out.
+    /// Writes through the active controller, retrying until it succeeds.
     async fn write(&self, value: u64) {
         assert_eq!(self.ask(set(value)).await, ControllerResponse::AlterConfigs(vec![Ok(())]));
     }
 
-    /// Asks whoever is active, again until it is answered.
+    /// Sends a request to the active controller, retrying until it responds.
     async fn ask(&self, request: ControllerRequest) -> ControllerResponse {
         let mut tries = 0;
         loop {
@@ -418,7 +418,7 @@ impl Cluster {
         wake_late(ms(late));
     }
 
-    /// Cuts both ways between a node and the others, or mends them.
+    /// Cuts the links between a node and all others, in both directions.
     fn cut_off(&self, i: i32) {
         for other in self.machines.keys().filter(|id| id.0 != i) {
             self.hub.cut.lock().extend([(NodeId(i), *other), (*other, NodeId(i))]);
@@ -429,7 +429,7 @@ impl Cluster {
         self.hub.cut.lock().clear();
     }
 
-    /// Looks every 5 ms, for so long, at who is active.
+    /// Samples the active controller every 5 ms for `seconds`.
     async fn watch(&self, seconds: u64) -> Reigns {
         let mut reigns = Reigns::default();
         let end = tokio::time::Instant::now() + Duration::from_secs(seconds);
@@ -445,7 +445,7 @@ impl Cluster {
         reigns
     }
 
-    /// Takes a voter in, through whoever is active, again until it is done.
+    /// Adds a voter through the active controller, retrying until it succeeds.
     async fn take_in(&self, new: QuorumNodeId) {
         let node = Self::node(new.node_id.0);
         loop {
@@ -458,7 +458,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until everybody who runs has the value, and the same image.
+    /// Waits until all running nodes have the value, and the same image.
     async fn agree(&self, value: u64) {
         self.until("all have the value", || {
             self.running().iter().all(|v| value_of(&v.image()) == Some(value)).then_some(())
@@ -593,7 +593,7 @@ fn a_wiped_voter_is_nobody_until_it_is_taken_in_by_its_new_name() {
         cluster.until("it knows the cluster", || cluster.voter(3).status().cluster_id).await;
         assert!(matches!(cluster.voter(3).status().formation.report.standing, Standing::Joined(_)));
 
-        // It follows without a vote, and says so.
+        // The wiped node observes, and reports that it has no vote.
         cluster.write(11).await;
         cluster.until("it follows", || (value_of(&cluster.voter(3).image()) == Some(11)).then_some(())).await;
         let advice = cluster.voter(3).no_vote().expect("it has none");
@@ -603,7 +603,7 @@ fn a_wiped_voter_is_nobody_until_it_is_taken_in_by_its_new_name() {
         cluster.start(3).await;
         cluster.until("it follows again", || (value_of(&cluster.voter(3).image()) == Some(11)).then_some(())).await;
 
-        // It does not answer for its old self.
+        // It refuses requests for its old directory id.
         let cluster_id = cluster.voter(1).status().cluster_id.expect("formed");
         let envelope = Envelope { cluster_id, target: old, sender: cluster.id(1) };
         let reply = cluster.voter(3).handle(envelope.seal(&Request::Ask)).await;
@@ -658,7 +658,7 @@ fn a_wiped_voter_whose_leader_died_while_taking_it_in_was_left_alone_for_ever() 
         let follows = |cluster: &Cluster, value| (value_of(&cluster.voter(wiped).image()) == Some(value)).then_some(());
         cluster.until("it follows", || follows(&cluster, 1)).await;
 
-        // The leader reaches nobody but the wiped one: the entry that names it gets there, and to no other.
+        // The leader reaches only the wiped node, so no other voter gets the membership entry.
         for other in (1..=5).filter(|i| *i != leader && *i != wiped) {
             cluster.hub.cut.lock().extend([(NodeId(leader), NodeId(other)), (NodeId(other), NodeId(leader))]);
         }
@@ -672,7 +672,7 @@ fn a_wiped_voter_whose_leader_died_while_taking_it_in_was_left_alone_for_ever() 
         cluster.hub.cut.lock().clear();
         cluster.next_active(leader, term).await;
 
-        // Nobody knows of it now, so it must go on by itself, and say what to do.
+        // The new leader does not know the node, so it must keep observing and report the remedy.
         cluster.start(wiped).await;
         cluster.write(2).await;
         cluster.until("it follows on", || follows(&cluster, 2)).await;
@@ -690,13 +690,13 @@ fn a_wiped_voter_whose_leader_died_while_taking_it_in_was_left_alone_for_ever() 
     });
 }
 
-/// Voters as the nodes of this image see them.
+/// The node ids of the image's voters.
 fn voters_of(image: &MetadataImage) -> Vec<i32> {
     image.cluster.voters().iter().map(|voter| voter.id.node_id.0).collect()
 }
 
 impl Cluster {
-    /// Takes a voter's vote, through whoever is active, again until it is done.
+    /// Removes a voter through the active controller, retrying until it succeeds.
     async fn remove(&self, i: i32) {
         let id = self.id(i);
         loop {
@@ -734,7 +734,7 @@ fn a_quorum_grows_and_shrinks_to_other_nodes_altogether() {
         cluster.agree(16).await;
         cluster.until("all three vote", || (4..=6).all(|i| cluster.voter(i).no_vote().is_none()).then_some(())).await;
 
-        // Those who were removed do not stand in for leaders of whom they have heard nothing since.
+        // Removed voters do not campaign, although they hear no leader.
         Rt::sleep(Duration::from_secs(2)).await;
         cluster.hub.asked_for_votes.lock().clear();
         for (i, leader) in (1..=3).flat_map(|i| (1..=6).map(move |leader| (i, leader))) {
@@ -743,7 +743,7 @@ fn a_quorum_grows_and_shrinks_to_other_nodes_altogether() {
         Rt::sleep(Duration::from_secs(2)).await;
         assert_eq!(*cluster.hub.asked_for_votes.lock(), BTreeMap::new(), "nobody else asked either");
 
-        // They follow, also after a restart, and elect nobody among themselves.
+        // They observe, also after a restart, and elect no leader among themselves.
         let term = cluster.voter(cluster.active().await).status().leadership.term;
         for i in 1..=3 {
             cluster.kill(i).await;
@@ -762,7 +762,7 @@ fn a_quorum_grows_and_shrinks_to_other_nodes_altogether() {
             assert!(!spare.is_missed, "{spare}");
         }
 
-        // The cluster lives without them, and survives one of its own.
+        // The cluster works without them, and survives the loss of a current voter.
         for i in 1..=3 {
             cluster.kill(i).await;
         }
@@ -815,7 +815,7 @@ fn a_change_of_voters_that_would_leave_no_majority_is_refused() {
         let said = refused.expect_err("two voters, one of them dead").to_string();
         assert!(said.contains(&format!("node {dead} does not respond")), "{said}");
         cluster.write(2).await;
-        // The dead one may go; and the last voter never.
+        // The dead voter can be removed, but never the last one.
         cluster.remove(dead).await;
         cluster.remove(alive).await;
         cluster.until_voters(&[active]).await;
@@ -859,7 +859,7 @@ fn a_new_voter_that_wrote_nothing_stopped_the_quorum() {
         cluster.write(1).await;
         cluster.start(2).await;
         cluster.until("it knows the cluster", || cluster.voter(2).status().cluster_id).await;
-        // It answers when it is asked who it is, and no more.
+        // The node responds to status requests, but cannot write Raft state.
         let entries = |write: &LogWrite| !matches!(write, LogWrite::Put { key: MetaKey::Formation, .. });
         let full = move |batch: &[LogWrite], _| match batch.iter().any(entries) {
             true => Err(QuorumStorageError::DiskFull("no space left".into())),
@@ -909,7 +909,7 @@ fn a_change_of_voters_whose_leader_died_stayed_half_done() {
             let _ = adding.await;
             let next = cluster.next_active(leader, term).await;
             *was_half_done.lock() = joint(next);
-            // Nobody asks again.
+            // The change completes without a second request.
             cluster.until("it is settled", || (1..=5).all(|i| i == leader || !joint(i)).then_some(())).await;
             cluster.write(1).await;
             cluster.start(leader).await;
@@ -1044,7 +1044,7 @@ fn an_observer_follows_through_snapshots_and_failures_and_keeps_to_its_cluster()
     });
 }
 
-/// That voter answers, with nothing new.
+/// The isolated voter still responds, but has no new entries.
 #[test]
 fn an_observer_stayed_with_a_voter_that_was_cut_off_from_the_others() {
     simulate(|| async {
@@ -1096,7 +1096,7 @@ fn a_leader_that_had_handed_over_took_its_office_again_until_its_lease_ended() {
         let old = cluster.active().await;
         let voter = cluster.voter(old);
         let term = voter.status().leadership.term;
-        // Its lease is fresh, and nobody learns that he shall take over.
+        // The lease is still valid, and the transfer request reaches no voter.
         cluster.cut_off(old);
         let asking = voter.clone();
         let asked = Rt::spawn(async move { asking.transfer_leadership().await });
@@ -1119,7 +1119,7 @@ fn a_leader_without_a_controller_hands_over_and_the_next_one_decides() {
         let mut cluster = Cluster::new(3);
         cluster.tune = |config| {
             if config.me.node_id == NodeId(1) {
-                // No clock counts that far: its controller panics when it takes office.
+                // The deadline overflows, so this controller panics when it becomes active.
                 config.controller_tick = Duration::MAX;
             }
         };
@@ -1153,7 +1153,7 @@ fn each_time_a_voter_stood_in_the_place_of_a_dead_leader_it_kept_a_task_for_ever
         let voter = cluster.voter(leader % 3 + 1);
         cluster.until("it hears the leader", || voter.leader_heard()).await;
         cluster.kill(leader).await;
-        // Nobody is elected.
+        // No election can succeed.
         cluster.cut_off(leader % 3 + 1);
         let before = voter.tasks();
         for _ in 0..1000 {
@@ -1227,14 +1227,14 @@ fn an_isolated_leader_does_not_say_that_all_is_well() {
             cluster.hub.cut.lock().extend([(NodeId(old), NodeId(other)), (NodeId(other), NodeId(old))]);
         }
         cluster.next_active(old, term).await;
-        // A request that writes nothing could be answered from memory; it needs the lease all the same.
+        // A request that writes nothing needs the lease too.
         let cut_off = cluster.voter(old);
         let outcome = Rt::timeout(Duration::from_secs(5), cut_off.submit(ControllerRequest::ExpireSessions)).await;
         assert!(!matches!(outcome, Ok(Ok(_))), "{outcome:?}");
     });
 }
 
-/// Counts what is warned of on this thread.
+/// Counts the warnings logged on this thread.
 struct Warnings(Arc<AtomicUsize>);
 
 impl tracing::Subscriber for Warnings {
@@ -1287,7 +1287,7 @@ fn a_request_that_came_after_the_lease_had_run_out_waited_for_the_batch_before_i
         cluster.write(1).await;
         let old = cluster.active().await;
         let others = (1..=3).filter(|i| *i != old);
-        // Two away: nobody can depose it, and what it has proposed stays open.
+        // With both followers down, the leader is not deposed, and its proposal stays pending.
         for other in others {
             cluster.hub.running.lock().remove(&NodeId(other));
         }
@@ -1336,7 +1336,7 @@ fn a_damaged_snapshot_was_opened_again_and_again() {
     });
 }
 
-/// openraft gives up on a heartbeat after one interval; so no answer ever counted, and nobody else was elected either.
+/// If heartbeats timed out after one interval, there would be neither a lease nor an election.
 #[test]
 fn a_majority_that_answered_later_than_a_heartbeat_interval_gave_no_lease() {
     for one_way in [25, 60] {
@@ -1385,7 +1385,7 @@ fn a_majority_that_is_back_has_a_controller_within_a_bounded_time() {
             if round % 4 < 2 {
                 cluster.kill(dead).await;
             }
-            // Nobody has a majority.
+            // No voter reaches a majority.
             (1..=3).for_each(|i| cluster.cut_off(i));
             let away = Duration::from_millis(Rt::thread_rng().random_range(100..6000));
             Rt::sleep(away).await;
@@ -1402,7 +1402,7 @@ fn a_majority_that_is_back_has_a_controller_within_a_bounded_time() {
     });
 }
 
-/// A voter that had answered a leader, and forgot it with its process, elected another while the first one counted on that answer.
+/// A restarted voter must not elect another leader while the lease that it granted still runs.
 #[test]
 fn a_voter_that_started_anew_elected_another_while_the_leader_held_its_lease() {
     simulate(|| async {
@@ -1412,7 +1412,7 @@ fn a_voter_that_started_anew_elected_another_while_the_leader_held_its_lease() {
         for _ in 0..10 {
             let leader = cluster.active().await;
             let (answers, cut) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-            // It would stand for election, if anybody voted for it.
+            // This voter is cut off from the leader only, so it keeps campaigning.
             cluster.cut_off(cut);
             cluster.hub.cut.lock().retain(|(a, b)| [a.0, b.0].contains(&leader));
             let pause = Rt::thread_rng().random_range(800..1500);
@@ -1428,7 +1428,7 @@ fn a_voter_that_started_anew_elected_another_while_the_leader_held_its_lease() {
     });
 }
 
-/// The lease lapsed between two answers, and with each lapse went the office and all sessions: nobody's silence was ever noticed.
+/// If each lapse between two responses reset the sessions, a dead broker would never be fenced.
 #[test]
 fn a_lease_that_lapsed_in_every_turn_took_the_office_and_hid_a_dead_broker() {
     for (one_way, one_is_away) in [((80, 120), false), ((115, 120), false), ((0, 100), true)] {
@@ -1468,7 +1468,7 @@ fn a_lease_that_lapsed_in_every_turn_took_the_office_and_hid_a_dead_broker() {
     }
 }
 
-/// One-way jitter, tasks that are late, and both: for a minute each, or as `ROOKERY_SIM_CALM_SECONDS` says.
+/// Network jitter, late tasks, and both. Each runs for `ROOKERY_SIM_CALM_SECONDS` (default 60).
 #[test]
 fn jitter_and_a_busy_machine_changed_the_controller() {
     let seconds = std::env::var("ROOKERY_SIM_CALM_SECONDS").ok().and_then(|s| s.parse().ok()).unwrap_or(60);
@@ -1485,7 +1485,8 @@ fn jitter_and_a_busy_machine_changed_the_controller() {
     }
 }
 
-/// Whoever leads says nothing for a second, after little more in office: without a back-off, a term each time.
+/// Each leader stalls for a second soon after its election. Without backoff, each stall ends a
+/// term.
 #[test]
 fn leaders_that_stall_were_replaced_without_end() {
     simulate(|| async {
@@ -1500,7 +1501,7 @@ fn leaders_that_stall_were_replaced_without_end() {
             Rt::sleep(Duration::from_millis(200)).await;
         }
         assert!(terms.len() <= 8, "{terms:?}");
-        // Patience has an end, also with a leader that probes.
+        // The backoff is bounded, even while the leader probes.
         let deaf = cluster.active().await;
         cluster.hub.cut.lock().extend((1..=3).map(|other| (NodeId(other), NodeId(deaf))));
         let cut = tokio::time::Instant::now();
@@ -1540,7 +1541,8 @@ fn a_leader_that_can_send_but_not_hear_does_not_block_the_others() {
         for other in (1..=3).filter(|i| *i != old) {
             cluster.hub.cut.lock().insert((NodeId(other), NodeId(old)));
         }
-        // With a batch in flight, which is sent again and again and renews the others' lease each time.
+        // With a batch in flight, which is sent again and again and renews the others' lease each
+        // time.
         let deaf = cluster.voter(old);
         let outcome = Rt::spawn(async move { deaf.submit(set(4)).await });
         let cut = tokio::time::Instant::now();
@@ -1578,7 +1580,7 @@ fn a_node_whose_disk_fails_steps_aside_and_comes_back_in_the_same_process() {
         assert!(still.is_err() || cluster.until("it fails again", || same.failure()).await.contains("no space"));
         assert_eq!(same.image(), seen, "what was published stays");
         same.stop().await;
-        // Whoever asks others meanwhile misses nothing.
+        // An observer keeps the image current meanwhile.
         let observer = same.observe().expect("others vote");
         assert_eq!(value_of(&images.wait_for(|image| value_of(image) == Some(3)).await.expect("told")), Some(3));
         disk.set_fault(None);
@@ -1587,7 +1589,7 @@ fn a_node_whose_disk_fails_steps_aside_and_comes_back_in_the_same_process() {
         cluster.write(4).await;
         cluster.agree(4).await;
         observer.stop().await;
-        // Its own log goes on (the recorder among the publishers has seen no step back).
+        // Its own log resumes, and the recorder sees no image out of order.
         cluster.write(5).await;
         cluster.agree(5).await;
         cluster.until("its own log has it", || (same.status().applied >= same.image().offset).then_some(())).await;
@@ -1635,7 +1637,7 @@ impl QuorumTransport for Threads {
     }
 }
 
-/// Three voters on threads and in real time: a disk that answers nothing is no error to anybody who waits for it.
+/// Three voters with real disk threads, to test disks that hang without returning an error.
 struct OnThreads {
     hub: Threads,
     disks: BTreeMap<NodeId, MemoryDisk>,
@@ -1676,7 +1678,7 @@ impl OnThreads {
         self.hub.0.lock().values().cloned().collect()
     }
 
-    /// The disk answers nothing until the sender is gone.
+    /// Blocks the disk until the returned sender is dropped.
     fn freeze(&self, id: NodeId) -> std::sync::mpsc::Sender<()> {
         let (thaw, frozen) = std::sync::mpsc::channel::<()>();
         let mut frozen = Some(frozen);
@@ -1696,7 +1698,8 @@ impl OnThreads {
         tokio::time::timeout(Duration::from_secs(60), waiting).await.unwrap_or_else(|_| panic!("never: {what}"));
     }
 
-    /// By whoever is the active controller, but not by `not`. On real time a stalled machine lets a lease run out: tried again.
+    /// Writes through an active controller other than `not`. Retries, because a stalled machine can
+    /// let the lease expire.
     async fn write(&self, value: u64, not: Option<NodeId>) -> MetadataQuorum {
         loop {
             let active = self.all().into_iter().find(|v| v.is_active() && Some(v.status().me.node_id) != not);
@@ -1753,7 +1756,7 @@ async fn a_follower_whose_disk_hung_did_not_learn_who_leads_by_now() {
     let thaw = cluster.freeze(hung.status().me.node_id);
     cluster.write(2, None).await;
     cluster.within("it shows", || hung.disk_stall() > Duration::from_millis(100)).await;
-    // What it is sent next comes after what it cannot write.
+    // The stalled write blocks replication to this follower.
     for value in 3..20 {
         cluster.write(value, Some(hung.status().me.node_id)).await;
         cluster.within("it knows all the same", || value_of(&hung.image()) == Some(value)).await;
@@ -1783,13 +1786,13 @@ fn a_node_that_could_not_keep_its_formation_waited_for_ever() {
             }
             cluster.start(i).await;
         }
-        // The coordinator: it keeps the set before anybody hears of it.
+        // The coordinator fails first, because it stores the set before proposing it.
         let why = cluster.until("it says so", || cluster.voter(1).failure()).await;
         assert!(why.contains("no space left"), "{why}");
         assert_eq!(cluster.voter(1).formation().borrow().why, why);
         assert_eq!(cluster.voter(3).failure(), None, "its disk is well: it waits");
 
-        // And one that is asked: it cannot keep what it is to accept.
+        // Another voter fails when it cannot store the proposal.
         let failed = cluster.hub.running.lock().remove(&NodeId(1)).expect("runs");
         failed.stop().await;
         cluster.machines[&NodeId(1)].disk.set_fault(None);
@@ -1814,7 +1817,8 @@ fn an_entry_nobody_can_read_stops_the_node() {
         cluster.agree(1).await;
         let active = cluster.voter(cluster.active().await);
         active.raft().write(Decision(Bytes::from_static(b"\xffnot records"))).await.expect("sent");
-        // Every node stops that learns of the commit; the last one cannot learn of it without a leader.
+        // Every node stops that learns of the commit; the last one cannot learn of it without a
+        // leader.
         let stopped = || cluster.running().iter().filter_map(Voter::failure).collect::<Vec<_>>();
         let why = cluster.until("two stop", || Some(stopped()).filter(|why| why.len() >= 2)).await;
         assert!(why.iter().all(|why| why.contains("cannot be applied")), "{why:?}");
@@ -1876,7 +1880,7 @@ async fn a_voter_runs_on_threads_and_files_and_reopens_them_in_the_process() {
                 tokio::task::yield_now().await;
             }
         }
-        // A snapshot that is being made when the voter stops is none.
+        // Stopping would discard a snapshot that is still being written.
         while !directory.path().join("metadata.snapshot").exists() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }

@@ -1,29 +1,31 @@
-//! How quorum messages travel: a request of bytes to an address, an answer of bytes.
+//! The transport of quorum messages: bytes in a request, bytes in its response.
 //!
-//! The quorum knows no sockets. `src/peer` carries [`QuorumTransport::call`] over a connection of its own (so that bulk never stands before
-//! a heartbeat) and hands what arrives to [`MetadataQuorum::handle`](super::MetadataQuorum::handle).
+//! The quorum opens no sockets. `src/peer` sends each [`QuorumTransport::call`] over a dedicated
+//! connection, so that bulk traffic never delays a heartbeat, and passes incoming requests to
+//! [`MetadataQuorum::handle`](super::MetadataQuorum::handle).
 
 use super::types::QuorumNode;
 use crate::ids::NodeId;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-/// Why a request has no answer. Whether the other side saw it is unknown.
+/// Why a request got no response. The peer may still have processed it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TransportError {
     /// No connection.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// The connection ended before the answer.
+    /// The connection ended before the response.
     #[error("connection lost: {0}")]
     Lost(String),
 }
 
 /// Carries quorum messages.
 ///
-/// A call is cancelled by dropping its future; the quorum sets the deadlines. Calls to one node may overlap and must not wait for each other.
+/// A call is cancelled by dropping its future; the quorum sets the deadlines. Calls to one node may
+/// overlap and must not wait for each other.
 pub trait QuorumTransport: Send + Sync + 'static {
-    /// Sends `request` to the node and returns its answer.
+    /// Sends `request` to the node, and returns its response.
     fn call<'a>(
         &'a self,
         node_id: NodeId,

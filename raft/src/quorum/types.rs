@@ -1,6 +1,6 @@
-//! What openraft is told about us: its type parameters, and short names for the types they produce.
+//! openraft's type parameters, and aliases for the resulting types.
 //!
-//! Nothing of this leaves the room except [`QuorumNode`]. The runtime is a parameter from the first line on, so that a
+//! Only [`QuorumNode`] and the runtime are public. The runtime is a parameter, so that a
 //! deterministic one can drive the same code.
 //!
 //! `leader_id_std` allows one leader in a term (openraft's default allows several): the term is the
@@ -39,7 +39,7 @@ impl fmt::Debug for Decision {
         fmt::Display::fmt(self, f)
     }
 }
-// openraft asks every payload for serde; what is written and sent goes through `codec` instead.
+// openraft requires serde for every payload, but storage and the network use `codec`.
 impl Serialize for Decision {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(&self.0)
@@ -62,7 +62,7 @@ pub(crate) fn records_len(entry: &LogEntry) -> usize {
 /// openraft's type parameters over the runtime `Rt`.
 pub(crate) struct TypeConfig<Rt>(PhantomData<fn() -> Rt>);
 
-// Derives would ask `Rt` for these traits, which no runtime has.
+// Derives would require these traits of `Rt`, and no runtime has them.
 impl<Rt> Clone for TypeConfig<Rt> {
     fn clone(&self) -> Self {
         *self

@@ -14,13 +14,14 @@
 //! and a leader failure or a timeout can come between them. Until the second, every decision needs
 //! both voter sets, so the active controller completes any unfinished change (`joint_consensus`).
 //!
-//! Refused is what would leave the cluster without a majority that answers: the last voter's removal, and a set of which too many are silent.
-//! A leader that is to go hands over first; its successor removes it.
+//! A change is refused if it removes the last voter, or if no majority of the new set responds. A
+//! leader that is to be removed transfers leadership first, and its successor removes it.
 //!
-//! # Who is removed
+//! # A removed voter
 //!
-//! is told nothing any more, not even of its removal. It finds out by observing (`standby`), and follows from then on as a broker does. It may stand for
-//! election until then: whoever knows the present voters has heard their leader and denies it, and so does Raft's rule of the longer log.
+//! The leader stops replicating to it, without sending it the removal. The node finds out through
+//! its observer (`standby`), and then follows the log like a broker. It may campaign until then,
+//! but cannot win: the current voters hear their leader, and have longer logs.
 
 use super::error::QuorumError;
 use super::feature_poll::{poll_node, poll_voters};
@@ -40,15 +41,15 @@ use std::fmt;
 use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 
-/// Within this time the new voters must have confirmed a change.
+/// How long a change may take to commit.
 const CONFIRM: Duration = Duration::from_secs(10);
 
-/// A node that could vote and does not.
+/// A node with the controller role that is not a voter.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NoVote {
-    /// Whether the quorum counts on it: it knows this node by a disk that is gone.
+    /// Whether the quorum still lists this node, under a former directory id.
     pub is_missed: bool,
-    /// Why, and what to do, for people.
+    /// The cause and the remedy, for operators.
     pub why: String,
 }
 
@@ -59,7 +60,7 @@ impl fmt::Display for NoVote {
 }
 
 impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
-    /// Asks the node at this address who it is and what it keeps.
+    /// Requests the identity and formation state of the node at this address.
     pub async fn identify(&self, node_id: NodeId, node: &QuorumNode) -> Option<Report> {
         ask_one::<Rt>(&self.run().service.peers, node_id, node).await.map(|(report, _)| report)
     }
@@ -69,7 +70,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         poll_voters::<Rt>(&self.run().service.peers, self.image().cluster.voters()).await
     }
 
-    /// What there is to say of a node that has no vote in a cluster that is formed; `None` while it has one, and before the formation.
+    /// Why this node is not a voter. `None` if it is one, or the cluster is not formed yet.
     pub fn no_vote(&self) -> Option<NoVote> {
         let me = self.run().service.peers.me;
         let image = self.image();
@@ -90,7 +91,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         Some(NoVote { is_missed, why })
     }
 
-    /// Makes a node a voter, in the place of any identity that it had before. On the active controller only; whether that was needed.
+    /// Makes a node a voter, replacing any earlier directory id of that node. Works only on the
+    /// active controller. Returns whether anything changed.
     pub async fn add_voter(&self, new: QuorumNodeId, node: QuorumNode) -> Result<bool, QuorumError> {
         self.add(new, node, |_| Ok(())).await
     }
@@ -143,7 +145,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             }
         }
         let added = raft.add_learner(new, node.clone(), false).await.map_err(|error| change_failed(&error))?;
-        drop(one_at_a_time); // others need not wait for its disk
+        drop(one_at_a_time); // other changes need not wait for the learner
         let caught_up = Rt::timeout(CATCH_UP, has_written(&raft, new, added.log_id.index)).await;
         let _one_at_a_time = self.begin(&raft).await?;
         match caught_up {
@@ -166,8 +168,9 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         Ok(true)
     }
 
-    /// Takes a node's vote, for good if it does not come back; with [`DirectoryId::NONE`] that of whichever identity it has. On the active controller only; one that
-    /// is to go itself hands over first, and says that it is none any more. Whether there was such a voter.
+    /// Removes a voter; [`DirectoryId::NONE`] matches any directory. Works only on the active
+    /// controller. Returns whether the node was a member. To remove itself, the controller
+    /// transfers leadership and returns `NotController`.
     pub async fn remove_voter(&self, asked: QuorumNodeId) -> Result<bool, QuorumError> {
         let raft = self.raft_of_active()?;
         let is_meant = |id: &QuorumNodeId| {
@@ -211,7 +214,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         if leadership.active { Ok(self.raft()) } else { Err(QuorumError::NotController(leadership.leader)) }
     }
 
-    /// No other change is under way from here on: one that was left half done is brought to its end first.
+    /// Takes the lock on voter changes, and completes any unfinished change.
     async fn begin(&self, raft: &Raft<Rt>) -> Result<OwnedMutexGuard<()>, QuorumError> {
         let changing = self.run().changing.clone().lock_owned().await;
         match Rt::timeout(CONFIRM, finish(raft)).await {
@@ -234,12 +237,12 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             Err(_) => return Err(QuorumError::Voters(UNCONFIRMED.into())),
         }
         tracing::info!(voters = names.join(", "), "the voters of the metadata quorum changed");
-        // The controller's task looks at them with its next batch, and this makes one: the next change may be that it goes itself.
+        // Trigger a batch, so that the controller writes the event before a next change removes it.
         self.observed(Vec::new());
         Ok(())
     }
 
-    /// Most of `voters` must have answered lately; `new` has just caught up.
+    /// Fails unless a majority of `voters` has responded recently. `new` has just caught up.
     fn check_majority(
         &self,
         raft: &Raft<Rt>,
@@ -269,7 +272,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     }
 }
 
-/// Waits until a learner has written the log up to here.
+/// Waits until the learner `new` has written the log up to `index`.
 async fn has_written<Rt: AsyncRuntime>(raft: &Raft<Rt>, new: QuorumNodeId, index: u64) -> Result<(), QuorumError> {
     let mut metrics = raft.metrics();
     loop {
@@ -285,7 +288,7 @@ async fn has_written<Rt: AsyncRuntime>(raft: &Raft<Rt>, new: QuorumNodeId, index
     }
 }
 
-/// Members without a vote are what is left of changes that came to nothing.
+/// Removes the selected learners, which failed changes leave behind.
 async fn forget_learners<Rt: AsyncRuntime>(
     raft: &Raft<Rt>,
     which: impl Fn(&QuorumNodeId) -> bool,

@@ -1,13 +1,14 @@
-//! What quorum members and observers say to each other: an envelope, requests, replies.
+//! The messages between voters and observers: an envelope, requests and replies.
 //!
 //! ```text
 //! request := version:u8  cluster:16  target:20  sender:20  kind:u8  body  [lineage]
 //! reply   := version:u8  kind:u8  body
 //! ```
 //!
-//! The envelope comes first, so that a node refuses what is not for it before it reads anything else: `cluster` is the sender's
-//! cluster (all zero: it knows none yet) and `target` is the identity it means, directory included. A wiped node has another directory id, so it never answers for
-//! its old self. Questions that any holder of the address may answer (formation, observers) leave the target's directory zero.
+//! The envelope comes first, so that a node can refuse a misdirected request before decoding it.
+//! `cluster` is the sender's cluster id, or zero if it has none yet. `target` includes the
+//! directory id, so a wiped node never responds under its old identity. Requests that any node with
+//! that node id may serve (formation, observers) leave the directory id zero.
 //!
 //! Only a node whose log has reached `metadata.version` 7 appends its [`Lineage`] to Raft requests,
 //! or sends request kinds 10 and 11. Reply kinds 11 to 13 respond only to such requests.
@@ -22,38 +23,36 @@ use crate::ids::{ClusterId, QuorumNodeId};
 use crate::record::FeatureRange;
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// The version this build speaks; another is refused.
+/// The only supported version.
 const VERSION: u8 = 1;
 
-/// Who means whom.
+/// The addressing of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Envelope {
     /// The sender's cluster, or `ClusterId::NONE`.
     pub(crate) cluster_id: ClusterId,
-    /// For whom; with `DirectoryId::NONE` for whichever directory that node has.
+    /// The receiver. `DirectoryId::NONE` matches any directory of that node.
     pub(crate) target: QuorumNodeId,
-    /// From whom.
     pub(crate) sender: QuorumNodeId,
 }
 
-/// A request.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Request {
     /// Raft's AppendEntries; a heartbeat has no entries.
     Append { vote: VoteValue, previous: Option<LogIndexId>, entries: Vec<LogEntry>, commit: Option<LogIndexId> },
-    /// RequestVote, or, with `pre`, only whether it would be granted.
+    /// RequestVote or, with `pre`, a pre-vote.
     Vote { vote: VoteValue, last: Option<LogIndexId>, transfer: bool, pre: bool },
-    /// A part of a snapshot; `session` tells one transfer from the next.
+    /// A snapshot chunk. `session` identifies the transfer.
     Snapshot { vote: VoteValue, session: u64, offset: u64, total: u64, part: Bytes },
-    /// The leader hands its office to `to`.
+    /// The leader transfers leadership to `to`.
     Transfer { from: VoteValue, to: QuorumNodeId, last: Option<LogIndexId> },
-    /// What do you keep? (formation)
+    /// Requests the node's formation state.
     Ask,
-    /// Be a first voter of this set. (formation)
+    /// Proposes the initial voters.
     Propose(FirstVoters),
-    /// An observer asks for the committed entries from `from` on, waiting up to `wait_ms` for one.
+    /// An observer fetches committed entries, starting at `from` and waiting up to `wait_ms`.
     Fetch { from: u64, wait_ms: u64 },
-    /// An observer asks for a part of the current snapshot; `last` names the one it began with.
+    /// An observer fetches a snapshot chunk. `last` identifies the snapshot that it started with.
     FetchSnapshot { last: Option<LogIndexId>, offset: u64 },
     /// Requests the feature levels that the node supports.
     Features,
@@ -63,7 +62,6 @@ pub(crate) enum Request {
     FetchAfter { stamp: Stamp, from: u64, wait_ms: u64 },
 }
 
-/// The answer.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Reply {
     Append(AppendReply),
@@ -72,12 +70,12 @@ pub(crate) enum Reply {
         granted: bool,
         last: Option<LogIndexId>,
     },
-    /// The part is stored; with the last one, the snapshot is installed.
+    /// The chunk is stored. After the last one, the snapshot is installed.
     Snapshot {
         vote: VoteValue,
     },
     Transfer(Result<(), String>),
-    /// What it keeps, and who votes as far as it knows.
+    /// The node's formation state, and the voters that it knows.
     Report(Report, Vec<(QuorumNodeId, QuorumNode)>),
     Proposal(Result<(), Refusal>),
     /// Committed entries: log index and records, which are empty for entries of Raft's own.
@@ -85,7 +83,7 @@ pub(crate) enum Reply {
         entries: Vec<(u64, Bytes)>,
         end: u64,
     },
-    /// What the observer asks for is only in a snapshot by now.
+    /// The observer must fetch the snapshot instead, or restart its download.
     SnapshotNeeded,
     /// A part of the snapshot that ends at `last` and has `total` bytes.
     SnapshotPart {
@@ -100,11 +98,10 @@ pub(crate) enum Reply {
     LineageNeeded,
     /// Refused, because the receiver has another history, which ends at this stamp.
     Forked(Option<Stamp>),
-    /// Not answered, and why.
     Refused(Refused),
 }
 
-/// How an AppendEntries went.
+/// The result of AppendEntries.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum AppendReply {
     Success,
@@ -113,19 +110,19 @@ pub(crate) enum AppendReply {
     HigherVote(VoteValue),
 }
 
-/// Why a node did not answer a request.
+/// Why a node refused a request.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refused {
-    /// The request is of another cluster.
+    /// The request comes from another cluster.
     #[error("it belongs to another cluster: {0}")]
     Cluster(ClusterId),
-    /// The request is for somebody who was at this address, or will be.
+    /// The request addresses another node id or directory id.
     #[error("the node at this address is {0}")]
     Identity(QuorumNodeId),
-    /// Its Raft state is stopped or not there yet.
+    /// The node's Raft has stopped, or is not ready.
     #[error("its quorum is not running: {0}")]
     NotRunning(String),
-    /// It cannot read the request.
+    /// The request is malformed.
     #[error("it cannot decode the request: {0}")]
     Unreadable(String),
 }

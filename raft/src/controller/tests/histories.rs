@@ -202,7 +202,7 @@ impl History {
 
     fn would_be_accepted(&self, step: &Step, broker: i32) -> bool {
         match step {
-            Step::Start { .. } => true, // start() closes the earlier life's connection first
+            Step::Start { .. } => true, // start() closes the old connection first
             _ => {
                 let known = self.cluster.image.cluster.broker(NodeId(broker));
                 known.is_some_and(|b| self.cluster.epochs.get(&NodeId(broker)) == Some(&b.epoch()))
