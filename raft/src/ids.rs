@@ -1,7 +1,6 @@
-//! Identities and epochs, named once for the whole house.
+//! Identifiers and epochs, shared by all crates.
 //!
-//! Every number that crosses a room has a type of its own, so that a broker epoch can never be handed
-//! in where a leader epoch is meant.
+//! Each has its own type, so that a broker epoch cannot be passed as a leader epoch.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -38,7 +37,7 @@ number! {
     NodeId(i32)
 }
 number! {
-    /// The metadata log index of the broker's registration: higher means later.
+    /// Identifies a broker's registration. A later registration has a higher epoch.
     BrokerEpoch(i64)
 }
 number! {
@@ -50,16 +49,17 @@ number! {
     PartitionEpoch(i32)
 }
 number! {
-    /// Position in the metadata log; the first entry has index 0. Kafka calls it the metadata offset.
+    /// Position in the metadata log; the first entry has index 0. Kafka calls it the metadata
+    /// offset.
     MetadataOffset(i64)
 }
 
 impl NodeId {
-    /// What the wire says for "no node", for instance a partition without leader.
+    /// The wire value for "no node", such as the leader of an offline partition.
     pub const NONE: NodeId = NodeId(-1);
 }
 impl BrokerEpoch {
-    /// "Not told": a request of an old version that carries no broker epoch.
+    /// No epoch is known, as in old request versions.
     pub const UNKNOWN: BrokerEpoch = BrokerEpoch(-1);
 }
 impl LeaderEpoch {
@@ -90,7 +90,8 @@ macro_rules! id {
         pub struct $name(pub Uuid);
 
         impl $name {
-            /// A fresh random id; never one whose text begins with a dash (it would read as a flag).
+            /// A fresh random id; never one whose text begins with a dash (it would read as a
+            /// flag).
             pub fn random() -> Self {
                 loop {
                     let id = Self(Uuid::new_v4());
@@ -126,7 +127,7 @@ id! {
     ClusterId
 }
 id! {
-    /// One topic for its whole life: a topic deleted and made again is another (KIP-516).
+    /// Identifies a topic. A recreated topic gets a new id (KIP-516).
     TopicId
 }
 id! {
@@ -139,7 +140,7 @@ id! {
 }
 
 impl DirectoryId {
-    /// Stands for the directory of a replica whose broker has given its log up: it is in none until it has begun another (KIP-858).
+    /// The directory of a replica that has discarded its log and not started a new one (KIP-858).
     pub const LOST: Self = Self(Uuid::from_u128(1));
 }
 
@@ -151,9 +152,9 @@ pub struct InvalidId(String);
 /// A voter's identity in Raft (KRaft's ReplicaKey): a wiped disk is a new voter, never the old one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct QuorumNodeId {
-    /// Whose.
+    /// The node.
     pub node_id: NodeId,
-    /// On which disk.
+    /// Its metadata directory.
     pub directory_id: DirectoryId,
 }
 
@@ -171,7 +172,7 @@ impl fmt::Debug for QuorumNodeId {
 /// A topic's name, shared: cloning one costs a reference count.
 pub type TopicName = Arc<str>;
 
-/// One partition by its topic's id; what the house uses inside.
+/// A partition by topic id, as the server identifies it internally.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TopicIdPartition {
     /// The topic.
@@ -191,7 +192,7 @@ impl fmt::Debug for TopicIdPartition {
     }
 }
 
-/// One partition by its topic's name; what clients and people use.
+/// A partition by topic name, as clients and operators identify it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct TopicPartition {
     /// The topic.

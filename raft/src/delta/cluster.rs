@@ -41,7 +41,7 @@ impl ClusterDelta {
     pub fn is_empty(&self) -> bool {
         self.changed.is_empty()
     }
-    /// Whether the quorum has other voters, or reaches them elsewhere.
+    /// Whether the voters or their addresses changed.
     pub fn voters_changed(&self) -> bool {
         self.base.voters != self.image.voters
     }

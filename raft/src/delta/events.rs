@@ -1,7 +1,7 @@
-//! What the records of a decision changed, as events for people.
+//! Derives the event log's entries from the records of a decision.
 //!
-//! One decision makes few events, however many records it has: what happened to many partitions in one way is one event that
-//! lists the first of them. Nothing here can fail, and nothing is formatted.
+//! A decision yields few events, however many records it has: partitions that changed in the same
+//! way share one event, which lists the first few. This module cannot fail, and formats no text.
 
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicName};
 use crate::image::events::{
@@ -22,14 +22,14 @@ pub(super) struct EventsDelta {
     decision: Option<DecisionEvents>,
 }
 
-/// What a decision made happen so far.
+/// The events of one decision so far.
 #[derive(Clone, Debug)]
 struct DecisionEvents {
     offset: MetadataOffset,
     provenance: Provenance,
     single: Vec<Happening>,
     created: Bounded<TopicSize>,
-    /// The topic whose partitions come now, if it is new.
+    /// The new topic whose partition records follow.
     new_topic: Option<TopicId>,
     grown: Bounded<TopicSize>,
     grown_last: Option<TopicId>,
@@ -41,7 +41,7 @@ struct DecisionEvents {
     credentials: u32,
 }
 
-/// Where what happens is noted; nowhere outside a decision.
+/// Collects the current decision's events. Outside a decision, it discards them.
 pub(super) struct Open<'a>(Option<&'a mut DecisionEvents>);
 
 impl EventsDelta {
@@ -134,7 +134,7 @@ impl Open<'_> {
             let mut directories = Bounded::default();
             let old = before.map_or(&[][..], |b| &b.record.directories);
             compare_directories(old, &now.directories, &mut directories);
-            // What is not in order is told with every registration, also when it was so before.
+            // Every registration lists the unhealthy directories, even unchanged ones.
             let broken = |d: &&Directory| d.state != DirectoryState::Online && old.contains(d);
             for directory in now.directories.iter().filter(broken) {
                 let state = Some(directory.state);
@@ -194,7 +194,7 @@ impl Open<'_> {
         value: Option<&str>,
     ) {
         let Some(decision) = &mut self.0 else { return };
-        // The configs a topic is born with belong to its creation.
+        // A topic's initial configs are part of its creation event.
         if decision.new_topic.is_some() {
             return;
         }

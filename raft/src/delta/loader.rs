@@ -1,4 +1,4 @@
-//! From committed entries to those who act on them.
+//! Applies committed entries, and notifies the publishers.
 
 use super::{MetadataDelta, ReplayError};
 use crate::ids::MetadataOffset;
@@ -6,10 +6,10 @@ use crate::image::MetadataImage;
 use crate::record::{LogRecord, MetadataRecord};
 use std::sync::Arc;
 
-/// Someone who acts on metadata: the metadata cache, the replica manager, a coordinator.
+/// A receiver of metadata updates: the metadata cache, the replica manager, a coordinator.
 ///
-/// Called in one task, in the order of the log, never concurrently with itself. It must not block: slow work belongs
-/// to a task of its own.
+/// Called in one task, in the order of the log, never concurrently with itself. It must not block:
+/// slow work belongs to a task of its own.
 pub trait MetadataPublisher: Send + Sync {
     /// For logs and metrics.
     fn name(&self) -> &str;
@@ -17,10 +17,10 @@ pub trait MetadataPublisher: Send + Sync {
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>);
 }
 
-/// Makes one delta per committed batch and tells every publisher, in the order they were added.
+/// Builds one delta per committed batch, and calls the publishers in the order they were added.
 ///
-/// States: the image is always the result of exactly the entries up to its offset; a publisher has been told every
-/// delta since it was added, and the first it was told leads from the empty image to the one of that moment.
+/// The image always reflects exactly the entries up to its offset. A publisher first receives a
+/// delta from the empty image to the current one, and then every later delta.
 pub struct MetadataLoader {
     image: Arc<MetadataImage>,
     publishers: Vec<Arc<dyn MetadataPublisher>>,
@@ -37,15 +37,16 @@ impl MetadataLoader {
         &self.image
     }
 
-    /// Adds a publisher at the end of the order and tells it everything there is.
+    /// Appends a publisher, and passes it the current image.
     pub fn add_publisher(&mut self, publisher: Arc<dyn MetadataPublisher>) {
         let delta = MetadataDelta::between(MetadataImage::empty(), &self.image);
         publisher.on_metadata_update(&delta, &self.image);
         self.publishers.push(publisher);
     }
 
-    /// Takes in the entries of one committed batch, in order. An entry without records (blank, membership) only
-    /// advances the offset. An error is fatal: nothing was published, and the node must stop.
+    /// Takes in the entries of one committed batch, in order. An entry without records (blank,
+    /// membership) only advances the offset. An error is fatal: nothing was published, and the node
+    /// must stop.
     pub fn apply<'a>(
         &mut self,
         entries: impl IntoIterator<Item = (MetadataOffset, &'a [MetadataRecord])>,
@@ -80,7 +81,7 @@ impl MetadataLoader {
         Ok(&self.image)
     }
 
-    /// Goes on from a snapshot that holds entries this node never saw.
+    /// Replaces the image with a snapshot, and publishes the difference.
     pub fn install_snapshot(&mut self, image: Arc<MetadataImage>) {
         let delta = MetadataDelta::between(self.image.clone(), &image);
         self.publish(&delta, image);

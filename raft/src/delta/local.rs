@@ -1,4 +1,4 @@
-//! What of a delta concerns one broker.
+//! The part of a delta that concerns one broker.
 
 use super::TopicsDelta;
 use crate::ids::{NodeId, TopicIdPartition, TopicName};
@@ -18,7 +18,7 @@ pub struct ReplicaChange {
 }
 
 impl ReplicaChange {
-    /// Whether the leader, or which life of it, is another than before.
+    /// Whether the partition is new, or its leader epoch changed.
     pub fn is_new_leader_epoch(&self) -> bool {
         self.old.as_ref().is_none_or(|old| old.leader_epoch != self.new.leader_epoch)
     }

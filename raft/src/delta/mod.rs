@@ -1,15 +1,15 @@
-//! What a batch of committed records changed, and who is told.
+//! The changes that a batch of committed records makes, and their publication.
 //!
-//! In: an image and the records of committed entries. Out: the next image, and what of it is new — for everybody
-//! ([`MetadataDelta`]) and for one broker ([`LocalReplicaChanges`]). Never: a decision. Replaying a committed record
-//! cannot fail and depends on nothing but the image and the record; what is impossible is a [`ReplayError`], and the
-//! node stops on it, because going on would mean that two nodes believe different things.
+//! Replay takes an image and committed records. It yields the next image and its changes, for the
+//! cluster ([`MetadataDelta`]) and for one broker ([`LocalReplicaChanges`]). It makes no decision,
+//! and depends only on the image and the record. An invalid record is a [`ReplayError`] and stops
+//! the node, because skipping it would make nodes diverge.
 //!
-//! A delta lives in one task. It holds a working copy of every small part of the image (persistent maps: a copy is a
-//! reference), and for topics only the partitions that changed, so that it costs what changed.
+//! A delta belongs to one task. It shares the image's persistent maps, and holds only the
+//! partitions that changed, so its cost is proportional to the change.
 //!
-//! What a decision changed also becomes events for people ([`crate::image::EventsImage`]): the records after a
-//! [`crate::record::Provenance`], up to the next one or the end of their entry. Records without one make none.
+//! The records from a [`crate::record::Provenance`] to the next one, or to the end of their entry,
+//! also become events ([`crate::image::EventsImage`]). Other records make no events.
 
 mod cluster;
 mod configs;
@@ -35,7 +35,7 @@ use crate::record::{
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A record that cannot follow what the log said before: the log, or this build, is broken. Fatal.
+/// A record that contradicts the preceding log, because of corruption or a bug. Fatal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("metadata log entry {index} cannot be applied: {why}")]
 pub struct ReplayError {
@@ -45,7 +45,7 @@ pub struct ReplayError {
     pub why: Impossible,
 }
 
-/// What a committed record can never say.
+/// Why a record is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Impossible {
     /// An entry at or below one that was applied already.
@@ -89,7 +89,8 @@ pub enum Impossible {
     /// Partitions come in order.
     #[error("partition {1} of topic {0} is out of sequence")]
     PartitionGap(TopicId, i32),
-    /// Every change counts one up, leaders never count down, and a new leader has a new epoch.
+    /// The partition epoch must rise by one. The leader epoch never falls, and rises with a new
+    /// leader.
     #[error("the epochs of partition {1} of topic {0} are out of sequence")]
     EpochGap(TopicId, i32),
     /// A partition in a state that must not be.
@@ -101,12 +102,12 @@ pub enum Impossible {
     /// A `metadata.version` this build cannot replay.
     #[error("metadata.version {0} is not supported by this build")]
     UnknownMetadataVersion(i16),
-    /// A rule that does not exist is removed.
+    /// The ACL or credential to remove does not exist.
     #[error("the ACL or credential to remove does not exist")]
     UnknownRule,
 }
 
-/// What records since an image changed.
+/// The changes since a base image.
 #[derive(Clone, Debug)]
 pub struct MetadataDelta {
     base: Arc<MetadataImage>,
@@ -175,11 +176,11 @@ impl MetadataDelta {
     pub fn offset(&self) -> MetadataOffset {
         self.offset
     }
-    /// Finalised features that changed, with their level now (0: no longer in force).
+    /// Finalized features that changed, with their level now (0: no longer in force).
     pub fn changed_features(&self) -> impl Iterator<Item = (&str, i16)> {
         self.features_changed.iter().map(|name| (name.as_str(), self.features.level(name)))
     }
-    /// Whether any access rule came or went.
+    /// Whether an ACL was added or removed.
     pub fn acls_changed(&self) -> bool {
         self.acls_changed
     }
@@ -191,12 +192,12 @@ impl MetadataDelta {
     pub fn scram_changed(&self) -> bool {
         self.scram.credentials != self.base.scram.credentials
     }
-    /// What of the topics concerns one broker.
+    /// The changes to one broker's replicas.
     pub fn local_changes(&self, broker: NodeId) -> LocalReplicaChanges {
         LocalReplicaChanges::of(&self.topics, broker)
     }
 
-    /// Notes that all entries up to `index` are in, whether or not they had records (blank and membership entries).
+    /// Advances the offset to `index`, also for blank and membership entries.
     pub fn advance(&mut self, index: MetadataOffset) -> Result<(), ReplayError> {
         if index < self.offset {
             return Err(ReplayError { index, why: Impossible::OutOfOrder(index) });
@@ -208,7 +209,7 @@ impl MetadataDelta {
         Ok(())
     }
 
-    /// Takes in one committed record of the entry at `index`. After an error the delta is useless.
+    /// Replays one record of the entry at `index`. After an error, discard the delta.
     pub fn replay(&mut self, index: MetadataOffset, record: &MetadataRecord) -> Result<(), ReplayError> {
         self.enter(index)?;
         self.take(index, record).map_err(|why| ReplayError { index, why })

@@ -81,7 +81,8 @@ fn a_topic_made_again_in_the_batch_that_deletes_it_is_the_new_one() {
     assert_eq!((local.deleted.len(), local.leaders.len(), local.followers.len()), (2, 1, 0));
 }
 
-/// A broker that came back into the ISRs of a large topic kept the controller from its heartbeats for a second.
+/// A broker that came back into the ISRs of a large topic kept the controller from its heartbeats
+/// for a second.
 #[test]
 fn a_change_of_one_partition_copied_the_list_of_all_of_its_topic() {
     let before = image_of(&topic(1, "t", 1000));

@@ -176,7 +176,7 @@ impl TopicsDelta {
         let topic = self.topic(id)?;
         let old = topic.now(partition).ok_or(Impossible::UnknownPartition(id, partition))?.clone();
         let new = change.applied_to(&old);
-        // A leader epoch belongs to one life of one leader.
+        // A leader epoch has only one leader.
         let new_leader = new.leader != old.leader;
         let epochs_follow = Some(new.partition_epoch.0) == old.partition_epoch.0.checked_add(1)
             && new.leader_epoch >= old.leader_epoch

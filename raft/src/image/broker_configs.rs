@@ -1,5 +1,4 @@
-//! What a config of a broker is on one broker, where it can be changed while the cluster runs: set for this broker, for all of them, in the
-//! node's settings, or the default.
+//! Resolves a dynamic broker config: per broker, then cluster-wide, then static, then the default.
 
 use super::MetadataImage;
 use super::config_def::{self, ConfigDef};
@@ -15,7 +14,7 @@ pub struct BrokerConfigs {
 }
 
 impl BrokerConfigs {
-    /// Of a broker with these settings. Those that only a restart changes are left out.
+    /// Keeps those of the broker's static `settings` that are dynamic configs.
     pub fn new<'s>(node: NodeId, settings: impl IntoIterator<Item = (&'s str, String)>) -> Self {
         let kept = settings.into_iter().filter_map(|(name, value)| {
             let def = definition(name)?;
@@ -35,7 +34,7 @@ impl BrokerConfigs {
         set.or_else(|| self.settings.get(name).map(String::as_str)).unwrap_or(def.default)
     }
 
-    /// The same of a config that is a whole number. Values are validated before they count; one that is no number all the same counts as the
+    /// The value of an integer config. Values are validated when set; an invalid one gives the
     /// default.
     ///
     /// # Panics

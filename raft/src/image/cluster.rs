@@ -7,7 +7,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A registered broker: what it said of itself, and what the controller made of it since.
+/// A broker's registration and its current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerRegistration {
     /// The registration; `directories` are kept current.
@@ -16,7 +16,7 @@ pub struct BrokerRegistration {
     pub registered_at: MetadataOffset,
     /// Whether it is barred from leading and from ISRs.
     pub fenced: bool,
-    /// Whether it is leaving in order.
+    /// Whether it is in controlled shutdown.
     pub shutting_down: bool,
 }
 
@@ -71,7 +71,7 @@ impl ClusterImage {
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.formation.as_ref().map(|f| f.cluster_id)
     }
-    /// The voters of the metadata quorum; while they change, old and new ones. Empty before its first entry.
+    /// The quorum's voters; both sets during joint consensus. Empty before the first entry.
     pub fn voters(&self) -> &[Voter] {
         &self.voters
     }

@@ -1,4 +1,4 @@
-//! Dynamic configs, as set; what a missing one means is [`super::config_def`]'s.
+//! The dynamic configs that are set. [`super::config_def`] has the defaults.
 
 use crate::record::{ConfigResource, ConfigResourceType};
 use rpds::RedBlackTreeMapSync;

@@ -1,10 +1,10 @@
-//! Finalised features.
+//! Finalized features.
 
 use crate::record::{FeatureLevel, FeatureRange, METADATA_VERSION_FEATURE, MetadataVersion};
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
 
-/// The features that this build has, with the levels it can work at: what a broker registers and ApiVersions says.
+/// The feature levels that this build supports, as reported in registrations and ApiVersions.
 pub fn supported_features() -> BTreeMap<String, FeatureRange> {
     let supported = |latest: FeatureLevel| {
         // Every other feature can be off.
@@ -55,11 +55,11 @@ impl FeaturesImage {
             None => format!("the cluster runs {name} {level}, {node} does not support that feature"),
         })
     }
-    /// The finalised level of a feature; 0 if it is not in force.
+    /// The finalized level of a feature; 0 if it is not in force.
     pub fn level(&self, name: &str) -> i16 {
         self.levels.get(name).copied().unwrap_or(0)
     }
-    /// All finalised features by name.
+    /// All finalized features by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, i16)> {
         self.levels.iter().map(|(name, level)| (name.as_str(), *level))
     }

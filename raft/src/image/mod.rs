@@ -1,11 +1,12 @@
 //! The metadata image: everything the log says up to one offset.
 //!
-//! Immutable and shared by `Arc`: a reader keeps the image it began with, however long it takes. A new image comes
-//! from an older one and a [`crate::delta::MetadataDelta`]; the maps are persistent, so it costs what changed.
-//! Iteration is in key order everywhere, so that two nodes do the same in the same order.
+//! Immutable and shared by `Arc`: a reader keeps the image it began with, however long it takes. A
+//! new image comes from an older one and a [`crate::delta::MetadataDelta`]; the maps are
+//! persistent, so it costs what changed. Iteration is in key order everywhere, so that two nodes do
+//! the same in the same order.
 //!
-//! In: deltas, or a snapshot ([`read_snapshot`]). Out: look-ups, or a snapshot ([`write_snapshot`]). Never: a
-//! decision, soft state, a clock.
+//! Images are built from deltas or read from a snapshot ([`read_snapshot`], [`write_snapshot`]).
+//! This module makes no decisions, and has no soft state or clock.
 
 mod acl_filter;
 mod acls;
@@ -59,17 +60,17 @@ pub struct MetadataImage {
     pub topics: TopicsImage,
     /// Dynamic configs.
     pub configs: ConfigsImage,
-    /// Finalised features, `metadata.version` among them.
+    /// Finalized features, `metadata.version` among them.
     pub features: FeaturesImage,
-    /// The first producer id nobody was given yet.
+    /// The first producer id that is not allocated yet.
     pub next_producer_id: i64,
     /// Client quotas.
     pub quotas: ClientQuotasImage,
-    /// Access rules.
+    /// ACLs.
     pub acls: AclsImage,
     /// SCRAM credentials.
     pub scram: ScramImage,
-    /// What happened lately, and why. For people: no decision reads it.
+    /// Recent events, for operators. No decision reads them.
     pub events: EventsImage,
 }
 
@@ -101,9 +102,9 @@ impl MetadataImage {
         self.topics.partition(id)
     }
 
-    /// The value a topic config has by the metadata alone: the topic's own, else the cluster's, else Kafka's default.
-    /// `None` for a name that is no topic config. The controller goes by it; a broker asks its
-    /// [`topic_configs::TopicConfigs`], which say the same of what all must agree on.
+    /// A topic config by the metadata alone: the topic's value, else the cluster's, else the
+    /// default. `None` for an unknown name. The controller uses this; brokers use
+    /// [`topic_configs::TopicConfigs`], which agrees with it on cluster-wide configs.
     pub fn topic_config(&self, topic: &str, name: &str) -> Option<&str> {
         let definition = config_def::topic_config(name)?;
         self.configs
@@ -126,17 +127,17 @@ impl MetadataImage {
         }
     }
 
-    /// Whether records of a topic are kept by key, with or without retention beside it.
+    /// Whether the topic's `cleanup.policy` includes `compact`.
     pub fn is_compacted(&self, topic: &str) -> bool {
         self.topic_config(topic, "cleanup.policy").is_some_and(|policy| policy.contains("compact"))
     }
 
-    /// Whether records of a topic go by age and size, with or without compaction beside it.
+    /// Whether the topic's `cleanup.policy` includes `delete`.
     pub fn is_retention_bound(&self, topic: &str) -> bool {
         self.topic_config(topic, "cleanup.policy").is_some_and(|policy| policy.contains("delete"))
     }
 
-    /// Whether a broker is to get no new partitions: `cordoned.log.dirs` (KIP-1066) is set for it. Those it has stay.
+    /// Whether `cordoned.log.dirs` (KIP-1066) excludes the broker from new partitions.
     pub fn is_cordoned(&self, broker: NodeId) -> bool {
         let set =
             self.configs.of(&ConfigResource::broker(broker)).and_then(|set| set.get(config_def::CORDONED_LOG_DIRS));
@@ -144,8 +145,9 @@ impl MetadataImage {
         directories.is_some_and(|directories| !directories.trim().is_empty())
     }
 
-    /// How many replicas must be in sync for a partition of `replicas` replicas before anything commits:
-    /// min(`min.insync.replicas`, replicas), so that a one-node cluster works without configuration.
+    /// How many replicas must be in sync for a partition of `replicas` replicas before anything
+    /// commits: min(`min.insync.replicas`, replicas), so that a one-node cluster works without
+    /// configuration.
     pub fn min_isr(&self, topic: &str, replicas: usize) -> usize {
         let configured = self.topic_config(topic, config_def::MIN_INSYNC_REPLICAS).and_then(|n| n.trim().parse().ok());
         configured.unwrap_or(config_def::MIN_INSYNC_REPLICAS_DEFAULT).clamp(1, replicas.max(1))

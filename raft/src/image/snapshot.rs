@@ -7,9 +7,10 @@
 //! item     := tag:varint  fields…       a topic is followed by its partitions
 //! ```
 //!
-//! The last item is `END` with the number of items before it, so that a file cut between two chunks is noticed. The
-//! writer holds one chunk (256 KiB) at a time, the reader one chunk and the image it builds. Same primitives as the
-//! records; an unknown version or tag is an error, for the reason given in [`crate::record`].
+//! The last item is `END` with the number of items before it, so that a file cut between two chunks
+//! is noticed. The writer holds one chunk (256 KiB) at a time, the reader one chunk and the image
+//! it builds. Same primitives as the records; an unknown version or tag is an error, for the reason
+//! given in [`crate::record`].
 
 use super::events::Event;
 use super::{BrokerRegistration, Logouts, MetadataImage, TopicImage};
@@ -84,7 +85,8 @@ pub enum SnapshotError {
     Inconsistent(&'static str),
 }
 
-/// Writes the image. The caller makes the file durable (temporary file, fsync, rename, fsync of the directory).
+/// Writes the image. The caller makes the file durable (temporary file, fsync, rename, fsync of the
+/// directory).
 pub fn write_snapshot(image: &MetadataImage, to: impl Write) -> Result<(), SnapshotError> {
     let mut out = ChunkWriter { to, chunk: Encoder::new(), items: 0 };
     out.to.write_all(MAGIC)?;

@@ -1,9 +1,9 @@
-//! What a topic's configs are on one broker: the metadata's word, then the broker's own settings, then Kafka's defaults.
+//! Resolves a topic config on one broker: the metadata, then static settings, then the default.
 //!
-//! As in Kafka, most defaults of topic configs belong to a broker: its settings count while nobody set them in the
-//! metadata, and each leader goes by its own. What replicas must agree on is never a broker's alone: [the configs that
-//! are cluster-wide](config_def::is_cluster_wide) are read from the [`MetadataImage`] only, and the settings of the
-//! node that forms the cluster become its first values ([`crate::controller::ControllerConfig`]).
+//! As in Kafka, most defaults of topic configs are per broker, and each leader applies its own.
+//! [Cluster-wide configs](config_def::is_cluster_wide), on which replicas must agree, come only
+//! from the [`MetadataImage`]. The node that forms the cluster supplies their first values
+//! ([`crate::controller::ControllerConfig`]).
 
 use super::MetadataImage;
 use super::config_def::{self, ConfigDef};
@@ -33,9 +33,9 @@ impl ConfigSource {
 /// One value, where it comes from, and the name it was set by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourcedValue<'a> {
-    /// Where from.
+    /// Where the value was set.
     pub source: ConfigSource,
-    /// By which name: the topic config's, or the broker config's that is its default.
+    /// The name of the topic config, or of the broker config that is its default.
     pub name: &'a str,
     /// As text.
     pub value: &'a str,
@@ -50,8 +50,7 @@ pub struct TopicConfigs {
 }
 
 impl TopicConfigs {
-    /// Of a broker with these settings, by the names of broker configs. Those that are no default of a topic config, or
-    /// that the cluster decides, are left out.
+    /// Keeps those of the broker's static `settings` that are per-broker defaults of topic configs.
     pub fn new<'s>(node: NodeId, settings: impl IntoIterator<Item = (&'s str, String)>) -> Self {
         let kept = settings.into_iter().filter_map(|(name, value)| {
             let def = config_def::topic_config_of_broker_config(name)?;
@@ -60,7 +59,7 @@ impl TopicConfigs {
         Self { broker: ConfigResource::broker(node), settings: kept.collect() }
     }
 
-    /// Every value that one config of a topic has somewhere, the one that counts first.
+    /// All values of a topic's config, in order of precedence.
     pub fn values<'a>(
         &'a self,
         image: &'a MetadataImage,
@@ -92,9 +91,8 @@ impl TopicConfigs {
         self.values(image, topic, def).next().map_or(def.default, |first| first.value)
     }
 
-    /// The same of a config that is a whole number. Values are validated before they count; one that is no number all
-    /// the same counts as not set. `max.message.bytes` is capped at
-    /// [`config_def::MESSAGE_BYTES_MAX`].
+    /// The value of an integer config. Values are validated when set; an invalid one is skipped.
+    /// `max.message.bytes` is capped at [`config_def::MESSAGE_BYTES_MAX`].
     ///
     /// # Panics
     /// If the table of topic configs has no whole number of that name.

@@ -15,7 +15,8 @@ pub struct TopicImage {
     pub name: TopicName,
     /// Its id.
     pub id: TopicId,
-    /// Its partitions; the position is the number, without gaps. Shared between images, too: the controller makes one for each partition that it changes.
+    /// Its partitions, indexed by number. The vector is persistent, because the controller may
+    /// build one image for each partition that it changes.
     pub partitions: VectorSync<Arc<PartitionRegistration>>,
 }
 
@@ -105,7 +106,7 @@ impl TopicsImage {
         if let Some(topic) = self.by_id.get(&id).cloned() {
             self.by_id.remove_mut(&id);
             self.replica_index.remove(id);
-            // A topic deleted and made again inside one batch: the name belongs to the newer one already.
+            // If the topic was recreated in the same batch, the name belongs to the new one.
             if self.by_name.get(&topic.name) == Some(&id) {
                 self.by_name.remove_mut(&topic.name);
             }

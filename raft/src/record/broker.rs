@@ -11,9 +11,10 @@ use std::fmt;
 pub struct RegisterBroker {
     /// Kafka's `node.id`.
     pub id: NodeId,
-    /// The epoch this registration gives: above every earlier one of this node, never above the entry's log index.
+    /// The epoch this registration gives: above every earlier one of this node, never above the
+    /// entry's log index.
     pub epoch: BrokerEpoch,
-    /// Which start of the process.
+    /// Identifies this run of the broker's process.
     pub incarnation: IncarnationId,
     /// The epoch the broker remembers from its last registration; `UNKNOWN` if none.
     pub previous_epoch: BrokerEpoch,
@@ -42,7 +43,7 @@ pub struct Listener {
     pub host: String,
     /// TCP port.
     pub port: u16,
-    /// How clients speak on it.
+    /// Its security protocol.
     pub security_protocol: SecurityProtocol,
 }
 

@@ -1,11 +1,11 @@
 //! The primitives of the record and snapshot formats.
 //!
-//! The decoder reads from a slice that is already in memory and reserves nothing on a peer's word: a list may not
-//! claim more elements than bytes remain, and a string not more bytes.
+//! The decoder reads from a slice in memory, and does not trust lengths: a list or string cannot
+//! claim more than the remaining bytes.
 
 use uuid::Uuid;
 
-/// Bytes that are no record this build can replay. Fatal for whoever replays the log.
+/// Why bytes cannot be decoded. This is fatal for a node that replays the log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The bytes end inside a value.
@@ -18,7 +18,7 @@ pub enum RecordError {
         kind: u64,
         /// Its version.
         version: u64,
-        /// How many bytes nobody read.
+        /// The number of unread bytes.
         count: usize,
     },
     /// Bytes follow the last record of the entry.
@@ -52,7 +52,7 @@ pub enum RecordError {
     /// A string that is not UTF-8.
     #[error("a string is not UTF-8")]
     BadString,
-    /// More bytes or elements than can be.
+    /// A length exceeds the available data or its limit.
     #[error("length {0} exceeds the available data")]
     TooLong(u64),
 }
@@ -175,7 +175,8 @@ impl<'a> Decoder<'a> {
             }
             value |= bits << shift;
             if byte & 0x80 == 0 {
-                // One value, one encoding: a padded number would make two byte strings of one record.
+                // One value, one encoding: a padded number would make two byte strings of one
+                // record.
                 return if byte == 0 && shift > 0 { Err(RecordError::BadNumber) } else { Ok(value) };
             }
         }
@@ -232,8 +233,8 @@ impl<'a> Decoder<'a> {
         &mut self,
         mut decode: impl FnMut(&mut Self) -> Result<T, RecordError>,
     ) -> Result<Vec<T>, RecordError> {
-        // The claimed count is checked against the bytes, but an element in memory is larger than its bytes: grow
-        // with what was really read.
+        // The claimed count is checked against the bytes, but an element in memory is larger than
+        // its bytes: grow with what was really read.
         let count = self.count(1)?;
         let mut list = Vec::with_capacity(count.min(64));
         for _ in 0..count {

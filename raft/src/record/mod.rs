@@ -1,10 +1,10 @@
 //! Metadata records: the facts in the Raft log, and their bytes.
 //!
-//! The log carries facts, never commands: a record says what *is* from now on (this broker holds that epoch, this
-//! partition has that ISR), so that two versions of the code can never diverge on replay. One Raft entry is one
-//! decision and holds all its records ([`encode_records`]).
+//! The log carries facts, never commands: a record says what *is* from now on (this broker holds
+//! that epoch, this partition has that ISR), so that two versions of the code can never diverge on
+//! replay. One Raft entry is one decision and holds all its records ([`encode_records`]).
 //!
-//! In: facts the active controller decided. Out: bytes for the log, and back. Never: a decision, a default, a clock.
+//! This module only encodes and decodes. It makes no decisions, and uses no defaults or clock.
 //!
 //! # Format
 //!
@@ -13,11 +13,11 @@
 //! frame  := length:varint  type:varint  version:varint  fields…
 //! ```
 //!
-//! Integers are LEB128 varints (signed ones zigzag), ids 16 bytes, strings and lists length-prefixed. A type, a
-//! version, an enum value, a flag or a trailing byte this build does not know is a [`RecordError`], and whoever
-//! replays the log **stops**: skipping what one does not understand would diverge silently. What a record of some
-//! version looks like never changes; a new field is a new version, written only once `metadata.version` allows it.
-//! New types go into `internal`.
+//! Integers are LEB128 varints (zigzag if signed), ids have 16 bytes, and strings and lists are
+//! length-prefixed. An unknown type, version, enum value, flag or trailing byte is a
+//! [`RecordError`] that **stops** the node, because skipping it would make nodes diverge silently.
+//! A version's layout never changes: a new field needs a new version, written only once
+//! `metadata.version` allows it. New types go into `internal`.
 
 mod authorization;
 mod balancer_cause;
@@ -65,43 +65,45 @@ use uuid::Uuid;
 /// One fact of the metadata log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum MetadataRecord {
-    /// The cluster was formed: its id and first voters. The first record of every log, written once.
+    /// The cluster was formed: its id and first voters. The first record of every log, written
+    /// once.
     Formation(Formation),
-    /// A broker registered: it is fenced, under a new epoch. Replaces any earlier registration of that node.
+    /// A broker registered: it is fenced, under a new epoch. Replaces any earlier registration of
+    /// that node.
     RegisterBroker(RegisterBroker),
     /// The broker leads nothing and is in no ISR until it is unfenced.
     FenceBroker {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
-        /// Its epoch; another epoch is another life.
+        /// Its epoch.
         epoch: BrokerEpoch,
     },
     /// The broker may lead and join ISRs.
     UnfenceBroker {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
         /// Its epoch.
         epoch: BrokerEpoch,
     },
     /// The broker began a controlled shutdown: no new leadership, no ISR to join.
     BrokerShuttingDown {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
         /// Its epoch.
         epoch: BrokerEpoch,
     },
     /// The broker's directories are now these (a disk failed or came back).
     BrokerDirectories {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
         /// Its epoch.
         epoch: BrokerEpoch,
         /// All its directories.
         directories: Vec<Directory>,
     },
-    /// The broker is gone for good; its registration is forgotten.
+    /// The broker's registration is removed.
     UnregisterBroker {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
         /// Its epoch.
         epoch: BrokerEpoch,
@@ -126,7 +128,7 @@ pub enum MetadataRecord {
     PartitionChange(PartitionChange),
     /// The topic, its partitions and its configs are gone.
     RemoveTopic {
-        /// Which topic.
+        /// The topic.
         topic_id: TopicId,
     },
     /// A dynamic config was set or deleted.
@@ -145,16 +147,16 @@ pub enum MetadataRecord {
     },
     /// A client quota was set or deleted (KIP-546).
     ClientQuota {
-        /// Whom it limits, sorted by type.
+        /// The entity's parts, sorted by type.
         entity: Vec<QuotaEntity>,
         /// Which quota, for instance `producer_byte_rate`.
         key: String,
         /// The limit, or `None`: none any more.
         value: Option<f64>,
     },
-    /// An access rule exists.
+    /// An ACL exists.
     AccessControlEntry(AccessControlEntry),
-    /// The access rule is gone.
+    /// The ACL is gone.
     RemoveAccessControlEntry {
         /// Which rule.
         id: Uuid,
@@ -163,24 +165,24 @@ pub enum MetadataRecord {
     UserScramCredential(UserScramCredential),
     /// A user's SCRAM credential is gone.
     RemoveUserScramCredential {
-        /// Whose.
+        /// The user name.
         user: String,
-        /// Which.
+        /// The credential's mechanism.
         mechanism: ScramMechanism,
     },
-    /// A feature is finalised at this level (KIP-584); level 0 removes it.
+    /// A feature is finalized at this level (KIP-584); level 0 removes it.
     FeatureLevel {
         /// For instance `metadata.version`.
         name: String,
         /// The level in force from this entry on.
         level: i16,
     },
-    /// Who decided what the records after this one say, when, and why. Information only.
+    /// The controller, time and cause of the following records. For the event log only.
     Provenance(Provenance),
     /// Something the active controller saw. Information only.
     Observation(Observation),
-    /// The voters of the metadata quorum are these from now on. No decision has it: it is what a membership entry of Raft's says to those who read the
-    /// log as records ([`crate::quorum`]).
+    /// The quorum's new voters. No controller writes this record: [`crate::quorum`] derives it from
+    /// a Raft membership entry.
     Voters(Vec<Voter>),
 }
 
@@ -196,13 +198,14 @@ pub struct Formation {
 /// A voter of the metadata quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Voter {
-    /// Who: a node with its disk.
+    /// Its node id and directory id.
     pub id: QuorumNodeId,
     /// Its peer address, `host:port`.
     pub address: String,
 }
 
-/// What a dynamic config belongs to. An empty name is the default of all (Kafka's `--entity-default`).
+/// What a dynamic config belongs to. An empty name is the default of all (Kafka's
+/// `--entity-default`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ConfigResource {
     /// Topic, broker, …
@@ -254,7 +257,7 @@ impl ConfigResourceType {
 }
 
 impl MetadataRecord {
-    /// The lowest finalised `metadata.version` under which this record may be written.
+    /// The lowest finalized `metadata.version` under which this record may be written.
     pub fn min_metadata_version(&self) -> MetadataVersion {
         MetadataVersion::V1
     }

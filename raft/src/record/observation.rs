@@ -1,18 +1,18 @@
-//! Soft evidence for the event log: what the active controller saw, which decided nothing by itself.
+//! The active controller's observations, for the event log.
 
 use super::codec::{Decoder, Encoder, RecordError};
 use crate::ids::{BrokerEpoch, NodeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Something the active controller saw, so many times since it was last told. Information only, as a [`super::Provenance`] is.
+/// An observation, with its count since it was last written. No decision reads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observation {
-    /// Of whom.
+    /// The observed node.
     pub broker: NodeId,
-    /// In which life, or [`BrokerEpoch::UNKNOWN`].
+    /// Its broker epoch, or [`BrokerEpoch::UNKNOWN`].
     pub epoch: BrokerEpoch,
-    /// What.
+    /// The kind of observation.
     pub finding: Finding,
     /// How often; at least once.
     pub count: u32,
@@ -22,9 +22,9 @@ pub struct Observation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Finding {
-    /// Gossip holds it suspect or down.
+    /// Gossip reports it as suspect or down.
     SuspectedByGossip = 1,
-    /// The last open connection with it ended without a goodbye.
+    /// Its last connection ended without an orderly close.
     ConnectionClosed = 2,
     /// No heartbeat for three intervals.
     Silent = 3,
@@ -32,11 +32,11 @@ pub enum Finding {
     Acquitted = 4,
     /// It was silent, but so were most: the controller itself may be the one cut off.
     HeldBackLonely = 5,
-    /// It was silent again, soon after it was fenced for silence and came back: left to the session timeout.
+    /// It was silent again soon after a fencing for silence, so only the session timeout applies.
     HeldBackAgain = 6,
     /// The controller's failure watcher did not run for a while: every suspicion was dropped.
     WatcherLagged = 7,
-    /// Its disk is in order again.
+    /// Its disk is healthy again.
     DiskInOrder = 8,
     /// Its disk is short of space.
     DiskLow = 9,
@@ -55,7 +55,7 @@ pub enum Finding {
 }
 
 impl Finding {
-    /// All of them.
+    /// Every variant.
     pub const ALL: [Self; 15] = [
         Self::SuspectedByGossip,
         Self::ConnectionClosed,

@@ -12,8 +12,9 @@ pub type DirectoryList = SmallVec<[DirectoryId; 3]>;
 
 /// Everything the cluster agreed on about one partition (KIP-631, KIP-858, KIP-966).
 ///
-/// Holds between any two entries: `isr ⊆ replicas`, `elr ⊆ replicas`, `isr ∩ elr = ∅`, the leader is in `isr` or is
-/// [`NodeId::NONE`], `directories` is as long as `replicas`, `adding` and `removing` are apart and within `replicas`, and both epochs only grow.
+/// Invariants between entries: `isr ⊆ replicas`, `elr ⊆ replicas`, `isr ∩ elr = ∅`, the leader is
+/// in `isr` or is [`NodeId::NONE`], `directories` is as long as `replicas`, `adding` and `removing`
+/// are disjoint subsets of `replicas`, and both epochs only grow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionRegistration {
     /// The assigned brokers; the first is the preferred leader.
@@ -24,13 +25,13 @@ pub struct PartitionRegistration {
     pub isr: ReplicaList,
     /// Eligible leader replicas: out of the ISR, yet holding everything committed (KIP-966).
     pub elr: ReplicaList,
-    /// Members that left ISR and ELR because they lost data: the best guess of an unclean election.
+    /// The candidates of an unclean election after members have lost data, best first.
     pub last_known_elr: ReplicaList,
     /// Whether the leader was elected uncleanly and has not recovered yet (KIP-704).
     pub recovery_state: LeaderRecoveryState,
     /// The leader, or [`NodeId::NONE`].
     pub leader: NodeId,
-    /// Counts leaders; grows whenever who leads, or which life of it, changes.
+    /// Increases when the leader changes, or must reset its state.
     pub leader_epoch: LeaderEpoch,
     /// Counts changes of this registration.
     pub partition_epoch: PartitionEpoch,
@@ -67,7 +68,7 @@ impl PartitionRegistration {
     pub fn has_leader(&self) -> bool {
         self.leader != NodeId::NONE
     }
-    /// Whether nobody leads, and whoever does next may lack committed records, though nobody has more.
+    /// Whether there is no leader, and even the best candidate may lack committed records.
     pub fn is_in_doubt(&self) -> bool {
         !self.has_leader() && self.recovery_state == LeaderRecoveryState::Recovering
     }
@@ -84,15 +85,15 @@ impl PartitionRegistration {
     pub fn is_reassigning(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
-    /// Where its replicas are to be once a running move is done, the preferred leader first.
+    /// The replicas after any running reassignment, preferred leader first.
     pub fn target(&self) -> ReplicaList {
         self.replicas.iter().copied().filter(|replica| !self.removing.contains(replica)).collect()
     }
-    /// How many replicas it has, those aside that a running move adds: they do not count before they are all in sync.
+    /// The number of replicas, without those that a running reassignment adds.
     pub fn replication_factor(&self) -> usize {
         self.replicas.len().saturating_sub(self.adding.len())
     }
-    /// What holds between any two entries; the first thing that does not, in words.
+    /// Describes the first invariant that this state violates.
     pub fn broken_invariant(&self) -> Option<&'static str> {
         let subset = |part: &ReplicaList| part.iter().all(|r| self.replicas.contains(r));
         let distinct = |list: &ReplicaList| list.iter().enumerate().all(|(i, r)| !list[..i].contains(r));
@@ -157,7 +158,7 @@ impl PartitionRegistration {
     }
 }
 
-/// What of a partition changed; `None` means "as before".
+/// The changed fields of a partition; `None` means unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionChange {
     /// Its topic.
@@ -169,7 +170,7 @@ pub struct PartitionChange {
     /// New leader, or [`NodeId::NONE`] for none. Always together with a new `leader_epoch`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<NodeId>,
-    /// New leader epoch; may stand alone (the same leader in a new life).
+    /// New leader epoch. It can change without the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_epoch: Option<LeaderEpoch>,
     /// New ISR.

@@ -1,8 +1,8 @@
-//! Who decided what the following records say, when, and why.
+//! The controller, time and cause of a decision.
 //!
-//! A [`Provenance`] stands before the records of one decision in their entry, and counts up to the next one or to the end of the
-//! entry. It is **information only**: it changes nothing but the event log of the image ([`crate::image::EventsImage`]), and nobody who
-//! decides anything reads that. Its time is the wall clock of one node: told to people, never compared.
+//! A [`Provenance`] applies to the records after it, up to the next one or the end of the entry.
+//! Its fields feed only the event log ([`crate::image::EventsImage`]), which no decision reads. Its
+//! time is one node's wall clock, so it is displayed but never compared.
 
 use super::BalancerCause;
 use super::codec::{Decoder, Encoder, RecordError};
@@ -19,7 +19,7 @@ pub struct Provenance {
     pub term: u64,
     /// Its wall clock, in milliseconds since 1970.
     pub unix_ms: i64,
-    /// Why.
+    /// The reason for the decision.
     pub cause: Cause,
 }
 
@@ -46,7 +46,7 @@ impl Provenance {
 pub enum Cause {
     /// The cluster was formed.
     Formation,
-    /// A process registered as the broker: another life of it.
+    /// A process registered as the broker.
     Registration,
     /// The broker has applied its registration.
     CaughtUp,
@@ -54,26 +54,26 @@ pub enum Cause {
     FenceRequested,
     /// The broker began a controlled shutdown.
     ShutdownRequested,
-    /// Everybody knows that the broker leads nothing any more: it may go.
+    /// All active brokers know that the broker leads nothing, so it may exit.
     ShutdownCompleted,
     /// The failure watcher found the broker dead.
     Convicted(Conviction),
     /// No heartbeat within the session timeout.
     SessionExpired,
-    /// An operator asked to forget the broker.
+    /// An operator unregistered the broker.
     UnregistrationRequested,
-    /// The broker told of its directories.
+    /// The broker reported its directories.
     DirectoriesReported {
-        /// Which broker.
+        /// The broker.
         broker: NodeId,
         /// Whether a store was closed and opened again.
         reopened: bool,
     },
     /// The disk of the broker changed.
     DiskReported {
-        /// Which broker.
+        /// The broker.
         broker: NodeId,
-        /// What it does now.
+        /// The disk's new condition.
         disk: DiskReport,
     },
     /// Disks of some brokers hang or are short of space.
@@ -96,23 +96,23 @@ pub enum Cause {
     TopicDeletionRequested,
     /// A client asked for more partitions.
     PartitionsRequested,
-    /// The cluster needs a topic of its own.
+    /// The cluster needs an internal topic.
     InternalTopicNeeded,
-    /// A client asked to change configs, or to finalise features.
+    /// A client asked to change configs, or to finalize features.
     ConfigsRequested,
     /// A broker asked for producer ids.
     ProducerIdsRequested,
-    /// Nothing was decided: something was seen.
+    /// The records are observations, not a decision.
     Observed,
     /// An operator asked to move replicas.
     ReassignmentRequested,
 }
 
-/// On what grounds the failure watcher found a broker dead.
+/// The evidence on which the failure watcher declared a broker dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Conviction {
-    /// Its connections ended without a goodbye, and its host refuses others.
+    /// Its connections ended without an orderly close, and its host refuses new ones.
     ConnectionClosedAndRefused = 1,
     /// It sends no heartbeats, and its host refuses connections.
     SilentAndRefused = 2,
@@ -123,7 +123,7 @@ pub enum Conviction {
 }
 
 impl Conviction {
-    /// All of them.
+    /// Every variant.
     pub const ALL: [Self; 4] = [
         Self::ConnectionClosedAndRefused,
         Self::SilentAndRefused,
@@ -157,11 +157,11 @@ impl fmt::Display for Conviction {
     }
 }
 
-/// What a broker's disk does; the worst it reports.
+/// The most severe condition that a broker reports for its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum DiskReport {
-    /// It is in order.
+    /// Healthy.
     InOrder = 1,
     /// Short of space: it takes no clients' records.
     Low = 2,
@@ -172,7 +172,7 @@ pub enum DiskReport {
 }
 
 impl DiskReport {
-    /// All of them.
+    /// Every variant.
     pub const ALL: [Self; 4] = [Self::InOrder, Self::Low, Self::Full, Self::Stalled];
 
     fn from_id(id: u8) -> Option<Self> {

@@ -1,4 +1,4 @@
-//! Quotas, access rules and credentials as the log carries them. Ids are Kafka's wire ids.
+//! Quotas, ACLs and credentials as the log carries them. Ids are Kafka's wire ids.
 
 use super::codec::{Decoder, Encoder, RecordError};
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ macro_rules! wire_enum {
 }
 
 wire_enum! {
-    /// What an access rule protects.
+    /// What an ACL protects.
     ResourceType {
         /// A topic.
         Topic = 2,
@@ -107,18 +107,18 @@ wire_enum! {
 pub struct QuotaEntity {
     /// `user`, `client-id` or `ip`.
     pub kind: String,
-    /// Whose; `None` is the default of that kind.
+    /// The name; `None` is the default of that kind.
     pub name: Option<String>,
 }
 
-/// An access rule.
+/// An ACL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessControlEntry {
     /// Its identity in the log.
     pub id: Uuid,
-    /// What kind of thing it protects.
+    /// The resource's type.
     pub resource_type: ResourceType,
-    /// Which one.
+    /// The resource's name or prefix.
     pub resource_name: String,
     /// How the name matches.
     pub pattern_type: PatternType,
@@ -126,7 +126,7 @@ pub struct AccessControlEntry {
     pub principal: String,
     /// From which host; `*` is everywhere.
     pub host: String,
-    /// What is done.
+    /// The operation.
     pub operation: AclOperation,
     /// Allowed or denied.
     pub permission: AclPermission,
@@ -135,7 +135,7 @@ pub struct AccessControlEntry {
 /// A user's SCRAM credential; holds no password, only what RFC 5802 lets a server keep.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserScramCredential {
-    /// Whose.
+    /// The user name.
     pub user: String,
     /// Which hash.
     pub mechanism: ScramMechanism,

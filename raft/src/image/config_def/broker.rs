@@ -1,8 +1,9 @@
-//! Every broker config of Kafka 4.4 (`KafkaConfig.configDef()` of its jars), but for the defaults of topic configs, which are in
-//! [`super::topic`]: what a node's settings may name, what DescribeConfigs shows, what may be changed while the cluster runs.
+//! Every broker config of Kafka 4.4 (`KafkaConfig.configDef()`), except for the defaults of topic
+//! configs in [`super::topic`]. The default values are Rookery's.
 //!
-//! The defaults are those here. What does nothing may be set all the same: whoever moves brings the settings of a Kafka broker along. It can
-//! also be changed at run time where Kafka allows that and nobody is harmed by its doing nothing: not keys and listeners.
+//! Configs without an effect are accepted, so that a Kafka broker's settings can be reused. They
+//! are also dynamic where they are in Kafka, unless ignoring a change would do harm (keys,
+//! listeners).
 
 use super::ConfigType::{self, *};
 use super::Effect::{self, *};
@@ -379,7 +380,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("transactional.id.expiration.ms", Int(1, INT), "604800000", Does("how long an idle transactional id is kept, in milliseconds")),
 ];
 
-/// What Kafka has for its own tests and for emergencies: known, shown to nobody, without effect here.
+/// Kafka's internal configs. They are accepted, but hidden and without effect.
 pub(super) const INTERNAL: &[&str] = &[
     "controller.performance.always.log.threshold.ms",
     "controller.performance.sample.period.ms",
@@ -412,7 +413,7 @@ pub(super) const INTERNAL: &[&str] = &[
     "unstable.feature.versions.enable",
 ];
 
-/// What earlier versions of Kafka had, and 4.0 has taken away.
+/// The configs that Kafka 4.0 removed.
 pub(super) const REMOVED: &[&str] = &[
     "auto.include.jmx.reporter",
     "broker.id.generation.enable",
@@ -430,7 +431,7 @@ pub(super) const REMOVED: &[&str] = &[
     "reserved.broker.max.id",
 ];
 
-/// Beginnings of names that somebody else's settings have, and why they do nothing.
+/// Prefixes of plugin and listener settings, each with the reason why they have no effect.
 pub(super) const PREFIXES: &[(&str, &str)] = &[
     ("allow.everyone.if.no.acl.found", ACLS),
     ("config.providers.", JVM),

@@ -1,4 +1,4 @@
-//! The types of configs, and what is a value of one.
+//! The types of configs, and the validation of their values.
 
 use crate::ids::NodeId;
 use std::net::IpAddr;
@@ -28,7 +28,7 @@ pub enum ConfigType {
     List,
     /// `*`, nothing, or `partition:broker,…` (replication throttles).
     ThrottledReplicas,
-    /// What a client must say of itself to be asked for its metrics: `name=pattern,…` (KIP-714).
+    /// Selects the clients of a metrics subscription: `name=pattern,…` (KIP-714).
     ClientMatch,
     /// `address:count,…`; an IPv6 address in brackets or not.
     AddressCounts,
@@ -36,11 +36,11 @@ pub enum ConfigType {
     Text,
     /// A secret: never shown.
     Password,
-    /// A class of Java.
+    /// A Java class name.
     Class,
 }
 
-/// What a client can be told by, in [`ConfigType::ClientMatch`].
+/// The client properties that [`ConfigType::ClientMatch`] accepts.
 const CLIENT_MATCHES: &[&str] = &[
     "client_id",
     "client_instance_id",
@@ -116,7 +116,7 @@ fn is_throttle_list(value: &str) -> bool {
     value.is_empty() || value == "*" || value.split(',').all(pair)
 }
 
-/// What a value of [`ConfigType::AddressCounts`] says; `None` for an item that says nothing.
+/// Parses a [`ConfigType::AddressCounts`] value. Yields `None` for an invalid item.
 pub fn address_counts(value: &str) -> impl Iterator<Item = Option<(IpAddr, usize)>> {
     value.split(',').map(str::trim).filter(|item| !item.is_empty()).map(|item| {
         let (address, count) = item.rsplit_once(':')?;

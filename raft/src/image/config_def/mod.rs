@@ -1,17 +1,17 @@
-//! What config names mean: one table for every config of Kafka 4.4, with type, default and valid range, whether it can be changed while the
-//! cluster runs, and what it does here, or why it does nothing.
+//! The table of every Kafka 4.4 config: its type, default and range, whether it is dynamic, and its
+//! effect in Rookery.
 //!
-//! | file | whose configs |
+//! | file | configs of |
 //! |---|---|
-//! | [`TOPIC_CONFIGS`] (`topic`) | topics', and the broker configs that are their defaults |
-//! | `balancer` | the balancer's broker configs |
-//! | `broker` | all others of brokers |
-//! | [`GROUP_CONFIGS`], [`CLIENT_METRICS_CONFIGS`] (`group`) | groups' and subscriptions' to clients' metrics |
+//! | [`TOPIC_CONFIGS`] (`topic`) | topics, with the broker configs that are their defaults |
+//! | `balancer` | the balancer |
+//! | `broker` | brokers |
+//! | [`GROUP_CONFIGS`], [`CLIENT_METRICS_CONFIGS`] (`group`) | groups and client metrics subscriptions |
 //!
-//! It determines which settings a node and the controller accept, what DescribeConfigs returns,
-//! and the content of `docs/reference/settings.md`.
-//! Defaults are Kafka's where nothing speaks against it; `min.insync.replicas` is 2 here (a broker that acknowledges with one copy
-//! does not keep the promise). A value is validated before it enters the log, so readers parse without doubt.
+//! It determines which settings a node and the controller accept, what DescribeConfigs returns, and
+//! the content of `docs/reference/settings.md`. Most defaults are Kafka's, but
+//! `min.insync.replicas` is 2, because one copy does not make a write durable. Values are validated
+//! before they enter the log, so readers can trust them.
 
 mod balancer;
 mod broker;
@@ -31,16 +31,16 @@ use std::sync::LazyLock;
 
 /// `min.insync.replicas`.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
-/// What [`MIN_INSYNC_REPLICAS`] is when nobody sets it.
+/// The default of [`MIN_INSYNC_REPLICAS`].
 pub(super) const MIN_INSYNC_REPLICAS_DEFAULT: usize = 2;
 /// `unclean.leader.election.enable`.
 pub const UNCLEAN_LEADER_ELECTION_ENABLE: &str = "unclean.leader.election.enable";
 
-/// `durability`: a topic's own, which Kafka does not have.
+/// `durability`: a topic config that Kafka does not have.
 pub const DURABILITY: &str = "durability";
-/// The [`DURABILITY`] under which a record counts once it is on disk.
+/// The [`DURABILITY`] that acknowledges a record once it is synced.
 pub const DURABILITY_FSYNC: &str = "fsync";
-/// The one under which it counts as soon as the operating system has it.
+/// The [`DURABILITY`] that acknowledges a record once it is in the page cache.
 pub const DURABILITY_OS: &str = "os";
 
 const MAX_CONNECTIONS_PER_IP: &str = "max.connections.per.ip";
@@ -59,8 +59,8 @@ const LOG_CLEANUP_POLICY: &str = "log.cleanup.policy";
 /// frame, and frames have a bound. It is also the default of `socket.request.max.bytes`.
 pub const MESSAGE_BYTES_MAX: i32 = 100 << 20;
 
-/// Defaults of topic configs that every replica and the controller must see alike: who counts towards a commit, who may
-/// lead, what may be dropped. They live in the metadata log, for a topic or for the whole cluster.
+/// Topic config defaults on which all replicas and the controller must agree, because they govern
+/// commits, elections and deletion. They are set only in the metadata, per topic or cluster-wide.
 pub const CLUSTER_WIDE: &[&str] = &[MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE, LOG_CLEANUP_POLICY];
 
 const LONG: i64 = i64::MAX;
@@ -71,13 +71,13 @@ const INT: i32 = i32::MAX;
 pub struct ConfigDef {
     /// Kafka's name.
     pub name: &'static str,
-    /// Of a topic config, the broker config that is its cluster-wide default; empty if there is none.
+    /// For a topic config, the broker config that is its default; empty if there is none.
     pub broker_name: &'static str,
     /// Its type and range.
     pub kind: ConfigType,
-    /// What it is when nobody sets it; empty also for "not set".
+    /// The default value; empty also for "not set".
     pub default: &'static str,
-    /// Whether it can be changed while the cluster runs; otherwise it is a setting that a node reads when it starts.
+    /// Whether it can be changed at run time. Otherwise a node reads it at startup.
     pub is_dynamic: bool,
     /// What it does.
     pub effect: Effect,
@@ -86,14 +86,14 @@ pub struct ConfigDef {
 /// What a config does here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// What it says, in a few words, with the unit.
+    /// A short description, with the unit.
     Does(&'static str),
-    /// Nothing, and why: it may be set all the same.
+    /// The reason why it has no effect. It can still be set.
     Nothing(&'static str),
 }
 
 impl ConfigDef {
-    /// A setting of a node that it reads when it starts.
+    /// A static setting, which a node reads at startup.
     pub const fn setting(name: &'static str, kind: ConfigType, default: &'static str, does: &'static str) -> Self {
         Self { name, broker_name: "", kind, default, is_dynamic: false, effect: Effect::Does(does) }
     }
@@ -125,7 +125,7 @@ impl ConfigDef {
         normal.unwrap_or_else(|| value.to_owned())
     }
 
-    /// What a person is told about it.
+    /// The description for users.
     pub fn documentation(&self) -> String {
         match self.effect {
             Effect::Does(what) => what.to_owned(),
@@ -146,8 +146,8 @@ pub fn broker_configs() -> impl Iterator<Item = &'static ConfigDef> {
     BROKER_CONFIGS.values()
 }
 
-/// Why the setting of a Kafka broker that is no config of the table does nothing: it belongs to Kafka's own insides, to a plugin or a listener, or
-/// Kafka has given it up. `None` for a name that Kafka never had.
+/// Why a Kafka setting outside the table has no effect: it is internal, was removed, or belongs to
+/// a plugin or listener. `None` for a name that Kafka never had.
 pub fn why_not_a_config(name: &str) -> Option<&'static str> {
     if broker::INTERNAL.contains(&name) {
         return Some("it is an internal Kafka config");
@@ -184,7 +184,7 @@ pub fn is_cluster_wide(broker_name: &str) -> bool {
     CLUSTER_WIDE.contains(&broker_name)
 }
 
-/// A config that cannot be set, in a sentence for the client. Which of the two errors it is goes by Kafka's own habit.
+/// Why a config cannot be set, with the error code that Kafka uses for that case.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigRefusal {
     /// INVALID_CONFIG.
@@ -232,7 +232,7 @@ pub fn validate(resource: &ConfigResource, name: &str, value: &str) -> Result<()
     })
 }
 
-/// Checks what will be set together.
+/// Checks the constraints between a resource's configs.
 pub fn validate_together(set: impl Fn(&str) -> Option<String>) -> Result<(), ConfigRefusal> {
     let is_set = |name: &str| set(name).filter(|value| !value.trim().is_empty());
     if is_set(MAX_CONNECTIONS_PER_IP).is_some_and(|most| most.trim() == "0") && is_set(PER_IP_OVERRIDES).is_none() {

@@ -1,4 +1,4 @@
-//! Events in a snapshot. Strict as the records are: what this build does not know is an error.
+//! The encoding of events in a snapshot. As for records, an unknown value is an error.
 
 use super::{
     Bounded, ConfigTransition, ConfigValue, DirectoryTransition, Event, Happening, LISTED_MAX, PartitionChangeKind,

@@ -1,14 +1,14 @@
-//! The event log of the cluster: what happened lately, who decided it, when, and why.
+//! The cluster's event log: recent decisions, with their controller, time and cause.
 //!
-//! It is made while the log is replayed ([`crate::delta`]): the [`Provenance`] before the records of a decision becomes, with what
-//! those records changed, a handful of [`Event`]s. So every node has the same log, it survives restarts as the image does, and no store is
-//! needed for it. How records become events is part of replaying them: another way needs another `metadata.version`.
+//! Replay ([`crate::delta`]) turns a decision's [`Provenance`] and records into a few [`Event`]s.
+//! So every node has the same events, and they survive restarts with the image. The mapping is part
+//! of replay: changing it needs a new `metadata.version`.
 //!
-//! **Information only.** Nobody who decides anything may read it: it forgets (the oldest of [`EventsImage::KEPT`] goes first), and its
-//! times are wall clocks of different nodes.
+//! **No decision may read the events.** Only the last [`EventsImage::KEPT`] remain, and their times
+//! come from the wall clocks of different nodes.
 //!
-//! Events hold typed data; words are made by whoever shows them. Every list is bounded ([`Bounded`]), every text cut ([`TEXT_BYTES_MAX`]), and
-//! secrets are never taken in ([`ConfigTransition`]).
+//! Events hold typed data, which their readers format. Lists and texts are limited ([`Bounded`],
+//! [`TEXT_BYTES_MAX`]), and secrets are omitted ([`ConfigTransition`]).
 
 mod codec;
 
@@ -22,9 +22,9 @@ use rpds::RedBlackTreeMapSync;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-/// So many things of one kind are listed in one event; the rest is counted.
+/// The most items that one event lists. Further ones are only counted.
 pub const LISTED_MAX: usize = 16;
-/// No text in an event is longer.
+/// The longest text in an event.
 pub const TEXT_BYTES_MAX: usize = 256;
 
 /// The last events, oldest first, numbered without gaps.
@@ -34,7 +34,7 @@ pub struct EventsImage {
 }
 
 impl EventsImage {
-    /// So many events are kept.
+    /// The number of events that are kept.
     pub const KEPT: usize = 4096;
 
     /// The number the next event gets; the first ever has 0.
@@ -45,7 +45,7 @@ impl EventsImage {
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (u64, &Arc<Event>)> {
         self.events.iter().map(|(number, event)| (*number, event))
     }
-    /// Events of these numbers.
+    /// The events with these numbers.
     pub fn range(&self, numbers: impl RangeBounds<u64>) -> impl DoubleEndedIterator<Item = (u64, &Arc<Event>)> {
         let owned = |bound: Bound<&u64>| bound.cloned();
         let numbers = (owned(numbers.start_bound()), owned(numbers.end_bound()));
@@ -90,7 +90,7 @@ impl EventsImage {
         }
     }
 
-    /// From a snapshot: `false` if it does not follow the one before.
+    /// Adds an event from a snapshot. Returns `false` if its number is out of sequence.
     pub(crate) fn restore(&mut self, number: u64, event: Event) -> bool {
         let follows = self.is_empty() || number == self.next_number();
         if follows && number < u64::MAX {
@@ -103,7 +103,7 @@ impl EventsImage {
 /// One thing that happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// The entry of the metadata log that says so.
+    /// The offset of its metadata log entry.
     pub offset: MetadataOffset,
     /// Who decided, when, and why.
     pub provenance: Provenance,
@@ -134,7 +134,7 @@ impl<T> Bounded<T> {
     pub(crate) fn is_empty(&self) -> bool {
         self.listed.is_empty()
     }
-    /// Made only if it is listed.
+    /// Calls `make` only if the item is listed.
     pub(crate) fn push_with(&mut self, make: impl FnOnce() -> T) {
         if self.listed.len() < LISTED_MAX {
             self.listed.push(make());
@@ -156,57 +156,57 @@ pub enum Happening {
     },
     /// A process registered as the broker; it is fenced until it has caught up.
     BrokerRegistered {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
         /// Its new epoch.
         epoch: BrokerEpoch,
-        /// Which start of its process.
+        /// The incarnation that registered.
         incarnation: IncarnationId,
-        /// How its data directories differ from those it had, and those that are not in order.
+        /// Its data directories that changed or are unhealthy.
         directories: Bounded<DirectoryTransition>,
     },
     /// The broker was fenced.
     BrokerFenced {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
         /// Its epoch.
         epoch: BrokerEpoch,
     },
-    /// The broker serves.
+    /// The broker was unfenced.
     BrokerUnfenced {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
         /// Its epoch.
         epoch: BrokerEpoch,
     },
-    /// The broker leaves in order.
+    /// The broker began a controlled shutdown.
     BrokerShuttingDown {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
         /// Its epoch.
         epoch: BrokerEpoch,
     },
-    /// The broker is forgotten.
+    /// The broker was unregistered.
     BrokerUnregistered {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
         /// Its epoch.
         epoch: BrokerEpoch,
     },
     /// Data directories of the broker changed.
     DirectoriesChanged {
-        /// Which broker.
+        /// The broker.
         id: NodeId,
         /// Its epoch.
         epoch: BrokerEpoch,
-        /// Which, and how.
+        /// The directories that changed.
         directories: Bounded<DirectoryTransition>,
     },
     /// Partitions changed, all in one way.
     PartitionsChanged {
-        /// In which.
+        /// The kind of change.
         change: PartitionChangeKind,
-        /// Which, from what and to what.
+        /// The partitions, before and after.
         partitions: Bounded<PartitionTransition>,
     },
     /// Topics were created.
@@ -219,28 +219,28 @@ pub enum Happening {
     ConfigsChanged(Bounded<ConfigTransition>),
     /// A feature level changed.
     FeatureChanged {
-        /// Which.
+        /// The feature.
         name: String,
-        /// To what; 0: no longer in force.
+        /// Its new level; 0 means disabled.
         level: i16,
     },
-    /// Access rules, quotas or credentials changed. Whose and what is not told here.
+    /// ACLs, quotas or credentials changed. Only their numbers are recorded.
     SecurityChanged {
-        /// So many access rules.
+        /// The number of ACLs.
         rules: u32,
-        /// So many quotas.
+        /// The number of quotas.
         quotas: u32,
-        /// So many credentials.
+        /// The number of credentials.
         credentials: u32,
     },
-    /// Soft evidence: nothing was decided by it alone.
+    /// An observation, which is not a decision.
     Observed(Observation),
 }
 
 /// A data directory, before and after.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectoryTransition {
-    /// Which.
+    /// The directory.
     pub id: DirectoryId,
     /// `None`: the broker did not have it.
     pub before: Option<DirectoryState>,
@@ -248,17 +248,17 @@ pub struct DirectoryTransition {
     pub after: Option<DirectoryState>,
 }
 
-/// In which way a partition changed; the gravest that applies, so that each change is told once.
+/// How a partition changed. Only the most severe kind that applies is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum PartitionChangeKind {
     /// A replica leads that was neither in ISR nor in ELR: committed records may be lost.
     UncleanLeader = 1,
-    /// Nobody leads any more.
+    /// The partition has no leader any more.
     LeaderLost = 2,
-    /// Another leads, or somebody again.
+    /// The partition has a new leader.
     LeaderElected = 3,
-    /// The same broker leads in a new epoch: in another life, or on a store opened again.
+    /// The same broker leads in a new epoch, such as after its store was reopened.
     LeaderRenewed = 4,
     /// Replicas left the ISR.
     IsrShrunk = 5,
@@ -266,14 +266,14 @@ pub enum PartitionChangeKind {
     IsrGrown = 6,
     /// The leader has recovered from an unclean election.
     LeaderRecovered = 7,
-    /// Who is eligible outside the ISR changed, and nothing else.
+    /// Only the ELR or the last known ELR changed.
     EligibleChanged = 8,
-    /// Where its replicas are changed.
+    /// The replicas or their directories changed.
     AssignmentChanged = 9,
 }
 
 impl PartitionChangeKind {
-    /// All of them, the gravest first.
+    /// Every kind, most severe first.
     pub const ALL: [Self; 9] = [
         Self::UncleanLeader,
         Self::LeaderLost,
@@ -366,7 +366,7 @@ pub struct TopicSize {
 /// A config that was set or deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigTransition {
-    /// Of what.
+    /// The resource.
     pub resource: ConfigResource,
     /// Kafka's name.
     pub name: String,
@@ -376,20 +376,20 @@ pub struct ConfigTransition {
     pub after: ConfigValue,
 }
 
-/// What is told of a config's value.
+/// A config's value in an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigValue {
     /// Not set: the default counts.
     Default,
     /// Set; cut to [`TEXT_BYTES_MAX`].
     Set(String),
-    /// Set to something that is nobody's business: its name says so (password, secret, …).
+    /// Set, but withheld, because the name suggests a secret (password, secret, …).
     Hidden,
 }
 
 impl ConfigValue {
     pub(crate) fn of(name: &str, value: Option<&str>) -> Self {
-        // A rule about names, not a look into this build's table of configs: all builds must replay to the same.
+        // Decided by name, not by the config table, because all builds must replay identically.
         const SECRETS: [&str; 6] = ["password", "secret", "jaas", "credential", "token", "keystore.key"];
         match value {
             None => Self::Default,
@@ -399,7 +399,7 @@ impl ConfigValue {
     }
 }
 
-/// As much of a text as an event holds.
+/// Truncates a text to [`TEXT_BYTES_MAX`].
 pub(crate) fn cut(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }
@@ -468,7 +468,7 @@ impl Happening {
         found.map(|transition| (*change, transition))
     }
 
-    /// Whether it is, as far as its lists go, about that topic.
+    /// Whether one of the listed items belongs to `topic`.
     pub fn concerns_topic(&self, topic: &str) -> bool {
         match self {
             Self::PartitionsChanged { partitions, .. } => partitions.listed.iter().any(|p| *p.topic == *topic),

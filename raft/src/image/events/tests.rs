@@ -111,7 +111,8 @@ fn an_event_of_a_newer_build_and_a_gap_are_refused() {
 }
 
 proptest! {
-    /// Records that mean nothing together: those that can be applied make events that a snapshot keeps, whatever they hold.
+    /// Records that mean nothing together: those that can be applied make events that a snapshot
+    /// keeps, whatever they hold.
     #[test]
     fn events_of_arbitrary_records_survive_a_snapshot(records in prop::collection::vec(any_record(), 0..60)) {
         let mut delta = MetadataDelta::new(MetadataImage::empty());
