@@ -2,6 +2,8 @@
 //!
 //! Each has its own type, so that a broker epoch cannot be passed as a leader epoch.
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -207,36 +209,12 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-
 fn write_base64(id: Uuid, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    let mut text = [0u8; 22];
-    let bits = id.as_u128();
-    for (i, c) in text.iter_mut().enumerate() {
-        // 22 × 6 = 132 bits: the last character carries 2 bits of the id and 4 of padding.
-        let six = if i == 21 { (bits << 4) & 63 } else { (bits >> (122 - 6 * i)) & 63 };
-        *c = ALPHABET[six as usize];
-    }
-    f.pad(std::str::from_utf8(&text).expect("the alphabet is ASCII"))
+    f.pad(&URL_SAFE_NO_PAD.encode(id.as_bytes()))
 }
 
 fn parse_base64(text: &str) -> Option<Uuid> {
-    if text.len() != 22 {
-        return None;
-    }
-    let mut bits: u128 = 0;
-    for (i, c) in text.bytes().enumerate() {
-        let six = ALPHABET.iter().position(|a| *a == c)? as u128;
-        if i == 21 {
-            if six & 15 != 0 {
-                return None;
-            }
-            bits = (bits << 2) | (six >> 4);
-        } else {
-            bits = (bits << 6) | six;
-        }
-    }
-    Some(Uuid::from_u128(bits))
+    Uuid::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()
 }
 
 #[cfg(test)]
@@ -264,5 +242,6 @@ mod tests {
         for bad in ["", "x", "ASNFZ4mrze_-3LqYdlQyE", "ASNFZ4mrze_-3LqYdlQyEB", "ASNFZ4mrze/+3LqYdlQyEA"] {
             assert!(bad.parse::<TopicId>().is_err(), "{bad}");
         }
+        assert!("ASNFZ4mrze_-3LqYdlQyEA==".parse::<TopicId>().is_err(), "padding");
     }
 }

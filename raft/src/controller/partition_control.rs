@@ -161,11 +161,7 @@ impl PartitionControl<'_> {
     ) -> Result<(ElectedLeader, PartitionChange), ControllerError> {
         let topic = image.topics.by_name(&name.topic).ok_or(ControllerError::UnknownTopicOrPartition)?;
         let partition = topic.partition(name.partition).ok_or(ControllerError::UnknownTopicOrPartition)?;
-        let needed = match election {
-            Election::Preferred => !partition.has_preferred_leader(),
-            _ => !partition.has_leader(),
-        };
-        if !needed {
+        if !needs(partition, election) {
             return Err(ControllerError::ElectionNotNeeded);
         }
         let id = TopicIdPartition { topic_id: topic.id, partition: name.partition };
@@ -261,14 +257,14 @@ fn imbalanced(image: &MetadataImage, percent: u8) -> BTreeSet<NodeId> {
     lacking.filter(|id| image.cluster.is_active(*id)).collect()
 }
 
+fn needs(partition: &PartitionRegistration, election: Election) -> bool {
+    if election == Election::Preferred { !partition.has_preferred_leader() } else { !partition.has_leader() }
+}
+
 /// The partitions that need an election of this kind.
 fn needing(image: &MetadataImage, election: Election) -> Vec<TopicPartition> {
-    let needs = |partition: &PartitionRegistration| match election {
-        Election::Preferred => !partition.has_preferred_leader(),
-        _ => !partition.has_leader(),
-    };
     let of_topic = |topic: &'_ std::sync::Arc<crate::image::TopicImage>| {
-        let partitions = topic.iter().filter(|(_, p)| needs(p)).map(|(number, _)| number);
+        let partitions = topic.iter().filter(|(_, p)| needs(p, election)).map(|(number, _)| number);
         let name = topic.name.clone();
         partitions.map(|partition| TopicPartition { topic: name.clone(), partition }).collect::<Vec<_>>()
     };

@@ -59,10 +59,7 @@ impl MetadataLoader {
         &mut self,
         entries: impl IntoIterator<Item = (MetadataOffset, &'a [LogRecord])>,
     ) -> Result<&Arc<MetadataImage>, ReplayError> {
-        self.apply_with(entries, |delta, index, record| match record {
-            LogRecord::Released(record) => delta.replay(index, record),
-            LogRecord::Internal(record) => delta.replay_internal(index, record),
-        })
+        self.apply_with(entries, MetadataDelta::replay_log)
     }
 
     fn apply_with<'a, R: 'a>(

@@ -30,7 +30,8 @@ use crate::ids::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicIdPartition}
 use crate::image::events::{Happening, cut};
 use crate::image::{AclsImage, ClientQuotasImage, FeaturesImage, MetadataImage, ScramImage};
 use crate::record::{
-    FeatureLevel, InternalRecord, LeaderRecoveryState, METADATA_VERSION_FEATURE, MetadataRecord, MetadataVersion,
+    FeatureLevel, InternalRecord, LeaderRecoveryState, LogRecord, METADATA_VERSION_FEATURE, MetadataRecord,
+    MetadataVersion,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -185,6 +186,7 @@ impl MetadataDelta {
         self.acls_changed
     }
     /// Whether any quota changed.
+    #[deprecated(note = "compare the quotas of both images")]
     pub fn quotas_changed(&self) -> bool {
         self.quotas != self.base.quotas
     }
@@ -213,6 +215,14 @@ impl MetadataDelta {
     pub fn replay(&mut self, index: MetadataOffset, record: &MetadataRecord) -> Result<(), ReplayError> {
         self.enter(index)?;
         self.take(index, record).map_err(|why| ReplayError { index, why })
+    }
+
+    /// [`Self::replay`] for any record of the log.
+    pub(crate) fn replay_log(&mut self, index: MetadataOffset, record: &LogRecord) -> Result<(), ReplayError> {
+        match record {
+            LogRecord::Released(record) => self.replay(index, record),
+            LogRecord::Internal(record) => self.replay_internal(index, record),
+        }
     }
 
     /// [`Self::replay`] for an internal record.

@@ -1,14 +1,11 @@
 //! Checks a metadata log and its snapshot before Raft starts, which reports most errors as text.
 
-use super::codec::{DecodeError, Encode};
 use super::formation::Standing;
-use super::log_store::meta;
+use super::log_store::{READ_BYTES, meta, unseal_entry};
 use super::snapshot_store::{FORMAT, MAGIC, SnapshotStore, VerifiedSnapshot};
 use super::storage::{MetaKey, QuorumStorage, QuorumStorageError};
-use super::types::{LogEntry, LogIndexId, VoteValue};
+use super::types::{LogIndexId, VoteValue};
 use std::io;
-
-const READ_BYTES: usize = 4 << 20;
 
 /// Verifies every checksum. Damage is `Corrupt` or `Lost`. Changes nothing, and blocks.
 #[doc(hidden)]
@@ -25,10 +22,7 @@ pub fn check_log(log: &mut dyn QuorumStorage, snapshots: &dyn SnapshotStore) -> 
                 return Err(QuorumStorageError::Corrupt(format!("entry {next} is missing")));
             }
             for entry in entries {
-                LogEntry::from_sealed(&entry).map_err(|error| match error {
-                    DecodeError::TooNew { found, supported } => QuorumStorageError::TooNew { found, supported },
-                    other => QuorumStorageError::Corrupt(format!("entry {next}: {other}")),
-                })?;
+                unseal_entry(next, &entry)?;
                 next += 1;
             }
         }
@@ -52,7 +46,9 @@ fn snapshot_error(error: io::Error) -> QuorumStorageError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::quorum::codec::Encode;
     use crate::quorum::types::CommittedLeader;
+    use crate::quorum::types::LogEntry;
     use crate::quorum::{Durability, LogWrite, MemoryDisk, MemorySnapshots};
 
     fn id(index: u64) -> LogIndexId {

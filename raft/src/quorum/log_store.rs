@@ -43,7 +43,7 @@ use std::sync::Arc;
 /// Bytes of entries kept in memory. Followers and observers that lag further read the disk.
 const CACHE_BYTES: usize = 4 << 20;
 /// Bytes of entries read from disk in one request to the storage.
-const READ_BYTES: usize = 4 << 20;
+pub(super) const READ_BYTES: usize = 4 << 20;
 
 /// What the log looks like after every queued write.
 struct View {
@@ -249,8 +249,8 @@ impl<Rt> LogStore<Rt> {
     }
 }
 
-fn corrupt(what: String) -> QuorumStorageError {
-    QuorumStorageError::Corrupt(what)
+pub(super) fn corrupt(what: impl ToString) -> QuorumStorageError {
+    QuorumStorageError::Corrupt(what.to_string())
 }
 
 fn decode_error(what: &str, error: DecodeError) -> QuorumStorageError {
@@ -260,8 +260,12 @@ fn decode_error(what: &str, error: DecodeError) -> QuorumStorageError {
     }
 }
 
+pub(super) fn unseal_entry(index: u64, bytes: &Bytes) -> Result<LogEntry, QuorumStorageError> {
+    LogEntry::from_sealed(bytes).map_err(|e| decode_error(&format!("entry {index}"), e))
+}
+
 fn decode_entry(index: u64, bytes: &Bytes) -> Result<LogEntry, QuorumStorageError> {
-    let entry = LogEntry::from_sealed(bytes).map_err(|e| decode_error(&format!("entry {index}"), e))?;
+    let entry = unseal_entry(index, bytes)?;
     if entry.log_id.index != index {
         return Err(corrupt(format!("entry {} at index {index}", entry.log_id.index)));
     }

@@ -20,12 +20,12 @@
 //!
 //! The mark needs `metadata.version` 7, so the rewrite finalizes that level.
 
-use super::codec::{DecodeError, Encode};
+use super::codec::Encode;
 use super::formation::Standing;
-use super::log_store::meta;
+use super::log_store::{READ_BYTES, corrupt, meta, unseal_entry};
 use super::membership;
 use super::snapshot_store::{SnapshotMetadata, SnapshotStore, SnapshotWriter, VerifiedSnapshot};
-use super::state_machine::offset_of;
+use super::state_machine::{offset_of, records_of};
 use super::storage::{Durability, LogWrite, MetaKey, QuorumStorage, QuorumStorageError};
 use super::types::{
     CommittedLeader, LogEntry, LogIndexId, MembershipConfig, QuorumNode, StoredMembershipConfig, VoteValue,
@@ -34,10 +34,7 @@ use crate::delta::MetadataDelta;
 use crate::history::TermId;
 use crate::ids::{BrokerEpoch, ClusterId, LeaderEpoch, MetadataOffset, NodeId};
 use crate::image::{BrokerRegistration, MetadataImage, SnapshotError, TopicImage, read_snapshot, write_snapshot};
-use crate::record::{
-    FeatureLevel, Formation, LeaderRecoveryState, LogRecord, PartitionRegistration, ReplicaList, Voter, decode_entry,
-};
-use openraft::EntryPayload;
+use crate::record::{FeatureLevel, Formation, LeaderRecoveryState, PartitionRegistration, ReplicaList, Voter};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -46,7 +43,6 @@ const INDEX_STEP: u64 = 10_000_000_000;
 /// For terms and leader epochs. Kafka gives them 31 bits, which allows about 2,000 recoveries.
 const EPOCH_STEP: u64 = 1_000_000;
 const PRODUCER_ID_STEP: u64 = 1_000_000_000_000;
-const READ_BYTES: usize = 4 << 20;
 
 /// Why metadata could not be read or rewritten.
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +90,7 @@ impl StoredMetadata {
         let mut delta = MetadataDelta::new(Arc::new(image.unwrap_or_default()));
         'replay: while end_of(last) < end {
             for bytes in log.read(end_of(last), end, READ_BYTES)? {
-                let entry = LogEntry::from_sealed(&bytes).map_err(|error| unreadable(end_of(last), error))?;
+                let entry = unseal_entry(end_of(last), &bytes)?;
                 if entry.log_id.index != end_of(last) {
                     return Err(corrupt(format!("entry {} is out of place", entry.log_id.index)).into());
                 }
@@ -115,29 +111,8 @@ impl StoredMetadata {
 fn replay(delta: &mut MetadataDelta, entry: &LogEntry) -> Result<(), QuorumStorageError> {
     let offset = offset_of(entry.log_id.index);
     delta.advance(offset).map_err(corrupt)?;
-    match &entry.payload {
-        EntryPayload::Normal(decision) => {
-            let records = decode_entry(&decision.0).map_err(|error| corrupt(format!("entry {offset}: {error}")))?;
-            let replayed = records.iter().try_for_each(|record| match record {
-                LogRecord::Released(record) => delta.replay(offset, record),
-                LogRecord::Internal(record) => delta.replay_internal(offset, record),
-            });
-            replayed.map_err(corrupt)
-        }
-        EntryPayload::Membership(voters) => delta.replay(offset, &membership::record(voters)).map_err(corrupt),
-        EntryPayload::Blank => Ok(()),
-    }
-}
-
-fn corrupt(what: impl ToString) -> QuorumStorageError {
-    QuorumStorageError::Corrupt(what.to_string())
-}
-
-fn unreadable(index: u64, error: DecodeError) -> QuorumStorageError {
-    match error {
-        DecodeError::TooNew { found, supported } => QuorumStorageError::TooNew { found, supported },
-        other => corrupt(format!("entry {index}: {other}")),
-    }
+    let records = records_of(entry).map_err(|error| corrupt(format!("entry {offset}: {error}")))?;
+    records.iter().try_for_each(|record| delta.replay_log(offset, record)).map_err(corrupt)
 }
 
 /// The quorum that a rewritten log belongs to.

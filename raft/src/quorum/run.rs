@@ -163,7 +163,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             divergence: guard.divergence.clone(),
             is_told: is_told(peers.clone(), raft.clone(), log.storage().clone()),
             log_end: log_end(&raft),
-            let_stand: let_stand(may_stand.clone()),
+            may_stand: may_stand.clone(),
         };
         let (submissions, queue) = mpsc::channel(QUEUE);
         let controller_task = ControllerTask::<Rt> {
@@ -247,11 +247,6 @@ fn is_told<Rt: AsyncRuntime>(
 fn log_end<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> Box<dyn Fn() -> MetadataOffset + Send + Sync> {
     let metrics = raft.metrics();
     Box::new(move || offset_of(metrics.borrow_watched().last_log_index.unwrap_or_default()))
-}
-
-/// Applies to election timeouts (`lease`), and to early candidacies.
-fn let_stand(may_stand: Arc<AtomicBool>) -> Box<dyn Fn(bool) + Send + Sync> {
-    Box::new(move |stands| may_stand.store(stands, Ordering::Relaxed))
 }
 
 /// Enables voting once any lease granted before this run has expired.

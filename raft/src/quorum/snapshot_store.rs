@@ -1,6 +1,6 @@
 //! Stores metadata snapshots in files or, for simulations, in memory.
 //!
-//! A snapshot is one blob: `"RKSN"`, a format byte, the sealed [`SnapshotMetadata`], the image's
+//! A snapshot is one blob: `"RKSN"`, a format byte, the sealed `SnapshotMetadata`, the image's
 //! bytes, and at the end their length (`u64`) and CRC-32C.
 //!
 //! # States of a snapshot

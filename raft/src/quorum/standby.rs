@@ -75,8 +75,8 @@ pub(crate) struct Standby {
     pub(crate) is_told: Box<dyn Fn() -> bool + Send + Sync>,
     /// The last entry of its own log, committed or not.
     pub(crate) log_end: Box<dyn Fn() -> MetadataOffset + Send + Sync>,
-    /// Allows or forbids campaigning.
-    pub(crate) let_stand: Box<dyn Fn(bool) + Send + Sync>,
+    /// Whether this node may campaign, after an election timeout (`lease`) or early.
+    pub(crate) may_stand: Arc<AtomicBool>,
 }
 
 impl Standby {
@@ -111,7 +111,7 @@ impl Standby {
                 Select3::Second(why) => Some(Err(why)),
                 Select3::Third(()) => None,
             };
-            (self.let_stand)(true);
+            self.may_stand.store(true, Ordering::Relaxed);
             observer.stop().await;
             if let Some(outcome) = outcome {
                 return outcome;
@@ -146,7 +146,7 @@ impl Standby {
             let applied = self.applied.borrow().clone();
             let published = self.publication.image().borrow().clone();
             let is_out = !published.cluster.voters().is_empty() && !votes(&published, me);
-            (self.let_stand)(!is_out || (self.log_end)() > published.offset);
+            self.may_stand.store(!is_out || (self.log_end)() > published.offset, Ordering::Relaxed);
             match self.formation.standing() {
                 Standing::Formed(_) if is_out => {
                     tracing::info!("this node is no longer a voter of the metadata quorum; continuing as an observer");
@@ -219,7 +219,7 @@ mod tests {
         let snapshots = Arc::new(MemorySnapshots::default());
         let publication = Publication::new(Vec::new());
         let formation = FormationHandle::idle(formation);
-        let (is_told, log_end, let_stand) = (Box::new(|| true), Box::new(|| MetadataOffset(0)), Box::new(|_| ()));
+        let (is_told, log_end) = (Box::new(|| true), Box::new(|| MetadataOffset(0)));
         let another = Arc::default();
         let standby = Standby {
             formation,
@@ -232,7 +232,7 @@ mod tests {
             divergence: Arc::default(),
             is_told,
             log_end,
-            let_stand,
+            may_stand: Arc::default(),
         };
         (standby, (formation_tx, applied_tx))
     }

@@ -22,7 +22,7 @@ use crate::control_runtime::blocking;
 use crate::delta::MetadataLoader;
 use crate::ids::{ClusterId, MetadataOffset};
 use crate::image::{MetadataImage, SnapshotError, read_snapshot, write_snapshot};
-use crate::record::{LogRecord, decode_entry};
+use crate::record::{LogRecord, RecordError, decode_entry};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{AsyncRuntime, EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
@@ -152,11 +152,7 @@ impl<Rt> StateMachine<Rt> {
     ) -> io::Result<()> {
         let mut decoded: Vec<(MetadataOffset, Vec<LogRecord>)> = Vec::with_capacity(batch.len());
         for (entry, _) in &batch {
-            let records = match &entry.payload {
-                EntryPayload::Normal(decision) => decode_entry(&decision.0).map_err(|e| fatal(entry.log_id, e))?,
-                EntryPayload::Membership(membership) => vec![LogRecord::Released(membership::record(membership))],
-                EntryPayload::Blank => Vec::new(),
-            };
+            let records = records_of(entry).map_err(|error| fatal(entry.log_id, error))?;
             decoded.push((offset_of(entry.log_id.index), records));
         }
         let entries = decoded.iter().map(|(offset, records)| (*offset, records.as_slice()));
@@ -171,6 +167,14 @@ impl<Rt> StateMachine<Rt> {
         batch.into_iter().filter_map(|(_, responder)| responder).for_each(|responder| responder.send(()));
         Ok(())
     }
+}
+
+pub(super) fn records_of(entry: &LogEntry) -> Result<Vec<LogRecord>, RecordError> {
+    Ok(match &entry.payload {
+        EntryPayload::Normal(decision) => decode_entry(&decision.0)?,
+        EntryPayload::Membership(membership) => vec![LogRecord::Released(membership::record(membership))],
+        EntryPayload::Blank => Vec::new(),
+    })
 }
 
 /// A log index as a metadata offset.

@@ -56,6 +56,7 @@ impl MetaKey {
     }
 
     /// The key of a number found on disk, if this version knows it.
+    #[deprecated(note = "search `MetaKey::ALL`")]
     pub fn from_u8(number: u8) -> Option<MetaKey> {
         Self::ALL.into_iter().find(|key| key.as_u8() == number)
     }

@@ -43,7 +43,7 @@ impl ClusterControl {
             self.unfence(batch, id, epoch)?;
             response.is_fenced = false;
         } else if !broker.fenced && request.want_fence {
-            self.fence(batch, id, epoch, Cause::FenceRequested)?;
+            self.fence(batch, &[(id, epoch)], Cause::FenceRequested)?;
             response.is_fenced = true;
         }
         self.watch_disk(batch, request, now)?;
@@ -73,7 +73,7 @@ impl ClusterControl {
         if batch.image().cluster.brokers().filter(|b| b.is_active()).any(|b| behind(&b)) {
             return Ok(false);
         }
-        self.fence(batch, id, epoch, Cause::ShutdownCompleted)?;
+        self.fence(batch, &[(id, epoch)], Cause::ShutdownCompleted)?;
         Ok(true)
     }
 
@@ -92,19 +92,9 @@ impl ClusterControl {
         self.change_replicas_of(image, broker, |partition, builder| (!partition.has_leader()).then_some(builder))
     }
 
-    fn fence(
-        &mut self,
-        batch: &mut Batch,
-        id: NodeId,
-        epoch: BrokerEpoch,
-        cause: Cause,
-    ) -> Result<(), ControllerError> {
-        self.fence_all(batch, &[(id, epoch)], cause)
-    }
-
-    /// Fences several brokers with one change per partition, so that leadership never moves to a
+    /// Fences brokers with one change per partition, so that leadership never moves to a
     /// broker that the same decision fences.
-    fn fence_all(
+    fn fence(
         &mut self,
         batch: &mut Batch,
         brokers: &[(NodeId, BrokerEpoch)],
@@ -132,7 +122,7 @@ impl ClusterControl {
         if target.is_none() {
             return Ok(ControllerResponse::Fenced(vec![]));
         }
-        self.fence(batch, id, epoch, Cause::Convicted(why))?;
+        self.fence(batch, &[(id, epoch)], Cause::Convicted(why))?;
         Ok(ControllerResponse::Fenced(vec![id]))
     }
 
@@ -158,7 +148,7 @@ impl ClusterControl {
         }
         self.sessions.retain(|id, _| image.cluster.broker(*id).is_some());
         if !expired.is_empty() {
-            blocking(|| self.fence_all(batch, &expired, Cause::SessionExpired))?;
+            blocking(|| self.fence(batch, &expired, Cause::SessionExpired))?;
         }
         Ok(ControllerResponse::Fenced(expired.into_iter().map(|(id, _)| id).collect()))
     }

@@ -88,7 +88,7 @@ pub enum SecurityCommand {
         anchor: AuditAnchor,
     },
     /// Stores these credentials of one user and allows that user everything, unless the cluster has
-    /// had a [`first_admin`]. Returns `FirstAdminCreated` or `Done`.
+    /// had a [`first_admin()`]. Returns `FirstAdminCreated` or `Done`.
     CreateFirstAdmin(Vec<UserScramCredential>),
     /// Ends a user's HTTP sessions (`metadata.version` 7). Returns `Done`.
     #[doc(hidden)]

@@ -3,6 +3,7 @@ use crate::ids::{DirectoryId, IncarnationId, PartitionEpoch, QuorumNodeId, Topic
 use crate::quorum::types::Decision;
 use crate::quorum::{MemoryDisk, MemorySnapshots};
 use crate::record::{Address, MetadataRecord, RegisterBroker, encode_records};
+use openraft::EntryPayload;
 
 const BROKER: NodeId = NodeId(1);
 
