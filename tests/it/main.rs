@@ -33,7 +33,7 @@
 //! | `disks` | disks that fill up, are full, also at a start, or hang, on small file systems of their own (root) |
 //! | `exactly_once_admin` | transactions and new group types in the CLI, the HTTP API and `why` |
 //! | `group_offsets` | offsets of recreated topics; readers of `__consumer_offsets` |
-//! | `manual` | the commands of the README and of getting started |
+//! | `manual`, `manual_links` | the examples, links and source paths of the manual |
 //! | `memory` | clients that do not read, stall, or send what unpacks to much take no more than `memory.budget` |
 //! | `health` | status commands with topics at risk, a lagging group, a node down and no quorum |
 //! | `no_quorum` | brokers serve on when the controllers are gone, until they cannot be sure of each other either |
@@ -116,6 +116,7 @@ mod listeners;
 mod log_elections;
 #[cfg(feature = "rocksdb")]
 mod manual;
+mod manual_links;
 #[cfg(feature = "rocksdb")]
 mod memory;
 #[cfg(feature = "rocksdb")]
