@@ -16,44 +16,39 @@
 //! hung disk blocks neither submissions nor health checks. A caller that obtained the queue just
 //! before a close finds that it refuses writes.
 
-use super::super::aborted_index::AbortedTransaction;
-use super::super::batch_header::checked;
-use super::super::disk_space::SpacePressure;
-use super::super::error::StorageError;
-use super::super::log_class::LogClass;
-use super::super::log_store::{
+mod damage;
+mod open;
+mod reads;
+
+use super::commit::CommitQueue;
+use super::data_directory::{COMPACTION_FORMAT, DataDirectory, DirectoryError, STAMP_FORMAT};
+use super::database::{Database, class_family, family_names, time_index};
+use super::errors::{damaged, directory_error, store_error};
+use super::inspection;
+use super::keys::{self, META_PREFIX, offset_key};
+use super::open_mark::OpenMark;
+use super::reclaim::Reclaimer;
+use super::sync_mark::SyncMarkWriter;
+use super::writer::{self, Engine, Writer};
+use crate::RocksDbConfig;
+use crate::aborted_index::AbortedTransaction;
+use crate::disk_space::SpacePressure;
+use crate::error::StorageError;
+use crate::fs::{io_error, remove_durably};
+use crate::log_class::LogClass;
+use crate::log_store::{
     ExtendedOp, ExtendedWrite, IndexSummary, LocalPartitionId, LogStore, Loss, StagedBatch, StoreGeneration,
     StoreHealth, StoreIdentity, StoreWrite, StoredBatch, StoredPartition, TableDamage, WriteCompletion,
 };
-use super::super::partition_meta::PartitionMeta;
-use super::super::time_index::TimeIndexEntry;
-use super::commit::{CommitQueue, CommitThread};
-use super::data_directory::{COMPACTION_FORMAT, DataDirectory, DirectoryError, JOURNAL_FORMAT, Part, STAMP_FORMAT};
-use super::database::{Database, class_family, family_names, time_index};
-use super::errors::{damaged, directory_error, store_error};
-use super::ffi::flush_pace::FlushPace;
-use super::index::Index;
-use super::keys::{self, META_PREFIX, NEXT_PARTITION, offset_key};
-use super::open_mark::OpenMark;
-use super::reclaim::{DamagedTables, Reclaimer};
-use super::sync_mark::SyncMarkWriter;
-use super::witness::{Evidence, Witnessed};
-use super::writer::{self, Engine, Writer};
-use super::{inspection, options, properties};
-use crate::RocksDbConfig;
-use crate::fs::{io_error, remove_durably, write_durably};
-use crate::journal::{Location, Segments};
 use crate::saved_tails::SavedTails;
-use ::rocksdb::{
-    AsColumnFamilyRef, ColumnFamilyDescriptor, DBRawIteratorWithThreadMode, Direction, IteratorMode, ReadOptions,
-};
+use crate::time_index::TimeIndexEntry;
+use ::rocksdb::{Direction, IteratorMode, ReadOptions};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use reads::Blocks;
 use rookery_raft::history::Stamp;
 use std::collections::BTreeSet;
-use std::io;
 use std::ops::Range;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -174,195 +169,6 @@ impl RocksDbStore {
     fn database(&self) -> PathBuf {
         self.path.join("log")
     }
-    fn lost_flag(&self) -> PathBuf {
-        self.path.join("log.lost")
-    }
-
-    fn damaged_file(&self) -> PathBuf {
-        self.path.join("log.damaged")
-    }
-
-    /// Disables RocksDB's compaction of a column family with a damaged table, also across restarts.
-    /// A compaction that read the table would take the whole store offline.
-    fn note_damaged_table(&self, db: &Database, family: &str, what: &str) {
-        // Only damage in a table makes a compaction fail.
-        if !what.contains(".sst") || !self.damaged.lock().insert(family.to_owned()) {
-            return;
-        }
-        tracing::error!(family, %what, "a RocksDB table is damaged; compaction of its column family is disabled");
-        if let Some(handle) = db.cf_handle(family)
-            && let Err(error) = db.set_options_cf(&handle, &[("disable_auto_compactions", "true")])
-        {
-            tracing::warn!(family, %error, "failed to disable compaction");
-        }
-        self.write_down_damage();
-    }
-
-    /// Converts the status of a read of `family`, and records a damaged table.
-    fn checked_index(
-        &self,
-        db: &Database,
-        family: &str,
-        status: Result<(), rocksdb::Error>,
-    ) -> Result<(), StorageError> {
-        status.map_err(store_error).inspect_err(|error| {
-            if let StorageError::Corrupt(what) = error {
-                self.note_damaged_table(db, family, what);
-            }
-        })
-    }
-
-    /// Persists the damaged column families. If that fails, a compaction finds the damage again.
-    fn write_down_damage(&self) {
-        let names: Vec<String> = self.damaged.lock().iter().cloned().collect();
-        if let Err(error) = write_durably(&self.damaged_file(), names.join("\n").as_bytes()) {
-            tracing::warn!(%error, "failed to persist the list of damaged tables");
-        }
-    }
-
-    /// Clears the list after the database, with its damaged tables, was removed.
-    fn forget_damage(&self) -> Result<(), StorageError> {
-        self.damaged.lock().clear();
-        match std::fs::remove_file(self.damaged_file()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error(error)),
-            _ => Ok(()),
-        }
-    }
-
-    /// Records the column family whose damaged table failed a compaction, and so the store. Records
-    /// all of them if the error names no known table.
-    fn note_damage_met_by_compaction(&self, index: &Index, what: &str) {
-        let files = index.live_files().unwrap_or_default();
-        let of_text = files.iter().find(|file| what.contains(file.name.as_str()));
-        match of_text {
-            Some(file) => drop(self.damaged.lock().insert(file.column_family_name.clone())),
-            None => self.damaged.lock().extend(family_names().map(str::to_owned)),
-        }
-        tracing::error!(%what, families = ?*self.damaged.lock(), "a RocksDB table is damaged; compaction of its column family is disabled");
-        self.write_down_damage();
-    }
-
-    fn flag_loss(&self) -> Result<(), StorageError> {
-        write_durably(&self.lost_flag(), b"synced data was missing at an open\n").map_err(io_error)
-    }
-
-    /// Opens the database, replays the journal, checks for lost data, and starts the threads.
-    fn start(&self) -> Result<(), StorageError> {
-        let mut directory = self.directory.lock();
-        let path = self.database();
-        let mark = self.path.join("sync.mark");
-        let evidence = Evidence::gather(&mark, &path, self.synced_here.load(Ordering::Acquire), writer::check_journal)?;
-        if directory.has_had(Part::PartitionLogs) && evidence.is_new() {
-            // Record the loss first: once a new database exists, nothing looks missing.
-            self.flag_loss()?;
-            self.forget_damage()?;
-        }
-        let known = std::fs::read_to_string(self.damaged_file());
-        self.damaged.lock().extend(known.iter().flat_map(|text| text.lines()).map(str::to_owned));
-        let damaged_families = self.damaged.lock().clone();
-        let pace = Arc::new(FlushPace::new(self.config.write_buffer_bytes));
-        let segments = Arc::new(Segments::new(&path).map_err(io_error)?);
-        let mut synced = evidence.synced();
-        let mut witnessed = evidence.open(|| {
-            let db = open_database(&path, &pace, &damaged_families)?;
-            synced = writer::recover(&db, &segments, synced)?;
-            Ok(db)
-        })?;
-        witnessed.hear(synced)?;
-        if witnessed.lost {
-            // Record the loss first, because the next steps destroy the evidence.
-            self.flag_loss()?;
-        }
-        // Both must be durable before the first commit.
-        directory.keep_part(Part::PartitionLogs).map_err(directory_error)?;
-        directory.raise_format(JOURNAL_FORMAT).map_err(directory_error)?;
-        let last_commit = witnessed.last_commit();
-        let Witnessed { db, mark, .. } = witnessed;
-        let in_doubt = self.open_mark.begin(self.generation().0 > 0).map_err(io_error)?;
-        let loss = match self.lost_flag().exists() {
-            true => Loss::Synced,
-            false if in_doubt => Loss::Unsynced,
-            false => Loss::Nothing,
-        };
-        let next_partition = match db.get(NEXT_PARTITION).map_err(store_error)? {
-            Some(value) => u32::from_be_bytes(value.as_slice().try_into().map_err(|_| damaged("next partition id"))?),
-            None => 0,
-        };
-        self.next_partition.store(next_partition, Ordering::Release);
-
-        let db = Arc::new(db);
-        let queue = Arc::new(CommitQueue::new(self.config.queued_bytes_max));
-        let told = pace.clone();
-        let teller = properties::teller("log", Arc::downgrade(&db), move |pending| told.compactions_pending(pending));
-        let mark = SyncMarkWriter::start(mark, self.config.mark_interval, teller).map_err(io_error)?;
-        let failing = Arc::downgrade(&queue);
-        let index = Arc::new(Index::new(db, move |error| {
-            // A queue that refuses this has failed already, or meets the error when it closes.
-            let _ = failing.upgrade().map(|queue| queue.post(|_| Err(error)));
-        }));
-        let engine = Arc::new(Engine { index, segments, pace, changes_written: AtomicU64::new(0) });
-        let writer = match Writer::begin(engine.clone(), mark.handle(), last_commit, next_partition) {
-            Ok(writer) => writer,
-            Err(error) => {
-                mark.close();
-                return Err(error);
-            }
-        };
-        let thread = CommitThread { writer, queue: queue.clone(), open_mark: self.open_mark.clone() };
-        let broken = self.broken.clone();
-        let commit = std::thread::Builder::new().name("log-commit".into()).spawn(move || {
-            // Unwind safety: the thread's state is not used after a panic.
-            if let Err(panic) = catch_unwind(AssertUnwindSafe(|| thread.run())) {
-                broken.cancel();
-                resume_unwind(panic);
-            }
-        });
-        let commit = commit.map_err(io_error)?;
-        *self.threads.lock() = Some(Threads { commit, mark });
-        *self.loss.lock() = loss;
-        let generation = StoreGeneration(self.generation.fetch_add(1, Ordering::AcqRel) + 1);
-        *self.open.write() =
-            Some(Open { reclaimer: Reclaimer::new(engine.clone(), queue.clone()), engine, queue: queue.clone() });
-        *self.queue.lock() = Some((generation, queue));
-        Ok(())
-    }
-
-    /// Stops the threads and closes the database. Idempotent.
-    fn stop(&self) -> Result<(), StorageError> {
-        if let Some((_, queue)) = self.queue.lock().take() {
-            queue.close();
-        }
-        let mut has_ended = false;
-        if let Some(threads) = self.threads.lock().take() {
-            // If a completed write held the store's last handle, this runs on the commit thread.
-            // That thread cannot join itself, and exits once its queue is empty.
-            has_ended = threads.commit.thread().id() != std::thread::current().id();
-            if has_ended {
-                // A panic has already been reported, and has failed the queue.
-                let _ = threads.commit.join();
-            }
-            self.synced_here.fetch_max(threads.mark.synced(), Ordering::AcqRel);
-            threads.mark.close();
-        }
-        // Commits have stopped. Let any flush or compaction that holds `open` end quickly.
-        if let Some(open) = self.open.read().as_ref() {
-            open.engine.pace.hurry();
-            open.engine.index.abandon_compactions();
-        }
-        let Some(open) = self.open.write().take() else { return Ok(()) };
-        match open.queue.failure() {
-            Some(error) if error != StorageError::Closed => {
-                if let StorageError::Corrupt(what) = &error {
-                    self.note_damage_met_by_compaction(&open.engine.index, what);
-                }
-                Err(error)
-            }
-            // Keep `log.open` if the last sync is pending, or an earlier loss is unacknowledged.
-            _ if !has_ended || *self.loss.lock() == Loss::Unsynced => Ok(()),
-            _ => self.open_mark.end().map_err(io_error),
-        }
-    }
-
     /// The commit queue, if `generation` is still open.
     pub(super) fn commit_queue(&self, generation: StoreGeneration) -> Result<Arc<CommitQueue>, StorageError> {
         let queue = self.queue.lock();
@@ -396,137 +202,9 @@ impl RocksDbStore {
     }
 }
 
-impl DamagedTables for (&RocksDbStore, &Database) {
-    fn contains(&self, family: &str) -> bool {
-        self.0.damaged.lock().contains(family)
-    }
-
-    fn note(&self, family: &str, what: &str) {
-        self.0.note_damaged_table(self.1, family, what);
-    }
-}
-
 fn online(open: &Option<Open>) -> Result<&Open, StorageError> {
     let open = open.as_ref().ok_or(StorageError::Closed)?;
     open.queue.failure().map_or(Ok(open), Err)
-}
-
-impl Drop for RocksDbStore {
-    fn drop(&mut self) {
-        // A caller that needs the result calls `close`.
-        let _ = self.stop();
-    }
-}
-
-fn open_database(
-    path: &std::path::Path,
-    pace: &FlushPace,
-    damaged_families: &BTreeSet<String>,
-) -> Result<Database, StorageError> {
-    let database_options = options::index(path, pace);
-    let cache = options::block_cache();
-    let families = family_names().map(|name| {
-        let mut options = options::index_family(&cache);
-        options.set_disable_auto_compactions(damaged_families.contains(name));
-        ColumnFamilyDescriptor::new(name, options)
-    });
-    Database::open_cf_descriptors(&database_options, path, families).map_err(store_error)
-}
-
-/// Whether RocksDB verifies block checksums.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Blocks {
-    Checked,
-    /// The caller must validate each batch against its CRC and its key.
-    Unchecked,
-}
-
-/// An iterator over keys of one partition below `end`, which leaves the block cache alone.
-fn iterator<'a>(
-    db: &'a Database,
-    family: &impl AsColumnFamilyRef,
-    partition: LocalPartitionId,
-    end: i64,
-    blocks: Blocks,
-) -> DBRawIteratorWithThreadMode<'a, Database> {
-    let mut read = ReadOptions::default();
-    read.set_iterate_lower_bound(offset_key(partition, 0));
-    read.set_iterate_upper_bound(offset_key(partition, end));
-    read.fill_cache(false);
-    read.set_verify_checksums(blocks == Blocks::Checked);
-    db.raw_iterator_cf_opt(family, read)
-}
-
-fn batches(
-    engine: &Engine,
-    family: &impl AsColumnFamilyRef,
-    partition: LocalPartitionId,
-    last_offsets: Range<i64>,
-    max_bytes: usize,
-    blocks: Blocks,
-) -> Result<Vec<StoredBatch>, StorageError> {
-    let reader = engine.segments.reader();
-    let (mut found, mut size) = (Vec::new(), 0);
-    // For batches stored in segments: their indexes in `found`, and their locations.
-    let (mut places, mut locations) = (Vec::new(), Vec::new());
-    let mut at = iterator(engine.index.current()?, family, partition, last_offsets.end, blocks);
-    at.seek(offset_key(partition, last_offsets.start));
-    while let Some((key, value)) = at.item() {
-        let location = Location::decode(value);
-        size += location.map_or(value.len(), |location| location.length as usize);
-        if size > max_bytes && !found.is_empty() {
-            break;
-        }
-        let Some(last_offset) = keys::offset_of(partition, key) else {
-            match blocks {
-                Blocks::Unchecked if !found.is_empty() => break,
-                _ => return Err(damaged("a batch's key")),
-            }
-        };
-        places.extend(location.map(|_| found.len()));
-        locations.extend(location);
-        let batch = if location.is_some() { Bytes::new() } else { Bytes::copy_from_slice(value) };
-        found.push(StoredBatch { last_offset, batch });
-        if size >= max_bytes {
-            break;
-        }
-        at.next();
-    }
-    match at.status().map_err(store_error) {
-        Err(StorageError::Corrupt(_)) if blocks == Blocks::Unchecked && !found.is_empty() => {}
-        ended => ended?,
-    }
-    for (place, batch) in places.into_iter().zip(reader.read(&locations).map_err(io_error)?) {
-        found[place].batch = batch;
-    }
-    Ok(found)
-}
-
-/// Validates the keys of batches that were read from `start` on without block checksums. The log
-/// detects a damaged value by its CRC, but a damaged key could make a consumer silently skip a
-/// batch. So this returns only the batches before the first gap in the offsets.
-fn check_alone(mut found: Vec<StoredBatch>, start: i64, what: &Arc<str>) -> Result<Vec<StoredBatch>, StorageError> {
-    let mut next = start;
-    let hole = found.iter().position(|StoredBatch { last_offset, batch }| {
-        // Computed from the key, because the CRC does not cover the base offset.
-        let begins = checked(batch).map(|header| last_offset - i64::from(header.last_offset_delta));
-        let leaves_a_hole = *last_offset < next || begins.is_ok_and(|begins| begins > next);
-        next = last_offset + 1;
-        leaves_a_hole
-    });
-    found.truncate(hole.unwrap_or(found.len()));
-    if found.is_empty() { Err(StorageError::Corrupt(what.clone())) } else { Ok(found) }
-}
-
-/// Compaction has changed no batch of the partition from this offset on.
-fn cleaned_end(db: &Database, partition: LocalPartitionId) -> Result<i64, StorageError> {
-    let meta = db.get_pinned(keys::meta_key(partition)).map_err(store_error)?;
-    Ok(meta.and_then(|meta| PartitionMeta::decode(&meta)).map_or(0, |meta| meta.cleaner.committed_end))
-}
-
-fn decode_time_entry(partition: LocalPartitionId, key: &[u8], value: &[u8]) -> Result<TimeIndexEntry, StorageError> {
-    let offset = keys::offset_of(partition, key).ok_or_else(|| damaged("a key of the time index"))?;
-    TimeIndexEntry::decode(offset, value).ok_or_else(|| damaged("an entry of the time index"))
 }
 
 impl LogStore for RocksDbStore {
@@ -646,15 +324,15 @@ impl LogStore for RocksDbStore {
         self.with_engine(|engine| {
             let db = engine.index.current()?;
             let family = class_family(db, class);
-            let read = |blocks| batches(engine, &family, partition, last_offsets.clone(), max_bytes, blocks);
+            let read = |blocks| reads::batches(engine, &family, partition, last_offsets.clone(), max_bytes, blocks);
             match read(Blocks::Checked) {
                 Err(StorageError::Corrupt(what)) => {
                     self.note_damaged_table(db, class.column_family(), &what);
                     // In the cleaned range, a damaged key could expose a replaced batch.
-                    if last_offsets.start < cleaned_end(db, partition)? {
+                    if last_offsets.start < reads::cleaned_end(db, partition)? {
                         return Err(StorageError::Corrupt(what));
                     }
-                    check_alone(read(Blocks::Unchecked)?, last_offsets.start, &what)
+                    reads::check_alone(read(Blocks::Unchecked)?, last_offsets.start, &what)
                 }
                 read => read,
             }
@@ -670,7 +348,7 @@ impl LogStore for RocksDbStore {
         self.read(|db| {
             let family = class_family(db, class);
             let read = |blocks| -> Result<Option<i64>, StorageError> {
-                let mut at = iterator(db, &family, partition, last_offsets.end, blocks);
+                let mut at = reads::iterator(db, &family, partition, last_offsets.end, blocks);
                 at.seek_to_last();
                 let last = at.key().and_then(|key| keys::offset_of(partition, key));
                 at.status().map_err(store_error)?;
@@ -699,12 +377,12 @@ impl LogStore for RocksDbStore {
             if last_offsets.is_empty() {
                 return Ok(found);
             }
-            let mut at = iterator(db, &time_index(db), partition, last_offsets.end, Blocks::Checked);
+            let mut at = reads::iterator(db, &time_index(db), partition, last_offsets.end, Blocks::Checked);
             at.seek(offset_key(partition, last_offsets.start));
             while found.len() < max_entries
                 && let Some((key, value)) = at.item()
             {
-                found.push(decode_time_entry(partition, key, value)?);
+                found.push(reads::decode_time_entry(partition, key, value)?);
                 at.next();
             }
             self.checked_index(db, keys::TIME, at.status())?;
@@ -718,9 +396,9 @@ impl LogStore for RocksDbStore {
         offset: i64,
     ) -> Result<Option<TimeIndexEntry>, StorageError> {
         self.read(|db| {
-            let mut at = iterator(db, &time_index(db), partition, offset, Blocks::Checked);
+            let mut at = reads::iterator(db, &time_index(db), partition, offset, Blocks::Checked);
             at.seek_to_last();
-            let entry = at.item().map(|(key, value)| decode_time_entry(partition, key, value)).transpose()?;
+            let entry = at.item().map(|(key, value)| reads::decode_time_entry(partition, key, value)).transpose()?;
             self.checked_index(db, keys::TIME, at.status())?;
             Ok(entry)
         })

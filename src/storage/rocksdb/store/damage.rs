@@ -1,0 +1,95 @@
+//! The files that record lost data (`log.lost`) and damaged tables (`log.damaged`) across restarts.
+
+use super::RocksDbStore;
+use crate::error::StorageError;
+use crate::fs::{io_error, write_durably};
+use crate::rocksdb::database::{Database, family_names};
+use crate::rocksdb::errors::store_error;
+use crate::rocksdb::index::Index;
+use crate::rocksdb::reclaim::DamagedTables;
+use std::io;
+use std::path::PathBuf;
+
+impl RocksDbStore {
+    pub(super) fn lost_flag(&self) -> PathBuf {
+        self.path.join("log.lost")
+    }
+
+    pub(super) fn flag_loss(&self) -> Result<(), StorageError> {
+        write_durably(&self.lost_flag(), b"synced data was missing at an open\n").map_err(io_error)
+    }
+
+    pub(super) fn damaged_file(&self) -> PathBuf {
+        self.path.join("log.damaged")
+    }
+
+    /// Disables RocksDB's compaction of a column family with a damaged table, also across restarts.
+    /// A compaction that read the table would take the whole store offline.
+    pub(super) fn note_damaged_table(&self, db: &Database, family: &str, what: &str) {
+        // Only damage in a table makes a compaction fail.
+        if !what.contains(".sst") || !self.damaged.lock().insert(family.to_owned()) {
+            return;
+        }
+        tracing::error!(family, %what, "a RocksDB table is damaged; compaction of its column family is disabled");
+        if let Some(handle) = db.cf_handle(family)
+            && let Err(error) = db.set_options_cf(&handle, &[("disable_auto_compactions", "true")])
+        {
+            tracing::warn!(family, %error, "failed to disable compaction");
+        }
+        self.write_down_damage();
+    }
+
+    /// Converts the status of a read of `family`, and records a damaged table.
+    pub(super) fn checked_index(
+        &self,
+        db: &Database,
+        family: &str,
+        status: Result<(), rocksdb::Error>,
+    ) -> Result<(), StorageError> {
+        status.map_err(store_error).inspect_err(|error| {
+            if let StorageError::Corrupt(what) = error {
+                self.note_damaged_table(db, family, what);
+            }
+        })
+    }
+
+    /// Persists the damaged column families. If that fails, a compaction finds the damage again.
+    fn write_down_damage(&self) {
+        let names: Vec<String> = self.damaged.lock().iter().cloned().collect();
+        if let Err(error) = write_durably(&self.damaged_file(), names.join("\n").as_bytes()) {
+            tracing::warn!(%error, "failed to persist the list of damaged tables");
+        }
+    }
+
+    /// Clears the list after the database, with its damaged tables, was removed.
+    pub(super) fn forget_damage(&self) -> Result<(), StorageError> {
+        self.damaged.lock().clear();
+        match std::fs::remove_file(self.damaged_file()) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error(error)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Records the column family whose damaged table failed a compaction, and so the store. Records
+    /// all of them if the error names no known table.
+    pub(super) fn note_damage_met_by_compaction(&self, index: &Index, what: &str) {
+        let files = index.live_files().unwrap_or_default();
+        let of_text = files.iter().find(|file| what.contains(file.name.as_str()));
+        match of_text {
+            Some(file) => drop(self.damaged.lock().insert(file.column_family_name.clone())),
+            None => self.damaged.lock().extend(family_names().map(str::to_owned)),
+        }
+        tracing::error!(%what, families = ?*self.damaged.lock(), "a RocksDB table is damaged; compaction of its column family is disabled");
+        self.write_down_damage();
+    }
+}
+
+impl DamagedTables for (&RocksDbStore, &Database) {
+    fn contains(&self, family: &str) -> bool {
+        self.0.damaged.lock().contains(family)
+    }
+
+    fn note(&self, family: &str, what: &str) {
+        self.0.note_damaged_table(self.1, family, what);
+    }
+}

@@ -1,0 +1,165 @@
+//! Starts and stops a store generation: recovery, the check for lost data, and the threads.
+
+use super::{Open, RocksDbStore, Threads};
+use crate::error::StorageError;
+use crate::fs::io_error;
+use crate::journal::Segments;
+use crate::log_store::{LogStore, Loss, StoreGeneration};
+use crate::rocksdb::commit::{CommitQueue, CommitThread};
+use crate::rocksdb::data_directory::{JOURNAL_FORMAT, Part};
+use crate::rocksdb::database::{Database, family_names};
+use crate::rocksdb::errors::{damaged, directory_error, store_error};
+use crate::rocksdb::ffi::flush_pace::FlushPace;
+use crate::rocksdb::index::Index;
+use crate::rocksdb::keys::NEXT_PARTITION;
+use crate::rocksdb::reclaim::Reclaimer;
+use crate::rocksdb::sync_mark::SyncMarkWriter;
+use crate::rocksdb::witness::{Evidence, Witnessed};
+use crate::rocksdb::writer::{self, Engine, Writer};
+use crate::rocksdb::{options, properties};
+use ::rocksdb::ColumnFamilyDescriptor;
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+impl RocksDbStore {
+    /// Opens the database, replays the journal, checks for lost data, and starts the threads.
+    pub(super) fn start(&self) -> Result<(), StorageError> {
+        let mut directory = self.directory.lock();
+        let path = self.database();
+        let mark = self.path.join("sync.mark");
+        let evidence = Evidence::gather(&mark, &path, self.synced_here.load(Ordering::Acquire), writer::check_journal)?;
+        if directory.has_had(Part::PartitionLogs) && evidence.is_new() {
+            // Record the loss first: once a new database exists, nothing looks missing.
+            self.flag_loss()?;
+            self.forget_damage()?;
+        }
+        let known = std::fs::read_to_string(self.damaged_file());
+        self.damaged.lock().extend(known.iter().flat_map(|text| text.lines()).map(str::to_owned));
+        let damaged_families = self.damaged.lock().clone();
+        let pace = Arc::new(FlushPace::new(self.config.write_buffer_bytes));
+        let segments = Arc::new(Segments::new(&path).map_err(io_error)?);
+        let mut synced = evidence.synced();
+        let mut witnessed = evidence.open(|| {
+            let db = open_database(&path, &pace, &damaged_families)?;
+            synced = writer::recover(&db, &segments, synced)?;
+            Ok(db)
+        })?;
+        witnessed.hear(synced)?;
+        if witnessed.lost {
+            // Record the loss first, because the next steps destroy the evidence.
+            self.flag_loss()?;
+        }
+        // Both must be durable before the first commit.
+        directory.keep_part(Part::PartitionLogs).map_err(directory_error)?;
+        directory.raise_format(JOURNAL_FORMAT).map_err(directory_error)?;
+        let last_commit = witnessed.last_commit();
+        let Witnessed { db, mark, .. } = witnessed;
+        let in_doubt = self.open_mark.begin(self.generation().0 > 0).map_err(io_error)?;
+        let loss = match self.lost_flag().exists() {
+            true => Loss::Synced,
+            false if in_doubt => Loss::Unsynced,
+            false => Loss::Nothing,
+        };
+        let next_partition = match db.get(NEXT_PARTITION).map_err(store_error)? {
+            Some(value) => u32::from_be_bytes(value.as_slice().try_into().map_err(|_| damaged("next partition id"))?),
+            None => 0,
+        };
+        self.next_partition.store(next_partition, Ordering::Release);
+
+        let db = Arc::new(db);
+        let queue = Arc::new(CommitQueue::new(self.config.queued_bytes_max));
+        let told = pace.clone();
+        let teller = properties::teller("log", Arc::downgrade(&db), move |pending| told.compactions_pending(pending));
+        let mark = SyncMarkWriter::start(mark, self.config.mark_interval, teller).map_err(io_error)?;
+        let failing = Arc::downgrade(&queue);
+        let index = Arc::new(Index::new(db, move |error| {
+            // A queue that refuses this has failed already, or meets the error when it closes.
+            let _ = failing.upgrade().map(|queue| queue.post(|_| Err(error)));
+        }));
+        let engine = Arc::new(Engine { index, segments, pace, changes_written: AtomicU64::new(0) });
+        let writer = match Writer::begin(engine.clone(), mark.handle(), last_commit, next_partition) {
+            Ok(writer) => writer,
+            Err(error) => {
+                mark.close();
+                return Err(error);
+            }
+        };
+        let thread = CommitThread { writer, queue: queue.clone(), open_mark: self.open_mark.clone() };
+        let broken = self.broken.clone();
+        let commit = std::thread::Builder::new().name("log-commit".into()).spawn(move || {
+            // Unwind safety: the thread's state is not used after a panic.
+            if let Err(panic) = catch_unwind(AssertUnwindSafe(|| thread.run())) {
+                broken.cancel();
+                resume_unwind(panic);
+            }
+        });
+        let commit = commit.map_err(io_error)?;
+        *self.threads.lock() = Some(Threads { commit, mark });
+        *self.loss.lock() = loss;
+        let generation = StoreGeneration(self.generation.fetch_add(1, Ordering::AcqRel) + 1);
+        *self.open.write() =
+            Some(Open { reclaimer: Reclaimer::new(engine.clone(), queue.clone()), engine, queue: queue.clone() });
+        *self.queue.lock() = Some((generation, queue));
+        Ok(())
+    }
+
+    /// Stops the threads and closes the database. Idempotent.
+    pub(super) fn stop(&self) -> Result<(), StorageError> {
+        if let Some((_, queue)) = self.queue.lock().take() {
+            queue.close();
+        }
+        let mut has_ended = false;
+        if let Some(threads) = self.threads.lock().take() {
+            // If a completed write held the store's last handle, this runs on the commit thread.
+            // That thread cannot join itself, and exits once its queue is empty.
+            has_ended = threads.commit.thread().id() != std::thread::current().id();
+            if has_ended {
+                // A panic has already been reported, and has failed the queue.
+                let _ = threads.commit.join();
+            }
+            self.synced_here.fetch_max(threads.mark.synced(), Ordering::AcqRel);
+            threads.mark.close();
+        }
+        // Commits have stopped. Let any flush or compaction that holds `open` end quickly.
+        if let Some(open) = self.open.read().as_ref() {
+            open.engine.pace.hurry();
+            open.engine.index.abandon_compactions();
+        }
+        let Some(open) = self.open.write().take() else { return Ok(()) };
+        match open.queue.failure() {
+            Some(error) if error != StorageError::Closed => {
+                if let StorageError::Corrupt(what) = &error {
+                    self.note_damage_met_by_compaction(&open.engine.index, what);
+                }
+                Err(error)
+            }
+            // Keep `log.open` if the last sync is pending, or an earlier loss is unacknowledged.
+            _ if !has_ended || *self.loss.lock() == Loss::Unsynced => Ok(()),
+            _ => self.open_mark.end().map_err(io_error),
+        }
+    }
+}
+
+impl Drop for RocksDbStore {
+    fn drop(&mut self) {
+        // A caller that needs the result calls `close`.
+        let _ = self.stop();
+    }
+}
+
+fn open_database(
+    path: &std::path::Path,
+    pace: &FlushPace,
+    damaged_families: &BTreeSet<String>,
+) -> Result<Database, StorageError> {
+    let database_options = options::index(path, pace);
+    let cache = options::block_cache();
+    let families = family_names().map(|name| {
+        let mut options = options::index_family(&cache);
+        options.set_disable_auto_compactions(damaged_families.contains(name));
+        ColumnFamilyDescriptor::new(name, options)
+    });
+    Database::open_cf_descriptors(&database_options, path, families).map_err(store_error)
+}

@@ -1,0 +1,121 @@
+//! Queries of the index, and reads of the batches that it points to. All of them block.
+
+use crate::batch_header::checked;
+use crate::error::StorageError;
+use crate::fs::io_error;
+use crate::journal::Location;
+use crate::log_store::{LocalPartitionId, StoredBatch};
+use crate::partition_meta::PartitionMeta;
+use crate::rocksdb::database::Database;
+use crate::rocksdb::errors::{damaged, store_error};
+use crate::rocksdb::keys::{self, offset_key};
+use crate::rocksdb::writer::Engine;
+use crate::time_index::TimeIndexEntry;
+use ::rocksdb::{AsColumnFamilyRef, DBRawIteratorWithThreadMode, ReadOptions};
+use bytes::Bytes;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Whether RocksDB verifies block checksums.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Blocks {
+    Checked,
+    /// The caller must validate each batch against its CRC and its key.
+    Unchecked,
+}
+
+/// An iterator over keys of one partition below `end`, which leaves the block cache alone.
+pub(super) fn iterator<'a>(
+    db: &'a Database,
+    family: &impl AsColumnFamilyRef,
+    partition: LocalPartitionId,
+    end: i64,
+    blocks: Blocks,
+) -> DBRawIteratorWithThreadMode<'a, Database> {
+    let mut read = ReadOptions::default();
+    read.set_iterate_lower_bound(offset_key(partition, 0));
+    read.set_iterate_upper_bound(offset_key(partition, end));
+    read.fill_cache(false);
+    read.set_verify_checksums(blocks == Blocks::Checked);
+    db.raw_iterator_cf_opt(family, read)
+}
+
+pub(super) fn batches(
+    engine: &Engine,
+    family: &impl AsColumnFamilyRef,
+    partition: LocalPartitionId,
+    last_offsets: Range<i64>,
+    max_bytes: usize,
+    blocks: Blocks,
+) -> Result<Vec<StoredBatch>, StorageError> {
+    let reader = engine.segments.reader();
+    let (mut found, mut size) = (Vec::new(), 0);
+    // For batches stored in segments: their indexes in `found`, and their locations.
+    let (mut places, mut locations) = (Vec::new(), Vec::new());
+    let mut at = iterator(engine.index.current()?, family, partition, last_offsets.end, blocks);
+    at.seek(offset_key(partition, last_offsets.start));
+    while let Some((key, value)) = at.item() {
+        let location = Location::decode(value);
+        size += location.map_or(value.len(), |location| location.length as usize);
+        if size > max_bytes && !found.is_empty() {
+            break;
+        }
+        let Some(last_offset) = keys::offset_of(partition, key) else {
+            match blocks {
+                Blocks::Unchecked if !found.is_empty() => break,
+                _ => return Err(damaged("a batch's key")),
+            }
+        };
+        places.extend(location.map(|_| found.len()));
+        locations.extend(location);
+        let batch = if location.is_some() { Bytes::new() } else { Bytes::copy_from_slice(value) };
+        found.push(StoredBatch { last_offset, batch });
+        if size >= max_bytes {
+            break;
+        }
+        at.next();
+    }
+    match at.status().map_err(store_error) {
+        Err(StorageError::Corrupt(_)) if blocks == Blocks::Unchecked && !found.is_empty() => {}
+        ended => ended?,
+    }
+    for (place, batch) in places.into_iter().zip(reader.read(&locations).map_err(io_error)?) {
+        found[place].batch = batch;
+    }
+    Ok(found)
+}
+
+/// Validates the keys of batches that were read from `start` on without block checksums. The log
+/// detects a damaged value by its CRC, but a damaged key could make a consumer silently skip a
+/// batch. So this returns only the batches before the first gap in the offsets.
+pub(super) fn check_alone(
+    mut found: Vec<StoredBatch>,
+    start: i64,
+    what: &Arc<str>,
+) -> Result<Vec<StoredBatch>, StorageError> {
+    let mut next = start;
+    let hole = found.iter().position(|StoredBatch { last_offset, batch }| {
+        // Computed from the key, because the CRC does not cover the base offset.
+        let begins = checked(batch).map(|header| last_offset - i64::from(header.last_offset_delta));
+        let leaves_a_hole = *last_offset < next || begins.is_ok_and(|begins| begins > next);
+        next = last_offset + 1;
+        leaves_a_hole
+    });
+    found.truncate(hole.unwrap_or(found.len()));
+    if found.is_empty() { Err(StorageError::Corrupt(what.clone())) } else { Ok(found) }
+}
+
+/// Compaction has changed no batch of the partition from this offset on.
+pub(super) fn cleaned_end(db: &Database, partition: LocalPartitionId) -> Result<i64, StorageError> {
+    let meta = db.get_pinned(keys::meta_key(partition)).map_err(store_error)?;
+    Ok(meta.and_then(|meta| PartitionMeta::decode(&meta)).map_or(0, |meta| meta.cleaner.committed_end))
+}
+
+pub(super) fn decode_time_entry(
+    partition: LocalPartitionId,
+    key: &[u8],
+    value: &[u8],
+) -> Result<TimeIndexEntry, StorageError> {
+    let offset = keys::offset_of(partition, key).ok_or_else(|| damaged("a key of the time index"))?;
+    TimeIndexEntry::decode(offset, value).ok_or_else(|| damaged("an entry of the time index"))
+}
