@@ -22,10 +22,10 @@ mod reads;
 
 use super::commit::CommitQueue;
 use super::data_directory::{COMPACTION_FORMAT, DataDirectory, DirectoryError, STAMP_FORMAT};
-use super::database::{Database, class_family, family_names, time_index};
+use super::database::{Database, class_family, family_names};
 use super::errors::{damaged, directory_error, store_error};
 use super::inspection;
-use super::keys::{self, META_PREFIX, offset_key};
+use super::keys;
 use super::open_mark::OpenMark;
 use super::reclaim::Reclaimer;
 use super::sync_mark::SyncMarkWriter;
@@ -42,7 +42,6 @@ use crate::log_store::{
 };
 use crate::saved_tails::SavedTails;
 use crate::time_index::TimeIndexEntry;
-use ::rocksdb::{Direction, IteratorMode, ReadOptions};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use reads::Blocks;
@@ -276,33 +275,7 @@ impl LogStore for RocksDbStore {
     }
 
     fn partitions(&self) -> Result<Vec<StoredPartition>, StorageError> {
-        self.read(|db| {
-            let mut found = Vec::new();
-            for item in db.iterator(IteratorMode::From(&[META_PREFIX], Direction::Forward)) {
-                let (key, value) = item.map_err(store_error)?;
-                if key.first() != Some(&META_PREFIX) {
-                    break;
-                }
-                let id = keys::partition_of_meta(&key).ok_or_else(|| damaged("a partition's key"))?;
-                found.push(StoredPartition { id, meta: Bytes::from(value), producer_snapshots: Vec::new() });
-            }
-            let mut at = db.raw_iterator();
-            at.seek(keys::snapshot_key(LocalPartitionId(0), 0));
-            for stored in &mut found {
-                let first = keys::snapshot_key(stored.id, 0);
-                if at.key().is_some_and(|key| key < &first[..]) {
-                    at.seek(first);
-                }
-                while let Some((key, value)) = at.item()
-                    && let Some(offset) = keys::offset_of_snapshot(stored.id, key)
-                {
-                    stored.producer_snapshots.push((offset, Bytes::copy_from_slice(value)));
-                    at.next();
-                }
-                at.status().map_err(store_error)?;
-            }
-            Ok(found)
-        })
+        self.read(reads::partitions)
     }
 
     fn stamp(&self) -> Result<Option<Stamp>, StorageError> {
@@ -372,22 +345,7 @@ impl LogStore for RocksDbStore {
         last_offsets: Range<i64>,
         max_entries: usize,
     ) -> Result<Vec<TimeIndexEntry>, StorageError> {
-        self.read(|db| {
-            let mut found = Vec::new();
-            if last_offsets.is_empty() {
-                return Ok(found);
-            }
-            let mut at = reads::iterator(db, &time_index(db), partition, last_offsets.end, Blocks::Checked);
-            at.seek(offset_key(partition, last_offsets.start));
-            while found.len() < max_entries
-                && let Some((key, value)) = at.item()
-            {
-                found.push(reads::decode_time_entry(partition, key, value)?);
-                at.next();
-            }
-            self.checked_index(db, keys::TIME, at.status())?;
-            Ok(found)
-        })
+        self.read_family(keys::TIME, |db| reads::time_entries(db, partition, last_offsets, max_entries))
     }
 
     fn last_time_entry_before(
@@ -395,13 +353,7 @@ impl LogStore for RocksDbStore {
         partition: LocalPartitionId,
         offset: i64,
     ) -> Result<Option<TimeIndexEntry>, StorageError> {
-        self.read(|db| {
-            let mut at = reads::iterator(db, &time_index(db), partition, offset, Blocks::Checked);
-            at.seek_to_last();
-            let entry = at.item().map(|(key, value)| reads::decode_time_entry(partition, key, value)).transpose()?;
-            self.checked_index(db, keys::TIME, at.status())?;
-            Ok(entry)
-        })
+        self.read_family(keys::TIME, |db| reads::last_time_entry_before(db, partition, offset))
     }
 
     fn aborted_transactions(
@@ -410,27 +362,7 @@ impl LogStore for RocksDbStore {
         marker_offsets: Range<i64>,
         max_entries: usize,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
-        self.read(|db| {
-            let mut found = Vec::new();
-            if marker_offsets.is_empty() {
-                return Ok(found);
-            }
-            // Entries have no CRC of their own, so there is no second try without block checksums.
-            let mut options = ReadOptions::default();
-            options.set_iterate_upper_bound(keys::aborted_key(partition, marker_offsets.end));
-            let mut at = db.raw_iterator_opt(options);
-            at.seek(keys::aborted_key(partition, marker_offsets.start));
-            while found.len() < max_entries
-                && let Some((key, value)) = at.item()
-            {
-                let entry = keys::offset_of_aborted(partition, key)
-                    .and_then(|marker| AbortedTransaction::decode(marker, value));
-                found.push(entry.ok_or_else(|| damaged("an entry of the aborted-transaction index"))?);
-                at.next();
-            }
-            self.checked_index(db, keys::DEFAULT, at.status())?;
-            Ok(found)
-        })
+        self.read_family(keys::DEFAULT, |db| reads::aborted_transactions(db, partition, marker_offsets, max_entries))
     }
 
     fn damaged_tables(&self) -> usize {

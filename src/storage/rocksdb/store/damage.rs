@@ -4,7 +4,6 @@ use super::RocksDbStore;
 use crate::error::StorageError;
 use crate::fs::{io_error, write_durably};
 use crate::rocksdb::database::{Database, family_names};
-use crate::rocksdb::errors::store_error;
 use crate::rocksdb::index::Index;
 use crate::rocksdb::reclaim::DamagedTables;
 use std::io;
@@ -39,17 +38,18 @@ impl RocksDbStore {
         self.write_down_damage();
     }
 
-    /// Converts the status of a read of `family`, and records a damaged table.
-    pub(super) fn checked_index(
+    /// Runs a query of `family`, and records any damaged table that it finds.
+    pub(super) fn read_family<T>(
         &self,
-        db: &Database,
         family: &str,
-        status: Result<(), rocksdb::Error>,
-    ) -> Result<(), StorageError> {
-        status.map_err(store_error).inspect_err(|error| {
-            if let StorageError::Corrupt(what) = error {
-                self.note_damaged_table(db, family, what);
-            }
+        query: impl FnOnce(&Database) -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        self.read(|db| {
+            query(db).inspect_err(|error| {
+                if let StorageError::Corrupt(what) = error {
+                    self.note_damaged_table(db, family, what);
+                }
+            })
         })
     }
 

@@ -1,17 +1,18 @@
 //! Queries of the index, and reads of the batches that it points to. All of them block.
 
+use crate::aborted_index::AbortedTransaction;
 use crate::batch_header::checked;
 use crate::error::StorageError;
 use crate::fs::io_error;
 use crate::journal::Location;
-use crate::log_store::{LocalPartitionId, StoredBatch};
+use crate::log_store::{LocalPartitionId, StoredBatch, StoredPartition};
 use crate::partition_meta::PartitionMeta;
-use crate::rocksdb::database::Database;
+use crate::rocksdb::database::{Database, time_index};
 use crate::rocksdb::errors::{damaged, store_error};
-use crate::rocksdb::keys::{self, offset_key};
+use crate::rocksdb::keys::{self, META_PREFIX, offset_key};
 use crate::rocksdb::writer::Engine;
 use crate::time_index::TimeIndexEntry;
-use ::rocksdb::{AsColumnFamilyRef, DBRawIteratorWithThreadMode, ReadOptions};
+use ::rocksdb::{AsColumnFamilyRef, DBRawIteratorWithThreadMode, Direction, IteratorMode, ReadOptions};
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
@@ -111,11 +112,96 @@ pub(super) fn cleaned_end(db: &Database, partition: LocalPartitionId) -> Result<
     Ok(meta.and_then(|meta| PartitionMeta::decode(&meta)).map_or(0, |meta| meta.cleaner.committed_end))
 }
 
-pub(super) fn decode_time_entry(
-    partition: LocalPartitionId,
-    key: &[u8],
-    value: &[u8],
-) -> Result<TimeIndexEntry, StorageError> {
+fn decode_time_entry(partition: LocalPartitionId, key: &[u8], value: &[u8]) -> Result<TimeIndexEntry, StorageError> {
     let offset = keys::offset_of(partition, key).ok_or_else(|| damaged("a key of the time index"))?;
     TimeIndexEntry::decode(offset, value).ok_or_else(|| damaged("an entry of the time index"))
+}
+
+pub(super) fn time_entries(
+    db: &Database,
+    partition: LocalPartitionId,
+    last_offsets: Range<i64>,
+    max_entries: usize,
+) -> Result<Vec<TimeIndexEntry>, StorageError> {
+    let mut found = Vec::new();
+    if last_offsets.is_empty() {
+        return Ok(found);
+    }
+    let mut at = iterator(db, &time_index(db), partition, last_offsets.end, Blocks::Checked);
+    at.seek(offset_key(partition, last_offsets.start));
+    while found.len() < max_entries
+        && let Some((key, value)) = at.item()
+    {
+        found.push(decode_time_entry(partition, key, value)?);
+        at.next();
+    }
+    at.status().map_err(store_error)?;
+    Ok(found)
+}
+
+pub(super) fn last_time_entry_before(
+    db: &Database,
+    partition: LocalPartitionId,
+    offset: i64,
+) -> Result<Option<TimeIndexEntry>, StorageError> {
+    let mut at = iterator(db, &time_index(db), partition, offset, Blocks::Checked);
+    at.seek_to_last();
+    let entry = at.item().map(|(key, value)| decode_time_entry(partition, key, value)).transpose()?;
+    at.status().map_err(store_error)?;
+    Ok(entry)
+}
+
+pub(super) fn aborted_transactions(
+    db: &Database,
+    partition: LocalPartitionId,
+    marker_offsets: Range<i64>,
+    max_entries: usize,
+) -> Result<Vec<AbortedTransaction>, StorageError> {
+    let mut found = Vec::new();
+    if marker_offsets.is_empty() {
+        return Ok(found);
+    }
+    // Entries have no CRC of their own, so there is no second try without block checksums.
+    let mut options = ReadOptions::default();
+    options.set_iterate_upper_bound(keys::aborted_key(partition, marker_offsets.end));
+    let mut at = db.raw_iterator_opt(options);
+    at.seek(keys::aborted_key(partition, marker_offsets.start));
+    while found.len() < max_entries
+        && let Some((key, value)) = at.item()
+    {
+        let entry =
+            keys::offset_of_aborted(partition, key).and_then(|marker| AbortedTransaction::decode(marker, value));
+        found.push(entry.ok_or_else(|| damaged("an entry of the aborted-transaction index"))?);
+        at.next();
+    }
+    at.status().map_err(store_error)?;
+    Ok(found)
+}
+
+pub(super) fn partitions(db: &Database) -> Result<Vec<StoredPartition>, StorageError> {
+    let mut found = Vec::new();
+    for item in db.iterator(IteratorMode::From(&[META_PREFIX], Direction::Forward)) {
+        let (key, value) = item.map_err(store_error)?;
+        if key.first() != Some(&META_PREFIX) {
+            break;
+        }
+        let id = keys::partition_of_meta(&key).ok_or_else(|| damaged("a partition's key"))?;
+        found.push(StoredPartition { id, meta: Bytes::from(value), producer_snapshots: Vec::new() });
+    }
+    let mut at = db.raw_iterator();
+    at.seek(keys::snapshot_key(LocalPartitionId(0), 0));
+    for stored in &mut found {
+        let first = keys::snapshot_key(stored.id, 0);
+        if at.key().is_some_and(|key| key < &first[..]) {
+            at.seek(first);
+        }
+        while let Some((key, value)) = at.item()
+            && let Some(offset) = keys::offset_of_snapshot(stored.id, key)
+        {
+            stored.producer_snapshots.push((offset, Bytes::copy_from_slice(value)));
+            at.next();
+        }
+        at.status().map_err(store_error)?;
+    }
+    Ok(found)
 }
