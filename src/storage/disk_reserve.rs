@@ -26,6 +26,7 @@
 //! One lock is held during all work on the file, so a release never sees a partial file. A release
 //! first interrupts any creation in progress.
 
+use crate::fs::if_present;
 use parking_lot::Mutex;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -205,10 +206,7 @@ impl DiskReserve {
 
     fn remove(&self) -> io::Result<()> {
         self.held.store(0, Ordering::Release);
-        match fs::remove_file(&self.path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
+        if_present(fs::remove_file(&self.path)).map(drop)
     }
 }
 

@@ -25,11 +25,9 @@ pub fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// Removes a file so that a crash cannot bring it back. A missing file is no error.
 pub fn remove_durably(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        // An earlier attempt may have removed the file and failed to sync.
-        _ => sync_parent(path),
-    }
+    if_present(fs::remove_file(path))?;
+    // An earlier attempt may have removed the file and failed to sync.
+    sync_parent(path)
 }
 
 /// Makes the creation, renaming or removal of a file durable.
@@ -43,4 +41,12 @@ pub fn io_error(error: io::Error) -> StorageError {
         return StorageError::DiskFull(error.to_string().into());
     }
     StorageError::Offline(error.to_string().into())
+}
+
+/// Turns the error for a missing file into `None`.
+pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
 }

@@ -5,7 +5,7 @@ use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_store::{Durability, StoreOp};
 use super::super::partition_meta::Extent;
-use super::{LogState, PartitionLog};
+use super::{LogState, PartitionLog, notify};
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
@@ -134,10 +134,7 @@ impl PartitionLog {
         state.tail.reset(log_end);
         let waiters = state.fail(StorageError::Deleted);
         drop(state);
-        for (waiter, result) in waiters {
-            // The receiver may have been dropped.
-            let _ = waiter.send(result);
-        }
+        notify(waiters);
         Ok(())
     }
 }

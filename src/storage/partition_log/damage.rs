@@ -41,8 +41,8 @@ use super::super::checksum::{self, BATCH_PREFIX};
 use super::super::error::StorageError;
 use super::super::log_store::{ExtendedOp, StoreOp};
 use super::super::producer_state::ProducerState;
-use super::read::{DiskBatch, DiskPass};
-use super::{AppendOrigin, LogState, PartitionLog};
+use super::read::DiskBatch;
+use super::{AppendOrigin, LogState, PartitionLog, notify};
 use bytes::Bytes;
 use rookery_base::planted::planted;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatchHeader};
@@ -240,13 +240,8 @@ impl PartitionLog {
         let pass = {
             let state = self.state.lock();
             state.check_online()?;
-            DiskPass {
-                from: from.max(state.log_start),
-                // The disk may still hold what a queued truncation removes.
-                to: state.synced_end.min(state.settled_end()),
-                extents: state.extents.clone(),
-                truncations: state.truncations,
-            }
+            // The disk may still hold what a queued truncation removes.
+            state.disk_pass(from.max(state.log_start), state.synced_end.min(state.settled_end()))
         };
         let mut step = Scrubbed::default();
         if pass.from >= pass.to {
@@ -289,8 +284,7 @@ impl PartitionLog {
             if !state.damaged.contains_key(&last_offset) {
                 return Ok(false);
             }
-            let extents = state.extents.clone();
-            DiskPass { from: last_offset, to: last_offset + 1, extents, truncations: state.truncations }
+            state.disk_pass(last_offset, last_offset + 1)
         };
         let found = self.read_disk(&pass, 0)?.into_iter().next();
         let mut state = self.state.lock();
@@ -363,10 +357,7 @@ impl PartitionLog {
     /// Marks the log failed because of unrepairable damage. All later reads and appends fail.
     pub fn give_up(&self, what: &str) {
         let failed = self.state.lock().fail(StorageError::corrupt(what));
-        for (waiter, result) in failed {
-            // The receiver may have been dropped.
-            let _ = waiter.send(result);
-        }
+        notify(failed);
     }
 
     /// Whether a batch is in memory.

@@ -148,6 +148,13 @@ type Waiter = oneshot::Sender<Result<(), StorageError>>;
 /// A waiter and the result to send to it.
 type Answered = (Waiter, Result<(), StorageError>);
 
+fn notify(waiters: Vec<Answered>) {
+    for (waiter, result) in waiters {
+        // The receiver may have been dropped.
+        let _ = waiter.send(result);
+    }
+}
+
 /// A write the store has accepted and not completed.
 struct InFlight {
     ticket: u64,
@@ -584,10 +591,7 @@ impl WriteCompletion for PartitionLog {
             (Some(listener), Ok(()), Some(offsets)) => listener.synced(offsets),
             _ => {}
         }
-        for (waiter, result) in settled.waiters {
-            // The receiver may have been dropped.
-            let _ = waiter.send(result);
-        }
+        notify(settled.waiters);
     }
 }
 

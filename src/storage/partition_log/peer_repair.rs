@@ -10,7 +10,6 @@
 //! one until the next pass. A running pass ends, because it may already have filtered the batch.
 
 use super::damage::RepairError;
-use super::read::DiskPass;
 use super::{LogState, PartitionLog};
 use crate::CompactionState;
 use crate::checksum::{BATCH_PREFIX, batch_crc};
@@ -99,8 +98,7 @@ impl PartitionLog {
         }
         let can_take = state.can_take(peer, last_offset);
         let epoch = state.epochs.epoch_of(last_offset).ok_or(RepairError::NotDamaged)?;
-        let extents = state.extents.clone();
-        let place = DiskPass { from: last_offset, to: last_offset + 1, extents, truncations: state.truncations };
+        let place = state.disk_pass(last_offset, last_offset + 1);
         drop(state);
         if let Some(copy) = &peer.batch
             && (!is_compacted || self.read_disk(&place, 0)?.iter().any(|stored| is_same(&stored.batch, copy)))

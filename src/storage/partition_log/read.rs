@@ -66,6 +66,10 @@ impl LogState {
         Ok(())
     }
 
+    pub(super) fn disk_pass(&self, from: i64, to: i64) -> DiskPass {
+        DiskPass { from, to, extents: self.extents.clone(), truncations: self.truncations }
+    }
+
     /// Continues a read that has reached the tail.
     fn read_tail(&self, read: &mut LogRead, upper_bound: i64, limit: ReadLimit) {
         for batch in self.tail.from(read.next_offset) {
@@ -141,12 +145,7 @@ impl PartitionLog {
                     state.read_tail(&mut read, end, limit);
                     return Ok(read);
                 }
-                DiskPass {
-                    from: read.next_offset,
-                    to: end.min(state.tail.start_offset()),
-                    extents: state.extents.clone(),
-                    truncations: state.truncations,
-                }
+                state.disk_pass(read.next_offset, end.min(state.tail.start_offset()))
             };
             let found = self.noted(self.read_disk(&pass, limit.max_bytes.saturating_sub(read.size)))?;
             let mut state = self.state.lock();
@@ -270,12 +269,7 @@ impl PartitionLog {
             };
             return read.batches.into_iter().map(with_header).collect();
         }
-        let pass = DiskPass {
-            from: rest.start,
-            to: rest.end.min(state.tail.start_offset()),
-            extents: state.extents.clone(),
-            truncations: state.truncations,
-        };
+        let pass = state.disk_pass(rest.start, rest.end.min(state.tail.start_offset()));
         drop(state);
         let mut found = self.read_disk(&pass, max_bytes)?;
         rest.start = found.last().map_or(pass.to, |last| last.last_offset + 1);

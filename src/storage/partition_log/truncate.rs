@@ -12,7 +12,7 @@ use super::super::partition_meta::Extent;
 use super::super::time_index::OpenChunk;
 use super::read::DiskBatch;
 use super::state_lock::StateGuard;
-use super::{Answered, LogState, PartitionLog};
+use super::{Answered, LogState, PartitionLog, notify};
 use bytes::Bytes;
 use rookery_base::planted::planted;
 use smallvec::SmallVec;
@@ -50,13 +50,6 @@ impl LogState {
         }
         let lost = self.waiters.split_off(&(end + 1, 0));
         lost.into_values().map(|w| (w, Err(StorageError::Truncated { new_end: end }))).collect()
-    }
-}
-
-fn notify(waiters: Vec<Answered>) {
-    for (waiter, result) in waiters {
-        // The receiver may have been dropped.
-        let _ = waiter.send(result);
     }
 }
 

@@ -4,7 +4,7 @@
 //! lost votes or records that it acknowledged under this directory id. Without the list, a lost
 //! part would look like a new one.
 
-use crate::fs::{remove_durably, sync_parent, write_durably};
+use crate::fs::{if_present, remove_durably, sync_parent, write_durably};
 use rookery_raft::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -140,11 +140,7 @@ impl DataDirectory {
             sync_parent(&path.canonicalize().map_err(io_error)?).map_err(io_error)?;
         }
         let file = path.join(PROPERTIES);
-        let text = match fs::read(&file) {
-            Ok(text) => Some(text),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(source) => return Err(DirectoryError::Io { path: file, source }),
-        };
+        let text = if_present(fs::read(&file)).map_err(|source| DirectoryError::Io { path: file.clone(), source })?;
         if text.is_none() && holds_something(path).map_err(io_error)? {
             return Err(DirectoryError::Foreign(path.to_owned()));
         }
@@ -243,11 +239,7 @@ impl DataDirectory {
     #[doc(hidden)]
     pub fn read_addresses(&self) -> Result<Option<Vec<u8>>, DirectoryError> {
         let path = self.path.join(ADDRESSES);
-        match fs::read(&path) {
-            Ok(content) => Ok(Some(content)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(DirectoryError::Io { path, source }),
-        }
+        if_present(fs::read(&path)).map_err(|source| DirectoryError::Io { path, source })
     }
 
     /// Replaces `addresses.json` in the directory at `path`, which this process has locked. Blocks.

@@ -10,7 +10,7 @@ use super::database::{Database, family_names};
 use super::errors::{damaged, store_error};
 use super::options;
 use super::wal_scan;
-use crate::fs::io_error;
+use crate::fs::{if_present, io_error};
 use ::rocksdb::{ColumnFamilyDescriptor, Options};
 use std::fs;
 use std::io;
@@ -67,10 +67,7 @@ fn manifest_named(current: &Path, content: &[u8]) -> Result<PathBuf, StorageErro
 }
 
 fn holds_data(database: &Path) -> io::Result<bool> {
-    let entries = match fs::read_dir(database) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        entries => entries?,
-    };
+    let Some(entries) = if_present(fs::read_dir(database))? else { return Ok(false) };
     for entry in entries {
         if entry?.path().extension().is_some_and(|found| DATA_FILES.iter().any(|data| found == *data)) {
             return Ok(true);

@@ -8,7 +8,7 @@
 //! Linux before 6.8 has no unique mount ids. There, every unclean shutdown counts as a machine
 //! crash.
 
-use crate::fs::{remove_durably, write_durably};
+use crate::fs::{if_present, remove_durably, write_durably};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,13 +38,9 @@ impl OpenMark {
             self.doubt()?;
             self.doubted.store(false, Ordering::Release);
         }
-        let before = match fs::read_to_string(&self.path) {
-            Ok(before) => before,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.trust()?;
-                return Ok(false);
-            }
-            Err(error) => return Err(error),
+        let Some(before) = if_present(fs::read_to_string(&self.path))? else {
+            self.trust()?;
+            return Ok(false);
         };
         Ok(before != self.cache() || (before == UNKNOWN && !again))
     }

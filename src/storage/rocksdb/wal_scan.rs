@@ -28,6 +28,7 @@
 //! numbers under [`COMMIT`](super::keys::COMMIT) in the default column family.
 
 use super::keys::COMMIT;
+use crate::fs::if_present;
 use crate::journal::{COMMIT_VALUE, CommitNumbers};
 use rookery_protocol::checksum::{crc32c, crc32c_append};
 use std::collections::BTreeMap;
@@ -81,10 +82,7 @@ pub struct Wal(BTreeMap<u64, (PathBuf, Scan)>);
 impl Wal {
     /// Scans every WAL file in the directory.
     pub fn read(database: &Path) -> io::Result<Self> {
-        let entries = match std::fs::read_dir(database) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            other => other?,
-        };
+        let Some(entries) = if_present(std::fs::read_dir(database))? else { return Ok(Self::default()) };
         let mut files = BTreeMap::new();
         for entry in entries {
             let path = entry?.path();

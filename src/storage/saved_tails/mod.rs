@@ -15,6 +15,7 @@ pub mod format;
 #[cfg(test)]
 mod tests;
 
+use crate::fs::if_present;
 use format::{TailHeader, TailReader};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -115,10 +116,7 @@ impl SavedTails {
     /// Deletes a file if it exists.
     pub fn remove(&self, name: &str) -> io::Result<()> {
         match &self.0 {
-            Files::Directory(directory) => match fs::remove_file(directory.join(name)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            },
+            Files::Directory(directory) => _ = if_present(fs::remove_file(directory.join(name)))?,
             Files::Memory(files) => drop(files.lock().remove(name)),
         }
         Ok(())

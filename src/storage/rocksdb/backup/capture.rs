@@ -13,9 +13,10 @@
 
 use super::super::data_directory::{LOCK, PROPERTIES, RESTORING};
 use super::super::{inspection, witness, writer};
-use super::files::{at, files_below, if_present, names_in, refusal};
+use super::files::{at, files_below, names_in, refusal};
 use super::pins::{self, PINS, Pins};
 use super::{LOG_LOST, RESTORED};
+use crate::fs::if_present;
 use crate::journal::{self, Position, SegmentId};
 use ::rocksdb::ReadTier;
 use std::fs::{self, File, TryLockError};

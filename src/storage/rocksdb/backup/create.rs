@@ -1,11 +1,12 @@
 //! The steps of `rookery backup`: capture, copy, check, checksum, and write the manifest.
 
 use super::capture::{Source, is_disposable};
-use super::files::{FileSum, Step, at, files_below, if_present, refusal, remove};
+use super::files::{FileSum, Step, at, files_below, refusal, remove};
 use super::manifest::Manifest;
 use super::target::{Target, TargetKind};
 use super::{LOG_LOST, check};
 use crate::backup::{BackupSummary, OnProgress};
+use crate::fs::if_present;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,6 +1,7 @@
 //! Copies and checksums files, and reports progress. Every error names its file.
 
 use crate::backup::{BackupProgress, OnProgress};
+use crate::fs::if_present;
 use crate::journal::UncachedFile;
 use rookery_protocol::checksum::crc32c_append;
 use serde::{Deserialize, Serialize};
@@ -96,14 +97,6 @@ pub fn refusal(path: &Path, cause: impl std::fmt::Display) -> io::Error {
 /// Keeps only the message of an error, which includes its cause.
 pub fn plain(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(error.to_string())
-}
-
-/// Turns the error for a missing file into `None`.
-pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 /// Whether `path` still names the open file.

@@ -3,9 +3,10 @@
 //! Readers ignore unknown fields. A change that they must not ignore needs a new `format_version`.
 
 use super::DATA;
-use super::files::{FileSum, at, if_present, refusal};
+use super::files::{FileSum, at, refusal};
 use super::target::TargetKind;
 use crate::backup::BackupSummary;
+use crate::fs::if_present;
 use crate::rocksdb::data_directory::PROPERTIES;
 use rookery_protocol::checksum::crc32c_append;
 use serde::{Deserialize, Serialize};

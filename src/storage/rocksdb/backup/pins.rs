@@ -9,7 +9,8 @@
 //! | not locked, because the backup was killed | removes it |
 
 use super::super::data_directory::PROPERTIES;
-use super::files::{at, create_directory, if_present, is_at, names_in, refusal, remove};
+use super::files::{at, create_directory, is_at, names_in, refusal, remove};
+use crate::fs::if_present;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File, TryLockError};

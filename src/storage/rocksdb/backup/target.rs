@@ -10,9 +10,9 @@
 //! The marker is locked while a command runs. A node refuses a directory that holds the marker.
 
 use super::DATA;
-use super::files::{at, create_directory, files_below, if_present, is_at, names_in, protect_and_sync, refusal, remove};
+use super::files::{at, create_directory, files_below, is_at, names_in, protect_and_sync, refusal, remove};
 use crate::disk_space::FileSystemSpace;
-use crate::fs::sync_parent;
+use crate::fs::{if_present, sync_parent};
 use crate::rocksdb::data_directory::{PROPERTIES, RESTORING, is_stray};
 use rustix::fs::Access;
 use std::fs::{self, File, TryLockError};

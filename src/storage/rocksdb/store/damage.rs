@@ -2,11 +2,10 @@
 
 use super::RocksDbStore;
 use crate::error::StorageError;
-use crate::fs::{io_error, write_durably};
+use crate::fs::{if_present, io_error, write_durably};
 use crate::rocksdb::database::{Database, family_names};
 use crate::rocksdb::index::Index;
 use crate::rocksdb::reclaim::DamagedTables;
-use std::io;
 use std::path::PathBuf;
 
 impl RocksDbStore {
@@ -64,10 +63,7 @@ impl RocksDbStore {
     /// Clears the list after the database, with its damaged tables, was removed.
     pub(super) fn forget_damage(&self) -> Result<(), StorageError> {
         self.damaged.lock().clear();
-        match std::fs::remove_file(self.damaged_file()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error(error)),
-            _ => Ok(()),
-        }
+        if_present(std::fs::remove_file(self.damaged_file())).map(drop).map_err(io_error)
     }
 
     /// Records the column family whose damaged table failed a compaction, and so the store. Records
