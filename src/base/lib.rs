@@ -26,6 +26,7 @@ pub mod stalls;
 pub mod state_budget;
 pub mod telemetry;
 pub mod text;
+pub mod varint;
 
 /// The header that delays a queue's record until a time, in decimal Unix milliseconds.
 pub const DELIVER_AT_HEADER: &str = "rookery.deliver.at";

@@ -6,6 +6,7 @@
 
 use crate::journal::matches_its_crc;
 use ::rocksdb::{AsColumnFamilyRef, WriteBatch};
+use rookery_base::varint;
 use rookery_protocol::batch::HEADER_BYTES;
 
 const COUNT_AT: usize = 8;
@@ -32,7 +33,7 @@ impl FamilyId {
         let mut probe = WriteBatch::default();
         probe.delete_cf(family, b"");
         match probe.data()[OPERATIONS_AT..].split_first() {
-            Some((&FAMILY_DELETE, mut rest)) => Self(varint(&mut rest).expect("the number follows the tag")),
+            Some((&FAMILY_DELETE, mut rest)) => Self(get_varint(&mut rest).expect("the number follows the tag")),
             Some((&DELETE, _)) => Self::DEFAULT,
             other => unreachable!("RocksDB encoded a deletion as {other:?}"),
         }
@@ -91,10 +92,10 @@ impl Changes {
             self.bytes.push(default_tag);
         } else {
             self.bytes.push(family_tag);
-            self.put_varint(family.0);
+            varint::put(&mut self.bytes, family.0 as u64);
         }
         for string in strings {
-            self.put_varint(string.len());
+            varint::put(&mut self.bytes, string.len() as u64);
             self.bytes.extend_from_slice(string);
         }
         self.add_to_count(1);
@@ -103,14 +104,6 @@ impl Changes {
     fn add_to_count(&mut self, operations: u32) {
         self.count += operations;
         self.bytes[COUNT_AT..OPERATIONS_AT].copy_from_slice(&self.count.to_le_bytes());
-    }
-
-    fn put_varint(&mut self, mut value: usize) {
-        while value >= 0x80 {
-            self.bytes.push(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.bytes.push(value as u8);
     }
 }
 
@@ -124,9 +117,9 @@ pub fn is_well_formed(changes: &[u8]) -> bool {
 fn skip_operation(rest: &mut &[u8]) -> Option<()> {
     let tag = *rest.split_off_first()?;
     if matches!(tag, FAMILY_DELETE | FAMILY_PUT | FAMILY_DELETE_RANGE) {
-        varint(rest)?;
+        get_varint(rest)?;
     }
-    let mut string = || varint(rest).and_then(|length| rest.split_off(..length));
+    let mut string = || get_varint(rest).and_then(|length| rest.split_off(..length));
     string()?;
     match tag {
         DELETE | FAMILY_DELETE => Some(()),
@@ -137,7 +130,6 @@ fn skip_operation(rest: &mut &[u8]) -> Option<()> {
     }
 }
 
-fn varint(rest: &mut &[u8]) -> Option<usize> {
-    let length = rest.iter().take(5).position(|byte| *byte < 0x80)? + 1;
-    Some(rest.split_off(..length)?.iter().rfold(0, |value, byte| value << 7 | usize::from(byte & 0x7f)))
+fn get_varint(rest: &mut &[u8]) -> Option<usize> {
+    varint::get(rest, 5).map(|value| value as usize)
 }

@@ -7,6 +7,7 @@
 //! the value. Tables are not compressed (`options`).
 
 use crate::journal::{Location, SegmentId};
+use rookery_base::varint;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -45,9 +46,9 @@ fn segments_in(block: &[u8]) -> Option<BTreeSet<SegmentId>> {
     }
     let mut found = BTreeSet::new();
     while !entries.is_empty() {
-        let shared = varint(&mut entries)?;
-        let unshared = varint(&mut entries)?;
-        let value = varint(&mut entries)?;
+        let shared = get_length(&mut entries)?;
+        let unshared = get_length(&mut entries)?;
+        let value = get_length(&mut entries)?;
         if shared + unshared != INTERNAL_KEY_BYTES {
             return None;
         }
@@ -58,14 +59,6 @@ fn segments_in(block: &[u8]) -> Option<BTreeSet<SegmentId>> {
 }
 
 /// Reads a varint of up to three bytes: no length in a block needs more.
-fn varint(input: &mut &[u8]) -> Option<usize> {
-    let mut value = 0;
-    for shift in [0, 7, 14] {
-        let byte = *input.split_off_first()?;
-        value |= usize::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
+fn get_length(input: &mut &[u8]) -> Option<usize> {
+    varint::get(input, 3).map(|length| length as usize)
 }

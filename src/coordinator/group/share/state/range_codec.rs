@@ -13,6 +13,7 @@
 
 use super::types::{DeadLetterCause, RANGES_MAX, StateRange, Unfinished};
 use bytes::Buf;
+use rookery_base::varint;
 use serde::de::{Error, Visitor};
 use serde::{Deserializer, Serializer};
 use std::fmt;
@@ -43,19 +44,19 @@ pub(super) fn encode(ranges: &[StateRange]) -> Vec<u8> {
         let state = range.state.unwrap_or_default();
         let flags = out.len();
         out.push(if state.redriven { kind | REDRIVEN } else { kind });
-        put_varint(&mut out, range.first.wrapping_sub(last));
+        put_zigzag(&mut out, range.first.wrapping_sub(last));
         last = range.last;
         if range.last != range.first {
             out[flags] |= LONG;
-            put_varint(&mut out, range.last.wrapping_sub(range.first));
+            put_zigzag(&mut out, range.last.wrapping_sub(range.first));
         }
         if state.delivery_count != 0 {
             out[flags] |= DELIVERED;
-            put_varint(&mut out, state.delivery_count.into());
+            put_zigzag(&mut out, state.delivery_count.into());
         }
         if state.due_unix_ms != 0 {
             out[flags] |= DUE;
-            put_varint(&mut out, state.due_unix_ms.wrapping_sub(due));
+            put_zigzag(&mut out, state.due_unix_ms.wrapping_sub(due));
             due = state.due_unix_ms;
         }
     }
@@ -71,8 +72,8 @@ pub(super) fn decode(mut input: &[u8]) -> Option<Vec<StateRange>> {
         if flags & RESERVED != 0 || ranges.len() == RANGES_MAX {
             return None;
         }
-        let first = last.wrapping_add(get_varint(&mut input)?);
-        let mut optional = |flag: u8| if flags & flag == 0 { Some(0) } else { get_varint(&mut input) };
+        let first = last.wrapping_add(get_zigzag(&mut input)?);
+        let mut optional = |flag: u8| if flags & flag == 0 { Some(0) } else { get_zigzag(&mut input) };
         last = first.wrapping_add(optional(LONG)?);
         let delivery_count = i16::try_from(optional(DELIVERED)?).ok()?;
         due = due.wrapping_add(optional(DUE)?);
@@ -91,25 +92,12 @@ pub(super) fn decode(mut input: &[u8]) -> Option<Vec<StateRange>> {
     Some(ranges)
 }
 
-fn put_varint(out: &mut Vec<u8>, value: i64) {
-    let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
+fn put_zigzag(out: &mut Vec<u8>, value: i64) {
+    varint::put(out, ((value << 1) ^ (value >> 63)).cast_unsigned());
 }
 
-fn get_varint(input: &mut &[u8]) -> Option<i64> {
-    let mut value = 0u64;
-    for shift in (0..64).step_by(7) {
-        let byte = input.try_get_u8().ok()?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
-        }
-    }
-    None
+fn get_zigzag(input: &mut &[u8]) -> Option<i64> {
+    varint::get(input, 10).map(|value| (value >> 1).cast_signed() ^ -(value & 1).cast_signed())
 }
 
 pub(super) fn serialize<S: Serializer>(ranges: &[StateRange], serializer: S) -> Result<S::Ok, S::Error> {
