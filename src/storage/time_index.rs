@@ -150,6 +150,7 @@ impl OpenChunk {
         self.position
     }
     /// Replaces the running maximum: the batch that had it is gone.
+    #[deprecated(note = "the log treats the running maximum as an upper bound")]
     pub fn set_running_max(&mut self, timestamp: i64, offset: i64) {
         self.running_max_timestamp = timestamp;
         self.running_max_offset = offset;

@@ -162,6 +162,7 @@ pub fn render_metrics(handle: &PrometheusHandle) -> String {
 
 /// Collects the metrics of a program that embeds this crate. The handle renders all of them, and
 /// needs [`keep_metrics`] beside it.
+#[deprecated(note = "install any `metrics` recorder, then call `catalogue::describe`")]
 pub fn init_metrics() -> Result<PrometheusHandle, TelemetryError> {
     let handle = exporter().install_recorder().map_err(|e| TelemetryError::Twice(e.to_string()))?;
     catalogue::describe();
@@ -170,6 +171,7 @@ pub fn init_metrics() -> Result<PrometheusHandle, TelemetryError> {
 
 /// Folds the samples of histograms into their distributions, for ever. Rendering does so as well; where nobody asks for `/metrics` every
 /// sample would stay in memory.
+#[deprecated(note = "call `PrometheusHandle::run_upkeep` periodically")]
 pub async fn keep_metrics(handle: PrometheusHandle) {
     let mut ticks = tokio::time::interval(Duration::from_secs(5));
     loop {

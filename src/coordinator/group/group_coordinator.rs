@@ -122,6 +122,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     }
 
     /// The partitions that were elected and have not resigned.
+    #[deprecated(note = "the broker does not use this")]
     pub fn coordinated(&self) -> Vec<i32> {
         self.runtime.partitions()
     }
