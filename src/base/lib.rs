@@ -11,6 +11,7 @@
 //! | [`stalls`] | work that keeps failing, and its cause, for health and `why` |
 //! | [`secret`] | passwords and keys, which never print |
 //! | [`text`], [`encoding`] | escapes text from clients for terminals and logs; byte-order marks |
+//! | [`varint`] | variable-length integers of stored formats |
 //! | [`mod@planted`] | mutations that the tests must catch |
 
 pub mod config;
