@@ -14,8 +14,8 @@ build: setup ## Build the release binary (PROFILE=quick builds faster, for any t
 	@cargo build --profile $(or $(filter quick,$(PROFILE)),release) --locked
 package: ## Build the tarball, the .deb and the container image into target/dist (PGO=0 ROOKERY=)
 	@scripts/packages package && scripts/packaging/build
-test-package: root package ## Test the packages, the compose file and the Helm chart; needs root
-	@scripts/packages test-package && tests/packaging/run
+test-package: root package ## Test the packages, the compose file, the Helm chart and the crates; needs root
+	@scripts/packages test-package && tests/packaging/run && tests/packaging/crates
 cluster: build ## Start a three-node cluster on loopback and check that it works (SECURE=1 KAFKA_PORT= HTTP_PORT= CLUSTER_DIR=)
 	@scripts/cluster start
 cluster-stop: ## Stop the cluster and keep its data
@@ -58,11 +58,11 @@ faults-table: ## Print the results of saved measurements (RUN="DIR ...")
 	@tests/faults/run table $(RUN)
 faults-check: ## Check a saved run for anomalies (RUN=)
 	@tests/faults/run check "$(RUN)"
-verify: setup ## Check formatting, lints, module layers and licences
+verify: setup ## Check formatting, lints, layers, Rust docs and licences
 	@scripts/verify
 fix: setup ## Format the code, apply the linters' fixes and regenerate the generated docs and types
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged && cargo fmt --all
-	@ROOKERY_FIX_DOCS=1 cargo test --locked --package rookery --lib -- compatibility catalogue
+	@ROOKERY_FIX_DOCS=1 cargo test --locked --workspace --lib -- compatibility catalogue
 	@cargo build --locked --bin rookery && scripts/console types && scripts/console fix
 bench: build ## Run the benchmarks, against Apache Kafka too if available, and write a report (PEER_CLUSTER= RUNS= SUITES=)
 	@scripts/bench
@@ -72,7 +72,7 @@ bench-micro: ## Run the single-core benchmarks of the codec, the log and metadat
 	@cargo bench --locked --package rookery-raft --bench delta
 growth: ## Measure metadata up to a million partitions and simulated gossip up to 1,000 nodes
 	@cargo bench --locked --package rookery-raft --bench growth | scripts/benchmark/table.py "Metadata, by partitions" ms target/bench/metadata.svg
-	@cargo test --locked --package rookery --lib -- --ignored --exact gossip::simulation::growth --nocapture 2>&1 | scripts/benchmark/table.py "Gossip, by nodes" s target/bench/gossip.svg
+	@cargo test --locked --package rookery-gossip --lib -- --ignored --exact simulation::growth --nocapture 2>&1 | scripts/benchmark/table.py "Gossip, by nodes" s target/bench/gossip.svg
 scale: ## Simulate a rack failure with 1,000 brokers and a million partitions (SCALE_BROKERS= SCALE_PARTITIONS=)
 	@cargo bench --locked --package rookery --bench scale
 soak: build ## Run at half the maximum load for an hour; check that memory, disk and latency stay flat (SECONDS= RETENTION=)

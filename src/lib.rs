@@ -5,43 +5,38 @@
 //! before it is acknowledged. Gossip detects failures; the controller acts on them.
 //! `docs/internals/architecture.md` has the design and its numbered invariants.
 //!
-//! # Modules
+//! # Crates
 //!
-//! A module never imports one from a higher layer. `scripts/check-layers` checks the imports, and
-//! that openraft, RocksDB, foca, rustls and axum are each used by one module only.
+//! This crate, [`rookery_raft`] and [`rookery_protocol`] are the public API. Each folder of `src/`
+//! with a `Cargo.toml` is an internal crate, `rookery-FOLDER`, which can change in any release.
+//! This crate re-exports their public names. A crate depends only on those below it in the table.
 //!
-//! | layer | module | job |
-//! |---|---|---|
-//! | 6 | `main`, `cli` | the process, signals, the command line and the load tool |
-//! | 5 | `server` | assembles a node from its roles; startup and shutdown order |
-//! | 4 | [`handlers`] | the Kafka request dispatcher, and one file per API |
-//! | 4 | [`net`] | Kafka listeners: connections, sessions, frames, back-pressure |
-//! | 4 | [`admin`] | the HTTP API: Confluent REST v3, health, events, `why` |
-//! | 3 | `balancer` | rebuilds the replicas of failed brokers, and evens out load |
-//! | 3 | `share` | share groups on the partition leader: locks, retries, dead letters |
-//! | 3 | [`coordinator`] | the group and transaction coordinators, and their runtime |
-//! | 3 | [`broker`] | registration, heartbeats, requests to the controller, failure reports |
-//! | 2 | [`replica`] | partitions: leaders, followers, the ISR, high watermarks, consumer reads |
-//! | 2 | `reassignment` | executes reassignment plans: throttle, start, rollback, cancel |
-//! | 2 | `envelope` | carries the HTTP API's Kafka requests to brokers, with their principal |
-//! | 2 | [`gossip`] | failure detection with SWIM |
-//! | 1 | [`storage`] | partition logs, stored in a journal with a RocksDB index |
-//! | 1 | [`peer`] | connections between nodes |
-//! | 1 | `quota` | client quotas: byte rates, request time, mutations, connections |
-//! | 1 | `security` | TLS, SASL, ACLs, the audit log and the cluster secret |
-//! | 1 | [`client`] | a small Kafka client for the command line and the HTTP API |
-//! | 0 | [`config`], [`telemetry`] | node settings; logs and metrics |
-//! | 0 | [`memory`], [`state_budget`] | memory limits for buffers, and for groups and producers |
-//! | 0 | [`principal`] | the identity on whose behalf a request runs |
-//! | 0 | `scheduling` | keeps a small request on the worker thread that received it |
-//! | 0 | `stalls` | work that keeps failing, and its cause, for health and `why` |
-//! | 0 | `secret` | passwords and keys, which never print |
-//! | 0 | [`text`], `encoding` | escapes text from clients for terminals and logs; byte-order marks |
-//! | 0 | [`rookery_raft`] | metadata: records, image, delta, controller, quorum |
-//! | 0 | [`rookery_protocol`] | the Kafka protocol: codec, messages, record batches, compression |
+//! | folder | job |
+//! |---|---|
+//! | [`server`] (this crate) | assembles a node from its roles; startup and shutdown order |
+//! | [`handlers`] (this crate) | the Kafka request dispatcher, and one file per API |
+//! | [`net`] (this crate) | Kafka listeners: connections, sessions, frames, back-pressure |
+//! | [`cli`] | the commands, signals and the load tool |
+//! | [`admin`] | the HTTP API and the console: Confluent REST v3, health, events, `why` |
+//! | `share` | share groups on the partition leader: locks, retries, dead letters |
+//! | [`coordinator`] | the group and transaction coordinators, and their runtime |
+//! | `balancer` | rebuilds the replicas of failed brokers, and evens out load |
+//! | [`broker`] | registration, heartbeats, requests to the controller, failure reports |
+//! | [`replica`] | partitions: leaders, followers, the ISR, high watermarks, consumer reads |
+//! | [`storage`] | partition logs, stored in a journal with a RocksDB index |
+//! | [`client`] | a small Kafka client for the commands and the HTTP API |
+//! | [`gossip`] | failure detection with SWIM |
+//! | [`peer`] | connections between nodes |
+//! | `security` | TLS, SASL, ACLs, the audit log and the cluster secret |
+//! | `api` | the types of the HTTP API, which the server and the commands share |
+//! | `testing` | seeds, invariants, mutation tests and metadata, for tests only |
+//! | `base` | [`config`], [`telemetry`], [`memory`] limits, quotas and the clock |
+//! | [`rookery_raft`] | metadata: records, image, delta, controller, quorum |
+//! | [`rookery_protocol`] | the Kafka protocol: codec, messages, record batches, compression |
 //!
-//! Test builds add `simulation` (a deterministic cluster), `planted` (mutations that simulations
-//! must catch), `scenario` (metadata for tests) and `compatibility` (generates the API tables).
+//! A crate's `testing` feature adds fixtures and hooks for the tests of other crates. It is also on
+//! in the binary that the integration tests run, so a hook does nothing until a test sets it. This
+//! crate's tests add `simulation` (a deterministic cluster) and `compatibility` (the API tables).
 //!
 //! # Where to make a change
 //!
@@ -50,14 +45,14 @@
 //! | authorize a Kafka request | `handlers/authorization/table.rs` |
 //! | authorize an HTTP request | `admin/access/table.rs` |
 //! | add a Kafka API | "Add an API" in [`handlers`]; `handlers/apis.rs` |
-//! | add a coordinator | "Add a coordinator" in [`coordinator`]; `server/broker_role.rs` |
+//! | add a coordinator | "Add a coordinator" in `coordinator/lib.rs`; `server/broker_role.rs` |
 //! | bound a consumer's read | `upper_bound` in `replica/partition/consumer_read.rs` |
-//! | add a security setting | `config/scope.rs`; `security/mod.rs` |
+//! | add a security setting | `base/config/scope.rs`; `security/lib.rs` |
 //! | add a disk or node-to-node format | `raft/src/record/feature_level.rs`, the upgrade gate |
-//! | add a node setting | `config/definitions.rs` |
+//! | add a node setting | `base/config/definitions.rs` |
 //! | add a topic config | `raft/src/image/config_def/topic.rs` |
-//! | retry something without a limit | `stalls.rs`, which makes the failures visible |
-//! | add a metric | `telemetry/catalogue.rs` |
+//! | retry something without a limit | `base/stalls.rs`, which makes the failures visible |
+//! | add a metric | `base/telemetry/catalogue.rs` |
 //!
 //! # The path of a Produce request
 //!
