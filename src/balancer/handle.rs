@@ -10,7 +10,8 @@ use super::task::Active;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_broker::{ChannelError, ControllerChannel, Metadata};
-use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
+use rookery_peer::message::{self, refusal, to_bytes};
+use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture, kind};
 use rookery_raft::controller::balancer_control::{BalancerCommand, BalancerResponse, ProposedMove, StopCheck};
 use rookery_raft::controller::{
     CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
@@ -20,19 +21,11 @@ use rookery_raft::record::FeatureLevel;
 use rookery_replica::ReplicaManager;
 use rookery_storage::blocking;
 use rookery_storage::disk_space::SpaceReading;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::ops::RangeInclusive;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
-
-const KIND_POLL: u16 = 0x300;
-const KIND_STATUS: u16 = 0x301;
-const KIND_DRY_RUN: u16 = 0x302;
-/// The balancer's request kinds on [`Lane::Replication`].
-pub const KINDS: RangeInclusive<u16> = KIND_POLL..=KIND_DRY_RUN;
 
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -108,12 +101,12 @@ impl Balancer {
 
     /// Reflects the metadata that this node has, unless the balancer is busy with a long plan.
     pub async fn status(&self) -> Result<Status, BalancerError> {
-        self.call_controller(KIND_STATUS, encode(&self.0.metadata.image().offset), STATUS_TIMEOUT).await
+        self.call_controller(kind::BALANCER_STATUS, to_bytes(&self.0.metadata.image().offset), STATUS_TIMEOUT).await
     }
 
     /// A dry run for all goals, in any mode.
     pub async fn plan(&self, what_if: WhatIf) -> Result<Plan, BalancerError> {
-        self.call_controller(KIND_DRY_RUN, encode(&what_if), DRY_RUN_TIMEOUT).await
+        self.call_controller(kind::BALANCER_DRY_RUN, to_bytes(&what_if), DRY_RUN_TIMEOUT).await
     }
 
     /// Queues all of the moves or none, in place of an earlier queue.
@@ -150,7 +143,7 @@ impl Balancer {
     }
 
     pub(super) async fn poll(&self, broker: NodeId, poll: Poll) -> Option<Report> {
-        let report = self.request(broker, KIND_POLL, encode(&poll), POLL_TIMEOUT).await;
+        let report = self.request(broker, kind::BALANCER_POLL, to_bytes(&poll), POLL_TIMEOUT).await;
         report.inspect_err(|error| tracing::debug!(broker = broker.0, %error, "no load report")).ok()
     }
 
@@ -227,28 +220,28 @@ impl Balancer {
         }
         let inactive = || refusal("the balancer does not run on this node");
         match kind {
-            KIND_POLL => {
+            kind::BALANCER_POLL => {
                 let poll: Poll = decode(&body)?;
                 let shared = self.0.clone();
                 let report = blocking(move || {
                     let _reporting = shared.reporting.try_lock()?;
-                    Some(encode(&shared.reporter.get()?.report(poll)))
+                    Some(to_bytes(&shared.reporter.get()?.report(poll)))
                 });
                 report.await.flatten().ok_or_else(|| refusal("the broker cannot report its load now"))
             }
-            KIND_STATUS => {
+            kind::BALANCER_STATUS => {
                 let offset: MetadataOffset = decode(&body)?;
                 let mut active = self.0.active.subscribe();
                 let fresh = active.wait_for(|active| active.as_ref().is_none_or(|active| active.offset >= offset));
                 drop(timeout(STATUS_FRESHNESS_WAIT, fresh).await);
-                self.0.active.borrow().as_ref().map(|active| encode(&active.status)).ok_or_else(inactive)
+                self.0.active.borrow().as_ref().map(|active| to_bytes(&active.status)).ok_or_else(inactive)
             }
-            KIND_DRY_RUN => {
+            kind::BALANCER_DRY_RUN => {
                 let dry_runs = self.0.active.borrow().as_ref().map(|active| active.dry_runs.clone());
                 let (responder, plan) = oneshot::channel();
                 let request = (decode(&body)?, responder);
                 dry_runs.ok_or_else(inactive)?.try_send(request).map_err(|_| PeerError::Overloaded)?;
-                plan.await.map(|plan| encode(&plan)).map_err(|_| inactive())
+                plan.await.map(|plan| to_bytes(&plan)).map_err(|_| inactive())
             }
             _ => Err(PeerError::UnknownKind(kind)),
         }
@@ -261,16 +254,8 @@ impl PeerService for Balancer {
     }
 }
 
-fn encode(message: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec_named(message).expect("a message is plain data").into()
-}
-
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, PeerError> {
-    rmp_serde::from_slice(body).map_err(|_| refusal("malformed balancer message"))
-}
-
-fn refusal(message: &str) -> PeerError {
-    PeerError::Service { code: 1, message: message.into() }
+    message::decode(body).map_err(|_| refusal("malformed balancer message"))
 }
 
 fn unexpected_response() -> BalancerError {

@@ -44,7 +44,6 @@ mod task;
 pub(crate) mod tests;
 
 pub(crate) use config::Mode;
-pub use handle::KINDS;
 pub use handle::{Balancer, BalancerError};
 pub(crate) use status::Status;
 pub use status::{RunningMove, State};

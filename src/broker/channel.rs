@@ -7,11 +7,11 @@
 //! client's next request to this node sees it.
 
 use super::Metadata;
-use super::service::{Answer, KIND_COMMAND, KIND_CONTROLLER, decode_answer, encode_request};
+use super::service::{Answer, KIND_COMMAND, KIND_CONTROLLER};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_base::stalls::Stalls;
-use rookery_peer::{Lane, PeerError, PeerPool};
+use rookery_peer::{Lane, PeerError, PeerPool, message};
 use rookery_raft::controller::{
     AlterPartitionRequest, CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
     StampedRequest,
@@ -171,10 +171,10 @@ impl ControllerChannel {
             };
         }
         let left = until.saturating_duration_since(Instant::now());
-        let body = encode_request(request);
+        let body = message::to_bytes(request);
         let request_bytes = body.len();
         match self.pool.call(node, lane, C::KIND, vec![body], left).await {
-            Ok(body) => match decode_answer(&body) {
+            Ok(body) => match rmp_serde::from_slice::<(MetadataOffset, Answer<C::Response>)>(&body) {
                 Ok((_, Err(ControllerError::NotController))) => {
                     Tried::Again(format!("node {node} is not the controller"))
                 }

@@ -4,7 +4,9 @@ use super::{LocalMetadata, Metadata, MetadataCell, MetadataQuorum};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use rookery_peer::{Lane, PeerAddress, PeerError, PeerIdentity, PeerPool, PeerService, ProbeOutcome, ServiceFuture};
+use rookery_peer::{
+    Lane, PeerAddress, PeerError, PeerIdentity, PeerPool, PeerService, ProbeOutcome, ServiceFuture, kind,
+};
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
 use rookery_raft::quorum::{QuorumError, QuorumNode, Report, Standing};
 use serde::{Deserialize, Serialize};
@@ -14,9 +16,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The kinds of such requests on the lane `Controller`: a change of the voters.
-pub const KIND_CHANGE_VOTERS: u16 = 2;
+pub const KIND_CHANGE_VOTERS: u16 = kind::CHANGE_VOTERS;
 /// Another active controller.
-pub const KIND_TRANSFER_CONTROLLER: u16 = 3;
+pub const KIND_TRANSFER_CONTROLLER: u16 = kind::TRANSFER_CONTROLLER;
 const TIMEOUT: Duration = Duration::from_secs(75);
 /// How long to wait for a controller. An election takes less, unless the majority is lost.
 const ELECTION_MAX: Duration = Duration::from_secs(10);

@@ -4,13 +4,13 @@ use super::metadata::{LocalMetadata, MetadataCell};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
+use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture, kind};
 use rookery_raft::ids::NodeId;
 use rookery_raft::quorum::{QuorumNode, QuorumTransport, TransportError};
 use std::time::Duration;
 
 /// The kind of a quorum message on the lane `Control`.
-pub const KIND_QUORUM: u16 = 1;
+pub const KIND_QUORUM: u16 = kind::QUORUM;
 /// Only a bound: the quorum drops a call when its own deadline is over.
 const CALL_MAX: Duration = Duration::from_secs(120);
 

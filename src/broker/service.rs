@@ -7,18 +7,17 @@
 
 use super::Metadata;
 use bytes::Bytes;
-use rookery_peer::{PeerIdentity, PeerService, ServiceFuture};
+use rookery_peer::{PeerIdentity, PeerService, ServiceFuture, kind, message};
 use rookery_raft::control_runtime::blocking;
 use rookery_raft::controller::{ControllerCommand, ControllerError, ControllerRequest};
-use rookery_raft::ids::MetadataOffset;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 /// The kind of a request to the controller, on the lanes `Controller` and `Heartbeat`.
-pub const KIND_CONTROLLER: u16 = 1;
+pub const KIND_CONTROLLER: u16 = kind::CONTROLLER;
 /// The kind of a [`ControllerCommand`], on the same lanes.
-pub const KIND_COMMAND: u16 = 4;
+pub const KIND_COMMAND: u16 = kind::COMMAND;
 /// Decoding a larger request, or encoding its response, could delay heartbeats.
 const LARGE_REQUEST_BYTES: usize = 64 << 10;
 
@@ -34,8 +33,8 @@ impl ControllerService {
     }
 
     fn respond(&self, response: &Answer<impl Serialize>, request_bytes: usize) -> Vec<Bytes> {
-        let encode = || encode_answer(response, self.metadata.image().offset);
-        vec![if request_bytes > LARGE_REQUEST_BYTES { blocking(encode) } else { encode() }]
+        let encode = || message::encode(&(self.metadata.image().offset, response));
+        if request_bytes > LARGE_REQUEST_BYTES { blocking(encode) } else { encode() }
     }
 }
 
@@ -77,26 +76,12 @@ fn is_from_outside(request: &ControllerRequest) -> bool {
     !matches!(request, Form(_) | FenceBroker { .. } | ExpireSessions | RebalanceLeaders)
 }
 
-pub(super) fn encode_request(request: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec_named(request).expect("a request is plain data").into()
-}
-
 fn decode_request<T: DeserializeOwned>(body: &[u8]) -> Result<T, rmp_serde::decode::Error> {
     let decode = || rmp_serde::from_slice(body);
     if body.len() > LARGE_REQUEST_BYTES { blocking(decode) } else { decode() }
 }
 
 pub(super) type Answer<T> = Result<T, ControllerError>;
-
-fn encode_answer(answer: &Answer<impl Serialize>, applied: MetadataOffset) -> Bytes {
-    rmp_serde::to_vec_named(&(applied, answer)).expect("an answer is plain data").into()
-}
-
-pub(super) fn decode_answer<T: DeserializeOwned>(
-    body: &[u8],
-) -> Result<(MetadataOffset, Answer<T>), rmp_serde::decode::Error> {
-    rmp_serde::from_slice(body)
-}
 
 #[cfg(test)]
 mod tests {
@@ -149,8 +134,8 @@ mod tests {
             broker_epoch: BrokerEpoch(1),
         };
         let service = ControllerService::new(Arc::new(Willing));
-        let answer = service.call(from, KIND_CONTROLLER, encode_request(request)).await.expect("always an answer");
-        decode_answer(&answer[0]).expect("readable").1
+        let answer = service.call(from, KIND_CONTROLLER, message::to_bytes(request)).await.expect("always an answer");
+        message::decode::<(MetadataOffset, _)>(&answer[0]).expect("readable").1
     }
 
     #[tokio::test]

@@ -3,13 +3,14 @@
 use super::*;
 use futures_util::future::{join_all, poll_immediate};
 use rookery_coordinator::group::share::{FencingToken, SharePartitionKey};
+use rookery_peer::kind;
 use rookery_peer::message::{decode, encode};
 use rookery_peer::{PeerError, PeerService};
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::record::FeatureLevel;
 use rookery_share::dead_letter::{DeadLetter, DeadLetters};
 use rookery_share::manager::{ShareManager, ShareManagerParts};
-use rookery_share::rpc::{Disposition, KINDS, Receive, RpcError, ShareRouter, kind};
+use rookery_share::rpc::{Disposition, Receive, RpcError, ShareRouter};
 use wire::share_acknowledge::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch};
 use wire::share_fetch::{FetchPartition, FetchTopic};
 use wire::{ShareAcknowledgeRequest, ShareFetchRequest};
@@ -191,7 +192,7 @@ async fn waiting_receivers_each_get_one_record_although_another_leader_is_down()
 async fn malformed_and_excess_calls_of_peers_are_refused_while_state_calls_are_served() {
     let (_fixture, router) = start_sharing().await;
     let call = |kind, body: Bytes| PeerService::call(&*router, PEER, kind, body);
-    for kind in KINDS {
+    for kind in kind::SHARE_GROUPS {
         assert!(call(kind, Bytes::from_static(b"\xc1")).await.is_err(), "{kind}");
     }
     assert!(matches!(call(kind::ACQUIRE, vec![0; 5 << 20].into()).await, Err(PeerError::TooLarge { .. })));

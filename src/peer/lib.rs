@@ -14,6 +14,7 @@
 //! | [`probe`](ProbeOutcome) | "is that process there?", on a fresh connection |
 //! | [`server`](PeerServer) | the accepting end: handshake, services, bounds, graceful end |
 //! | `inline` | requests that run in their connection's task |
+//! | `kind`, `rpc` | the table of request kinds; typed calls and their services |
 //! | `message`, `retry` | for services: MessagePack bodies, and retries that follow a leader |
 //! | `budget` | the bytes that the accepting end holds for its peers: their part of `memory.budget` |
 //! | [`events`](PeerEvent) | connections that opened and closed: the failure watcher's fastest evidence |
@@ -54,12 +55,14 @@ mod frame;
 mod hello;
 mod identity;
 mod inline;
+pub mod kind;
 mod lane;
 pub mod message;
 mod metrics;
 mod pool;
 mod probe;
 mod retry;
+pub mod rpc;
 mod secure;
 mod server;
 mod service;

@@ -8,7 +8,12 @@ use serde::de::DeserializeOwned;
 
 /// One segment, so the frame's checksum covers all of it on every lane.
 pub fn encode(message: &impl Serialize) -> Vec<Bytes> {
-    vec![rmp_serde::to_vec_named(message).expect("a message is plain data").into()]
+    vec![to_bytes(message)]
+}
+
+/// The same segment, for a caller that keeps or wraps it.
+pub fn to_bytes(message: &impl Serialize) -> Bytes {
+    rmp_serde::to_vec_named(message).expect("a message is plain data").into()
 }
 
 pub fn decode<M: DeserializeOwned>(body: &[u8]) -> Result<M, PeerError> {
@@ -18,6 +23,11 @@ pub fn decode<M: DeserializeOwned>(body: &[u8]) -> Result<M, PeerError> {
 /// Refuses a request that no retry can make valid.
 pub fn invalid(message: &str) -> PeerError {
     PeerError::Service { code: ErrorCode::InvalidRequest.code().unsigned_abs(), message: message.into() }
+}
+
+/// Refuses a request for a reason that the caller only reports.
+pub fn refusal(reason: impl ToString) -> PeerError {
+    PeerError::Service { code: 1, message: reason.to_string().into() }
 }
 
 /// A Kafka error code from a peer, which may know more codes than this node.

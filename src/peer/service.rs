@@ -73,6 +73,16 @@ impl PeerServices {
         self
     }
 
+    /// Adds the services of `other`. Panics as [`Self::with`] does.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        other
+            .ranges
+            .into_iter()
+            .fold(self, |all, ((lane, first), (last, service))| all.with(lane, first..=last, service))
+    }
+
     /// Replaces each service with what `wrap` makes of it.
     #[doc(hidden)]
     pub fn wrapped(mut self, wrap: impl Fn(Lane, Arc<dyn PeerService>) -> Arc<dyn PeerService>) -> Self {

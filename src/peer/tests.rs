@@ -152,6 +152,16 @@ async fn call_again(pool: &PeerPool, lane: Lane, kind: u16) -> Bytes {
 }
 
 #[tokio::test]
+async fn a_typed_call_sends_message_pack_or_an_empty_body() {
+    use super::rpc::{NO_BODY, Raw, Rpc};
+    let pair = pair(PeerConfig::default());
+    let empty = Rpc::<Raw, Raw>::new(Lane::Control, KIND_PING).call(&pair.pool, NodeId(1), &NO_BODY, LONG).await;
+    assert!(empty.unwrap().0.is_empty());
+    let range = Rpc::<_, Raw>::new(Lane::Control, KIND_PING).call(&pair.pool, NodeId(1), &(1..2), LONG).await;
+    assert_eq!(&range.unwrap().0[..], b"\x82\xa5start\x01\xa3end\x02");
+}
+
+#[tokio::test]
 async fn calls_are_answered_on_every_lane() {
     let pair = pair(PeerConfig::default());
     for lane in Lane::ALL {

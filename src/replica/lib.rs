@@ -80,7 +80,6 @@ pub use producer_admission::ProducerAdmission;
 pub use replica_lane::ReplicaLane;
 pub use replica_manager::cleaner::CompactionProblem;
 pub use replica_manager::delete_records::RecordsDeleted;
-pub use replica_manager::leader_epochs::KIND_DIVERGENCE;
 pub use replica_manager::links::ReplicaLinks;
 pub use replica_manager::repair::{DamageCounts, KIND_BATCH, LogNews};
 pub use replica_manager::scrub::{ScrubConfig, ScrubStatus};

@@ -1,16 +1,14 @@
 //! The peer-port endpoint for the requests of other replicas.
 
 use super::error::ReplicaError;
-use super::follower::fetch_task::{KIND_FETCH, KIND_PROGRESS};
 use super::message::{
     BatchRequest, BatchResponse, CompactionStates, ConsumedPartitions, ReplicaFetchRequest, ReplicaFetchResponse,
     ReplicaProgress,
 };
 use super::replica_manager::ReplicaManager;
-use super::replica_manager::leader_epochs::{self, KIND_DIVERGENCE};
-use super::replica_manager::repair::KIND_BATCH;
+use super::replica_manager::leader_epochs;
 use bytes::Bytes;
-use rookery_peer::{PeerError, PeerIdentity, PeerService, ServiceFuture};
+use rookery_peer::{PeerError, PeerIdentity, PeerService, ServiceFuture, kind};
 use std::sync::{Arc, OnceLock};
 
 /// Serves the lane `Replication`. It rejects requests until [`open`](Self::open) is called.
@@ -37,7 +35,7 @@ impl PeerService for ReplicaLane {
         Box::pin(async move {
             let service = self.manager.get().and_then(|manager| manager.service());
             match kind {
-                KIND_FETCH => {
+                kind::FETCH => {
                     let decoded = ConsumedPartitions::decode(body).and_then(|(consumed, body)| {
                         Ok((CompactionStates::decode(body, ReplicaFetchRequest::decode)?, consumed))
                     });
@@ -55,7 +53,7 @@ impl PeerService for ReplicaLane {
                     };
                     Ok(response.encode())
                 }
-                KIND_PROGRESS => {
+                kind::PROGRESS => {
                     let taken = match (ReplicaProgress::decode(body), service) {
                         (Ok(progress), Some(service)) if progress.broker == from.node_id => {
                             service.progress(&progress).is_ok()
@@ -64,14 +62,14 @@ impl PeerService for ReplicaLane {
                     };
                     Ok(vec![Bytes::from_static(if taken { &[0] } else { &[1] })])
                 }
-                KIND_BATCH => match (CompactionStates::decode(body, BatchRequest::decode), self.manager.get()) {
+                kind::BATCH => match (CompactionStates::decode(body, BatchRequest::decode), self.manager.get()) {
                     (Ok((request, states)), Some(manager)) if request.broker == from.node_id => {
                         let (response, states) = manager.batch_for(request, states).await;
                         Ok(states.encode(response.encode()))
                     }
                     _ => Ok(BatchResponse::refused(&ReplicaError::InconsistentClusterId).encode()),
                 },
-                KIND_DIVERGENCE => Ok(vec![leader_epochs::serve(self.manager.get().map(|it| &**it), &body)]),
+                kind::DIVERGENCE => Ok(leader_epochs::serve(self.manager.get().map(|it| &**it), &body)),
                 _ => Err(PeerError::UnknownKind(kind)),
             }
         })
@@ -84,6 +82,6 @@ impl PeerService for ReplicaLane {
     }
 
     fn runs_inline(&self, kind: u16) -> bool {
-        matches!(kind, KIND_FETCH | KIND_PROGRESS)
+        matches!(kind, kind::FETCH | kind::PROGRESS)
     }
 }

@@ -7,12 +7,12 @@ use super::addresses::{ADDRESS_BYTES_MAX, Addresses, Trust};
 use super::context::NodeContext;
 use super::error::StartError;
 use super::voter_admission::VoterAdmission;
-use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use rookery_base::config::ServerConfig;
 use rookery_base::stalls::{Kind, Work};
 use rookery_broker::{LocalMetadata, Metadata, MetadataCell};
-use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture, message};
+use rookery_peer::rpc::Rpc;
+use rookery_peer::{Lane, PeerError, PeerPool, PeerServices, kind, message};
 use rookery_raft::ids::NodeId;
 use rookery_storage::{DataDirectory, blocking};
 use serde::{Deserialize, Serialize};
@@ -21,8 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// On [`Lane::Controller`].
-pub const KIND_ADDRESSES: u16 = 0x780;
+const ADDRESSES: Rpc<AddressRequest, AddressResponse> = Rpc::new(Lane::Controller, kind::ADDRESSES);
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
@@ -84,27 +83,20 @@ struct AddressResponse {
     confirmed: Option<Vec<String>>,
 }
 
-/// Serves [`KIND_ADDRESSES`].
-pub struct AddressService {
-    pub addresses: Arc<Addresses>,
-    pub admission: Arc<VoterAdmission>,
+/// Serves [`ADDRESSES`].
+pub fn service(addresses: Arc<Addresses>, admission: Arc<VoterAdmission>) -> PeerServices {
+    ADDRESSES.serve((addresses, admission), |(addresses, admission), from, request| async move {
+        let AddressRequest { address } = request?;
+        if address.len() > ADDRESS_BYTES_MAX {
+            return Err(message::invalid("the address is too long"));
+        }
+        admission.note_move(&from, &address);
+        addresses.confirm(vec![address]);
+        Ok(AddressResponse { confirmed: addresses.confirmed() })
+    })
 }
 
-impl PeerService for AddressService {
-    fn call(&self, from: PeerIdentity, _kind: u16, body: Bytes) -> ServiceFuture<'_> {
-        Box::pin(async move {
-            let AddressRequest { address } = message::decode(&body)?;
-            if address.len() > ADDRESS_BYTES_MAX {
-                return Err(message::invalid("the address is too long"));
-            }
-            self.admission.note_move(&from, &address);
-            self.addresses.confirm(vec![address]);
-            Ok(message::encode(&AddressResponse { confirmed: self.addresses.confirmed() }))
-        })
-    }
-}
-
-/// The task that sends [`KIND_ADDRESSES`] and writes `addresses.json`.
+/// The task that sends [`ADDRESSES`] and writes `addresses.json`.
 pub struct AddressExchange {
     config: Arc<ServerConfig>,
     addresses: Arc<Addresses>,
@@ -199,9 +191,8 @@ impl AddressExchange {
     }
 
     async fn exchange_with(&self, voter: NodeId) -> bool {
-        let request = message::encode(&AddressRequest { address: self.configured.peer.clone() });
-        let response = self.pool.call(voter, Lane::Controller, KIND_ADDRESSES, request, RESPONSE_MAX).await;
-        match response.and_then(|body| message::decode(&body)) {
+        let request = AddressRequest { address: self.configured.peer.clone() };
+        match ADDRESSES.call(&self.pool, voter, &request, RESPONSE_MAX).await {
             Ok(AddressResponse { confirmed: Some(addresses) }) => self.addresses.confirm(addresses),
             // An earlier release always trusts the metadata.
             Ok(AddressResponse { confirmed: None }) | Err(PeerError::UnknownKind(_)) => {

@@ -14,10 +14,10 @@ use super::address_exchange::controller_addresses;
 use super::context::NodeContext;
 use super::disk::{Disk, cannot_open};
 use super::error::StartError;
-use super::voter_healing::{KIND_MAY_REBUILD, MayRebuild};
+use super::voter_healing::{MAY_REBUILD, MayRebuild};
 use futures_util::future::join_all;
 use rookery_base::stalls::{Kind, Work};
-use rookery_peer::{Lane, message};
+use rookery_peer::rpc::NO_BODY;
 use rookery_raft::ids::NodeId;
 use rookery_raft::quorum::{QuorumStorageError, SnapshotFiles, check_log};
 use rookery_storage::{DataDirectory, QuorumLog, quorum_rebuild};
@@ -103,6 +103,5 @@ async fn wait_for_majority(node: &NodeContext, disk: &Disk, error: &QuorumStorag
 async fn may_rebuild(node: &NodeContext, address: &str) -> Option<MayRebuild> {
     let peer = node.pool.identify(address, IDENTIFY_MAX).await.filter(|peer| peer.node_id != node.config.node_id)?;
     node.pool.book().set(peer.node_id, address, None);
-    let response = node.pool.call(peer.node_id, Lane::Controller, KIND_MAY_REBUILD, Vec::new(), RESPONSE_MAX).await;
-    message::decode(&response.ok()?).ok()
+    MAY_REBUILD.call(&node.pool, peer.node_id, &NO_BODY, RESPONSE_MAX).await.ok()
 }

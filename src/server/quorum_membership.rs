@@ -2,10 +2,10 @@
 //! that is safe, and `voter_healing` is the controller's side.
 
 use super::context::NodeContext;
-use super::voter_healing::{KIND_REPLACE_VOTER, ReplaceVoter};
+use super::voter_healing::{REPLACE_VOTER, ReplaceVoter};
 use rookery_base::stalls::{Kind, Stalls, Work};
 use rookery_broker::{ControllerChannel, Metadata, MetadataCell, QuorumAdmin, VoterChange};
-use rookery_peer::{Lane, PeerPool, message};
+use rookery_peer::PeerPool;
 use rookery_raft::controller::{ControllerRequest, ControllerResponse, QuorumDescription};
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
 use rookery_raft::image::MetadataImage;
@@ -165,10 +165,9 @@ impl Rejoin {
         let caught_up = timeout(DESCRIBE_TIMEOUT, self.metadata.applied(quorum.committed)).await;
         caught_up.map_err(|_| "this node is still fetching the metadata")?;
         if self.metadata.image().features.is_finalized(FeatureLevel::METADATA_7) {
-            let request = message::encode(&ReplaceVoter { former_ids: self.former_ids.clone() });
-            let response =
-                self.pool.call(quorum.leader, Lane::Controller, KIND_REPLACE_VOTER, request, REPLACE_TIMEOUT).await;
-            response.and_then(|body| message::decode(&body)).unwrap_or_else(|error| Err::<(), _>(error.to_string()))?;
+            let request = ReplaceVoter { former_ids: self.former_ids.clone() };
+            let response = REPLACE_VOTER.call(&self.pool, quorum.leader, &request, REPLACE_TIMEOUT).await;
+            response.map_err(|error| error.to_string())??;
         } else if mine.iter().any(|voter| self.former_ids.contains(&voter.directory)) {
             self.admin.change_voters(VoterChange::Add(self.me, None)).await.map_err(|error| error.to_string())?;
         } else {

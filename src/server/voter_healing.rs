@@ -2,8 +2,8 @@
 //!
 //! | request | sent by | served by |
 //! |---|---|---|
-//! | [`KIND_MAY_REBUILD`] | `log_repair`, before it gives up a damaged log | any controller |
-//! | [`KIND_REPLACE_VOTER`] | `quorum_membership`, for an empty log | the active controller |
+//! | [`MAY_REBUILD`] | `log_repair`, before it gives up a damaged log | any controller |
+//! | [`REPLACE_VOTER`] | `quorum_membership`, for an empty log | the active controller |
 //!
 //! An empty log has a new directory id, so it forgets no vote (KIP-853). It replaces the old
 //! identity by an ordinary membership change, which a majority of the old voters must commit.
@@ -15,9 +15,9 @@ use super::addresses::Addresses;
 use super::context::NodeContext;
 use super::quorum_membership::describe_quorum;
 use super::voter_admission::responder;
-use bytes::Bytes;
 use rookery_broker::{ControllerChannel, LocalMetadata, Metadata, MetadataCell};
-use rookery_peer::{PeerIdentity, PeerPool, PeerService, ServiceFuture, message};
+use rookery_peer::rpc::{Raw, Rpc};
+use rookery_peer::{Lane, PeerIdentity, PeerPool, PeerServices, kind};
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
 use rookery_raft::quorum::QuorumNode;
 use rookery_raft::record::FeatureLevel;
@@ -25,10 +25,8 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// On the controller lane. No body; the response is a [`MayRebuild`].
-pub const KIND_MAY_REBUILD: u16 = 0x781;
-/// On the controller lane. A [`ReplaceVoter`]; the response is a `Result<(), String>`.
-pub const KIND_REPLACE_VOTER: u16 = 0x782;
+pub const MAY_REBUILD: Rpc<Raw, MayRebuild> = Rpc::new(Lane::Controller, kind::MAY_REBUILD);
+pub const REPLACE_VOTER: Rpc<ReplaceVoter, Result<(), String>> = Rpc::new(Lane::Controller, kind::REPLACE_VOTER);
 /// A healthy voter responds to many heartbeats within this time.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
@@ -47,23 +45,26 @@ pub struct ReplaceVoter {
     pub former_ids: Vec<DirectoryId>,
 }
 
-pub struct HealingService {
+struct HealingService {
     metadata: MetadataCell,
     addresses: Arc<Addresses>,
     channel: ControllerChannel,
     pool: PeerPool,
 }
 
-impl HealingService {
-    pub fn new(node: &NodeContext) -> Arc<Self> {
-        Arc::new(Self {
-            metadata: node.metadata.clone(),
-            addresses: node.addresses.clone(),
-            channel: node.controller_channel(),
-            pool: node.pool.clone(),
-        })
-    }
+pub fn services(node: &NodeContext) -> PeerServices {
+    let service = Arc::new(HealingService {
+        metadata: node.metadata.clone(),
+        addresses: node.addresses.clone(),
+        channel: node.controller_channel(),
+        pool: node.pool.clone(),
+    });
+    MAY_REBUILD
+        .serve(service.clone(), |service, from, _| async move { Ok(service.may_rebuild(from.node_id).await) })
+        .and(REPLACE_VOTER.serve(service, |service, from, body| async move { Ok(service.replace(from, body?).await) }))
+}
 
+impl HealingService {
     async fn may_rebuild(&self, node: NodeId) -> MayRebuild {
         if !self.metadata.image().features.is_finalized(FeatureLevel::METADATA_7) {
             return MayRebuild::Unsupported;
@@ -104,17 +105,5 @@ impl HealingService {
         let new = QuorumNodeId { node_id: node, directory_id: from.directory_id };
         let replaced = quorum.replace_voter(new, QuorumNode { address: old.address.clone() }).await;
         replaced.map(drop).map_err(|error| error.to_string())
-    }
-}
-
-impl PeerService for HealingService {
-    fn call(&self, from: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_> {
-        Box::pin(async move {
-            if kind == KIND_MAY_REBUILD {
-                return Ok(message::encode(&self.may_rebuild(from.node_id).await));
-            }
-            let request = message::decode(&body)?;
-            Ok(message::encode(&self.replace(from, request).await))
-        })
     }
 }

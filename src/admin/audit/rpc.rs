@@ -1,8 +1,8 @@
 //! Searches and verifies the audit log of any node, so that one HTTP request covers the cluster.
 
 use super::DISABLED;
-use bytes::Bytes;
-use rookery_peer::{Lane, PeerIdentity, PeerPool, PeerService, ServiceFuture};
+use rookery_peer::rpc::{Raw, Rpc};
+use rookery_peer::{Lane, PeerPool, PeerServices, kind, message};
 use rookery_raft::controller::security_control::AuditAnchor;
 use rookery_raft::ids::NodeId;
 use rookery_security::audit::{Audit, AuditQuery, AuditReport, SearchResult};
@@ -11,10 +11,8 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The request kind on [`LANE`], from `metadata.version` 5.
-pub const KIND_AUDIT: u16 = 0x600;
-/// The only lane that does not use the control runtime.
-const LANE: Lane = Lane::Replication;
+/// From `metadata.version` 5. The response is a `Result<T, String>`; `T` depends on the request.
+const AUDIT: Rpc<Request, Raw> = Rpc::repeatable(Lane::Replication, kind::AUDIT);
 const SEARCH_MAX: Duration = Duration::from_secs(8);
 const VERIFY_MAX: Duration = Duration::from_secs(50);
 /// After this wait for queued entries, the files are read without them.
@@ -43,18 +41,17 @@ impl NodeAudit<'_> {
     }
 
     async fn call<T: DeserializeOwned>(self, request: Request, limit: Duration) -> Result<T, String> {
-        let response = match self {
+        let Raw(response) = match self {
             Self::Local(audit) => timeout(limit, serve(audit, request)).await.map_err(|error| error.to_string())?,
             Self::Remote(pool, node) => {
-                let call = pool.call(node, LANE, KIND_AUDIT, vec![encode(&request)], limit);
-                call.await.map_err(|error| error.to_string())?
+                AUDIT.call(pool, node, &request, limit).await.map_err(|error| error.to_string())?
             }
         };
         rmp_serde::from_slice::<Result<T, String>>(&response).map_err(|error| format!("malformed response: {error}"))?
     }
 }
 
-async fn serve(audit: &Audit, request: Request) -> Bytes {
+async fn serve(audit: &Audit, request: Request) -> Raw {
     let Some(log) = audit.log() else { return refusal(DISABLED) };
     let _ = timeout(FLUSH_MAX, log.flush()).await;
     let response = match request {
@@ -65,31 +62,17 @@ async fn serve(audit: &Audit, request: Request) -> Bytes {
 }
 
 /// Serves this node's audit log to the other nodes.
-pub struct AuditService(pub Audit);
-
-impl PeerService for AuditService {
-    fn call(&self, _: PeerIdentity, _: u16, body: Bytes) -> ServiceFuture<'_> {
-        Box::pin(async move {
-            Ok(vec![match rmp_serde::from_slice(&body) {
-                Ok(request) => serve(&self.0, request).await,
-                Err(_) => refusal("malformed request"),
-            }])
-        })
-    }
-
-    fn may_repeat(&self) -> bool {
-        true
-    }
+pub fn service(audit: Audit) -> PeerServices {
+    AUDIT.serve(audit, |audit, _, request| async move {
+        let Ok(request) = request else { return Ok(refusal("malformed request")) };
+        Ok(serve(&audit, request).await)
+    })
 }
 
-fn success(value: impl Serialize) -> Bytes {
-    encode(&Ok::<_, ()>(value))
+fn success(value: impl Serialize) -> Raw {
+    Raw(message::to_bytes(&Ok::<_, ()>(value)))
 }
 
-fn refusal(message: &str) -> Bytes {
-    encode(&Err::<(), _>(message))
-}
-
-fn encode(value: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec_named(value).expect("a message is plain data").into()
+fn refusal(message: &str) -> Raw {
+    Raw(message::to_bytes(&Err::<(), _>(message)))
 }

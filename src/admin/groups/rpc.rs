@@ -7,15 +7,13 @@ use bytes::Bytes;
 use rookery_coordinator::ReplicaLog;
 use rookery_coordinator::group::GroupCoordinator;
 use rookery_coordinator::group::summary::GroupSummary;
-use rookery_peer::{Lane, PeerIdentity, PeerPool, PeerService, ServiceFuture};
+use rookery_peer::{Lane, PeerIdentity, PeerPool, PeerService, ServiceFuture, kind};
 use rookery_raft::ids::{NodeId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The request kind on [`Lane::Replication`]. An older node responds with an error.
-pub const KIND_GROUP_SUMMARIES: u16 = 0x720;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Serialize, Deserialize)]
@@ -51,7 +49,7 @@ impl GroupSummaries {
         if leader == self.node {
             return Ok(encode(&self.serve(request).await));
         }
-        let call = peers.call(leader, Lane::Replication, KIND_GROUP_SUMMARIES, vec![encode(&request)], TIMEOUT);
+        let call = peers.call(leader, Lane::Replication, kind::GROUP_SUMMARIES, vec![encode(&request)], TIMEOUT);
         call.await.map_err(|error| format!("broker {leader}: {error}"))
     }
 

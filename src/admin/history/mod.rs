@@ -26,7 +26,6 @@ mod series;
 mod store;
 
 pub(super) use routes::routes;
-pub use rpc::KIND_HISTORY;
 
 use super::memory::Memory;
 use super::{Caller, Problem};

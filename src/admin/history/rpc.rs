@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rookery_coordinator::group::GroupId;
-use rookery_peer::{Lane, PeerError, PeerIdentity, PeerService, ServiceFuture, message};
+use rookery_peer::{Lane, PeerError, PeerIdentity, PeerService, ServiceFuture, kind, message};
 use rookery_raft::ids::{NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::FeatureLevel;
@@ -20,8 +20,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 
-/// On [`Lane::Replication`], from `metadata.version` 5.
-pub const KIND_HISTORY: u16 = 0x700;
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 /// The topics or groups in one request.
 pub const NAMES_MAX: usize = 100;
@@ -72,7 +70,7 @@ impl History {
             let history = self.clone();
             spawn_blocking(move || history.serve(request)).await.ok()?.pop()?
         } else if image.features.is_finalized(FeatureLevel::METADATA_5) {
-            self.peers.call(broker, Lane::Replication, KIND_HISTORY, message::encode(&request), TIMEOUT).await.ok()?
+            self.peers.call(broker, Lane::Replication, kind::HISTORY, message::encode(&request), TIMEOUT).await.ok()?
         } else {
             return None;
         };

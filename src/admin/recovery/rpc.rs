@@ -4,8 +4,9 @@
 
 use bytes::Bytes;
 use rookery_broker::{LocalMetadata, Metadata, MetadataCell};
-use rookery_peer::message::{decode, encode};
-use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
+use rookery_peer::message::refusal;
+use rookery_peer::rpc::{NO_BODY, Raw, Rpc};
+use rookery_peer::{Lane, PeerError, PeerPool, PeerServices, kind};
 use rookery_raft::history::Stamp;
 use rookery_raft::ids::{MetadataOffset, NodeId, QuorumNodeId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, read_snapshot, write_snapshot};
@@ -13,15 +14,11 @@ use rookery_raft::record::Voter;
 use rookery_replica::ReplicaLane;
 use rookery_storage::blocking;
 use serde::{Deserialize, Serialize};
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// On [`Lane::Control`].
-pub const KIND_METADATA_STATE: u16 = 0x7c0;
-const KIND_IMAGE: u16 = 0x7c1;
-const KIND_UNKNOWN_LOGS: u16 = 0x7c2;
-/// On [`Lane::Replication`].
-pub const RECOVERY_KINDS: RangeInclusive<u16> = KIND_IMAGE..=KIND_UNKNOWN_LOGS;
+const STATE: Rpc<Raw, MetadataState> = Rpc::repeatable(Lane::Control, kind::METADATA_STATE);
+const IMAGE: Rpc<ChunkRequest, Raw> = Rpc::repeatable(Lane::Replication, kind::IMAGE);
+const UNKNOWN_LOGS: Rpc<Raw, Vec<UnknownLog>> = Rpc::repeatable(Lane::Replication, kind::UNKNOWN_LOGS);
 
 const LOGS_TIMEOUT: Duration = Duration::from_secs(5);
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,25 +66,25 @@ struct ChunkRequest {
 }
 
 pub async fn state(peers: &PeerPool, node: NodeId, timeout: Duration) -> Result<MetadataState, PeerError> {
-    decode(&peers.call(node, Lane::Control, KIND_METADATA_STATE, Vec::new(), timeout).await?)
+    STATE.call(peers, node, &NO_BODY, timeout).await
 }
 
 pub(super) async fn unknown_logs(peers: &PeerPool, node: NodeId) -> Result<Vec<UnknownLog>, PeerError> {
-    decode(&peers.call(node, Lane::Replication, KIND_UNKNOWN_LOGS, Vec::new(), LOGS_TIMEOUT).await?)
+    UNKNOWN_LOGS.call(peers, node, &NO_BODY, LOGS_TIMEOUT).await
 }
 
 /// Copies the image of a node, which must stay at `offset`.
 pub async fn image(peers: &PeerPool, node: NodeId, offset: MetadataOffset) -> Result<MetadataImage, PeerError> {
     let mut bytes = Vec::new();
     while bytes.len() < IMAGE_BYTES_MAX {
-        let request = encode(&ChunkRequest { offset, position: bytes.len() });
-        let chunk = peers.call(node, Lane::Replication, KIND_IMAGE, request, CHUNK_TIMEOUT).await?;
+        let Raw(chunk) =
+            IMAGE.call(peers, node, &ChunkRequest { offset, position: bytes.len() }, CHUNK_TIMEOUT).await?;
         bytes.extend_from_slice(&chunk);
         if chunk.len() < CHUNK_BYTES {
-            return read_snapshot(&bytes[..]).map_err(failed);
+            return read_snapshot(&bytes[..]).map_err(refusal);
         }
     }
-    Err(failed("the metadata is too large"))
+    Err(refusal("the metadata is too large"))
 }
 
 /// Serves these requests.
@@ -99,6 +96,14 @@ pub struct RecoveryService {
 }
 
 impl RecoveryService {
+    /// The routes of the three requests.
+    pub fn into_services(self) -> PeerServices {
+        let state = STATE.serve(self.clone(), |node, _, _| async move { Ok(node.state()) });
+        let logs = UNKNOWN_LOGS.serve(self.clone(), |node, _, _| async move { node.unknown_logs().await });
+        let image = IMAGE.serve(self, |node, from, request| async move { node.chunk(from.node_id, request?).await });
+        state.and(logs).and(image)
+    }
+
     fn state(&self) -> MetadataState {
         let image = self.metadata.image();
         let is_active = matches!(self.metadata.get(), Some(LocalMetadata::Voter { quorum, .. }) if quorum.is_active());
@@ -107,7 +112,7 @@ impl RecoveryService {
 
     pub(super) async fn unknown_logs(&self) -> Result<Vec<UnknownLog>, PeerError> {
         let replicas = self.replicas.manager().filter(|replicas| replicas.knows_its_life());
-        let directory = replicas.ok_or_else(|| failed("the broker is not registered"))?.directory();
+        let directory = replicas.ok_or_else(|| refusal("the broker is not registered"))?.directory();
         let image = self.metadata.image();
         let node = self.node;
         let listed = blocking(move || {
@@ -116,45 +121,24 @@ impl RecoveryService {
             });
             logs.map(|log| UnknownLog { id: log.topic_id_partition(), bytes: log.size_bytes() }).collect()
         });
-        listed.await.ok_or_else(|| failed("the node is stopping"))
+        listed.await.ok_or_else(|| refusal("the node is stopping"))
     }
 
     /// Encodes the image for each chunk, so that an abandoned transfer holds no memory.
-    async fn chunk(&self, peer: NodeId, request: ChunkRequest) -> Result<Bytes, PeerError> {
+    async fn chunk(&self, peer: NodeId, request: ChunkRequest) -> Result<Raw, PeerError> {
         let image = self.metadata.image();
         if image.offset != request.offset {
-            return Err(failed("its metadata is changing, so a controller is active"));
+            return Err(refusal("its metadata is changing, so a controller is active"));
         }
         if request.position == 0 {
             tracing::warn!(%peer, offset = %image.offset, "sending the metadata, with its credentials, for a recovery");
         }
         let encoded = blocking(move || {
             let mut bytes = Vec::new();
-            write_snapshot(&image, &mut bytes).map_err(failed)?;
-            let rest = bytes.get(request.position..).ok_or_else(|| failed("the position is beyond the end"))?;
-            Ok(Bytes::copy_from_slice(&rest[..rest.len().min(CHUNK_BYTES)]))
+            write_snapshot(&image, &mut bytes).map_err(refusal)?;
+            let rest = bytes.get(request.position..).ok_or_else(|| refusal("the position is beyond the end"))?;
+            Ok(Raw(Bytes::copy_from_slice(&rest[..rest.len().min(CHUNK_BYTES)])))
         });
-        encoded.await.ok_or_else(|| failed("the node is stopping"))?
+        encoded.await.ok_or_else(|| refusal("the node is stopping"))?
     }
-}
-
-impl PeerService for RecoveryService {
-    fn call(&self, from: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_> {
-        Box::pin(async move {
-            Ok(match kind {
-                KIND_METADATA_STATE => encode(&self.state()),
-                KIND_IMAGE => vec![self.chunk(from.node_id, decode(&body)?).await?],
-                KIND_UNKNOWN_LOGS => encode(&self.unknown_logs().await?),
-                _ => return Err(PeerError::UnknownKind(kind)),
-            })
-        })
-    }
-
-    fn may_repeat(&self) -> bool {
-        true
-    }
-}
-
-fn failed(why: impl ToString) -> PeerError {
-    PeerError::Service { code: 1, message: why.to_string().into() }
 }

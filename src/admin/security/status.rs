@@ -2,9 +2,9 @@
 
 use crate::{Caller, Problem};
 use axum::Json;
-use bytes::Bytes;
 use futures_util::future::join_all;
-use rookery_peer::{Lane, PeerIdentity, PeerService, ServiceFuture, message};
+use rookery_peer::rpc::{NO_BODY, Raw, Rpc};
+use rookery_peer::{Lane, PeerServices, kind};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{DeadLetterOwner, FeatureLevel};
@@ -16,8 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use utoipa::ToSchema;
 
-/// On [`Lane::Replication`].
-pub const KIND_SECURITY_STATUS: u16 = 0x401;
+const STATUS: Rpc<Raw, NodeSecurity> = Rpc::new(Lane::Replication, kind::SECURITY_STATUS);
 const TIMEOUT: Duration = Duration::from_secs(3);
 const GROUPS_MAX: usize = 1000;
 
@@ -92,12 +91,8 @@ impl NodeSecurity {
 }
 
 /// Reports this node's state to the others.
-pub struct SecurityStatusService(pub Arc<Security>);
-
-impl PeerService for SecurityStatusService {
-    fn call(&self, _: PeerIdentity, _: u16, _: Bytes) -> ServiceFuture<'_> {
-        Box::pin(async { Ok(message::encode(&NodeSecurity::of(&self.0))) })
-    }
+pub fn service(security: Arc<Security>) -> PeerServices {
+    STATUS.serve(security, |security, _, _| async move { Ok(NodeSecurity::of(&security)) })
 }
 
 /// Get each node's security modes, anonymous clients and recent denials
@@ -110,14 +105,9 @@ pub(super) async fn security_status(caller: Caller) -> Result<Json<SecurityStatu
     others.remove(&scene.node);
     if scene.image.features.is_finalized(FeatureLevel::METADATA_5) {
         let peers = caller.peers()?;
-        let calls: Vec<_> = others
-            .iter()
-            .map(|id| peers.call(*id, Lane::Replication, KIND_SECURITY_STATUS, Vec::new(), TIMEOUT))
-            .collect();
+        let calls: Vec<_> = others.iter().map(|id| STATUS.call(peers, *id, &NO_BODY, TIMEOUT)).collect();
         let responses = join_all(calls).await.into_iter().zip(&others);
-        nodes.extend(
-            responses.filter_map(|(response, id)| Some((id.0, message::decode::<NodeSecurity>(&response.ok()?).ok()?))),
-        );
+        nodes.extend(responses.filter_map(|(response, id)| Some((id.0, response.ok()?))));
     }
     let unchecked_nodes = others.iter().map(|id| id.0).filter(|id| !nodes.contains_key(id)).collect();
     Ok(Json(SecurityStatus { nodes, unchecked_nodes, unowned_dead_letters: unowned_dead_letters(&scene.image) }))

@@ -1,14 +1,13 @@
 //! Reads the stalls of another node.
 
-use bytes::Bytes;
 use rookery_base::stalls::{SavedTailNote, Stall, Stalls};
-use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
+use rookery_peer::rpc::Rpc;
+use rookery_peer::{Lane, PeerPool, PeerServices, kind, message};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The request kind on [`Lane::Replication`]. An older node responds with an error.
-pub const KIND_STALLS: u16 = 0x740;
+const STALLS: Rpc<Request, Response> = Rpc::repeatable(Lane::Replication, kind::STALLS);
 const TIMEOUT: Duration = Duration::from_secs(2);
 const REPORTS_MAX: usize = 200;
 const SAVED_TAILS_MAX: usize = 10;
@@ -67,30 +66,15 @@ pub(super) fn serve(stalls: &Stalls, request: Request) -> Response {
 
 /// `None` if the node does not respond, or runs a version without this request.
 pub(super) async fn read(peers: &PeerPool, node: NodeId, request: Request) -> Option<Response> {
-    let body = peers.call(node, Lane::Replication, KIND_STALLS, vec![encode(&request)], TIMEOUT).await.ok()?;
-    let mut response: Response = rmp_serde::from_slice(&body).ok()?;
+    let mut response = STALLS.call(peers, node, &request, TIMEOUT).await.ok()?;
     response.reports.truncate(REPORTS_MAX);
     response.saved_tails.truncate(SAVED_TAILS_MAX);
     Some(response)
 }
 
 /// Serves this node's stalls to the other nodes.
-pub struct StallService(pub Stalls);
-
-impl PeerService for StallService {
-    fn call(&self, _: PeerIdentity, _: u16, body: Bytes) -> ServiceFuture<'_> {
-        Box::pin(async move {
-            let malformed = |_| PeerError::Service { code: 1, message: "malformed request".into() };
-            let request = rmp_serde::from_slice(&body).map_err(malformed)?;
-            Ok(vec![encode(&serve(&self.0, request))])
-        })
-    }
-
-    fn may_repeat(&self) -> bool {
-        true
-    }
-}
-
-fn encode(value: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec_named(value).expect("a message is plain data").into()
+pub fn service(stalls: Stalls) -> PeerServices {
+    STALLS.serve(stalls, |stalls, _, request| async move {
+        Ok(serve(&stalls, request.map_err(|_| message::refusal("malformed request"))?))
+    })
 }

@@ -4,11 +4,11 @@
 //! it is a plain ping. It uses the probe lane, where no other traffic can delay it.
 
 use crate::{Metadata, MetadataCell};
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture, message};
+use rookery_peer::rpc::{NO_BODY, Raw, Rpc};
+use rookery_peer::{Lane, PeerError, PeerPool, PeerServices, kind};
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::FeatureLevel;
@@ -18,7 +18,7 @@ use std::future::pending;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-pub const KIND_FENCING_STATUS: u16 = 0x500;
+const FENCING_STATUS: Rpc<Raw, FencingStatus> = Rpc::new(Lane::Probe, kind::FENCING_STATUS);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize, Deserialize)]
@@ -28,16 +28,13 @@ struct FencingStatus {
 }
 
 /// Serves probes from this node's metadata.
-pub struct FencingStatusService(pub MetadataCell);
-
-impl PeerService for FencingStatusService {
-    fn call(&self, from: PeerIdentity, _kind: u16, _body: Bytes) -> ServiceFuture<'_> {
-        let image = self.0.image();
+pub fn service(metadata: MetadataCell) -> PeerServices {
+    FENCING_STATUS.serve(metadata, |metadata, from, _| async move {
+        let image = metadata.image();
         let caller = image.cluster.broker(from.node_id);
         let is_fenced = caller.is_none_or(|broker| broker.fenced || broker.epoch() != from.broker_epoch);
-        let status = FencingStatus { fenced_at: is_fenced.then_some(image.offset) };
-        Box::pin(async move { Ok(message::encode(&status)) })
-    }
+        Ok(FencingStatus { fenced_at: is_fenced.then_some(image.offset) })
+    })
 }
 
 /// The result of one probe.
@@ -92,7 +89,6 @@ async fn probe(pool: PeerPool, node: NodeId, with_status: bool) -> Result<Probed
     if !with_status {
         return pool.ping(node, Lane::Probe, TIMEOUT).await.map(|()| Probed::Responded { fenced_at: None });
     }
-    let body = pool.call(node, Lane::Probe, KIND_FENCING_STATUS, Vec::new(), TIMEOUT).await?;
-    let FencingStatus { fenced_at } = message::decode(&body)?;
+    let FencingStatus { fenced_at } = FENCING_STATUS.call(&pool, node, &NO_BODY, TIMEOUT).await?;
     Ok(Probed::Responded { fenced_at })
 }

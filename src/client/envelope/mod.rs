@@ -32,8 +32,6 @@ use std::net::IpAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// On [`rookery_peer::Lane::Replication`].
-pub const KIND_ENVELOPE: u16 = 0x400;
 /// The listener name of HTTP clients in the audit log.
 pub const HTTP_LISTENER: &str = "HTTP";
 
@@ -109,7 +107,7 @@ impl From<RequestHeader> for Origin {
 /// A MessagePack header and a Kafka frame, each after its 32-bit length. It is one segment, so the
 /// peer frame's checksum covers all of it.
 fn seal(header: &impl Serialize, frame: &Segments) -> Vec<u8> {
-    let header = message::encode(header).concat();
+    let header = message::to_bytes(header);
     let mut envelope = Vec::with_capacity(4 + header.len() + frame.len());
     envelope.put_u32(header.len() as u32);
     envelope.put_slice(&header);

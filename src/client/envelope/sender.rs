@@ -3,13 +3,13 @@
 //! A listener enforces a quota by not reading from a connection. Envelopes share a connection, so
 //! the sender delays the principal's next requests to that broker instead.
 
-use super::{EnvelopeService, KIND_ENVELOPE, Origin, RequestHeader, ResponseHeader, seal, unseal};
+use super::{EnvelopeService, Origin, RequestHeader, ResponseHeader, seal, unseal};
 use crate::{ClientError, Offered, Relay};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_base::principal::Principal;
-use rookery_peer::{Lane, PeerError, PeerPool};
+use rookery_peer::{Lane, PeerError, PeerPool, kind};
 use rookery_protocol::codec::Segments;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
@@ -124,7 +124,7 @@ impl EnvelopeSender {
         if broker == self.node {
             return Ok(self.local.serve(envelope).await?.envelope.into());
         }
-        self.pool.call(broker, Lane::Replication, KIND_ENVELOPE, vec![envelope], CALL_TIMEOUT).await
+        self.pool.call(broker, Lane::Replication, kind::ENVELOPE, vec![envelope], CALL_TIMEOUT).await
     }
 }
 

@@ -8,25 +8,25 @@
 use super::marker_fence::{Generation, MarkerFence};
 use super::transaction_coordinator::TransactionCoordinator;
 use super::types::Marker;
+use super::verification::{Verification, Verified};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_base::memory::Pool;
 use rookery_peer::message::{decode, encode, invalid};
-use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
+use rookery_peer::rpc::Rpc;
+use rookery_peer::{Lane, PeerError, PeerIdentity, PeerService, ServiceFuture, kind};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// `Verification` in, `Result<Verified, i16>` out.
-pub const KIND_VERIFY: u16 = 0x100;
-/// [`MarkerRequest`] in, an error code for each partition out.
-pub const KIND_MARKER: u16 = 0x101;
+pub(super) const VERIFY: Rpc<Verification, Result<Verified, i16>> = Rpc::new(Lane::Replication, kind::VERIFY);
+/// The response has an error code for each partition.
+pub(super) const MARKER: Rpc<MarkerRequest, Vec<i16>> = Rpc::new(Lane::Replication, kind::MARKER);
 
 /// Longer than a leader waits for a marker's replication.
-const CALL_TIMEOUT: Duration = Duration::from_secs(6);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 /// Fits all partitions of the largest transaction.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
 /// The memory of a request that is being served, per byte of its body.
@@ -87,13 +87,13 @@ impl PeerService for TransactionService {
             if coordinator.broker.image().cluster.broker(from.node_id).is_none() {
                 return Err(invalid("the sender is not a registered broker"));
             }
-            let pool = if kind == KIND_VERIFY { &self.verification_memory } else { &self.marker_memory };
+            let pool = if kind == kind::VERIFY { &self.verification_memory } else { &self.marker_memory };
             // One large request must leave space for the others.
             let bytes = (body.len() * MEMORY_PER_BYTE).min(pool.total() / 2);
             let _held = pool.try_take(bytes).ok_or(PeerError::Overloaded)?;
             match kind {
-                KIND_VERIFY => Ok(encode(&coordinator.verify_here(&decode(&body)?).await.map_err(ErrorCode::code))),
-                KIND_MARKER => Ok(encode(&self.write_markers(coordinator, from.node_id, decode(&body)?).await)),
+                kind::VERIFY => Ok(encode(&coordinator.verify_here(&decode(&body)?).await.map_err(ErrorCode::code))),
+                kind::MARKER => Ok(encode(&self.write_markers(coordinator, from.node_id, decode(&body)?).await)),
                 _ => Err(PeerError::UnknownKind(kind)),
             }
         })
@@ -103,13 +103,4 @@ impl PeerService for TransactionService {
     fn keeps_requests(&self) -> bool {
         false
     }
-}
-
-pub(super) async fn call<R: DeserializeOwned>(
-    pool: &PeerPool,
-    node: NodeId,
-    kind: u16,
-    request: &impl Serialize,
-) -> Result<R, PeerError> {
-    decode(&pool.call(node, Lane::Replication, kind, encode(request), CALL_TIMEOUT).await?)
 }

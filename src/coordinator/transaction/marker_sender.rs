@@ -1,6 +1,6 @@
 //! Sends a transaction's markers to the partition leaders, and retries until all are replicated.
 
-use super::channel::{self, KIND_MARKER, MarkerRequest};
+use super::channel::{CALL_TIMEOUT, MARKER, MarkerRequest};
 use super::marker_fence::Generations;
 use super::marker_writer::MarkerWriter;
 use super::types::{Marker, Partitions};
@@ -128,7 +128,7 @@ impl MarkerSender {
         let call = self.generations.begin(broker_epoch, leader);
         let marker = if planted!(RemoteMarkersAbort) { Marker { commit: false, ..marker } } else { marker };
         let request = MarkerRequest { generation: call.generation, marker, partitions: targets.to_vec() };
-        let response = channel::call::<Vec<i16>>(&self.pool, leader, KIND_MARKER, &request).await;
+        let response = MARKER.call(&self.pool, leader, &request, CALL_TIMEOUT).await;
         if matches!(response, Ok(_) | Err(PeerError::Overloaded)) {
             call.finish();
         }

@@ -71,7 +71,7 @@ mod transitions;
 mod types;
 mod verification;
 
-pub use channel::{KIND_MARKER, KIND_VERIFY, TransactionService};
+pub use channel::TransactionService;
 pub use config::TransactionConfig;
 pub use marker_writer::MarkerWriter;
 pub use transaction_coordinator::TransactionCoordinator;

@@ -3,7 +3,7 @@
 //! Partitions are named by topic id. A coordinator whose metadata lacks the id refuses for now,
 //! because it would send the marker to an older topic of that name, or to none.
 
-use super::channel::{self, KIND_VERIFY};
+use super::channel::{CALL_TIMEOUT, VERIFY};
 use super::transaction_coordinator::{TransactionCoordinator, check_id, coordinator_of};
 use super::types::{PARTITIONS_MAX, Producer, TransactionVersion};
 use rookery_peer::Retry;
@@ -76,7 +76,7 @@ impl TransactionCoordinator {
         if node == self.broker.config.node_id {
             return self.verify_here(verification).await;
         }
-        let response = channel::call::<Result<Verified, i16>>(&self.pool, node, KIND_VERIFY, verification).await;
+        let response = VERIFY.call(&self.pool, node, verification, CALL_TIMEOUT).await;
         response.map_err(|_| ErrorCode::CoordinatorNotAvailable)?.map_err(error_code)
     }
 

@@ -46,9 +46,9 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
 /// The kind of a follower's fetch on the lane `Replication`.
-pub const KIND_FETCH: u16 = 1;
+pub const KIND_FETCH: u16 = rookery_peer::kind::FETCH;
 /// The kind of a follower's progress on the lane `Replication`.
-pub const KIND_PROGRESS: u16 = 2;
+pub const KIND_PROGRESS: u16 = rookery_peer::kind::PROGRESS;
 /// The timeout of a request, in addition to the time for which the leader may park it.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 

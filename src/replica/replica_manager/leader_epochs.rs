@@ -5,15 +5,16 @@ use super::reused_epochs::ComparisonError;
 use crate::message::DivergingEpoch;
 use crate::partition::divergence::diverges;
 use bytes::Bytes;
-use rookery_peer::{Lane, PeerPool};
+use rookery_peer::rpc::Rpc;
+use rookery_peer::{Lane, PeerPool, kind, message};
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_storage::PartitionLog;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// On [`Lane::Replication`], from `metadata.version` 7.
-pub const KIND_DIVERGENCE: u16 = 4;
+/// From `metadata.version` 7.
+const DIVERGENCE: Rpc<Request, Response> = Rpc::new(Lane::Replication, kind::DIVERGENCE);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
@@ -36,9 +37,9 @@ enum Response {
     Refused,
 }
 
-pub(crate) fn serve(manager: Option<&ReplicaManager>, body: &[u8]) -> Bytes {
+pub(crate) fn serve(manager: Option<&ReplicaManager>, body: &[u8]) -> Vec<Bytes> {
     let respond = || {
-        let request: Request = rmp_serde::from_slice(body).ok()?;
+        let request: Request = message::decode(body).ok()?;
         let partition = manager?.partition(request.id)?;
         let log = partition.log_as_leader(request.leader_epoch).ok()?;
         let found = diverges(&log, request.end_offset, request.last_epoch);
@@ -47,7 +48,7 @@ pub(crate) fn serve(manager: Option<&ReplicaManager>, body: &[u8]) -> Bytes {
         partition.log_as_leader(request.leader_epoch).ok()?;
         Some(found.map_or(Response::Matches, |it| Response::Diverges { epoch: it.epoch, end_offset: it.end_offset }))
     };
-    encode(&respond().unwrap_or(Response::Refused))
+    message::encode(&respond().unwrap_or(Response::Refused))
 }
 
 /// Sends requests to the leader of one partition, in one leader epoch.
@@ -90,17 +91,12 @@ impl<'a> LeaderEpochs<'a> {
         if self.leader == NodeId::NONE {
             return Err(ComparisonError::NoLeader);
         }
-        let request = encode(&Request { id: self.id, leader_epoch: self.leader_epoch, end_offset, last_epoch });
-        let body = self.pool.call(self.leader, Lane::Replication, KIND_DIVERGENCE, vec![request], TIMEOUT).await;
-        let response = body.ok().and_then(|body| rmp_serde::from_slice::<Response>(&body).ok());
-        match response.ok_or(ComparisonError::NoResponse)? {
+        let request = Request { id: self.id, leader_epoch: self.leader_epoch, end_offset, last_epoch };
+        let response = DIVERGENCE.call(self.pool, self.leader, &request, TIMEOUT).await;
+        match response.map_err(|_| ComparisonError::NoResponse)? {
             Response::Matches => Ok(None),
             Response::Diverges { epoch, end_offset } => Ok(Some(DivergingEpoch { epoch, end_offset })),
             Response::Refused => Err(ComparisonError::Refused("NOT_LEADER_OR_FOLLOWER")),
         }
     }
-}
-
-fn encode(message: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec_named(message).expect("a message is plain data").into()
 }

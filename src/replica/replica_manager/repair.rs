@@ -72,7 +72,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
 /// The kind of a request for one committed batch on the lane `Replication`.
-pub const KIND_BATCH: u16 = 3;
+pub const KIND_BATCH: u16 = rookery_peer::kind::BATCH;
 /// The timeout of a batch request.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// The pause between repair rounds. The longer one applies if no replica has an intact copy.

@@ -9,28 +9,9 @@ use rookery_coordinator::group::GroupCoordinator;
 use rookery_protocol::error::ErrorCode;
 use rookery_replica::ReplicaManager;
 use rookery_security::acl::ClusterAuthorizer;
-use serde::de::{DeserializeOwned, Visitor};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::fmt;
-use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
-
-/// The request kinds of share groups on the replication lane.
-pub const KINDS: RangeInclusive<u16> = 0x200..=0x2ff;
-
-pub mod kind {
-    pub const LOAD_STATE: u16 = 0x200;
-    pub const WRITE_STATE: u16 = 0x201;
-    pub const CHECK_STATE: u16 = 0x202;
-    pub const AWAIT_RECORDS: u16 = 0x203;
-    pub const ACQUIRE: u16 = 0x204;
-    pub const ACKNOWLEDGE: u16 = 0x205;
-    pub const END_OFFSETS: u16 = 0x206;
-    pub const INSPECT: u16 = 0x207;
-    pub const REVIVE: u16 = 0x208;
-    pub const LIST_STALLED: u16 = 0x209;
-    pub const APPEND_DEAD_LETTERS: u16 = 0x20a;
-}
 
 /// A request. The response on the wire is `Result<Self::Response, RpcError>`.
 pub(crate) trait Call: Clone + Serialize + DeserializeOwned + Send + Sync {
@@ -90,20 +71,6 @@ impl Serialize for Blob {
 
 impl<'de> Deserialize<'de> for Blob {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_bytes(BlobVisitor)
-    }
-}
-
-struct BlobVisitor;
-
-impl Visitor<'_> for BlobVisitor {
-    type Value = Blob;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("bytes")
-    }
-
-    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Blob, E> {
-        Ok(Blob(Bytes::copy_from_slice(bytes)))
+        <&[u8]>::deserialize(deserializer).map(Bytes::copy_from_slice).map(Self)
     }
 }

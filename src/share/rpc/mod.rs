@@ -35,11 +35,10 @@ mod state;
 mod watch;
 
 pub use acknowledge::Disposition;
-pub use call::KINDS;
-pub use call::kind;
 pub(super) use call::{Blob, Call, LocalBroker, Traffic};
 pub use error::RpcError;
 pub use receipt::Receipt;
 pub use receive::{OwnedRecord, Receive, Received};
+pub(super) use rookery_peer::kind;
 pub use router::ShareRouter;
 pub(super) use router::Target;

@@ -7,7 +7,7 @@ use rookery_base::memory::Pool;
 use rookery_broker::{Broker, Metadata};
 use rookery_coordinator::ReplicaLog;
 use rookery_coordinator::group::{GroupCoordinator, partition_of};
-use rookery_peer::message::{decode, encode};
+use rookery_peer::rpc::Rpc;
 use rookery_peer::{Lane, PeerPool, Retry};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
@@ -193,7 +193,8 @@ impl ShareRouter {
             return self.serve_here(call.clone()).await;
         }
         let connections = &self.channels[C::TRAFFIC as usize].connections;
-        decode(&connections.call(node, Lane::Replication, C::KIND, encode(call), CALL_TIMEOUT).await?)?
+        let rpc = Rpc::<C, Result<C::Response, RpcError>>::new(Lane::Replication, C::KIND);
+        rpc.call(connections, node, call, CALL_TIMEOUT).await?
     }
 
     pub(super) async fn serve_here<C: Call>(&self, call: C) -> Result<C::Response, RpcError> {

@@ -7,10 +7,8 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use rand::RngExt;
 use rand::rngs::StdRng;
-use rookery_coordinator::transaction::{KIND_MARKER, KIND_VERIFY};
-use rookery_peer::{Lane, PeerError};
+use rookery_peer::{Lane, PeerError, kind};
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
-use rookery_share::rpc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -108,11 +106,11 @@ impl World {
     pub(in crate::simulation::cluster) fn serve_peers(&mut self, arrivals: Vec<Arrival>) {
         for request in arrivals {
             let may_delay = request.lane == Lane::Replication
-                && (matches!(request.kind, KIND_MARKER | KIND_VERIFY) || rpc::KINDS.contains(&request.kind));
+                && (matches!(request.kind, kind::MARKER | kind::VERIFY) || kind::SHARE_GROUPS.contains(&request.kind));
             let delay = if may_delay && self.chance(self.peer_delays.percent) { delay(&mut self.rng) } else { 0 };
             let target = self.machines.iter().find(|machine| machine.id == request.to);
             let Some(process) = target.and_then(|machine| machine.process.as_ref()) else { continue };
-            if delay == 0 || request.kind == KIND_VERIFY {
+            if delay == 0 || request.kind == kind::VERIFY {
                 process.serve(request, Duration::from_millis(delay));
                 continue;
             }
@@ -131,7 +129,7 @@ impl World {
         for late in self.peer_delays.requests.extract_if(.., |late| late.arrives <= self.now) {
             let mut processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
             if let Some(process) = processes.find(|process| life_of(process) == late.incarnation) {
-                self.seen.add(if late.request.kind == KIND_MARKER { "late_markers" } else { "late_share_requests" });
+                self.seen.add(if late.request.kind == kind::MARKER { "late_markers" } else { "late_share_requests" });
                 process.serve(late.request, Duration::ZERO);
             }
         }

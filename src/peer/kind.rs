@@ -1,0 +1,51 @@
+//! Every request kind, by [`Lane`](super::Lane). A number is unique on its lane, and never changes
+//! once it is released. A node that lacks a kind responds with `PeerError::UnknownKind`.
+
+#![allow(missing_docs, reason = "each service documents its messages")]
+
+// `Lane::Control`
+pub const QUORUM: u16 = 1;
+pub const METADATA_STATE: u16 = 0x7c0;
+
+// `Lane::Controller`; `CONTROLLER` and `COMMAND` also on `Lane::Heartbeat`
+pub const CONTROLLER: u16 = 1;
+pub const CHANGE_VOTERS: u16 = 2;
+pub const TRANSFER_CONTROLLER: u16 = 3;
+pub const COMMAND: u16 = 4;
+pub const ADDRESSES: u16 = 0x780;
+pub const MAY_REBUILD: u16 = 0x781;
+pub const REPLACE_VOTER: u16 = 0x782;
+
+// `Lane::Probe`
+pub const FENCING_STATUS: u16 = 0x500;
+
+// `Lane::Replication`, the only lane that does not use the control runtime
+pub const FETCH: u16 = 1;
+pub const PROGRESS: u16 = 2;
+pub const BATCH: u16 = 3;
+pub const DIVERGENCE: u16 = 4;
+pub const VERIFY: u16 = 0x100;
+pub const MARKER: u16 = 0x101;
+pub const SHARE_GROUPS: std::ops::RangeInclusive<u16> = 0x200..=0x2ff;
+pub const LOAD_STATE: u16 = 0x200;
+pub const WRITE_STATE: u16 = 0x201;
+pub const CHECK_STATE: u16 = 0x202;
+pub const AWAIT_RECORDS: u16 = 0x203;
+pub const ACQUIRE: u16 = 0x204;
+pub const ACKNOWLEDGE: u16 = 0x205;
+pub const END_OFFSETS: u16 = 0x206;
+pub const INSPECT: u16 = 0x207;
+pub const REVIVE: u16 = 0x208;
+pub const LIST_STALLED: u16 = 0x209;
+pub const APPEND_DEAD_LETTERS: u16 = 0x20a;
+pub const BALANCER_POLL: u16 = 0x300;
+pub const BALANCER_STATUS: u16 = 0x301;
+pub const BALANCER_DRY_RUN: u16 = 0x302;
+pub const ENVELOPE: u16 = 0x400;
+pub const SECURITY_STATUS: u16 = 0x401;
+pub const AUDIT: u16 = 0x600;
+pub const HISTORY: u16 = 0x700;
+pub const GROUP_SUMMARIES: u16 = 0x720;
+pub const STALLS: u16 = 0x740;
+pub const IMAGE: u16 = 0x7c1;
+pub const UNKNOWN_LOGS: u16 = 0x7c2;
