@@ -10,10 +10,12 @@
 //! | [`outgoing`] | frames that wait for a vectored write |
 //! | [`stalls`] | work that keeps failing, and its cause, for health and `why` |
 //! | [`secret`] | passwords and keys, which never print |
+//! | [`clock`] | the wall clock, which simulations can set |
 //! | [`text`], [`encoding`] | escapes text from clients for terminals and logs; byte-order marks |
 //! | [`varint`] | variable-length integers of stored formats |
 //! | [`mod@planted`] | mutations that the tests must catch |
 
+pub mod clock;
 pub mod config;
 pub mod encoding;
 pub mod memory;

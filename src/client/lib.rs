@@ -56,10 +56,11 @@ pub use connections::ask_in_turn;
 pub use connections::{ClientConfig, Connections, Silence};
 pub use error::{ClientError, check};
 pub use isolation::{BatchFilter, IsolationLevel, skip_invisible};
-pub use partition::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, Unpacked, now_ms, unpack};
+pub use partition::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, Unpacked, unpack};
 pub use partition::{size_in_memory, unpack_fetched};
 pub use partitioner::partition_of_key;
 pub(crate) use relay::Relay;
+pub use rookery_base::clock::unix_ms as now_ms;
 pub use security::ClientSecurity;
 pub use stream::Stream;
 

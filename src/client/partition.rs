@@ -10,7 +10,6 @@ use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsets
 use rookery_protocol::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
 use rookery_protocol::messages::{ListOffsetsRequest, ProduceRequest};
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Stands for the first offset, where a time is asked for.
 pub const EARLIEST: i64 = -2;
@@ -110,12 +109,6 @@ impl Connections {
             None => Ok(offsets),
         }
     }
-}
-
-/// Milliseconds since 1970, as producers put them on records.
-pub fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Records out of fetched batches.

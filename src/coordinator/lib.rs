@@ -94,7 +94,6 @@ mod runtime;
 mod shard;
 mod timers;
 pub mod transaction;
-pub mod wall_clock;
 
 pub use batch::{DecodedBatch, decode_batches, encode_batch};
 pub use effects::Effects;

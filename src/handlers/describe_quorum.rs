@@ -6,6 +6,7 @@ use super::Handlers;
 use super::context::RequestContext;
 use super::errors::channel_code;
 use super::request::bounded_timeout;
+use rookery_base::clock;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_quorum::{
@@ -14,7 +15,7 @@ use rookery_protocol::messages::describe_quorum::{
 use rookery_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use rookery_protocol::topics::CLUSTER_METADATA_TOPIC;
 use rookery_raft::controller::{ControllerRequest, ControllerResponse, LogProgress, QuorumDescription};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// How the voters' addresses are called: Kafka's tools show `CONTROLLER://host:port`.
 const LISTENER: &str = "CONTROLLER";
@@ -54,7 +55,7 @@ pub async fn handle(
 }
 
 fn described(version: i16, quorum: &QuorumDescription) -> DescribeQuorumResponse {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = clock::unix_time();
     let at = |age: Option<Duration>| {
         age.map_or(-1, |age| i64::try_from(now.saturating_sub(age).as_millis()).unwrap_or(i64::MAX))
     };

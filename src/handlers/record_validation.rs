@@ -5,10 +5,11 @@
 //! must keep their order.
 
 use super::produce_config::ProduceConfig;
+use rookery_base::clock;
 use rookery_protocol::batch::{BatchError, InvalidRecords, ProduceRules, RecordBatch, TimestampType, ValidatedBatch};
 use rookery_protocol::compression::{Compression, DecompressionLimits};
 use rookery_replica::Unpackers;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 /// The largest uncompressed batch that is validated on the connection's task.
 const INLINE_BYTES: usize = 2 << 20;
@@ -32,9 +33,7 @@ pub struct RecordRules {
 impl RecordRules {
     /// The rules for a batch that arrives at this moment.
     pub fn new(config: &ProduceConfig) -> Self {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX));
+        let now = clock::unix_ms();
         let timestamps = match config.timestamp_type {
             // The broker overwrites the producer's timestamps.
             TimestampType::LogAppendTime => i64::MIN..=i64::MAX,

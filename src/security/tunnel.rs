@@ -18,6 +18,7 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_base::clock;
 use rookery_base::principal::Principal;
 use rookery_protocol::codec::{Decoder, Encoder, Segments};
 use std::net::IpAddr;
@@ -65,7 +66,7 @@ pub struct TunnelResponse {
 
 impl TunnelResponse {
     pub fn new(status: u16, body: Bytes) -> Self {
-        Self { status, unix_ms: super::sasl::unix_ms(), body }
+        Self { status, unix_ms: clock::unix_ms(), body }
     }
 
     pub fn error(status: u16, detail: &str) -> Self {

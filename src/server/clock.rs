@@ -1,7 +1,8 @@
 //! The node's clock.
 
+use rookery_base::clock;
 use rookery_replica::Clock;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Time since the process began, and the wall clock for timestamps.
@@ -28,11 +29,6 @@ impl Clock for NodeClock {
     }
 
     fn wall_ms(&self) -> i64 {
-        #[cfg(test)]
-        if let Some(simulated) = rookery_coordinator::wall_clock::SIMULATED_UNIX_MS.get() {
-            return simulated;
-        }
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+        clock::unix_ms()
     }
 }

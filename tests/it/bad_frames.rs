@@ -6,6 +6,7 @@
 
 use crate::harness::{Cluster, ask, expected, metadata};
 use crate::http::Api;
+use rookery_base::clock;
 use rookery_protocol::codec::{Decoder, Encoder};
 use rookery_protocol::messages::create_topics::CreatableTopic;
 use rookery_protocol::messages::sample::Dice;
@@ -15,7 +16,7 @@ use rookery_protocol::messages::{
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 /// Every API in every version comes once, also if that takes longer.
 const LASTS: Duration = Duration::from_secs(12);
@@ -31,7 +32,7 @@ const LENGTHS: [i32; 5] = [i32::MAX, 200 << 20, 0, -1, i32::MIN];
 fn no_request_ends_a_node_or_changes_what_it_does_not_name() {
     let seed = match std::env::var("ROOKERY_FRAMES_SEED") {
         Ok(seed) => seed.parse().unwrap(),
-        Err(_) => SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs(),
+        Err(_) => clock::unix_time().as_secs(),
     };
     println!("ROOKERY_FRAMES_SEED={seed}");
     let mut cluster = Cluster::start(1);

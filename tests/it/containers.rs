@@ -3,6 +3,7 @@
 use crate::harness::{BINARY, Cluster, PATIENCE, Role, agent, ask, ask_on, free_ports, metadata};
 use crate::http::Api;
 use bytes::Bytes;
+use rookery_base::clock;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
@@ -17,7 +18,7 @@ use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 const MIB: usize = 1 << 20;
 /// What a node chooses in a container of 256 MiB.
@@ -67,8 +68,7 @@ fn create_topic_on(cluster: &Cluster, partitions: i32, batch_bytes_max: usize, r
 }
 
 fn batch(mut builder: RecordBatchBuilder, value_bytes: usize) -> Bytes {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
-    builder.push(i64::try_from(now).unwrap(), None, Some(&vec![b'x'; value_bytes]), &[]);
+    builder.push(clock::unix_ms(), None, Some(&vec![b'x'; value_bytes]), &[]);
     builder.build().unwrap().into_bytes()
 }
 

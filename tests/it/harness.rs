@@ -2,6 +2,7 @@
 
 pub mod secured;
 
+use rookery_base::clock;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::codec::Records;
 use rookery_protocol::error::ErrorCode;
@@ -21,7 +22,7 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 /// A cluster that is slower than this is broken, not slow.
 pub const PATIENCE: Duration = Duration::from_secs(120);
@@ -363,9 +364,8 @@ impl Cluster {
     /// One record to partition 0 of a topic, asked of one node and once: the name of the error.
     pub fn produce_once(&self, i: usize, topic: &str, partition: i32) -> &'static str {
         // A current timestamp: retention would delete a record of 1970 after five minutes.
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
         let mut batch = RecordBatchBuilder::new();
-        batch.push(i64::try_from(now).unwrap(), None, Some(b"once"), &[]);
+        batch.push(clock::unix_ms(), None, Some(b"once"), &[]);
         let records = Some(Records::from(batch.build().unwrap().into_bytes()));
         let request = ProduceRequest {
             acks: -1,

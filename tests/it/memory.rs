@@ -2,6 +2,7 @@
 
 use crate::harness::{Cluster, Role, ask};
 use rookery::storage::open_files;
+use rookery_base::clock;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatchBuilder, RecordBatchHeader};
 use rookery_protocol::codec::Records;
 use rookery_protocol::compression::Compression;
@@ -19,7 +20,7 @@ use rookery_protocol::messages::{
 use socket2::{Domain, Socket, Type};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 const MIB: usize = 1 << 20;
 const BUDGET: usize = 128 * MIB;
@@ -86,9 +87,8 @@ fn most_within(cluster: &Cluster, time: Duration) -> usize {
 
 /// A small zstd batch of `count` records that each have `bytes` zeros.
 fn zeros(count: i32, bytes: usize) -> bytes::Bytes {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     let mut builder = RecordBatchBuilder::new().compression(Compression::Zstd);
-    builder.push(i64::try_from(now).unwrap(), Some(b"key"), Some(&vec![0; bytes]), &[]);
+    builder.push(clock::unix_ms(), Some(b"key"), Some(&vec![0; bytes]), &[]);
     let one = builder.build().unwrap();
     let (head, frame) = one.bytes().split_at(HEADER_BYTES);
     let mut batch = [head, &frame.repeat(count as usize)].concat();

@@ -2,6 +2,7 @@
 
 use crate::harness::{Cluster, PATIENCE, Role, ask, ask_on};
 use crate::memory::unread;
+use rookery_base::clock;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::codec::Records;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
@@ -10,13 +11,12 @@ use rookery_protocol::messages::{ApiVersionsRequest, FetchRequest, ProduceReques
 use std::io::Read;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::Command;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// A request that writes one record of `bytes` bytes to partition 0.
 fn produce_request(topic: &str, bytes: usize) -> ProduceRequest {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     let mut batch = RecordBatchBuilder::new();
-    batch.push(i64::try_from(now).unwrap(), None, Some(&vec![0; bytes]), &[]);
+    batch.push(clock::unix_ms(), None, Some(&vec![0; bytes]), &[]);
     let records = Some(Records::from(batch.build().unwrap().into_bytes()));
     let partition_data = vec![PartitionProduceData { index: 0, records }];
     let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];

@@ -1,6 +1,7 @@
 //! `group.state.max.bytes` and `producer.state.max.bytes` on real nodes.
 
 use crate::harness::{Cluster, Role, ask};
+use rookery_base::clock;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::codec::Records;
 use rookery_protocol::error::ErrorCode;
@@ -8,7 +9,6 @@ use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, Of
 use rookery_protocol::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
 use rookery_protocol::messages::{DeleteGroupsRequest, FindCoordinatorRequest, OffsetCommitRequest, ProduceRequest};
 use std::ops::Range;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 fn name(code: i16) -> &'static str {
     ErrorCode::from_code(code).unwrap().name()
@@ -91,7 +91,7 @@ fn groups_are_limited_after_a_warning_and_load_above_the_limit() {
 
 /// Sends one batch of each producer in `ids` (-1: not idempotent) to a partition of `t`.
 fn produce(port: u16, index: i32, ids: Range<i64>, sequence: i32) -> Vec<PartitionProduceResponse> {
-    let now = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap();
+    let now = clock::unix_ms();
     let batch = |id| {
         let mut builder = RecordBatchBuilder::new();
         if id >= 0 {

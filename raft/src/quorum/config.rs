@@ -115,6 +115,7 @@ impl QuorumConfig {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "simulations replace `wall_clock` instead")]
 fn unix_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)

@@ -3,10 +3,11 @@
 //! In an open loop record `n` is due at a time that follows from `n` alone. Whatever makes a record late, a broker that stalls
 //! or a generator that is busy, is part of its latency, and a backlog costs no memory: it is a number.
 
+use rookery_base::clock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 /// Nanoseconds since a run began.
@@ -27,8 +28,7 @@ pub struct Clock {
 impl Clock {
     /// Begins now.
     pub fn start() -> Self {
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Self { began: Instant::now(), began_unix: nanos(unix) }
+        Self { began: Instant::now(), began_unix: nanos(clock::unix_time()) }
     }
 
     /// Since the start.

@@ -8,6 +8,7 @@ use super::exit::WrongUsage;
 use super::output::OutputArgument;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Args, Subcommand};
+use rookery_base::clock;
 use rookery_base::config::read_text;
 use rookery_security::tls::authority::Authority;
 use serde_json::json;
@@ -98,7 +99,7 @@ fn issue(arguments: &CertificateArguments, output: OutputArgument) -> Result<()>
 }
 
 fn in_days(days: u16) -> SystemTime {
-    SystemTime::now() + Duration::from_hours(24 * u64::from(days))
+    clock::now() + Duration::from_hours(24 * u64::from(days))
 }
 
 /// A name that needs no quoting in a path, a subject or a JAAS entry.

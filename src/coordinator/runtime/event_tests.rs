@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::batch::RECORD_BYTES_MAX;
-use crate::wall_clock::SIMULATED_UNIX_MS;
 use crate::{AppendError, CoordinatorRecord, DecodeError, Effects, MemoryLog, RequestId, decode_batches};
 use bytes::Bytes;
+use rookery_base::clock::SIMULATED_UNIX_MS;
 
 const EPOCH: LeaderEpoch = LeaderEpoch(4);
 const WRITE: Access = Access::Write { bytes: 0 };

@@ -6,11 +6,12 @@ use crate::batch::LogBatch;
 use crate::loads::{Loading, Loads};
 use crate::{
     AppendError, Appended, CoordinatorError, CoordinatorLog, CoordinatorShard, DecodeError, EventLoop, Now, ReadError,
-    RequestId, Rewriting, ShardFactory, wall_clock,
+    RequestId, Rewriting, ShardFactory,
 };
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
+use rookery_base::clock;
 use rookery_base::stalls::{Kind, StallGuard, Stalls, Work};
 use rookery_protocol::batch::BatchError;
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
@@ -395,7 +396,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
     }
 
     fn now(&self) -> Now {
-        Now { monotonic: self.started.elapsed(), unix_ms: wall_clock::unix_ms() }
+        Now { monotonic: self.started.elapsed(), unix_ms: clock::unix_ms() }
     }
 }
 

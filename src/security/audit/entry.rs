@@ -8,9 +8,9 @@ use crate::secret::{ClusterSecret, Purpose};
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use rookery_base::clock;
 use rookery_base::text::escape;
 use serde::{Deserialize, Serialize};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The length at which text from clients is cut.
 pub(super) const TEXT_BYTES_MAX: usize = 300;
@@ -139,8 +139,7 @@ impl AuditEvent {
 impl AuditEntry {
     /// The chain fills in the node and the sequence number.
     pub(super) fn now(event: AuditEvent) -> Self {
-        let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Self { node: 0, sequence: 0, time_ms: elapsed.as_millis().try_into().unwrap_or(i64::MAX), event, count: 1 }
+        Self { node: 0, sequence: 0, time_ms: clock::unix_ms(), event, count: 1 }
     }
 
     /// The signed line, without a line break.

@@ -22,10 +22,11 @@ pub mod oidc;
 mod tests;
 
 use super::sasl::jaas::LoginModule;
-use super::sasl::{AuthError, CredentialId, Identity, unix_ms};
+use super::sasl::{AuthError, CredentialId, Identity};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use jwk::{Algorithm, SigningKey};
 use keys::{Endpoint, KeySet};
+use rookery_base::clock::unix_ms;
 use rookery_base::config::{ConfigError, Scope};
 use rookery_base::principal::Principal;
 use serde::Deserialize;

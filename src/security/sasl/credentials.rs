@@ -2,11 +2,12 @@
 
 use super::cpu_queue::CpuQueue;
 use super::scram::{self, ITERATIONS_MIN, ScramKeys};
-use super::{AuthError, Identity, unix_ms};
+use super::{AuthError, Identity};
 use crate::secret::{ClusterSecret, Purpose};
 use crate::token::TokenIssuer;
 use aws_lc_rs::{digest, hmac};
 use parking_lot::Mutex;
+use rookery_base::clock::unix_ms;
 use rookery_base::config::Secret;
 use rookery_base::principal::Principal;
 use rookery_raft::controller::security_control::DelegationToken;

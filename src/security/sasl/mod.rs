@@ -50,7 +50,6 @@ use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{ScramMechanism, SecurityProtocol, StateTable};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::SystemTime;
 use tokio_util::sync::CancellationToken;
 
 /// An error keeps this many characters of the user name that a client has claimed.
@@ -211,10 +210,4 @@ impl MetadataPublisher for Sasl {
         let [before, after] = [delta.base(), image].map(|image| image.configs.table(StateTable::DelegationTokens));
         self.credentials.update(image, delta.scram_changed() || !before.is_same(after));
     }
-}
-
-/// Milliseconds since 1970.
-pub(super) fn unix_ms() -> i64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

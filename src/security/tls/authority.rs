@@ -4,6 +4,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, Error, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
+use rookery_base::clock;
 use rookery_base::config::Secret;
 use std::time::{Duration, SystemTime};
 
@@ -46,7 +47,7 @@ impl Authority {
 fn params(name: &str, hosts: &[String], expires: SystemTime) -> Result<CertificateParams, Error> {
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name.push(DnType::CommonName, name);
-    params.not_before = (SystemTime::now() - CLOCK_SKEW).into();
+    params.not_before = (clock::now() - CLOCK_SKEW).into();
     params.not_after = expires.into();
     Ok(params)
 }

@@ -8,10 +8,11 @@ use super::authority::Authority;
 use super::store::{Input, Store};
 use super::*;
 use rand::prelude::*;
+use rookery_base::clock;
 use rookery_base::config::{ServerConfig, Settings};
 use rustls::pki_types::UnixTime;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -37,14 +38,14 @@ struct Pki {
 }
 
 fn pki() -> Pki {
-    let expires = SystemTime::now() + 30 * DAY;
+    let expires = clock::now() + 30 * DAY;
     let authority = Authority::create(expires).unwrap();
     let issue = |name, hosts: &[String], expires| authority.issue(name, hosts, expires).unwrap().expose().to_owned();
     Pki {
         ca: authority.certificate.clone(),
         server: issue("node", &["localhost".to_owned()], expires),
         alice: issue("alice", &[], expires),
-        expired: issue("old", &[], SystemTime::now() - Duration::from_secs(60)),
+        expired: issue("old", &[], clock::now() - Duration::from_secs(60)),
     }
 }
 
@@ -226,7 +227,7 @@ async fn a_reload_waits_for_a_valid_truststore_and_keeps_connections() {
     assert_eq!(received, "still open");
 
     for (days, warning) in [(20, "expires within 10 days"), (31, "has expired")] {
-        let later = UnixTime::since_unix_epoch(SystemTime::UNIX_EPOCH.elapsed().unwrap() + days * DAY);
+        let later = UnixTime::since_unix_epoch(clock::unix_time() + days * DAY);
         assert!(acceptor.warnings(later)[0].contains(warning));
     }
 }
@@ -291,11 +292,11 @@ fn a_truncated_or_damaged_jks_store_never_panics() {
 #[tokio::test]
 async fn an_unchanged_keystore_moves_to_its_next_key_on_expiry() {
     let own = pki();
-    let expires = SystemTime::now() + Duration::from_secs(2);
+    let expires = clock::now() + Duration::from_secs(2);
     let old = vouching::Holder::with("old", None, |params| params.not_after = expires.into());
     let acceptor = listener(&[(KEY, &(old.keystore + &own.server))]).unwrap();
     while user(&acceptor, &[(TRUSTED, &own.ca)]).await == "refused" {
-        assert!(SystemTime::now() < expires + Duration::from_secs(60));
+        assert!(clock::now() < expires + Duration::from_secs(60));
         tokio::time::sleep(Duration::from_millis(200)).await;
         acceptor.reload();
     }

@@ -19,8 +19,9 @@ use super::{Seen, TROUBLE, Violation, World};
 use applications::TRANSACTIONAL_IDS;
 use futures_util::FutureExt;
 use rand::RngExt;
+use rookery_base::clock;
 use rookery_coordinator::group::partition_of;
-use rookery_coordinator::{CoordinatorLog, CoordinatorRecord, REWRITE_EAGERLY, ReplicaLog, encode_batch, wall_clock};
+use rookery_coordinator::{CoordinatorLog, CoordinatorRecord, REWRITE_EAGERLY, ReplicaLog, encode_batch};
 use rookery_protocol::messages::create_topics::CreatableTopic;
 use rookery_protocol::messages::data::{TransactionLogValue, Versioned};
 use rookery_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest};
@@ -67,7 +68,7 @@ impl World {
         let image = self.history.newest().expect("the cluster has formed").clone();
         let topic = image.topics.by_name(TRANSACTION_STATE_TOPIC).expect("it was created");
         for (id, producer_id) in TRANSACTIONAL_IDS.as_flattened().iter().zip(1 << 40..) {
-            let unix_ms = wall_clock::SIMULATED_UNIX_MS.get().expect("the world sets it");
+            let unix_ms = clock::SIMULATED_UNIX_MS.get().expect("the world sets it");
             let empty = TransactionLogValue {
                 producer_id,
                 producer_epoch: i16::MAX - self.rng.random_range(1..8),

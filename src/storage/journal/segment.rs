@@ -78,6 +78,7 @@ impl Segments {
             let Some(id) = entry.file_name().to_str().and_then(SegmentId::of_name) else { continue };
             let metadata = entry.metadata()?;
             // The clock may have been set back.
+            #[expect(clippy::disallowed_methods, reason = "file times are never simulated")]
             let age = metadata.modified()?.elapsed().unwrap_or(Duration::MAX);
             found.push(Segment { id, bytes: metadata.len(), age, is_linked: is_linked(&metadata) });
         }

@@ -40,6 +40,8 @@
 //! are the machine's monotonic clock in nanoseconds, which every process shares. An operation without an answer has an
 //! unknown outcome. A fault counts only if it was seen to take effect.
 
+#![allow(clippy::disallowed_methods, reason = "the nodes under test run on the real clock")]
+
 mod administration;
 mod bench;
 mod calm;

@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::group::{FetchTopic, FetchingMember, GroupConfig, OffsetFetchRequest, bench};
-use crate::{AppendError, CoordinatorLog, MemoryLog, wall_clock};
+use crate::{AppendError, CoordinatorLog, MemoryLog};
 use futures_util::FutureExt;
 use futures_util::future::join;
+use rookery_base::clock;
 use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_raft::ids::TopicId;
 use std::pin::pin;
@@ -187,14 +188,14 @@ async fn neither_a_group_nor_an_offset_expires_while_an_offset_is_pending() {
     f.groups.offset_commit(offset(1), 9).await.unwrap();
     f.send(7, offset(2)).await.unwrap();
     f.send(7, bench::commit("only pending", -1, "", "t", 2)).await.unwrap();
-    wall_clock::SIMULATED_UNIX_MS.set(Some(i64::MAX / 2));
+    clock::SIMULATED_UNIX_MS.set(Some(i64::MAX / 2));
     let retention_pass = || tokio::time::sleep(GroupConfig::default().offsets_retention_check_interval);
     retention_pass().await;
     assert_eq!((f.fetch(false).await, f.budget.usage().entries), (Ok(1), 2));
     f.end(7, false).await;
     retention_pass().await;
     assert_eq!((f.fetch(false).await, f.budget.usage().entries), (Ok(-1), 0));
-    wall_clock::SIMULATED_UNIX_MS.set(None);
+    clock::SIMULATED_UNIX_MS.set(None);
 }
 
 #[tokio::test(start_paused = true)]

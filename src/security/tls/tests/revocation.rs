@@ -8,7 +8,7 @@ use std::fs;
 
 /// Outdated since yesterday.
 fn list(ca: &Holder, revoked: &[&Holder]) -> CertificateRevocationList {
-    let this_update = (SystemTime::now() - 2 * DAY).into();
+    let this_update = (clock::now() - 2 * DAY).into();
     let entry = |holder: &&Holder| RevokedCertParams {
         serial_number: holder.serial.into(),
         revocation_time: this_update,
@@ -17,7 +17,7 @@ fn list(ca: &Holder, revoked: &[&Holder]) -> CertificateRevocationList {
     };
     let params = CertificateRevocationListParams {
         this_update,
-        next_update: (SystemTime::now() - DAY).into(),
+        next_update: (clock::now() - DAY).into(),
         crl_number: 1u64.into(),
         issuing_distribution_point: None,
         revoked_certs: revoked.iter().map(entry).collect(),

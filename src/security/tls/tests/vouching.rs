@@ -127,7 +127,7 @@ fn only_a_trusted_ca_is_exempt_from_expiry() {
     let root = Holder::new("root", CA, None);
     let expired = Holder::with("expired", Some(&root), |params| {
         params.is_ca = CA;
-        params.not_after = (SystemTime::now() - DAY).into();
+        params.not_after = (clock::now() - DAY).into();
     });
     let alice = Holder::new("alice", IsCa::NoCa, Some(&expired));
     let der = |holder: &Holder| CertificateDer::from_pem_slice(holder.certificate.as_bytes()).unwrap();

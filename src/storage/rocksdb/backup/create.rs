@@ -7,9 +7,9 @@ use super::target::{Target, TargetKind};
 use super::{LOG_LOST, check};
 use crate::backup::{BackupSummary, OnProgress};
 use crate::fs::if_present;
+use rookery_base::clock;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
 type FileSums = BTreeMap<PathBuf, FileSum>;
@@ -17,7 +17,7 @@ type FileSums = BTreeMap<PathBuf, FileSum>;
 /// Backs up the data directory of a running or stopped node into the empty directory `to`. Fails on
 /// a damaged batch unless `allows_damage`. After an error, `to` is as it was. Blocks.
 pub fn create(data_dir: &Path, to: &Path, allows_damage: bool, report: OnProgress) -> io::Result<BackupSummary> {
-    let created_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+    let created_ms = clock::unix_ms();
     let source = Source::open(data_dir)?;
     let target = Target::claim(to, TargetKind::Backup, data_dir)?;
     let had_lost_data = data_dir.join(LOG_LOST).exists();

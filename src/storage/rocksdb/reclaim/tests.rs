@@ -15,10 +15,10 @@ use crate::rocksdb::database::class_family;
 use crate::rocksdb::errors::store_error;
 use ::rocksdb::LiveFile;
 use bytes::Bytes;
+use rookery_base::clock;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::AtomicBool;
-use std::time::SystemTime;
 
 const AMPLE: SpacePressure = SpacePressure { is_short: false, refused_below: 0 };
 pub(super) const SHORT: SpacePressure = SpacePressure { is_short: true, ..AMPLE };
@@ -65,7 +65,7 @@ impl Shared {
     }
 
     fn relocate(&self) {
-        self.file().set_modified(SystemTime::now() - AGE_MIN).unwrap();
+        self.file().set_modified(clock::now() - AGE_MIN).unwrap();
         self.store.reclaim().unwrap();
         assert_eq!(self.megabytes(), 2);
     }
@@ -140,7 +140,7 @@ fn relocation_uses_the_quota_that_was_freed_since_the_last_scan() {
 fn expected_deletions_postpone_relocation_for_one_pass_unless_space_is_short() {
     for (pressure, is_postponed) in [(AMPLE, true), (SHORT, false)] {
         let shared = Shared::new();
-        shared.file().set_modified(SystemTime::now() - AGE_MIN).unwrap();
+        shared.file().set_modified(clock::now() - AGE_MIN).unwrap();
         shared.store.set_space_pressure(pressure);
         shared.store.expect_deletions();
         shared.store.reclaim().unwrap();
