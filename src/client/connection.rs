@@ -1,24 +1,23 @@
 //! One connection to one broker, over any stream type.
 
+use super::frames::{self, Framed};
+use super::pipeline::{self, Requests, Responses};
 use super::sasl::{RoundTrip, SaslSession};
 use super::stream::{self, CONNECT_MAX, Stream};
 use super::{ClientError, ClientSecurity};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use rookery_protocol::codec::Segments;
-use rookery_protocol::messages::header::read_response;
-use rookery_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Request, request_frame};
+use rookery_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Request};
 use rookery_security::tunnel::{TunnelRequest, TunnelResponse};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
 const HELLO_VERSION: i16 = 3;
-/// The first bytes of the record with which a TLS listener refuses plaintext.
-const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 
 /// A broker answers with what it was asked for; more is no Kafka broker.
 pub const FRAME_BYTES_MAX: usize = 256 << 20;
@@ -44,7 +43,7 @@ impl Offered {
 pub struct Connection<S = TcpStream> {
     address: String,
     client_id: &'static str,
-    stream: S,
+    framed: Framed<S>,
     offered: Offered,
     correlation_id: i32,
     sasl: Option<SaslSession>,
@@ -58,7 +57,8 @@ impl Connection<TcpStream> {
 
     /// Whether the broker has neither closed the connection nor sent unrequested bytes.
     pub fn is_open(&self) -> bool {
-        self.stream.try_read(&mut [0]).is_err_and(|e| e.kind() == ErrorKind::WouldBlock)
+        self.framed.buffer.is_empty()
+            && self.framed.stream.try_read(&mut [0]).is_err_and(|e| e.kind() == ErrorKind::WouldBlock)
     }
 }
 
@@ -82,16 +82,37 @@ impl Connection<Stream> {
     pub(super) async fn tunnel(&mut self, request: &TunnelRequest) -> Result<TunnelResponse, ClientError> {
         self.authenticate_if_due().await?;
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let frame = Framed(&mut self.stream).round_trip(request.encode(self.correlation_id)).await;
+        let frame = self.framed.round_trip(request.encode(self.correlation_id)).await;
         let invalid = || io::Error::other("invalid response");
         let response = frame.and_then(|frame| TunnelResponse::decode(frame, self.correlation_id).ok_or_else(invalid));
         response.map_err(|why| ClientError::Interrupted(format!("the request to {} failed: {why}", self.address)))
     }
 
-    /// For a caller of [`Self::into_parts`], which must then re-authenticate by itself.
+    /// The highest version of `R` that both sides support, at most `version_max`.
     #[doc(hidden)]
-    pub fn take_sasl(&mut self) -> Option<SaslSession> {
-        self.sasl.take()
+    pub fn version<R: Request>(&self, version_max: i16) -> Result<i16, ClientError> {
+        self.offered.version::<R>(version_max)
+    }
+
+    /// Sends a request and returns its correlation id. Call [`Self::receive`] before the next one.
+    #[doc(hidden)]
+    pub async fn send<R: Request>(&mut self, request: &R, version: i16) -> Result<i32, ClientError> {
+        let frame = self.frame(request, version)?;
+        self.authenticate_if_due().await?;
+        frames::write(&mut self.framed.stream, frame).await.map_err(|why| ClientError::Interrupted(why.to_string()))?;
+        Ok(self.correlation_id)
+    }
+
+    /// The response to [`Self::send`], without its length prefix. Cancel-safe.
+    #[doc(hidden)]
+    pub async fn receive(&mut self) -> io::Result<Bytes> {
+        self.framed.next().await
+    }
+
+    /// Splits the connection, so that several requests can be in flight.
+    #[doc(hidden)]
+    pub fn pipeline(self) -> (Requests, Responses) {
+        pipeline::split(self.framed, self.sasl)
     }
 }
 
@@ -99,8 +120,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Requests the broker's API versions on a new stream. `address` names the broker in errors.
     async fn handshake(stream: S, address: &str, client_id: &'static str) -> Result<Self, ClientError> {
         let offered = Offered(BTreeMap::new());
+        let framed = Framed { stream, buffer: BytesMut::new() };
         let mut connection =
-            Connection { address: address.to_owned(), client_id, stream, offered, correlation_id: 0, sasl: None };
+            Connection { address: address.to_owned(), client_id, framed, offered, correlation_id: 0, sasl: None };
         // A client id may be any text, but brokers validate the software name (KIP-511).
         let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_alphanumeric());
         let software = if client_id.split(['-', '.']).all(is_word) { client_id } else { "rookery" };
@@ -132,62 +154,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// `false` the connection must be dropped.
     pub(super) fn is_reusable(&mut self) -> bool {
         // A task that has spent its scheduling budget would find even a closed stream pending.
-        unconstrained(self.stream.read(&mut [0])).now_or_never().is_none()
+        self.framed.buffer.is_empty() && unconstrained(self.framed.stream.read(&mut [0])).now_or_never().is_none()
     }
 
     /// Returns the stream, for a caller that pipelines requests.
     pub fn into_parts(self) -> (S, Offered) {
-        (self.stream, self.offered)
+        (self.framed.stream, self.offered)
     }
 
     async fn authenticate_if_due(&mut self) -> Result<(), ClientError> {
         match &mut self.sasl {
             // Boxed, because it is large and rarely runs.
-            Some(sasl) => Box::pin(sasl.authenticate_if_due(&mut Framed(&mut self.stream))).await,
+            Some(sasl) => Box::pin(sasl.authenticate_if_due(&mut self.framed)).await,
             None => Ok(()),
         }
     }
 
     fn frame<R: Request>(&mut self, request: &R, version: i16) -> Result<Segments, ClientError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        request_frame(request, version, self.correlation_id, Some(self.client_id))
-            .map_err(|why| ClientError::Unsayable(format!("{} version {version}: {why}", R::KEY.name())))
+        frames::encode(request, version, self.correlation_id, self.client_id)
     }
 
     async fn exchange<R: Request>(&mut self, frame: Segments, version: i16) -> io::Result<R::Response> {
-        let body = Framed(&mut self.stream).round_trip(frame).await?;
-        let (header, response) = read_response::<R>(body, version).map_err(io::Error::other)?;
-        if header.correlation_id != self.correlation_id {
-            return Err(io::Error::other("the response has the wrong correlation id"));
-        }
-        Ok(response)
-    }
-}
-
-/// A stream on which no request is in flight.
-struct Framed<'a, S>(&'a mut S);
-
-impl<S: AsyncRead + AsyncWrite + Unpin> RoundTrip for Framed<'_, S> {
-    async fn round_trip(&mut self, frame: Segments) -> io::Result<Bytes> {
-        let closed = |error: io::Error| match error.kind() {
-            ErrorKind::UnexpectedEof => io::Error::other("the broker closed the connection"),
-            _ => error,
-        };
-        for piece in frame.parts() {
-            self.0.write_all(piece).await?;
-        }
-        self.0.flush().await?;
-        let length = self.0.read_i32().await.map_err(closed)?;
-        if length.to_be_bytes().starts_with(&TLS_ALERT) {
-            return Err(io::Error::new(
-                ErrorKind::InvalidData,
-                "the listener uses TLS: set security.protocol in --command-config",
-            ));
-        }
-        let length = usize::try_from(length).ok().filter(|l| *l <= FRAME_BYTES_MAX);
-        let mut body = BytesMut::zeroed(length.ok_or_else(|| io::Error::other("the response is not a Kafka frame"))?);
-        self.0.read_exact(&mut body).await.map_err(closed)?;
-        Ok(body.freeze())
+        frames::decode::<R>(self.framed.round_trip(frame).await?, version, self.correlation_id)
     }
 }
 
@@ -196,7 +185,7 @@ mod tests {
     use super::*;
     use crate::mock::{buffered_stream, respond};
     use rookery_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
-    use tokio::io::DuplexStream;
+    use tokio::io::{AsyncWriteExt, DuplexStream};
     use tokio::task::coop::{consume_budget, has_budget_remaining};
 
     /// A connection after its handshake, and the broker's end of it.
@@ -218,6 +207,23 @@ mod tests {
             assert!(connection.is_reusable());
             let response = timeout(CONNECT_MAX, connection.ask(&InitProducerIdRequest::default(), i16::MAX)).await;
             assert_eq!(response.expect("the request was flushed").unwrap().producer_id, 7);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pipelined_requests_pass_through_a_stream_that_buffers_writes() {
+        let (connection, mut broker) = connected().await;
+        let response = |_| InitProducerIdResponse::default().into();
+        tokio::spawn(async move { while respond(&mut broker, response).await.is_ok() {} });
+        let (mut requests, mut responses) = connection.pipeline();
+        tokio::spawn(async move {
+            for id in 0..3 {
+                requests.send(frames::encode(&InitProducerIdRequest::default(), 4, id, "test").unwrap()).await.unwrap();
+            }
+        });
+        for id in 0..3 {
+            let frame = timeout(CONNECT_MAX, responses.receive()).await.expect("the request was flushed");
+            assert!(frames::decode::<InitProducerIdRequest>(frame.unwrap(), 4, id).is_ok());
         }
     }
 

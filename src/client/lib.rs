@@ -11,6 +11,7 @@
 //! | `relay` | requests that travel in envelopes instead of connections |
 //! | `tunnel` | requests for the HTTP API over a Kafka connection |
 //! | [`Connection`] | version negotiation and one request at a time, over any stream type |
+//! | `frames`, `pipeline` | encoding and framing; several requests in flight on a connection |
 //! | [`Connections`] | a pool of connections by broker address |
 //! | [`Cluster`] | requests to a cluster that is known by its bootstrap addresses |
 //! | [`configs`], `groups`, `group_description`, `partition` | common requests and responses |
@@ -31,6 +32,7 @@ mod connection;
 mod connections;
 pub mod envelope;
 mod error;
+pub mod frames;
 pub mod group_description;
 pub mod groups;
 mod isolation;
@@ -39,10 +41,11 @@ pub mod mock;
 pub mod offset_reset;
 mod partition;
 mod partitioner;
+mod pipeline;
 pub mod quotas;
 pub mod reassignment;
 mod relay;
-pub mod sasl;
+mod sasl;
 mod security;
 pub mod share_groups;
 mod stream;
@@ -56,6 +59,7 @@ pub use connections::ask_in_turn;
 pub use connections::{ClientConfig, Connections, Silence};
 pub use error::{ClientError, check};
 pub use isolation::{BatchFilter, IsolationLevel, skip_invisible};
+pub use partition::produce_request;
 pub use partition::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, Unpacked, unpack};
 pub use partition::{size_in_memory, unpack_fetched};
 pub use partitioner::partition_of_key;

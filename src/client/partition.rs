@@ -42,14 +42,7 @@ impl Connections {
         batch: Bytes,
         acks: i16,
     ) -> Result<PartitionProduceResponse, ClientError> {
-        let data = PartitionProduceData { index: partition, records: Some(Records::from(batch)) };
-        let name = SmolStr::new(topic);
-        let request = ProduceRequest {
-            transactional_id: None,
-            acks,
-            timeout_ms: ACKS_MAX_MS,
-            topic_data: vec![TopicProduceData { name, partition_data: vec![data], ..Default::default() }],
-        };
+        let request = produce_request(topic.into(), acks, ACKS_MAX_MS, [(partition, batch)].into_iter());
         let response = self.ask(leader, &request, NAMED_TOPICS_VERSION_MAX).await?;
         let answer = response.responses.into_iter().flat_map(|t| t.partition_responses).next();
         let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the records"))?;
@@ -109,6 +102,18 @@ impl Connections {
             None => Ok(offsets),
         }
     }
+}
+
+/// A request with one batch for each of some partitions of a topic.
+pub fn produce_request(
+    name: SmolStr,
+    acks: i16,
+    timeout_ms: i32,
+    batches: impl Iterator<Item = (i32, Bytes)>,
+) -> ProduceRequest {
+    let data = batches.map(|(index, batch)| PartitionProduceData { index, records: Some(Records::from(batch)) });
+    let topic = TopicProduceData { name, partition_data: data.collect(), ..Default::default() };
+    ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data: vec![topic] }
 }
 
 /// Records out of fetched batches.

@@ -1,11 +1,11 @@
 //! Requests that reach a broker by another transport than its Kafka listener.
 
-use super::{ClientError, Offered};
+use super::{ClientError, Offered, frames};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_protocol::codec::Segments;
 use rookery_protocol::messages::header::read_response;
-use rookery_protocol::messages::{ApiVersionsRequest, Request, request_frame};
+use rookery_protocol::messages::{ApiVersionsRequest, Request};
 use std::sync::OnceLock;
 
 /// Carries frames to one broker.
@@ -43,8 +43,7 @@ async fn exchange<R: Request>(
     request: &R,
     version: i16,
 ) -> Result<R::Response, ClientError> {
-    let frame = request_frame(request, version, 0, Some(client_id))
-        .map_err(|why| ClientError::Unsayable(format!("{} version {version}: {why}", R::KEY.name())))?;
+    let frame = frames::encode(request, version, 0, client_id)?;
     let (_, response) = read_response::<R>(relay.exchange(frame).await?, version)
         .map_err(|why| ClientError::Interrupted(format!("invalid {} response: {why}", R::KEY.name())))?;
     Ok(response)

@@ -10,8 +10,8 @@
 //! ten thousand idle partitions cost this tool and the broker next to nothing.
 
 use super::check::{Depth, PartitionCheck, Tally};
+use super::client_id;
 use super::leaders::Lookup;
-use super::link::{self, Answers, Requests};
 use super::pace::{Clock, Nanos};
 use super::recorder::Recorder;
 use crate::client::check;
@@ -20,11 +20,11 @@ use crate::tries::{Hopeless, is_hopeless};
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_client::{Connection, NAMED_TOPICS_VERSION_MAX, Stream, frames};
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatches};
 use rookery_protocol::codec::SmolStr;
+use rookery_protocol::messages::FetchRequest;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, ForgottenTopic};
-use rookery_protocol::messages::header::read_response;
-use rookery_protocol::messages::{FetchRequest, request_frame};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,8 +33,6 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Version 12 is the last that names topics.
-const FETCH_VERSION_MAX: i16 = 12;
 /// The first that has fetch sessions.
 const SESSIONS_FROM: i16 = 7;
 /// Between a failure and the next try.
@@ -235,24 +233,22 @@ impl Consumer {
 
     /// Over one connection, until every partition is at its end.
     async fn fetch(&mut self, address: &str, positions: &mut [Position], tally: &mut Tally) -> Result<()> {
-        let (mut requests, mut answers, offered) = link::connect(address, &self.settings.client).await?;
-        let version = offered.version::<FetchRequest>(FETCH_VERSION_MAX)?;
-        let (mut correlation_id, mut arrived, mut session) = (0, Vec::new(), Session::default());
+        let client = &self.settings.client;
+        let mut connection = Connection::connect(address, client_id(client), &client.security).await?;
+        let version = connection.version::<FetchRequest>(NAMED_TOPICS_VERSION_MAX)?;
+        let (mut round, mut arrived, mut session) = (0, Vec::new(), Session::default());
         positions.sort_unstable_by_key(|p| p.partition);
         loop {
-            let at_end =
-                !answers.read_during(self.ask(&mut requests, positions, (version, session), correlation_id)).await?;
-            self.look(positions, std::mem::take(&mut arrived), tally);
-            if at_end {
+            let Some(request) = self.next_request(positions, version, session, round) else {
+                self.look(positions, arrived, tally);
                 return Ok(());
-            }
-            let Some(frame) = self.answer(&mut answers, positions).await? else { return Ok(()) };
+            };
+            let correlation_id = connection.send(&request, version).await?;
+            self.look(positions, std::mem::take(&mut arrived), tally);
+            let Some(frame) = self.answer(&mut connection, positions).await? else { return Ok(()) };
             let now = self.clock.now();
-            let (header, response) = read_response::<FetchRequest>(frame, version)?;
-            if header.correlation_id != correlation_id {
-                bail!("the response has the wrong correlation id");
-            }
-            correlation_id = correlation_id.wrapping_add(1);
+            let response = frames::decode::<FetchRequest>(frame, version, correlation_id)?;
+            round += 1;
             check(response.error_code, None)?;
             session = session.next(response.session_id);
             let mut trouble = Ok(());
@@ -273,17 +269,17 @@ impl Consumer {
         }
     }
 
-    /// Send the next fetch; not if there is nothing more to read.
-    async fn ask(
+    /// `None` if every partition is at its end.
+    fn next_request(
         &self,
-        requests: &mut Requests,
         positions: &mut [Position],
-        (version, session): (i16, Session),
-        correlation_id: i32,
-    ) -> Result<bool> {
+        version: i16,
+        session: Session,
+        round: usize,
+    ) -> Option<FetchRequest> {
         let ends = self.ends.borrow().clone();
         // A broker fills its answer in the order of the request: everyone is first once.
-        let first = usize::try_from(correlation_id).unwrap_or(0) % positions.len().max(1);
+        let first = round % positions.len().max(1);
         let (behind, ahead) = positions.split_at_mut(first);
         let (mut partitions, mut forgotten, mut is_over) = (Vec::new(), Vec::new(), true);
         for position in ahead.iter_mut().chain(behind) {
@@ -306,14 +302,14 @@ impl Consumer {
             }
         }
         if is_over {
-            return Ok(false);
+            return None;
         }
         let topic = &self.settings.topic;
         let forgotten = match forgotten.is_empty() {
             true => Vec::new(),
             false => vec![ForgottenTopic { topic: topic.clone(), partitions: forgotten, ..Default::default() }],
         };
-        let request = FetchRequest {
+        Some(FetchRequest {
             max_wait_ms: i32::try_from(self.settings.max_wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: self.settings.min_bytes,
             max_bytes: self.settings.fetch_bytes,
@@ -325,20 +321,16 @@ impl Consumer {
             },
             forgotten_topics_data: forgotten,
             ..Default::default()
-        };
-        requests
-            .send(request_frame(&request, version, correlation_id, Some(link::client_id(&self.settings.client)))?)
-            .await?;
-        Ok(true)
+        })
     }
 
     /// The answer; none if it is not waited for any more.
-    async fn answer(&mut self, answers: &mut Answers, positions: &[Position]) -> Result<Option<Bytes>> {
+    async fn answer(&mut self, connection: &mut Connection<Stream>, positions: &[Position]) -> Result<Option<Bytes>> {
         let longest = self.settings.max_wait + self.settings.request_timeout;
         let answered = timeout(longest, async {
             loop {
                 tokio::select! {
-                    frame = answers.next() => return frame.map(Some),
+                    frame = connection.receive() => return frame.map(Some),
                     changed = self.ends.changed() => {
                         let ends = self.ends.borrow_and_update().clone();
                         if changed.is_err() || positions.iter().all(|p| p.is_at_end(&ends)) {
@@ -349,7 +341,7 @@ impl Consumer {
                 }
             }
         });
-        answered.await.context("a fetch request timed out")?
+        Ok(answered.await.context("a fetch request timed out")??)
     }
 
     fn look(&self, positions: &mut [Position], arrived: Vec<Arrived>, tally: &mut Tally) {

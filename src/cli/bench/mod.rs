@@ -30,7 +30,7 @@
 //! | `payload` | batches that cost next to nothing |
 //! | `producer`, `partition` | batches under way, and what becomes of them |
 //! | `consumer`, `check` | what is read, and whether it is whole |
-//! | `link`, `leaders` | connections; who leads what |
+//! | `leaders` | the leader of each partition |
 //! | `recorder`, `processes` | what happened when; what it cost |
 //! | `monitor`, `report` | what is shown meanwhile and at the end |
 
@@ -38,7 +38,6 @@ mod arguments;
 mod check;
 mod consumer;
 mod leaders;
-mod link;
 mod monitor;
 mod pace;
 mod partition;
@@ -49,6 +48,7 @@ mod recorder;
 mod report;
 mod session;
 
+use crate::client_properties::ClientProperties;
 use crate::output::Output;
 use arguments::{CommonArguments, FetchArguments, LoadArguments};
 use clap::{Args, Subcommand};
@@ -56,8 +56,9 @@ use report::Report;
 use session::Reading;
 use std::time::Duration;
 
-/// What this client calls itself.
-const CLIENT_ID: &str = "rookery-bench";
+fn client_id(client: &ClientProperties) -> &'static str {
+    client.client_id.unwrap_or("rookery-bench")
+}
 
 /// Benchmark any Kafka-compatible cluster
 #[derive(Args)]

@@ -18,8 +18,8 @@
 //! - A connection that breaks, or an answer that does not come, gives its batches back; leaders are looked up. Nothing is dropped: what was
 //!   neither acknowledged nor refused at the end is counted as such.
 
+use super::client_id;
 use super::leaders::{Leaders, Lookup};
-use super::link;
 use super::pace::{Beat, Clock, Nanos, Schedule, nanos};
 use super::partition::{Numbered, Outcome, Partition, RETRY_PAUSE};
 use super::payload::{Mold, OpenBatch, Run, SealedBatch};
@@ -29,11 +29,10 @@ use crate::tries::Tries;
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rookery_protocol::codec::{Records, Segments, SmolStr};
+use rookery_client::{Connection, NAMED_TOPICS_VERSION_MAX, frames, produce_request};
+use rookery_protocol::codec::{Segments, SmolStr};
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::messages::header::read_response;
-use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
-use rookery_protocol::messages::{ProduceRequest, request_frame};
+use rookery_protocol::messages::ProduceRequest;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -42,8 +41,6 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{MissedTickBehavior, interval, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-/// Version 12 is the last that names topics.
-const PRODUCE_VERSION_MAX: i16 = 12;
 /// How often time-outs, pauses and the end are looked at.
 const HOUSEKEEPING: Duration = Duration::from_millis(10);
 /// Between two lookups of leaders.
@@ -500,27 +497,15 @@ impl Producer {
     }
 
     fn send_request(&mut self, at: usize, batches: Vec<(usize, Numbered)>, now: Nanos) -> Result<()> {
-        let data = |(at, next): &(usize, Numbered)| PartitionProduceData {
-            index: self.partitions[*at].index,
-            records: Some(Records::from(next.batch.bytes.clone())),
-        };
-        let request = ProduceRequest {
-            transactional_id: None,
-            acks: self.settings.acks,
-            timeout_ms: i32::try_from(self.settings.request_timeout.as_millis()).unwrap_or(i32::MAX),
-            topic_data: vec![TopicProduceData {
-                name: self.settings.topic.clone(),
-                partition_data: batches.iter().map(data).collect(),
-                ..Default::default()
-            }],
-        };
+        let data = batches.iter().map(|(at, next)| (self.partitions[*at].index, next.batch.bytes.clone()));
+        let timeout_ms = i32::try_from(self.settings.request_timeout.as_millis()).unwrap_or(i32::MAX);
+        let request = produce_request(self.settings.topic.clone(), self.settings.acks, timeout_ms, data);
         let link = &mut self.links[at];
         let LinkState::Open(frames, version) = &link.state else {
             bail!("cannot send a request on a closed connection")
         };
         link.correlation_id = link.correlation_id.wrapping_add(1);
-        let frame =
-            request_frame(&request, *version, link.correlation_id, Some(link::client_id(&self.settings.client)))?;
+        let frame = frames::encode(&request, *version, link.correlation_id, client_id(&self.settings.client))?;
         // There is room for as many as may be in flight; one that has closed says so by an event.
         let _ = frames.try_send(frame);
         link.in_flight.push_back(Request { correlation_id: link.correlation_id, sent: now, batches });
@@ -555,13 +540,10 @@ impl Producer {
         let LinkState::Open(_, version) = self.links[link].state else {
             bail!("received a response on a closed connection")
         };
-        let (header, response) = read_response::<ProduceRequest>(frame, version)?;
-        let request =
-            self.links[link].in_flight.pop_front().context("received a response with no request in flight")?;
-        if header.correlation_id != request.correlation_id {
-            self.links[link].in_flight.push_front(request);
-            bail!("the response has the wrong correlation id");
-        }
+        let in_flight = &mut self.links[link].in_flight;
+        let oldest = in_flight.front().context("received a response with no request in flight")?;
+        let response = frames::decode::<ProduceRequest>(frame, version, oldest.correlation_id)?;
+        let request = in_flight.pop_front().expect("the queue has a front");
         let answers: Vec<_> = response.responses.into_iter().flat_map(|topic| topic.partition_responses).collect();
         let mut acknowledged = Vec::with_capacity(request.batches.len());
         for (place, (at, sent)) in request.batches.into_iter().enumerate() {
@@ -769,8 +751,9 @@ async fn exchange(
     mut outgoing: mpsc::Receiver<Segments>,
     events: &LinkEvents,
 ) -> Result<()> {
-    let (mut requests, mut answers, offered) = link::connect(address, client).await?;
-    let version = offered.version::<ProduceRequest>(PRODUCE_VERSION_MAX)?;
+    let connection = Connection::connect(address, client_id(client), &client.security).await?;
+    let version = connection.version::<ProduceRequest>(NAMED_TOPICS_VERSION_MAX)?;
+    let (mut requests, mut responses) = connection.pipeline();
     events.say(LinkEvent::Open(version)).await;
     let sending = async {
         while let Some(frame) = outgoing.recv().await {
@@ -783,7 +766,7 @@ async fn exchange(
     };
     let receiving = async {
         loop {
-            let frame = answers.next().await?;
+            let frame = responses.receive().await?;
             if !events.say(LinkEvent::Answer(frame)).await {
                 return Ok(());
             }
