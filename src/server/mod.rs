@@ -20,6 +20,7 @@
 //! | `sockets`, `endpoints` | binds the ports; serves them | no |
 //! | `first_admin`, `security_tasks` | the first admin; audit anchors and token expiry | no |
 //! | `view`, `isr_rejoin` | the node's state for the HTTP API | no |
+//! | `cluster_status`, `actions` | the cluster's state for the HTTP API; its changes | no |
 //!
 //! Start a new broker component in `broker_role`, so that the simulation runs it too.
 //!
@@ -84,7 +85,9 @@ mod vital;
 mod voter_admission;
 mod voter_healing;
 
+mod actions;
 mod address_exchange;
+mod cluster_status;
 mod controller_watch;
 mod copy_check;
 pub(crate) mod data_runtime;

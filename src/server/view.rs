@@ -13,22 +13,14 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 use rookery_admin::why::Scene;
-use rookery_admin::{
-    BrokerSummary, ClusterStatus, ClusterView, ControllerSummary, GossipSummary, NodeActions, NodeView,
-    PartitionSummary, PartitionTrouble, Problem, QuorumSummary, TopicTrouble, VoterSummary, compaction_warnings,
-    queue_warning,
-};
+use rookery_admin::{ClusterStatus, ClusterView, NodeView, compaction_warnings, queue_warning};
 use rookery_base::stalls::Stalls;
 use rookery_base::state_budget::StateBudget;
-use rookery_broker::{
-    BrokerState, Changed, ControllerChannel, Lifecycle, LocalMetadata, Metadata, MetadataCell, QuorumAdmin,
-    QuorumChangeError, VoterChange, VoterState,
-};
+use rookery_broker::{BrokerState, ControllerChannel, Lifecycle, LocalMetadata, Metadata, MetadataCell, QuorumAdmin};
 use rookery_coordinator::ReplicaLog;
 use rookery_coordinator::group::GroupCoordinator;
 use rookery_gossip::{Liveness, MembershipView};
 use rookery_peer::PeerOverload;
-use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::VoterFeatures;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
@@ -38,8 +30,6 @@ use rookery_share::manager::ShareManager;
 use rookery_storage::DataDirectory;
 use rookery_storage::disk_space::SpaceReading;
 use rookery_storage::open_files::ListenerShares;
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -114,7 +104,7 @@ impl View {
     }
 
     /// Where the node is in its life, in words.
-    fn state(&self) -> String {
+    pub(super) fn state(&self) -> String {
         let broker = self.broker.get().map(|state| *state.borrow());
         match (broker, self.metadata.get()) {
             (Some(state), _) => state.describe().to_owned(),
@@ -150,48 +140,6 @@ impl View {
         let unchecked = unchecked.collect();
         let unreachable = self.admin.unreachable(unchecked).await;
         scene.liveness.extend(unreachable.into_iter().map(|id| (id, Liveness::Suspect)));
-    }
-
-    /// The members known to gossip. One that failed a probe is never shown as alive.
-    fn gossip_members(&self, scene: &Scene) -> Vec<GossipSummary> {
-        let Some(gossip) = self.gossip.get().map(|view| view.borrow().clone()) else { return Vec::new() };
-        let members = gossip.members.iter().map(|(id, member)| {
-            let is_suspect = !member.liveness.is_accusation() && scene.is_unreachable(*id);
-            let liveness = if is_suspect { Liveness::Suspect } else { member.liveness };
-            GossipSummary { node_id: id.0, state: liveness.as_str().to_owned() }
-        });
-        members.collect()
-    }
-
-    fn quorum(&self, scene: &Scene) -> QuorumSummary {
-        let has_majority = VoterState::has_majority(&scene.voters);
-        let name = |state| match state {
-            VoterState::Votes => "votes",
-            VoterState::NoVote => "no vote",
-            VoterState::Unreachable => "unreachable",
-        };
-        let voter_states =
-            scene.voters.iter().map(|(id, state)| VoterSummary { node_id: id.0, state: name(*state) }).collect();
-        // Whom a voter asks it may know from before it lost the majority.
-        let in_sight = match self.metadata.get() {
-            Some(LocalMetadata::Voter { quorum, .. }) if quorum.no_vote().is_none() => quorum.controller_in_sight(),
-            // Other nodes try the voters in turn, so they always have a candidate.
-            _ => scene.controller.filter(|id| !scene.has_lost_majority() && !scene.is_unreachable(*id)),
-        };
-        let controller = in_sight.map(|id| ControllerSummary { node_id: id.0 });
-        let image = self.metadata.image();
-        let term = match self.metadata.get() {
-            Some(LocalMetadata::Voter { quorum, .. }) => quorum.leadership().borrow().term,
-            _ => 0,
-        };
-        QuorumSummary {
-            controller,
-            term,
-            voters: image.cluster.voters().iter().map(|voter| voter.id.to_string()).collect(),
-            voter_states,
-            has_majority,
-            applied_index: image.offset.0,
-        }
     }
 }
 
@@ -316,23 +264,7 @@ impl NodeView for View {
     }
 
     fn cluster_status(&self) -> BoxFuture<'_, ClusterStatus> {
-        async move {
-            let scene = self.scene().await;
-            let view = ClusterView {
-                cluster_id: self.metadata.cluster_id().map(|id| id.to_string()),
-                node_id: self.node.0,
-                state: self.state(),
-                quorum: self.quorum(&scene),
-                brokers: BrokerSummary::all(&scene.image),
-                gossip: self.gossip_members(&scene),
-                partitions: partitions(&scene.image),
-            };
-            let brokers = scene.image.cluster.brokers().map(|broker| broker.id());
-            let nodes: BTreeSet<NodeId> = brokers.chain(scene.voters.keys().copied()).collect();
-            let unreachable = nodes.into_iter().filter(|id| scene.is_unreachable(*id)).map(|id| id.0).collect();
-            ClusterStatus::new(view, unreachable)
-        }
-        .boxed()
+        self.scene().map(|scene| self.status(&scene)).boxed()
     }
 
     fn voter_features(&self) -> BoxFuture<'_, VoterFeatures> {
@@ -390,89 +322,5 @@ impl NodeView for View {
             scene
         }
         .boxed()
-    }
-}
-
-impl NodeActions for View {
-    fn scrub_now(&self) -> Result<bool, Problem> {
-        let replicas = self
-            .replicas
-            .get()
-            .ok_or_else(|| Problem::unavailable("no partition logs are open on this node".to_owned()))?;
-        Ok(replicas.scrub_now())
-    }
-
-    fn change_voters(&self, change: VoterChange) -> BoxFuture<'static, Result<bool, Problem>> {
-        let admin = self.admin.clone();
-        async move {
-            let changed = admin.change_voters(change).await;
-            changed.map(|changed| changed == Changed::Done).map_err(|error| problem(&error))
-        }
-        .boxed()
-    }
-
-    fn transfer_controller(&self) -> BoxFuture<'static, Result<i32, Problem>> {
-        let admin = self.admin.clone();
-        async move { admin.transfer_controller().await.map(|node| node.0).map_err(|error| problem(&error)) }.boxed()
-    }
-}
-
-fn problem(error: &QuorumChangeError) -> Problem {
-    let detail = error.to_string();
-    match error {
-        QuorumChangeError::NoVoter(_) => Problem::not_found(detail).kafka(ErrorCode::VoterNotFound),
-        QuorumChangeError::NoController(_) => Problem::unavailable(detail).kafka(ErrorCode::NotController),
-        QuorumChangeError::Interrupted(_) => Problem::unavailable(detail).kafka(ErrorCode::RequestTimedOut),
-        QuorumChangeError::Failed(_) => Problem::conflict(detail).kafka(ErrorCode::InvalidRequest),
-    }
-}
-
-fn partitions(image: &MetadataImage) -> PartitionSummary {
-    let mut summary = PartitionSummary::default();
-    let mut topics = Vec::new();
-    for topic in image.topics.iter_by_name() {
-        let mut trouble = TopicTrouble { topic: topic.name.to_string(), ..Default::default() };
-        for (number, p) in topic.iter() {
-            trouble.partitions += 1;
-            let under_replicated = p.isr.len() < p.replication_factor();
-            trouble.under_replicated += usize::from(under_replicated);
-            trouble.under_min_isr += usize::from(p.isr.len() < image.min_isr(&topic.name, p.replication_factor()));
-            trouble.offline += usize::from(!p.has_leader());
-            if (under_replicated || !p.has_leader()) && summary.in_trouble.len() < PartitionSummary::LISTED_MAX {
-                let numbers = |ids: &[NodeId]| ids.iter().map(|id| id.0).collect();
-                summary.in_trouble.push(PartitionTrouble {
-                    topic: topic.name.to_string(),
-                    partition: number,
-                    leader: p.has_leader().then_some(p.leader.0),
-                    replicas: numbers(&p.replicas),
-                    isr: numbers(&p.isr),
-                });
-            }
-        }
-        summary.total += trouble.partitions;
-        summary.under_replicated += trouble.under_replicated;
-        summary.under_min_isr += trouble.under_min_isr;
-        summary.offline += trouble.offline;
-        if trouble.under_replicated + trouble.offline > 0 {
-            topics.push(trouble);
-        }
-    }
-    summary.topics_in_trouble = topics.len();
-    topics.sort_by_key(|t| Reverse((t.offline, t.under_min_isr, t.under_replicated)));
-    topics.truncate(PartitionSummary::LISTED_MAX);
-    summary.worst_topics = topics;
-    summary
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn kafkas_name_of_an_error_was_never_told() {
-        let name = |error: QuorumChangeError| problem(&error).kafka_error;
-        assert_eq!(name(QuorumChangeError::NoVoter(NodeId(9))), Some("VOTER_NOT_FOUND"));
-        assert_eq!(name(QuorumChangeError::NoController("none is known".into())), Some("NOT_CONTROLLER"));
-        assert_eq!(name(QuorumChangeError::Failed("it does not catch up".into())), Some("INVALID_REQUEST"));
     }
 }
