@@ -2,6 +2,7 @@
 
 use crate::harness::{BINARY, Cluster, PATIENCE, Role, agent, ask, ask_on, free_ports, metadata};
 use crate::http::Api;
+use crate::skip::skip;
 use bytes::Bytes;
 use rookery_base::clock;
 use rookery_protocol::batch::RecordBatchBuilder;
@@ -301,7 +302,7 @@ fn a_node_that_refuses_other_nodes_for_lack_of_open_files_is_not_ready() {
 #[test]
 fn a_low_limit_on_processes_is_enough_or_is_named() {
     if !rustix::process::getuid().is_root() {
-        return eprintln!("skipped: needs root (the limit counts all processes of a user)");
+        return skip("root (the limit counts all processes of a user)");
     }
     let mut cluster = Cluster::planned(&[Role::Both]);
     // A user without other processes. The capability lets it reach the binary and the directory.

@@ -1,6 +1,7 @@
 //! Nodes that start from settings written for Kafka, in the places where Kafka runs.
 
 use crate::harness::{Cluster, Role, ask_on, expected, metadata};
+use crate::skip::skip;
 use rookery_protocol::messages::MetadataRequest;
 use std::ffi::OsStr;
 use std::fs;
@@ -86,7 +87,7 @@ fn a_node_starts_among_hidden_files_and_listens_on_ipv4_and_ipv6_once_it_is_read
 #[test]
 fn a_node_waits_until_its_own_name_resolves() {
     if !Command::new("unshare").args(["--mount", "true"]).output().is_ok_and(|output| output.status.success()) {
-        return eprintln!("skipped: needs root (a mount namespace with its own /etc/hosts)");
+        return skip("root (a mount namespace with its own /etc/hosts)");
     }
     let mut cluster = Cluster::planned(&[Role::Both]);
     let [hosts, sources] = ["hosts", "nsswitch"].map(|name| cluster.data_dir(0).with_extension(name));

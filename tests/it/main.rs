@@ -171,6 +171,8 @@ mod share_groups;
 #[cfg(feature = "rocksdb")]
 mod shutdown;
 #[cfg(feature = "rocksdb")]
+mod skip;
+#[cfg(feature = "rocksdb")]
 mod slow_clients;
 #[cfg(feature = "rocksdb")]
 mod small_disk;

@@ -1,5 +1,6 @@
 //! The commands of the README, of getting started and of the backup page work as written.
 
+use crate::skip::skip;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -35,8 +36,7 @@ trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 /// begin a line of their output.
 fn follow(page: &str, expected: &[&str]) {
     if !Command::new("unshare").args(NAMESPACES).arg("true").status().unwrap().success() {
-        eprintln!("skipped: needs user namespaces");
-        return;
+        return skip("user namespaces");
     }
     let text = fs::read_to_string(Path::new(ROOT).join(page)).unwrap();
     let commands: String = text.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();

@@ -1,6 +1,7 @@
 //! A real file system of a few megabytes in a file, which only root can make.
 
 use crate::harness::PATIENCE;
+use crate::skip::skip;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -11,16 +12,15 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Nothing where this process may not mount anything; says so.
+    /// Skips the test and returns `None` if this process cannot mount a file system.
     pub fn new(mebibytes: u32) -> Option<SmallDisk> {
         Self::with_sectors(mebibytes, None)
     }
 
     /// On a device with logical sectors of `sector_bytes`, if the kernel has such devices.
     pub fn with_sectors(mebibytes: u32, sector_bytes: Option<u32>) -> Option<SmallDisk> {
-        let is_root = Command::new("id").arg("-u").output().is_ok_and(|id| id.stdout == b"0\n");
-        if !is_root {
-            eprintln!("skipped: needs root (a file system of its own is mounted)");
+        if !rustix::process::geteuid().is_root() {
+            skip("root, to mount a file system");
             return None;
         }
         let disk = SmallDisk { dir: tempfile::tempdir().unwrap() };
@@ -40,8 +40,7 @@ impl SmallDisk {
         };
         let mounted = mount.arg(&image).arg(disk.mount()).output().unwrap();
         if !mounted.status.success() {
-            let why = String::from_utf8_lossy(&mounted.stderr).into_owned();
-            eprintln!("skipped: needs root with loop devices: {why}");
+            skip(&format!("a loop device: {}", String::from_utf8_lossy(&mounted.stderr)));
             return None;
         }
         std::fs::create_dir(disk.data()).unwrap();
@@ -57,7 +56,7 @@ impl SmallDisk {
         std::fs::create_dir(disk.mount()).unwrap();
         let script = r#"mkfs.btrfs -q "$0" && mount -o loop "$0" "$1" && btrfs quota enable "$1""#;
         if !Command::new("sh").args(["-c", script]).arg(&image).arg(disk.mount()).output().unwrap().status.success() {
-            eprintln!("skipped: needs root, loop devices and btrfs-progs");
+            skip("root, loop devices and btrfs-progs");
             return None;
         }
         run(Command::new("btrfs").args(["subvolume", "create"]).arg(disk.data()));

@@ -1,0 +1,16 @@
+//! Reports tests that cannot run here, because they need root or a kernel feature.
+
+use std::io::Write;
+
+/// Set by CI, where every test must run.
+const NO_SKIP: &str = "ROOKERY_TEST_NO_SKIP";
+
+/// Reports that the current test lacks `requirement`, or fails it if [`NO_SKIP`] is set. The caller
+/// then returns. Rust's test harness cannot skip at run time, so it counts the test as passed.
+pub fn skip(requirement: &str) {
+    let test = std::thread::current();
+    let reason = format!("{} needs {}", test.name().unwrap_or("a test"), requirement.trim());
+    assert!(std::env::var_os(NO_SKIP).is_none(), "{reason}, and {NO_SKIP} forbids skipping it");
+    // The harness would hide `eprintln!` in a test that passes.
+    std::io::stderr().write_all(format!("SKIPPED: {reason}\n").as_bytes()).unwrap();
+}
