@@ -4,14 +4,15 @@
 //!
 //! 1. The check fails while a replica on this node is outside the ISR of a partition with a leader.
 //! 2. Reassignment targets do not count: the restart took no redundancy from their partitions.
-//! 3. A leaderless partition does not count until it has a leader. That leader may be a node that
-//!    is started only after this one has passed the check.
+//! 3. A leaderless partition counts only if it is about to elect: all its replicas are online, and
+//!    one is a clean candidate. Otherwise it may need an operator, or a node that is started only
+//!    after this one has passed the check.
 //! 4. Once the check has passed, only the partitions skipped under 3 can fail it, each until it has
 //!    rejoined. Later ISR shrinks must not take the nodes of a busy cluster out of service.
 
 use parking_lot::Mutex;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
-use rookery_raft::image::MetadataImage;
+use rookery_raft::image::{MetadataImage, PartitionRegistration};
 
 /// The state of the check for one run of a node.
 #[derive(Default)]
@@ -31,7 +32,7 @@ impl IsrRejoin {
             .chain(remaining)
             .filter(|(_, p)| p.replicas.contains(&node) && !p.isr.contains(&node) && !p.adding.contains(&node))
             .collect();
-        let pending = outside.iter().filter(|(_, partition)| partition.has_leader()).count();
+        let pending = outside.iter().filter(|(_, p)| p.has_leader() || is_about_to_elect(image, p)).count();
         if pending == 0 {
             *skipped = Some(outside.into_iter().map(|(id, _)| id).collect());
         }
@@ -39,10 +40,21 @@ impl IsrRejoin {
     }
 }
 
+/// Whether a leaderless partition waits only for the controller to compare its replicas' logs.
+fn is_about_to_elect(image: &MetadataImage, partition: &PartitionRegistration) -> bool {
+    let is_online = |id: &NodeId| {
+        let directory = partition.directory_of(*id).unwrap_or_default();
+        image.cluster.broker(*id).is_some_and(|broker| broker.is_active() && broker.can_host(directory))
+    };
+    partition.replicas.iter().all(|id| is_online(id) || partition.adding.contains(id))
+        && partition.elr.iter().chain(&partition.isr).any(is_online)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use rookery_testing::scenario::Scenario;
+    use rookery_raft::record::{DirectoryState, MetadataRecord, PartitionChange};
 
     #[test]
     fn waits_for_every_isr_and_ignores_later_shrinks() {
@@ -64,7 +76,28 @@ mod tests {
     }
 
     #[test]
-    fn waits_for_a_leaderless_partition_only_once_it_has_a_leader() {
+    fn waits_for_an_election_that_needs_no_other_node_and_no_operator() {
+        let mut scenario = Scenario::with_brokers(3);
+        scenario.create("t", &[1, 2, 3]);
+        [3, 2, 1].into_iter().for_each(|id| scenario.kill(id));
+        let rejoin = IsrRejoin::default();
+        for (id, pending) in [(NodeId(3), 0), (NodeId(2), 0), (NodeId(1), 1)] {
+            // Unfenced without an election, as when the controller waits for log reports.
+            scenario.register(id.0, DirectoryState::Online);
+            let epoch = scenario.epochs[&id];
+            scenario.replay(&[MetadataRecord::UnfenceBroker { id, epoch }]);
+            assert_eq!(rejoin.pending(NodeId(3), &scenario.image), pending, "after broker {id}");
+        }
+        let (id, partition) = scenario.image.topics.partitions().next().unwrap();
+        assert!(!partition.has_leader());
+        let mut change = PartitionChange::new(id.topic_id, 0, partition.partition_epoch.next());
+        change.elr = Some(Default::default());
+        scenario.replay(&[MetadataRecord::PartitionChange(change)]);
+        assert_eq!(rejoin.pending(NodeId(3), &scenario.image), 0, "only an unclean election is possible");
+    }
+
+    #[test]
+    fn skips_a_partition_with_a_stopped_replica_until_it_has_a_leader() {
         let mut scenario = Scenario::with_brokers(3);
         scenario.create("t", &[1, 2, 3]);
         [3, 2, 1].into_iter().for_each(|id| scenario.kill(id));

@@ -1,6 +1,6 @@
 //! What a service manager relies on: notifications, SIGHUP, and readiness for rolling restarts.
 
-use crate::harness::{Cluster, PATIENCE, Role, expected, rookery};
+use crate::harness::{Cluster, PATIENCE, Role, expected, metadata, rookery};
 use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Output};
 
@@ -97,8 +97,11 @@ fn a_whole_cluster_restart_waits_neither_for_a_later_node_nor_for_a_reassignment
 
     cluster.launch(0);
     cluster.launch(1);
-    (0..2).for_each(|i| wait_for_check(&cluster, i));
-    // The check skips leaderless partitions, and "moving" elects only after its logs are compared.
+    wait_for_check(&cluster, 0);
+    let topics = metadata(cluster.nodes[0].kafka).topics;
+    let moving = topics.iter().find(|topic| topic.name.as_deref() == Some("moving")).unwrap();
+    assert_eq!(moving.partitions[0].leader_id, 1, "the check passed before the election");
+    wait_for_check(&cluster, 1);
     cluster
         .until("only one partition is offline", || cluster.view(1).filter(|view| view["partitions"]["offline"] == 1));
     cluster.launch(2);
