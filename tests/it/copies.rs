@@ -193,6 +193,7 @@ fn secured_controllers_move_one_at_a_time_or_together() {
 fn a_moved_node_grows_into_a_cluster_whose_unlisted_voters_restart_without_it() {
     let mut cluster = Cluster::planned(&[Role::Both, Role::Both, Role::Controller]);
     cluster.listed = 1;
+    cluster.fails_over_slowly = true;
     launch(&mut cluster, 0..1);
     cluster.kill(0);
     [cluster.nodes[0].peer] = free_ports();

@@ -32,6 +32,16 @@ pub const BINARY: &str = env!("CARGO_BIN_EXE_rookery");
 
 const COMMAND_CONFIG: &str = "ROOKERY_COMMAND_CONFIG";
 
+/// By default, voters must respond within 250 ms. Debug builds on an overloaded machine can miss
+/// that for minutes, and the cluster then has no controller.
+const SLOW_FAILOVER: [&str; 5] = [
+    "--set=quorum.heartbeat.interval.ms=250",
+    "--set=quorum.election.timeout.min.ms=2000",
+    "--set=quorum.election.timeout.max.ms=2500",
+    "--set=broker.heartbeat.interval.ms=500",
+    "--set=broker.session.timeout.ms=15000",
+];
+
 /// What a node is (`process.roles`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
@@ -79,6 +89,8 @@ pub struct Cluster {
     pub binary: PathBuf,
     /// Whether subsequent launches and clients use the files of [`Cluster::secure`].
     pub is_secured: bool,
+    /// Whether subsequent launches use [`SLOW_FAILOVER`].
+    pub fails_over_slowly: bool,
     /// After those who use it.
     dir: tempfile::TempDir,
 }
@@ -87,6 +99,14 @@ impl Cluster {
     /// Nodes that are broker and controller, ready.
     pub fn start(count: usize) -> Cluster {
         let mut cluster = Cluster::planned(&vec![Role::Both; count]);
+        cluster.launch_all();
+        cluster
+    }
+
+    /// Like [`Cluster::start`], for a test that needs a controller while only two voters run.
+    pub fn start_with_slow_failover(count: usize) -> Cluster {
+        let mut cluster = Cluster::planned(&vec![Role::Both; count]);
+        cluster.fails_over_slowly = true;
         cluster.launch_all();
         cluster
     }
@@ -104,6 +124,7 @@ impl Cluster {
             listed: roles.len(),
             binary: BINARY.into(),
             is_secured: false,
+            fails_over_slowly: false,
         }
     }
 
@@ -143,6 +164,9 @@ impl Cluster {
         if self.is_secured {
             args.push(format!("--config={}", self.security_file("server.properties").display()));
             args.push(format!("--set=listeners=SASL_SSL://127.0.0.1:{}", node.kafka));
+        }
+        if self.fails_over_slowly {
+            args.extend(SLOW_FAILOVER.map(str::to_owned));
         }
         args.extend(more.iter().map(|arg| (*arg).to_owned()));
         command.args(&args);

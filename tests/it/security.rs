@@ -186,7 +186,7 @@ fn assert_complete(cluster: &Cluster, topic: &str, stream: Stream) {
 /// Follows docs/secure/security.md.
 #[test]
 fn a_plaintext_cluster_is_secured_and_its_secret_rotated_under_load() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with_slow_failover(3);
     for topic in ["plain", "secured"] {
         cluster.rookery(&["topic", "create", topic, "--partitions", "3", "--replication-factor", "3"], "");
     }

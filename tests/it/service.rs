@@ -62,7 +62,7 @@ fn a_node_survives_failing_log_writes() {
 
 #[test]
 fn a_restarted_node_is_ready_before_it_is_in_sync() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with_slow_failover(3);
     cluster.rookery(&["topic", "create", "t", "--config", "follower.replication.throttled.replicas=*"], "");
     cluster.rookery(&["config", "set", "broker", "3", "follower.replication.throttled.rate=1"], "");
     cluster.kill(2);
@@ -82,7 +82,7 @@ fn a_restarted_node_is_ready_before_it_is_in_sync() {
 
 #[test]
 fn a_whole_cluster_restart_waits_neither_for_a_later_node_nor_for_a_reassignment() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with_slow_failover(3);
     for (topic, replicas) in [("moving", "1"), ("leaderless", "3,2")] {
         cluster.rookery(&["topic", "create", topic, "--config", "min.insync.replicas=1"], "");
         cluster.admin_well(&["reassign", "move", &format!("{topic}:0"), "--to", replicas]);
