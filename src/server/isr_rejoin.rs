@@ -53,8 +53,8 @@ fn is_about_to_elect(image: &MetadataImage, partition: &PartitionRegistration) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rookery_testing::scenario::Scenario;
     use rookery_raft::record::{DirectoryState, MetadataRecord, PartitionChange};
+    use rookery_testing::scenario::Scenario;
 
     #[test]
     fn waits_for_every_isr_and_ignores_later_shrinks() {

@@ -379,6 +379,22 @@ mod tests {
         assert_eq!((back.leader, &back.isr, &back.elr), (NodeId(2), &list(&[2]), &list(&[3])));
     }
 
+    /// Broker 3 may have uncommitted records that the winner lacks, so it must fetch to rejoin.
+    #[test]
+    fn a_leader_from_the_elr_replaces_the_isr() {
+        let before = old(&[3], &[2], 3);
+        let elected = after(&before, builder(&before), &[2]);
+        assert_eq!(elected.isr, list(&[2]), "the old member stayed in the ISR");
+        assert_eq!((elected.leader, elected.elr), (NodeId(2), list(&[3])));
+    }
+
+    #[test]
+    #[should_panic(expected = "the old member stayed in the ISR")]
+    fn an_elr_winner_that_joins_the_old_isr_is_caught() {
+        let _planted = crate::planted::plant(crate::planted::Mistake::ElrWinnerJoinsOldIsr);
+        a_leader_from_the_elr_replaces_the_isr();
+    }
+
     #[test]
     fn lost_data_is_no_longer_eligible_but_remembered() {
         let one = old(&[3], &[2], 3);

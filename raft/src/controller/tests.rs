@@ -427,6 +427,7 @@ fn an_unclean_election_took_a_replica_that_had_given_its_log_up() {
     cluster.fence(3);
     tell(&mut cluster, vec![id], vec![]);
     let gone = cluster.partition(id);
+    assert_eq!(elect(&mut cluster), NodeId::NONE, "the failed log was elected");
     assert_eq!((gone.leader, gone.directory_of(NodeId(1))), (NodeId::NONE, Some(DirectoryId::LOST)));
     tell(&mut cluster, vec![], vec![]);
     assert_eq!((elect(&mut cluster), cluster.partition(id).leader_epoch), (NodeId::NONE, gone.leader_epoch));
@@ -436,6 +437,13 @@ fn an_unclean_election_took_a_replica_that_had_given_its_log_up() {
     tell(&mut cluster, vec![], vec![id]);
     assert_eq!(cluster.partition(id).directory_of(NodeId(1)), Some(directory(1, 0)));
     cluster.alter_isr(id, &[3, 1]).expect("it has caught up");
+}
+
+#[test]
+#[should_panic(expected = "the failed log was elected")]
+fn an_electable_failed_log_is_caught() {
+    let _planted = crate::planted::plant(crate::planted::Mistake::GivenUpCanLead);
+    an_unclean_election_took_a_replica_that_had_given_its_log_up();
 }
 
 #[test]

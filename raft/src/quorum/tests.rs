@@ -1301,6 +1301,32 @@ fn a_request_that_came_after_the_lease_had_run_out_waited_for_the_batch_before_i
     });
 }
 
+/// After a process pause, the controller task can run before the timer that ends its lease.
+#[test]
+fn a_request_queued_before_a_long_pause_is_refused_although_it_writes_nothing() {
+    simulate(|| async {
+        let cluster = Cluster::formed(3).await;
+        cluster.write(1).await;
+        cluster.agree(1).await;
+        let leader = cluster.active().await;
+        let voter = cluster.voter(leader);
+        voter.submit(ControllerRequest::ExpireSessions).await.expect("it holds the lease");
+        cluster.cut_off(leader);
+        let mut request = Box::pin(voter.submit(ControllerRequest::ExpireSessions));
+        assert!(request.as_mut().now_or_never().is_none());
+        tokio::time::advance(Duration::from_secs(1)).await;
+        let response = Rt::timeout(PATIENCE, request).await.expect("it responds");
+        assert!(matches!(response, Err(QuorumError::NotController(_))), "without a lease: {response:?}");
+    });
+}
+
+#[test]
+#[should_panic(expected = "without a lease: Ok")]
+fn a_response_without_a_lease_is_caught() {
+    let _planted = crate::planted::plant(crate::planted::Mistake::AnswerWithoutLease);
+    a_request_queued_before_a_long_pause_is_refused_although_it_writes_nothing();
+}
+
 #[test]
 fn a_voter_without_a_majority_still_named_the_last_controller() {
     simulate(|| async {

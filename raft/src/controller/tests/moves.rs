@@ -35,10 +35,18 @@ fn a_replica_that_went_and_came_back_was_believed_what_it_had_said_before() {
     let (mut cluster, id) = cluster();
     cluster.move_to(id, Some(&[1, 2])).expect("all of the target are in sync");
     let without = cluster.partition(id);
-    assert_eq!((&without.replicas, without.leader, without.leader_epoch), (&list(&[1, 2]), NodeId(1), LeaderEpoch(1)));
+    assert_eq!((&without.replicas, without.leader), (&list(&[1, 2]), NodeId(1)));
+    assert_eq!(without.leader_epoch, LeaderEpoch(1), "the old position still counts");
     cluster.move_to(id, Some(&[1, 2, 3])).expect("begun");
     let back = cluster.partition(id);
     assert_eq!((&back.adding, &back.isr, back.leader_epoch), (&list(&[3]), &list(&[1, 2]), LeaderEpoch(1)));
+}
+
+#[test]
+#[should_panic(expected = "the old position still counts")]
+fn a_removal_without_a_new_leader_epoch_is_caught() {
+    let _planted = crate::planted::plant(crate::planted::Mistake::RemovedReplicaIsBelieved);
+    a_replica_that_went_and_came_back_was_believed_what_it_had_said_before();
 }
 
 #[test]
