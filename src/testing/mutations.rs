@@ -1,10 +1,15 @@
-//! Mutation tests: each `planted!` mutation must break an invariant in some simulation.
+//! Mutation tests: a simulation or a unit test must catch each `planted!` mutation.
 //!
 //! Each crate with simulations has a `mutations.tsv`, and each mutation has a row in one of them.
-//! The row names the simulation and seed that catch the mutation, and the
-//! invariant that breaks (`panic` is an assertion of the production code). The same seed must pass
-//! without the mutation. Mutations that mask each other share a row, separated by spaces, and are
-//! enabled together. A seed of `-` means that no simulation catches the mutation.
+//!
+//! | seed | caught by | meaning |
+//! |---|---|---|
+//! | a number | an invariant | the simulation reports a violation; a panic does not count |
+//! | a number | `panic: TEXT` | the simulation fails an assertion whose message contains `TEXT` |
+//! | `-` | `FILE TEST` | that unit test plants the mutation and checks its effect |
+//!
+//! The seed must pass without the mutation. Mutations that mask each other share a row, separated
+//! by spaces, and are enabled together.
 //!
 //! A code change may reorder the events of a seed. If the recorded seed misses, the test searches
 //! the first `TRIES` seeds and fails only if all miss. `ROOKERY_FIX_DOCS=1` records the seeds
@@ -25,10 +30,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub type Simulation = fn(u64) -> Result<(), Violation>;
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-/// Seeds that are tried of the simulation of one partition. A whole cluster costs as much as some ten runs of that.
+/// The seeds to search in `replicas`. Other simulations cost more, and get a tenth.
 const TRIES: u64 = 2_500;
 
-/// A planted mistake of either package.
+/// A mutation of the broker or of `rookery-raft`.
 #[derive(Clone, Copy)]
 enum Mistake {
     Broker(planted::Mistake),
@@ -74,6 +79,7 @@ struct Row {
     simulation: String,
     simulate: Simulation,
     seed: Option<u64>,
+    caught_by: String,
 }
 
 /// The line with another seed and invariant.
@@ -88,21 +94,30 @@ fn rewritten(line: &str, (seed, invariant): (u64, &str)) -> String {
 impl Row {
     fn parse(line: &str, simulations: &[(&str, Simulation)]) -> Row {
         let cells: Vec<&str> = line.split('\t').collect();
-        let [mistakes, simulation, seed, _, _] = cells[..] else { panic!("expected five columns: {line}") };
+        let [mistakes, simulation, seed, caught_by, _] = cells[..] else { panic!("expected five columns: {line}") };
         let known = simulations.iter().find(|(name, _)| *name == simulation);
         Row {
             mistakes: mistakes.split(' ').map(str::to_owned).collect(),
             simulation: simulation.to_owned(),
             simulate: known.unwrap_or_else(|| panic!("unknown simulation: {line}")).1,
             seed: (seed != "-").then(|| seed.parse().expect("a seed is a number or `-`")),
+            caught_by: caught_by.to_owned(),
         }
     }
 
-    /// The invariant that a run with the mistakes in place breaks, and one without them does not.
-    fn breaks(&self, seed: u64) -> Option<&'static str> {
+    /// What catches the mutations at this seed, provided that it passes without them.
+    fn breaks(&self, seed: u64) -> Option<&str> {
         let named = Mistake::all().filter(|mistake| self.mistakes.contains(&mistake.name()));
         let planted: Vec<_> = named.map(Mistake::plant).collect();
-        let broken = self.run(seed)?;
+        let broken = match self.run(seed) {
+            Ok(result) => result.err()?.invariant,
+            Err(panic) => {
+                let expected = self.caught_by.strip_prefix("panic: ")?;
+                let formatted = panic.downcast_ref::<String>().map(String::as_str);
+                let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied())?;
+                message.contains(expected).then_some(self.caught_by.as_str())?
+            }
+        };
         drop(planted);
         self.passes_unmutated(seed).then_some(broken)
     }
@@ -112,25 +127,21 @@ impl Row {
         static RESULTS: Mutex<BTreeMap<(String, u64), bool>> = Mutex::new(BTreeMap::new());
         let key = (self.simulation.clone(), seed);
         let known = RESULTS.lock().get(&key).copied();
-        let passes = known.unwrap_or_else(|| self.run(seed).is_none());
+        let passes = known.unwrap_or_else(|| matches!(self.run(seed), Ok(Ok(()))));
         RESULTS.lock().insert(key, passes);
         passes
     }
 
-    fn run(&self, seed: u64) -> Option<&'static str> {
-        let run = || (self.simulate)(seed);
-        // An assertion of the shipped code itself is as good.
-        let broken =
-            catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(Violation::new("panic", String::new())));
-        broken.err().map(|violation| violation.invariant)
+    fn run(&self, seed: u64) -> std::thread::Result<Result<(), Violation>> {
+        catch_unwind(AssertUnwindSafe(|| (self.simulate)(seed)))
     }
 
     fn is_selected(&self) -> bool {
         std::env::var("ROOKERY_SIM_ONLY").map_or(true, |only| only.split(',').any(|name| name == self.simulation))
     }
 
-    /// A seed that shows it, and what breaks: that of the table if it still does.
-    fn shown(&self, search: Option<u64>) -> Option<(u64, &'static str)> {
+    /// The first seed that catches the mutations, starting with the recorded one, and what breaks.
+    fn shown(&self, search: Option<u64>) -> Option<(u64, &str)> {
         if !self.is_selected() {
             return None;
         }
@@ -155,7 +166,7 @@ pub fn check(folder: &str, simulations: &[(&str, Simulation)]) {
     if std::env::var_os("ROOKERY_FIX_DOCS").is_some() {
         fs::write(&path, &found).expect("the table can be written");
     } else if found != table {
-        // Not by `eprintln!`, of which nothing is seen where a test passes.
+        // The harness would hide `eprintln!` in a test that passes.
         let line = format!(
             "{path} names other seeds than were found: `ROOKERY_FIX_DOCS=1 scripts/sim mutations` writes them\n"
         );
@@ -167,17 +178,61 @@ pub fn check(folder: &str, simulations: &[(&str, Simulation)]) {
     assert!(unnoticed.is_empty(), "nothing notices {unnoticed:?}");
 }
 
-#[test]
-fn the_tables_list_exactly_the_mutations_that_exist() {
+#[cfg(test)]
+mod tests {
+    use super::*;
     use std::collections::BTreeSet;
-    let mut listed = BTreeSet::new();
-    for folder in fs::read_dir(SOURCES).unwrap().map(|entry| entry.unwrap().path()) {
-        let Ok(table) = fs::read_to_string(folder.join("mutations.tsv")) else { continue };
-        assert!(folder.join("mutations.rs").exists(), "no test runs the table in {}", folder.display());
-        let names = table.lines().skip(1).flat_map(|line| line.split('\t').next().unwrap().split(' '));
-        listed.extend(names.map(str::to_owned));
+
+    /// The cells of every row of every table.
+    fn all_rows() -> Vec<Vec<String>> {
+        let mut rows = Vec::new();
+        for folder in fs::read_dir(SOURCES).unwrap().map(|entry| entry.unwrap().path()) {
+            let Ok(table) = fs::read_to_string(folder.join("mutations.tsv")) else { continue };
+            assert!(folder.join("mutations.rs").exists(), "no test runs the table in {}", folder.display());
+            rows.extend(table.lines().skip(1).map(|line| line.split('\t').map(str::to_owned).collect::<Vec<_>>()));
+        }
+        rows
     }
-    let known: BTreeSet<String> = Mistake::all().map(Mistake::name).collect();
-    let differing: Vec<_> = listed.symmetric_difference(&known).collect();
-    assert!(differing.is_empty(), "in no table, or no mutation: {differing:?}");
+
+    #[test]
+    fn the_tables_list_exactly_the_mutations_that_exist() {
+        let listed: BTreeSet<String> = all_rows().iter().flat_map(|row| row[0].split(' ')).map(str::to_owned).collect();
+        let known: BTreeSet<String> = Mistake::all().map(Mistake::name).collect();
+        let differing: Vec<_> = listed.symmetric_difference(&known).collect();
+        assert!(differing.is_empty(), "in no table, or no mutation: {differing:?}");
+    }
+
+    #[test]
+    fn a_row_without_a_seed_names_a_test_that_plants_its_mutation() {
+        for row in all_rows().iter().filter(|row| row[2] == "-") {
+            let (file, test) = row[3].split_once(' ').unwrap_or_else(|| panic!("expected `FILE TEST` in {row:?}"));
+            let source = fs::read_to_string(format!("{SOURCES}/../{file}")).unwrap_or_default();
+            let Some((before, after)) = source.split_once(&format!("fn {test}()")) else {
+                panic!("{file} has no {test}")
+            };
+            let attributes = before.rsplit("\n\n").next().unwrap();
+            assert!(attributes.contains("#[test]") && !attributes.contains("#[ignore"), "{test} does not run");
+            assert!(!attributes.contains("#[should_panic]"), "{test} accepts any panic");
+            let indent = before.rsplit('\n').next().unwrap();
+            let body = after.split(&format!("\n{indent}}}")).next().unwrap();
+            let plants = body.contains("plant(") || body.contains("simulate_and_mutate(");
+            let names_all = row[0].split(' ').all(|name| body.contains(&format!("::{name}")));
+            assert!(plants && names_all, "{test} does not plant {}", row[0]);
+        }
+    }
+
+    #[test]
+    fn only_the_expected_panic_is_a_catch() {
+        let simulate: Simulation = |seed| {
+            assert!(seed == 0 && !planted::is(planted::Mistake::AckBeforeFsync), "a record was lost");
+            Ok(())
+        };
+        let catches = |caught_by: &str, seed| {
+            let row = Row::parse(&format!("AckBeforeFsync\tfake\t0\t{caught_by}\t"), &[("fake", simulate)]);
+            row.breaks(seed).is_some()
+        };
+        assert!(catches("panic: was lost", 0));
+        assert!(!catches("panic: overflow", 0) && !catches("acked_durable", 0));
+        assert!(!catches("panic: was lost", 1), "this seed also fails without the mutation");
+    }
 }

@@ -14,7 +14,7 @@ use rookery_raft::ids::NodeId;
 use rookery_raft::record::ConfigResource;
 use rookery_testing::{every_seed, seeds};
 
-/// Runs one of the tests that catch a mutation. `mistakes.tsv` has its index as the seed.
+/// Runs one of the tests that catch a mutation. `mutations.tsv` has its index as the seed.
 pub(crate) fn run_scenario(index: u64) {
     let scenarios = [
         a_dead_broker_is_replaced_after_the_delay_within_the_copy_limit,
@@ -51,10 +51,10 @@ fn a_dead_broker_is_replaced_after_the_delay_within_the_copy_limit() {
     cluster.set("copies.per.broker", 3);
     cluster.scenario.kill(3);
     cluster.run(HEAL_DELAY);
-    assert_eq!(cluster.started, 0);
+    assert_eq!(cluster.started, 0, "healed before the delay");
     assert!(cluster.status().reason.starts_with("broker 3 is down"), "{:?}", cluster.status());
     cluster.run(70);
-    assert_eq!([cluster.replicas_on(3), cluster.replicas_on(4), cluster.most_copies], [0, 6, 3]);
+    assert_eq!([cluster.replicas_on(3), cluster.replicas_on(4), cluster.most_copies], [0, 6, 3], "copy limit");
     let status = cluster.status();
     assert_eq!((status.state, status.completed, status.copied_bytes), (State::Idle, 6, 6 * SIZE));
     let image = &cluster.scenario.image;
@@ -93,7 +93,7 @@ fn the_copy_rate_halves_while_producers_suffer_and_then_recovers() {
     cluster.strained.insert(NodeId(1));
     for divisor in [1, 2, 4, 8, 8] {
         cluster.run(1);
-        assert_eq!(cluster.rates[&NodeId(4)], Some(RATE / divisor));
+        assert_eq!(cluster.rates[&NodeId(4)], Some(RATE / divisor), "the rate must halve");
     }
     cluster.strained.clear();
     cluster.traffic.fill(MIB);
@@ -108,7 +108,7 @@ fn a_stuck_copy_is_cancelled_and_goes_to_another_broker() {
     let first = cluster.partition(0).adding[0];
     cluster.stuck.insert(first);
     cluster.run(20);
-    assert_eq!([cluster.started, cluster.replicas_on(3), cluster.replicas_on(first.0)], [2, 0, 0]);
+    assert_eq!([cluster.started, cluster.replicas_on(3), cluster.replicas_on(first.0)], [2, 0, 0], "stuck copy");
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn no_further_move_starts_once_too_many_brokers_are_down() {
     assert_eq!(cluster.started, 4);
     cluster.scenario.kill(5);
     cluster.run(60);
-    assert_eq!(cluster.started, 4);
+    assert_eq!(cluster.started, 4, "an outdated plan continued");
     assert_eq!(cluster.status().problems, [Obstacle::TooManyDown { down: 2, brokers: 5 }]);
 }
 

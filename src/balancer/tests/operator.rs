@@ -40,7 +40,7 @@ pub(super) fn a_cancelled_repair_stays_cancelled_until_the_cooldown_ends() {
     cluster.command(BalancerCommand::Start(vec![again])).unwrap();
     cluster.change_controller();
     cluster.run(55);
-    assert_eq!((cluster.replicas_on(4), cluster.status().state), (0, State::Stalled));
+    assert_eq!((cluster.replicas_on(4), cluster.status().state), (0, State::Stalled), "it must stay cancelled");
     cluster.run(25);
     assert_eq!(cluster.replicas_on(3), 0);
 }
@@ -76,7 +76,10 @@ pub(super) fn a_stale_or_invalid_plan_changes_nothing() {
     let offset = cluster.scenario.image.offset;
     let targets: [&[i32]; 6] = [&[], &[1, 2], &[1, 2, 2], &[1, 2, 5], &[1, 2, 6], &[1, 2, 9]];
     for bad in targets.map(|target| cluster.proposal(1, target)).into_iter().chain([stale, valid.clone()]) {
-        assert!(cluster.command(BalancerCommand::Enqueue(vec![valid.clone(), bad.clone()])).is_err(), "{bad:?}");
+        assert!(
+            cluster.command(BalancerCommand::Enqueue(vec![valid.clone(), bad.clone()])).is_err(),
+            "bad plan: {bad:?}"
+        );
         assert_eq!(cluster.scenario.image.offset, offset);
     }
 }
@@ -102,9 +105,9 @@ pub(super) fn maintenance_moves_leaders_and_defers_healing_until_its_deadline() 
     let mut cluster = Cluster::new(4, 1);
     assert!(cluster.begin_maintenance(1, &[], false).is_safe());
     cluster.run(10);
-    assert_eq!((cluster.partition(0).leader, cluster.partition(0).isr.len()), (NodeId(2), 3));
+    assert_eq!((cluster.partition(0).leader, cluster.partition(0).isr.len()), (NodeId(2), 3), "the leader must move");
     let second = cluster.begin_maintenance(2, &[], false);
-    assert_eq!(second.partitions.iter().map(|p| (p.remaining, p.min_isr)).collect::<Vec<_>>(), [(1, 2)]);
+    assert_eq!(second.partitions.iter().map(|p| (p.remaining, p.min_isr)).collect::<Vec<_>>(), [(1, 2)], "unsafe stop");
     cluster.scenario.kill(1);
     cluster.run(2 * HEAL_DELAY);
     assert_eq!(cluster.started, 0);

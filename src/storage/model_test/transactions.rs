@@ -187,7 +187,7 @@ impl Run<'_> {
                 self.advance(self.model.offset_at(part));
                 match self.log.aborted_in(from, &read, version, true) {
                     Err(StorageError::OffsetOutOfRange { .. }) => assert!(from < self.model.log_start),
-                    aborted => assert_eq!(consume(&read, aborted.unwrap().unwrap()), expected),
+                    aborted => assert_eq!(consume(&read, aborted.unwrap().unwrap()), expected, "overtaken read"),
                 }
             }
         }

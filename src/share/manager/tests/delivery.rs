@@ -37,7 +37,7 @@ pub(super) async fn read_committed_skips_aborted_records_and_stops_at_an_open_tr
     end(1, false);
     end(2, true);
     write(1, 1);
-    assert_eq!(leader.consume("m").await, [1]);
+    assert_eq!(leader.consume("m").await, [1], "only committed records");
     let poll = parked(leader.poll("m")).await;
     end(1, true);
     assert_eq!(at_once(poll).await, Ok(vec![4]));

@@ -43,7 +43,7 @@ pub(super) async fn a_deposed_leader_does_not_deliver_what_its_successor_finishe
     old.produce("a");
     new.produce("a");
     assert_eq!(new.consume("n").await, [0]);
-    assert_eq!(old.fetch("m").await, NONE);
+    assert_eq!(old.fetch("m").await, NONE, "a deposed leader delivered");
 }
 
 #[tokio::test(start_paused = true)]
@@ -53,7 +53,7 @@ pub(super) async fn a_new_session_sees_a_reset_at_once() {
     assert_eq!(leader.consume("m").await, [0]);
     leader.manager.release(GROUP, "m", true);
     leader.backend.0.lock().states.clear();
-    assert_eq!(leader.fetch("m").await, [0]);
+    assert_eq!(leader.fetch("m").await, [0], "the reset was missed");
 }
 
 #[tokio::test(start_paused = true)]
@@ -84,7 +84,7 @@ pub(super) async fn offsets_that_a_truncated_log_reuses_are_delivered() {
     unclean.produce("a");
     unclean.apply(testing::change_of(1, ME));
     unclean.produce("xyz");
-    assert_eq!(unclean.poll("m").await, Ok(vec![1]));
+    assert_eq!(unclean.poll("m").await, Ok(vec![1]), "reused offsets were skipped");
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,7 +96,7 @@ pub(super) async fn a_rejected_record_is_kept_until_its_dead_letter_is_written()
     leader.fetch("m").await;
     leader.acknowledge("m", &[0, 1], AckKind::Reject { reason: None }).await.unwrap();
     sleep(2 * IDLE_MAX).await;
-    assert_eq!((leader.backend.unfinished(), leader.manager.stalled().len()), (vec![0, 1], 1));
+    assert_eq!((leader.backend.unfinished(), leader.manager.stalled().len()), (vec![0, 1], 1), "archived early");
     assert_eq!(leader.manager.revive(GROUP, P, &[0]).await, Ok(vec![Revival::Archiving]));
 
     leader.apply(testing::change_of(1, ME));

@@ -28,7 +28,7 @@ const NONE: [i64; 0] = [];
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
 
-/// Runs the test that catches a mutation. In `mistakes.tsv`, the seed is its index.
+/// Runs the test that catches a mutation. In `mutations.tsv`, the seed is its index.
 pub(crate) fn run_scenario(seed: u64) {
     let scenarios: [fn(); 7] = [
         durability::acknowledgements_share_a_write_and_wait_for_its_commit,
