@@ -48,7 +48,6 @@ mod blocking;
 mod bounds;
 mod broker_replicas;
 mod caller;
-mod cluster;
 mod connections;
 mod console;
 mod elections;
@@ -76,7 +75,6 @@ pub mod security;
 mod segment;
 pub mod stalls;
 mod storage;
-mod time;
 mod topics;
 mod transactions;
 mod upgrade;
@@ -84,20 +82,14 @@ mod v1;
 mod v3;
 pub mod why;
 
-pub use cluster::{
-    BrokerSummary, ClusterStatus, ClusterView, ControllerSummary, GossipSummary, PartitionSummary, PartitionTrouble,
-    QuorumSummary, TopicTrouble, VoterSummary, VoterToAdd, VoterToRemove,
-};
 pub use guard::HostNames;
 pub use health::compaction::warnings as compaction_warnings;
 pub use health::queues::warning as queue_warning;
-pub use health::{ClusterHealth, HealthCheck, HealthStatus};
-pub use moves::PartitionToMove;
 pub use problem::Problem;
-pub use segment::segment;
-pub use time::parse_rfc3339;
-pub use time::rfc3339;
-pub use upgrade::{UpgradeState, UpgradeStatus};
+pub use rookery_api::{
+    BrokerSummary, ClusterStatus, ClusterView, ControllerSummary, GossipSummary, PartitionSummary, PartitionTrouble,
+    QuorumSummary, TopicTrouble, VoterSummary, VoterToAdd, VoterToRemove, parse_rfc3339, segment,
+};
 
 use axum::{Router, middleware};
 use bounds::Bounds;
@@ -142,7 +134,7 @@ pub trait NodeView: Send + Sync + 'static {
     fn scene(&self) -> BoxFuture<'_, Scene>;
     /// [`NodeView::cluster`] together with the nodes that do not respond.
     fn cluster_status(&self) -> BoxFuture<'_, ClusterStatus> {
-        Box::pin(async { ClusterStatus { view: self.cluster().await, unreachable: Vec::new() } })
+        Box::pin(async { ClusterStatus::new(self.cluster().await, Vec::new()) })
     }
     /// Polls the voters for the feature levels that they support.
     fn voter_features(&self) -> BoxFuture<'_, VoterFeatures> {

@@ -8,6 +8,7 @@ use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use rookery_api::EmbeddedProblem;
 use rookery_base::encoding::WideEncoding;
 use rookery_client::ClientError;
 use rookery_protocol::error::ErrorCode;
@@ -141,6 +142,14 @@ impl From<ClientError> for Problem {
 impl From<RpcError> for Problem {
     fn from(error: RpcError) -> Self {
         ClientError::Refused { code: error.code.code(), message: Some(error.message.into()) }.into()
+    }
+}
+
+impl From<Problem> for EmbeddedProblem {
+    fn from(problem: Problem) -> Self {
+        let Problem { status, title, detail, kafka_error, kafka_error_code, error_code, message } = problem;
+        let kafka_error = kafka_error.map(str::to_owned);
+        Self { status, title, detail, kafka_error, kafka_error_code, error_code, message }
     }
 }
 

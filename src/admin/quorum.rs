@@ -4,16 +4,14 @@
 //! log is the offset of the entry that comes next.
 
 use super::events::set;
-use super::time::rfc3339;
 use super::{Api, Caller, Problem};
 use axum::Json;
+use rookery_api::{QuorumInfo, QuorumReplica, rfc3339};
 use rookery_broker::VoterState;
 use rookery_protocol::messages::describe_quorum::{ReplicaState, ResponsePartitionData};
 use rookery_raft::ids::DirectoryId;
-use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -26,61 +24,25 @@ pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(describe_quorum))
 }
 
-/// The metadata quorum as its leader sees it.
-#[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
-struct QuorumInfo {
-    /// The node id of the quorum leader, which is the active controller.
-    leader: i32,
-    /// The Raft term (the leader epoch in Kafka).
-    term: i32,
-    /// Entries below this offset are committed.
-    high_watermark: i64,
-    /// The leader's log end offset.
-    log_end_offset: i64,
-    /// The voters, including the leader.
-    voters: Vec<QuorumReplica>,
-    /// The brokers that replicate the metadata log without voting.
-    observers: Vec<QuorumReplica>,
-}
-
-/// A node's position in the metadata log, as last reported to the leader.
-#[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
-struct QuorumReplica {
-    /// The node id.
-    node_id: i32,
-    /// The directory id, which changes when the node's disk is wiped.
-    directory_id: String,
-    /// The node's log end offset; 0 if it has not reported one.
-    log_end_offset: i64,
-    /// The number of entries by which the node trails the leader.
-    lag: i64,
-    /// When the leader last heard from the node; null if never.
-    last_fetch_time: Option<String>,
-    /// When the node was last caught up with the leader; null if never.
-    last_caught_up_time: Option<String>,
-}
-
-impl QuorumInfo {
-    fn of(log: &ResponsePartitionData) -> Self {
-        let leader = log.current_voters.iter().find(|voter| voter.replica_id == log.leader_id);
-        let log_end_offset = leader.map_or(log.high_watermark, |leader| leader.log_end_offset);
-        let time = |unix_ms: i64| (unix_ms >= 0).then(|| rfc3339(unix_ms));
-        let replica = |replica: &ReplicaState| QuorumReplica {
-            node_id: replica.replica_id,
-            directory_id: DirectoryId(replica.replica_directory_id).to_string(),
-            log_end_offset: replica.log_end_offset,
-            lag: log_end_offset.saturating_sub(replica.log_end_offset).max(0),
-            last_fetch_time: time(replica.last_fetch_timestamp),
-            last_caught_up_time: time(replica.last_caught_up_timestamp),
-        };
-        Self {
-            leader: log.leader_id,
-            term: log.leader_epoch,
-            high_watermark: log.high_watermark,
-            log_end_offset,
-            voters: log.current_voters.iter().map(replica).collect(),
-            observers: log.observers.iter().map(replica).collect(),
-        }
+fn quorum_info(log: &ResponsePartitionData) -> QuorumInfo {
+    let leader = log.current_voters.iter().find(|voter| voter.replica_id == log.leader_id);
+    let log_end_offset = leader.map_or(log.high_watermark, |leader| leader.log_end_offset);
+    let time = |unix_ms: i64| (unix_ms >= 0).then(|| rfc3339(unix_ms));
+    let replica = |replica: &ReplicaState| QuorumReplica {
+        node_id: replica.replica_id,
+        directory_id: DirectoryId(replica.replica_directory_id).to_string(),
+        log_end_offset: replica.log_end_offset,
+        lag: log_end_offset.saturating_sub(replica.log_end_offset).max(0),
+        last_fetch_time: time(replica.last_fetch_timestamp),
+        last_caught_up_time: time(replica.last_caught_up_timestamp),
+    };
+    QuorumInfo {
+        leader: log.leader_id,
+        term: log.leader_epoch,
+        high_watermark: log.high_watermark,
+        log_end_offset,
+        voters: log.current_voters.iter().map(replica).collect(),
+        observers: log.observers.iter().map(replica).collect(),
     }
 }
 
@@ -97,7 +59,7 @@ async fn describe_quorum(caller: Caller) -> Result<Json<QuorumInfo>, Problem> {
         log = timeout(CONTROLLER_MAX, caller.kafka().metadata_log()) => log.map_err(silent)??,
         Some(problem) = lost_majority(&caller) => return Err(problem),
     };
-    Ok(Json(QuorumInfo::of(&log)))
+    Ok(Json(quorum_info(&log)))
 }
 
 /// Ends the wait for a controller if too few voters respond to elect one.
@@ -133,7 +95,7 @@ mod tests {
             observers: vec![state(4, 12, 1000, 1000)],
             ..Default::default()
         };
-        let info = QuorumInfo::of(&log);
+        let info = quorum_info(&log);
         assert_eq!((info.leader, info.term, info.high_watermark, info.log_end_offset), (2, 7, 9, 10));
         let lags: Vec<_> = info.voters.iter().chain(&info.observers).map(|r| (r.node_id, r.lag)).collect();
         assert_eq!(lags, [(1, 6), (2, 0), (3, 10), (4, 0)], "one that is ahead of what the leader said lacks nothing");

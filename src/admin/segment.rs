@@ -1,13 +1,6 @@
-//! Names in URLs.
+//! The names `.` and `..` in request paths.
 
 use axum::http::Uri;
-
-/// A name as one segment of a path, or as the value of a parameter.
-pub fn segment(name: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'~');
-    let encode = |byte: u8| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
-    name.bytes().map(encode).collect()
-}
 
 /// Reads the path segments `%FF.` and `%FF..` as the names `.` and `..`, which browsers remove from
 /// a URL even if they are percent-encoded. The byte 0xFF is not UTF-8, so no other name has it.
@@ -36,11 +29,5 @@ mod tests {
         let mut uri = Uri::from_static("/%FF./%FF../%FF.x/%25FF.?a=/%FF.");
         restore_dots(&mut uri);
         assert_eq!(uri, "/%2E/%2E%2E/%FF.x/%25FF.?a=/%FF.");
-    }
-
-    #[test]
-    fn a_name_stays_one_segment() {
-        assert_eq!(segment("my.group_1-x~"), "my.group_1-x~");
-        assert_eq!(segment("a/b c?é"), "a%2Fb%20c%3F%C3%A9");
     }
 }

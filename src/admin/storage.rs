@@ -13,17 +13,18 @@ use axum::Json;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use futures_util::future::join_all;
+use rookery_api::{DataDirectory, StorageView, StoredReplica};
 use rookery_client::{ClientError, check};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::DescribeLogDirsRequest;
 use rookery_protocol::messages::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsResult};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::cmp::Reverse;
 use std::fmt;
 use std::str::FromStr;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -65,113 +66,62 @@ impl StorageQuery {
     }
 }
 
-/// The disk usage of the brokers.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
-struct StorageView {
-    /// The data directories, sorted by broker id.
-    directories: Vec<DataDirectory>,
-    /// A page of replicas, largest first.
-    replicas: Vec<StoredReplica>,
-    /// The number of replicas on later pages.
-    more: usize,
-    /// The `after` value for the next page; null on the last page.
-    next: Option<String>,
-}
-
-/// A broker's data directory.
-#[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
-struct DataDirectory {
-    /// The broker id.
-    broker_id: i32,
-    /// The path on the broker; null if the broker did not respond.
-    path: Option<String>,
-    /// The size of the file system; null if unknown.
-    total_bytes: Option<i64>,
-    /// The free space on the file system; null if unknown.
-    usable_bytes: Option<i64>,
-    /// The number of replicas in the directory that match the query.
-    replicas: usize,
-    /// The total size of the matching replicas.
-    replica_bytes: i64,
-    /// Why the directory is unusable, or why the broker did not respond.
-    error: Option<String>,
-}
-
-/// A replica on a broker's disk.
-#[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
-struct StoredReplica {
-    /// The topic name.
-    topic: String,
-    /// The partition number.
-    partition: i32,
-    /// The broker that hosts the replica.
-    broker_id: i32,
-    /// The size of the replica's log.
-    size_bytes: i64,
-    /// The number of offsets by which the replica trails the high watermark.
-    offset_lag: i64,
-    /// Whether this replica will replace one in another directory of the same broker.
-    is_future: bool,
-}
-
-impl StorageView {
-    fn of(broker: NodeId, results: Vec<DescribeLogDirsResult>) -> Self {
-        let mut view = Self::default();
-        let known = |bytes: i64| (bytes >= 0).then_some(bytes);
-        for result in results {
-            let before = view.replicas.len();
-            for topic in result.topics {
-                view.replicas.extend(topic.partitions.iter().map(|replica| StoredReplica {
-                    topic: topic.name.to_string(),
-                    partition: replica.partition_index,
-                    broker_id: broker.0,
-                    size_bytes: replica.partition_size,
-                    offset_lag: replica.offset_lag,
-                    is_future: replica.is_future_key,
-                }));
-            }
-            let here = &view.replicas[before..];
-            view.directories.push(DataDirectory {
+fn reported(broker: NodeId, results: Vec<DescribeLogDirsResult>) -> StorageView {
+    let mut view = StorageView::default();
+    let known = |bytes: i64| (bytes >= 0).then_some(bytes);
+    for result in results {
+        let before = view.replicas.len();
+        for topic in result.topics {
+            view.replicas.extend(topic.partitions.iter().map(|replica| StoredReplica {
+                topic: topic.name.to_string(),
+                partition: replica.partition_index,
                 broker_id: broker.0,
-                path: Some(result.log_dir.to_string()),
-                total_bytes: known(result.total_bytes),
-                usable_bytes: known(result.usable_bytes),
-                replicas: here.len(),
-                replica_bytes: here.iter().fold(0, |sum: i64, replica| sum.saturating_add(replica.size_bytes)),
-                error: check(result.error_code, None).err().map(|error| error.to_string()),
-            });
+                size_bytes: replica.partition_size,
+                offset_lag: replica.offset_lag,
+                is_future: replica.is_future_key,
+            }));
         }
-        view
-    }
-
-    fn unknown(broker: NodeId, why: &ClientError) -> Self {
-        let directory = DataDirectory {
+        let here = &view.replicas[before..];
+        view.directories.push(DataDirectory {
             broker_id: broker.0,
-            path: None,
-            total_bytes: None,
-            usable_bytes: None,
-            replicas: 0,
-            replica_bytes: 0,
-            error: Some(why.to_string()),
-        };
-        Self { directories: vec![directory], ..Self::default() }
+            path: Some(result.log_dir.to_string()),
+            total_bytes: known(result.total_bytes),
+            usable_bytes: known(result.usable_bytes),
+            replicas: here.len(),
+            replica_bytes: here.iter().fold(0, |sum: i64, replica| sum.saturating_add(replica.size_bytes)),
+            error: check(result.error_code, None).err().map(|error| error.to_string()),
+        });
     }
+    view
+}
 
-    fn add(&mut self, other: Self) {
-        self.directories.extend(other.directories);
-        self.replicas.extend(other.replicas);
-        self.more += other.more;
-    }
+fn unknown(broker: NodeId, why: &ClientError) -> StorageView {
+    let directory = DataDirectory {
+        broker_id: broker.0,
+        path: None,
+        total_bytes: None,
+        usable_bytes: None,
+        replicas: 0,
+        replica_bytes: 0,
+        error: Some(why.to_string()),
+    };
+    StorageView { directories: vec![directory], ..StorageView::default() }
+}
 
-    /// Puts the largest replicas first, leaves out those up to a place, and only counts those beyond the limit.
-    fn cut(mut self, after: Option<&Place>, limit: usize) -> Self {
-        self.replicas.retain(|replica| after.is_none_or(|after| Place::of(replica) > *after));
-        self.replicas.sort_by_cached_key(Place::of);
-        self.more += self.replicas.len().saturating_sub(limit);
-        self.replicas.truncate(limit);
-        self.next = self.replicas.last().filter(|_| self.more > 0).map(|last| Place::of(last).to_string());
-        self
-    }
+fn add(view: &mut StorageView, other: StorageView) {
+    view.directories.extend(other.directories);
+    view.replicas.extend(other.replicas);
+    view.more += other.more;
+}
+
+/// Puts the largest replicas first, leaves out those up to a place, and only counts those beyond the limit.
+fn cut(mut view: StorageView, after: Option<&Place>, limit: usize) -> StorageView {
+    view.replicas.retain(|replica| after.is_none_or(|after| Place::of(replica) > *after));
+    view.replicas.sort_by_cached_key(Place::of);
+    view.more += view.replicas.len().saturating_sub(limit);
+    view.replicas.truncate(limit);
+    view.next = view.replicas.last().filter(|_| view.more > 0).map(|last| Place::of(last).to_string());
+    view
 }
 
 /// Where a replica stands in the list, which begins with the largest: `1024:orders:3:1`, on broker 1.
@@ -225,8 +175,8 @@ async fn describe_storage(
     let (brokers, request) = (query.brokers(&image)?, query.request(&image)?);
     let asked = brokers.into_iter().map(|broker| ask(caller.kafka(), broker, &request, after.as_ref(), limit));
     let mut all = StorageView::default();
-    join_all(asked).await.into_iter().for_each(|view| all.add(view));
-    Ok(Json(all.cut(after.as_ref(), limit)))
+    join_all(asked).await.into_iter().for_each(|view| add(&mut all, view));
+    Ok(Json(cut(all, after.as_ref(), limit)))
 }
 
 async fn ask(
@@ -237,8 +187,8 @@ async fn ask(
     limit: usize,
 ) -> StorageView {
     match kafka.log_dirs(broker, request).await {
-        Ok(results) => StorageView::of(broker, results).cut(after, limit),
-        Err(error) => StorageView::unknown(broker, &error),
+        Ok(results) => cut(reported(broker, results), after, limit),
+        Err(error) => unknown(broker, &error),
     }
 }
 
@@ -269,9 +219,9 @@ mod tests {
         let page = |after: Option<&str>| {
             let (after, mut all) = (pages::after(after).unwrap(), StorageView::default());
             for (broker, sizes) in [(1, [10, 30, 20]), (2, [30, 5, 40])] {
-                all.add(StorageView::of(NodeId(broker), vec![directory(&sizes)]).cut(after.as_ref(), 2));
+                add(&mut all, cut(reported(NodeId(broker), vec![directory(&sizes)]), after.as_ref(), 2));
             }
-            all.cut(after.as_ref(), 2)
+            cut(all, after.as_ref(), 2)
         };
         let all = page(None);
         let listed = |view: &StorageView| -> Vec<_> {
@@ -293,11 +243,11 @@ mod tests {
             log_dir: "/data".into(),
             ..Default::default()
         };
-        let view = StorageView::of(NodeId(1), vec![broken]);
+        let view = reported(NodeId(1), vec![broken]);
         let directory = &view.directories[0];
         assert!(directory.error.as_deref().is_some_and(|why| why.contains("KAFKA_STORAGE_ERROR")), "{directory:?}");
         assert_eq!((directory.path.as_deref(), directory.total_bytes), (Some("/data"), None));
-        let gone = StorageView::unknown(NodeId(2), &ClientError::Unreachable("it is gone".to_owned()));
+        let gone = unknown(NodeId(2), &ClientError::Unreachable("it is gone".to_owned()));
         assert_eq!((gone.directories[0].broker_id, gone.directories[0].error.as_deref()), (2, Some("it is gone")));
     }
 }

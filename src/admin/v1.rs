@@ -6,7 +6,7 @@ use super::named::number;
 use super::pages::PageQuery;
 use super::positions::positions;
 use super::stalls::ClusterStalls;
-use super::transactions::{self, BlockingTransactions};
+use super::transactions::{self, blocking, explanation};
 use super::why::{self, GroupState, Scene, Why};
 use super::{
     Api, BrokerSummary, Caller, ClusterStatus, ControllerSummary, Problem, VoterToAdd, VoterToRemove, elections,
@@ -17,6 +17,7 @@ use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use rookery_api::{BrokerState, Health, rfc3339};
 use rookery_base::telemetry::TelemetryError;
 use rookery_broker::VoterChange;
 use rookery_client::ClientError;
@@ -64,24 +65,6 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(upgrade::routes())
 }
 
-/// The result of a health check or an action.
-#[derive(Serialize, ToSchema)]
-struct Health {
-    status: &'static str,
-    /// Why the check failed.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    reasons: Vec<String>,
-    /// Problems that need attention but do not fail the check.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
-}
-
-impl Health {
-    fn of(status: &'static str) -> Self {
-        Self { status, reasons: Vec::new(), warnings: Vec::new() }
-    }
-}
-
 /// Check that the process is alive
 #[utoipa::path(get, path = "/health/live", responses((status = 200, body = Health)))]
 async fn live() -> Json<Health> {
@@ -114,7 +97,7 @@ fn readiness(caller: &Caller, reasons: Vec<String>) -> Response {
         if reasons.is_empty() { (StatusCode::OK, "ready") } else { (StatusCode::SERVICE_UNAVAILABLE, "not ready") };
     let health = match caller.may(Action::cluster(AclOperation::Describe)) {
         true => Health {
-            status,
+            status: status.to_owned(),
             reasons,
             warnings: [caller.view().warnings(), ClusterStalls::local(caller).warnings()].concat(),
         },
@@ -152,19 +135,6 @@ async fn cluster(caller: Caller) -> Json<ClusterStatus> {
     Json(caller.view().cluster_status().await)
 }
 
-/// A broker and its problems.
-#[derive(Serialize, ToSchema)]
-struct BrokerState {
-    #[serde(flatten)]
-    broker: BrokerSummary,
-    /// Whether the broker is unreachable; without a controller such a broker is not fenced.
-    unreachable: bool,
-    /// When the broker's maintenance mode ends (RFC 3339); null outside maintenance.
-    maintenance_until: Option<String>,
-    /// The broker's problems; empty if it is healthy. `/admin/v1/why/brokers/{id}` has the causes.
-    troubles: Vec<String>,
-}
-
 /// A page of the registered brokers.
 #[derive(Serialize, ToSchema)]
 struct BrokerPage {
@@ -187,7 +157,7 @@ async fn brokers(caller: Caller, query: Result<Query<PageQuery>, QueryRejection>
     let (page, next) = query.cut(BrokerSummary::all(&scene.image), |broker| broker.node_id)?;
     let state = |broker: BrokerSummary| {
         let id = NodeId(broker.node_id);
-        let maintenance_until = maintenance_deadline(&scene.image, id).map(super::time::rfc3339);
+        let maintenance_until = maintenance_deadline(&scene.image, id).map(rfc3339);
         BrokerState {
             maintenance_until,
             unreachable: scene.is_unreachable(id),
@@ -233,11 +203,11 @@ async fn why_partition(
     let id = TopicPartition { topic: topic.as_str().into(), partition };
     let (scene, blocking, stalls) = tokio::join!(
         visible_scene(&caller),
-        BlockingTransactions::in_partitions(caller.kafka(), vec![id]),
+        blocking::in_partitions(caller.kafka(), vec![id]),
         ClusterStalls::of_partition(&caller, &topic, partition)
     );
     let why = why::partition_with_stalls(&scene, &topic, partition, &stalls)?;
-    Ok(dated(&caller, blocking.explain(stalls.explain(why))))
+    Ok(dated(&caller, explanation::explain(&blocking, stalls.explain(why))))
 }
 
 /// Explain the state of a broker
@@ -281,10 +251,10 @@ async fn why_group(
     let (state, backlog) = group_state(&caller, coordinator, &group).await;
     let mut partitions: BTreeSet<_> = group.assignments.values().flatten().cloned().collect();
     partitions.extend(state.positions.iter().flatten().map(|(id, _)| id.clone()));
-    let blocking = BlockingTransactions::in_partitions(caller.kafka(), Vec::from_iter(partitions)).await;
+    let blocking = blocking::in_partitions(caller.kafka(), Vec::from_iter(partitions)).await;
     let mut why = why::group_with_backlog(&scene, &id, Ok((state, backlog)))?;
     why.because.extend(why::group_protocol(&group));
-    Ok(dated(&caller, blocking.explain(stalls.explain(why))))
+    Ok(dated(&caller, explanation::explain(&blocking, stalls.explain(why))))
 }
 
 async fn group_state(caller: &Caller, coordinator: NodeId, group: &GroupDescription) -> (GroupState, Backlog) {

@@ -5,9 +5,9 @@ use super::http::{CHANGE_MAX, HttpAddress};
 use super::output::{OutputArgument, say, table};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
-use rookery_admin::audit::views::{AuditPage, AuditVerification, ListedAuditEntry, VerifiedAuditLog};
+use rookery_api::{AuditPage, AuditVerification, ListedAuditEntry, VerifiedAuditLog};
 use rookery_base::text::escape;
-use rookery_security::audit::verify_directory;
+use rookery_security::audit::{AuditReport, verify_directory};
 use rookery_security::secret::ClusterSecret;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -144,9 +144,9 @@ fn verify_files(directory: &Path, secret_files: &[PathBuf]) -> Result<VerifiedAu
     let load = |path: &PathBuf| ClusterSecret::load(path).map_err(|why| WrongUsage(format!("--secret-file: {why}")));
     let secrets = secret_files.iter().map(load).collect::<Result<Vec<_>, _>>()?;
     let report = verify_directory(directory, &secrets, &[]);
-    report
-        .map(|report| VerifiedAuditLog::new(report, None))
-        .with_context(|| format!("cannot read {}", directory.display()))
+    let AuditReport { node, first_sequence, last_sequence, problems } =
+        report.with_context(|| format!("cannot read {}", directory.display()))?;
+    Ok(VerifiedAuditLog { node, first_sequence, last_sequence, anchored_sequence: None, problems })
 }
 
 fn describe(log: &VerifiedAuditLog) -> String {

@@ -9,8 +9,7 @@ use super::upgrade::{self, FinalizeArguments};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use comfy_table::Table;
-use rookery_admin::why::{REGAIN_MAJORITY, regain_vote};
-use rookery_admin::{UpgradeState, VoterToAdd, VoterToRemove};
+use rookery_api::{REGAIN_MAJORITY, UpgradeState, VoterToAdd, VoterToRemove, regain_vote};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -12,7 +12,7 @@ use super::server::ServerArguments;
 use super::upgrade;
 use anyhow::{Result, bail};
 use clap::Args;
-use rookery_admin::{HealthCheck, HealthStatus, UpgradeState};
+use rookery_api::{HealthCheck, HealthStatus, UpgradeState};
 use rookery_base::config::ServerConfig;
 use rookery_base::config::listeners::HostPort;
 use rookery_base::text::escape;

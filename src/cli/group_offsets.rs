@@ -6,7 +6,7 @@ use super::output::{OutputArgument, counted, say, table};
 use super::tries::NotThere;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use rookery_admin::parse_rfc3339;
+use rookery_api::parse_rfc3339;
 use rookery_client::group_description::GroupType;
 use rookery_client::offset_reset::{self, ResetInput, ResetTarget};
 use rookery_client::{ClientError, EARLIEST, LATEST, groups, share_groups};

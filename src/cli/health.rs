@@ -5,7 +5,7 @@ use super::http::{HttpAddress, rows, text};
 use super::output::{OutputArgument, say, table};
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
-use rookery_admin::{ClusterHealth, HealthStatus};
+use rookery_api::{ClusterHealth, HealthStatus};
 use rookery_base::text::escape;
 
 /// Check whether a node is ready or, with --cluster, whether the cluster is healthy

@@ -9,7 +9,7 @@ use agent::agent;
 use anyhow::{Context, Result};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
-use rookery_admin::parse_rfc3339;
+use rookery_api::parse_rfc3339;
 use rookery_base::config::listeners::HostPort;
 use rookery_base::text::escape;
 use rookery_client::tunnel::Tunnel;
@@ -22,7 +22,7 @@ use std::time::Duration;
 use ureq::http::{StatusCode, Uri};
 
 pub use agent::is_loopback;
-pub use rookery_admin::segment;
+pub use rookery_api::segment;
 
 /// A node that hangs still accepts connections.
 pub const ANSWER_MAX: Duration = Duration::from_secs(10);

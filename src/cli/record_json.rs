@@ -5,7 +5,7 @@ use super::producer::NewRecord;
 use super::record_encoding::{Encoding, Encodings};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::Bytes;
-use rookery_admin::parse_rfc3339;
+use rookery_api::parse_rfc3339;
 use rookery_protocol::batch::{Record, RecordHeader};
 use serde::Deserializer;
 use serde::de::{DeserializeOwned, MapAccess, Visitor};

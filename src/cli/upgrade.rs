@@ -6,8 +6,7 @@ use super::http::{CHANGE_MAX, HttpAddress};
 use super::output::{OutputArgument, say};
 use anyhow::{Result, bail};
 use clap::Args;
-use rookery_admin::security::status::SecurityStatus;
-use rookery_admin::{UpgradeState, UpgradeStatus};
+use rookery_api::{SecurityStatus, UpgradeState, UpgradeStatus};
 use serde_json::json;
 
 /// Switch to the new version's formats once every node runs it; this cannot be undone

@@ -2,13 +2,13 @@
 
 use super::cookie;
 use super::login::LoginMethod;
-use crate::time::rfc3339;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::Path;
 use axum::extract::rejection::PathRejection;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use rookery_api::rfc3339;
 use rookery_broker::ChannelError;
 use rookery_client::{acls, now_ms};
 use rookery_raft::controller::security_control::SecurityCommand;

@@ -1,24 +1,25 @@
 //! `/admin/v1/audit`: lists and verifies the audit logs of all nodes.
 
 pub mod rpc;
-pub mod views;
 
 use super::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use futures_util::future::join_all;
+use rookery_api::{
+    AuditPage, AuditVerification, ListedAuditEntry, UnavailableAuditLog, VerifiedAuditLog, rfc3339, variant_name,
+};
 use rookery_raft::controller::security_control::AuditAnchor;
 use rookery_raft::ids::NodeId;
 use rookery_raft::record::FeatureLevel;
-use rookery_security::audit::{AuditKind, AuditOutcome, AuditQuery, SearchResult};
+use rookery_security::audit::{AuditEntry, AuditEvent, AuditKind, AuditOutcome, AuditQuery, AuditReport, SearchResult};
 use rpc::NodeAudit;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
-use views::{AuditPage, AuditVerification, UnavailableAuditLog, VerifiedAuditLog};
 
 const DISABLED: &str = "the audit log is off: see audit.log.enable and cluster.secret.file";
 const LIMIT_DEFAULT: usize = 100;
@@ -99,9 +100,7 @@ async fn verify_audit_logs(
     for (node, log) in logs(&caller, query.node)? {
         let anchor = AuditAnchor::get(&caller.image(), node);
         let anchored = anchor.as_ref().map(|anchor| anchor.sequence);
-        checks.push(
-            async move { (node, log.verify(anchor).await.map(|report| VerifiedAuditLog::new(report, anchored))) },
-        );
+        checks.push(async move { (node, log.verify(anchor).await.map(|report| verified_log(report, anchored))) });
     }
     let (logs, unavailable) = split(join_all(checks).await);
     Ok(Json(AuditVerification::new(logs, unavailable)))
@@ -156,11 +155,37 @@ fn merge(mut found: Vec<SearchResult>, mut cursor: Cursor, limit: usize) -> Audi
         let newest = found.iter_mut().max_by_key(|of_node| of_node.entries.last().map(|entry| entry.time_ms));
         let Some(entry) = newest.and_then(|of_node| of_node.entries.pop()) else { break };
         cursor.insert(entry.node, entry.sequence);
-        entries.push(entry.into());
+        entries.push(listed_entry(entry));
     }
     let has_more = found.iter().any(|of_node| of_node.has_more || !of_node.entries.is_empty());
     let positions: Vec<String> = cursor.iter().map(|(node, sequence)| format!("{node}.{sequence}")).collect();
     AuditPage { entries, next: has_more.then(|| positions.join("_")), unavailable: Vec::new() }
+}
+
+fn listed_entry(entry: AuditEntry) -> ListedAuditEntry {
+    let AuditEntry { node, sequence, time_ms, event, count } = entry;
+    let AuditEvent { kind, outcome, action, principal, address, listener, resource, detail, error } = event;
+    let time = rfc3339(time_ms);
+    ListedAuditEntry {
+        time,
+        node,
+        sequence,
+        kind: variant_name(kind),
+        outcome: variant_name(outcome),
+        action,
+        principal,
+        address,
+        listener,
+        resource,
+        detail,
+        error,
+        count,
+    }
+}
+
+fn verified_log(report: AuditReport, anchored_sequence: Option<u64>) -> VerifiedAuditLog {
+    let AuditReport { node, first_sequence, last_sequence, problems } = report;
+    VerifiedAuditLog { node, first_sequence, last_sequence, anchored_sequence, problems }
 }
 
 #[cfg(test)]

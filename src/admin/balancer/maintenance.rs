@@ -7,9 +7,10 @@ use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection};
 use axum::extract::{Path, RawQuery};
 use axum::http::StatusCode;
+use rookery_api::{CanStop, PartitionBelowMinIsr};
 use rookery_raft::controller::balancer_control::{BlockedPartition, StopCheck};
 use rookery_raft::ids::NodeId;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::time::Duration;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -21,56 +22,29 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(can_stop)).routes(routes!(begin_maintenance, end_maintenance))
 }
 
-/// What would break if the broker stopped, together with all brokers in maintenance.
-#[derive(Serialize, ToSchema)]
-struct CanStop {
-    broker_id: i32,
-    can_stop: bool,
-    /// The result in one sentence.
-    summary: String,
-    /// Whether the metadata quorum would lose its majority.
-    breaks_quorum: bool,
-    /// The number of partitions that would be below `min.insync.replicas`.
-    partition_count: usize,
-    /// The first 100 of them.
-    partitions: Vec<PartitionBelowMinIsr>,
-}
-
-/// A partition that needs the broker.
-#[derive(Serialize, ToSchema)]
-struct PartitionBelowMinIsr {
-    topic: String,
-    partition: i32,
-    /// The number of in-sync replicas that would remain.
-    remaining: usize,
-    min_insync_replicas: usize,
-}
-
-impl CanStop {
-    fn of(broker: NodeId, check: &StopCheck) -> Self {
-        let partitions = check.partitions.first().map(|first| match check.partition_count {
-            1 => format!("partition {} would be below min.insync.replicas", first.partition),
-            count => format!("{count} partitions, such as {}, would be below min.insync.replicas", first.partition),
-        });
-        let quorum = check.breaks_quorum.then(|| "the metadata quorum would lose its majority".to_owned());
-        let causes: Vec<String> = partitions.into_iter().chain(quorum).collect();
-        let listed = |blocked: &BlockedPartition| PartitionBelowMinIsr {
-            topic: blocked.partition.topic.to_string(),
-            partition: blocked.partition.partition,
-            remaining: blocked.remaining,
-            min_insync_replicas: blocked.min_isr,
-        };
-        Self {
-            broker_id: broker.0,
-            can_stop: check.is_safe(),
-            summary: match check.is_safe() {
-                true => format!("broker {broker} can stop"),
-                false => format!("broker {broker} cannot stop: {}", causes.join(", and ")),
-            },
-            breaks_quorum: check.breaks_quorum,
-            partition_count: check.partition_count,
-            partitions: check.partitions.iter().map(listed).collect(),
-        }
+fn shown(broker: NodeId, check: &StopCheck) -> CanStop {
+    let partitions = check.partitions.first().map(|first| match check.partition_count {
+        1 => format!("partition {} would be below min.insync.replicas", first.partition),
+        count => format!("{count} partitions, such as {}, would be below min.insync.replicas", first.partition),
+    });
+    let quorum = check.breaks_quorum.then(|| "the metadata quorum would lose its majority".to_owned());
+    let causes: Vec<String> = partitions.into_iter().chain(quorum).collect();
+    let listed = |blocked: &BlockedPartition| PartitionBelowMinIsr {
+        topic: blocked.partition.topic.to_string(),
+        partition: blocked.partition.partition,
+        remaining: blocked.remaining,
+        min_insync_replicas: blocked.min_isr,
+    };
+    CanStop {
+        broker_id: broker.0,
+        can_stop: check.is_safe(),
+        summary: match check.is_safe() {
+            true => format!("broker {broker} can stop"),
+            false => format!("broker {broker} cannot stop: {}", causes.join(", and ")),
+        },
+        breaks_quorum: check.breaks_quorum,
+        partition_count: check.partition_count,
+        partitions: check.partitions.iter().map(listed).collect(),
     }
 }
 
@@ -78,7 +52,7 @@ impl CanStop {
 #[utoipa::path(get, path = "/admin/v1/brokers/{broker}/can-stop", responses((status = 200, body = CanStop)))]
 async fn can_stop(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<Json<CanStop>, Problem> {
     let id = NodeId(number("broker", &id?)?);
-    Ok(Json(CanStop::of(id, &caller.balancer()?.can_stop(id).await?)))
+    Ok(Json(shown(id, &caller.balancer()?.can_stop(id).await?)))
 }
 
 /// Options for maintenance mode.
@@ -112,7 +86,7 @@ async fn begin_maintenance(
     let id = NodeId(number("broker", &id?)?);
     let Json(MaintenanceToBegin { duration_ms, force }) = body?;
     let duration = duration_ms.map_or(DURATION_DEFAULT, Duration::from_millis);
-    let check = CanStop::of(id, &caller.balancer()?.begin_maintenance(id, duration, force).await?);
+    let check = shown(id, &caller.balancer()?.begin_maintenance(id, duration, force).await?);
     if check.can_stop || force { Ok(Json(check)) } else { Err(Problem::conflict(check.summary)) }
 }
 

@@ -7,12 +7,13 @@ use axum::Json;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{Query, RawQuery};
 use axum::http::StatusCode;
+use rookery_api::{BalancerPlan, BrokerLoad, BrokerLoadChange, PlannedMove};
 use rookery_balancer::BalancerError;
 use rookery_balancer::planner::{BrokerChange, Metric, Move, Usage, WhatIf};
 use rookery_raft::controller::balancer_control::{MoveReason, ProposedMove};
 use rookery_raft::ids::{NodeId, PartitionEpoch, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -69,116 +70,48 @@ impl PlanQuery {
     }
 }
 
-/// What the balancer would do in mode `full`.
-#[derive(Serialize, ToSchema)]
-struct BalancerPlan {
-    /// The first 2000 moves, most urgent first.
-    moves: Vec<PlannedMove>,
-    /// The number of all moves. The forecast and the loads cover all of them.
-    move_count: usize,
-    /// The forecast of the bytes to copy.
-    bytes: u64,
-    /// The forecast of the duration, at `balancer.bytes.per.second`.
-    duration_ms: u64,
-    /// The load of each broker.
-    brokers: Vec<BrokerLoadChange>,
-    /// The goals that the plan does not reach, with the causes.
-    obstacles: Vec<String>,
-}
-
-/// One reassignment of a plan.
-#[derive(Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct PlannedMove {
-    topic: String,
-    topic_id: String,
-    partition: i32,
-    /// The epoch that the plan assumes. Null in a what-if plan, which cannot be applied.
-    partition_epoch: Option<i32>,
-    #[serde(default)]
-    from: Vec<i32>,
-    /// The target replicas, preferred leader first.
-    to: Vec<i32>,
-    /// `repair`, `racks`, `disk`, `leader_traffic`, `bytes` or `counts`.
-    goal: String,
-    /// Why the partition moves.
-    #[serde(default)]
-    reason: String,
-    /// The bytes to copy; 0 if only the leader changes.
-    #[serde(default)]
-    bytes: u64,
-}
-
-impl PlannedMove {
-    fn of(planned: &Move, is_applicable: bool) -> Self {
-        Self {
-            topic: planned.topic.to_string(),
-            topic_id: planned.partition.topic_id.to_string(),
-            partition: planned.partition.partition,
-            partition_epoch: is_applicable.then_some(planned.partition_epoch.0),
-            from: ids(&planned.from),
-            to: ids(&planned.to),
-            goal: MoveReason::from(planned.reason.goal()).name().to_owned(),
-            reason: planned.reason.to_string(),
-            bytes: planned.bytes,
-        }
-    }
-
-    /// The controller checks the rest, against its own metadata.
-    fn proposed(&self, image: &MetadataImage) -> Result<ProposedMove, Problem> {
-        let invalid = |why: &str| Problem::bad_request(format!("{}-{}: {why}", self.topic, self.partition));
-        let epoch =
-            self.partition_epoch.ok_or_else(|| invalid("no partition_epoch; a what-if plan cannot be applied"))?;
-        let topic_id: TopicId = self.topic_id.parse().map_err(|_| invalid("topic_id is not valid"))?;
-        if image.topics.by_id(topic_id).is_some_and(|topic| *topic.name != *self.topic) {
-            return Err(invalid("topic_id belongs to another topic"));
-        }
-        Ok(ProposedMove {
-            partition: TopicIdPartition { topic_id, partition: self.partition },
-            partition_epoch: PartitionEpoch(epoch),
-            target: self.to.iter().copied().map(NodeId).collect(),
-            reason: MoveReason::from_name(&self.goal).ok_or_else(|| invalid("unknown goal"))?,
-        })
+fn planned_move(planned: &Move, is_applicable: bool) -> PlannedMove {
+    PlannedMove {
+        topic: planned.topic.to_string(),
+        topic_id: planned.partition.topic_id.to_string(),
+        partition: planned.partition.partition,
+        partition_epoch: is_applicable.then_some(planned.partition_epoch.0),
+        from: ids(&planned.from),
+        to: ids(&planned.to),
+        goal: MoveReason::from(planned.reason.goal()).name().to_owned(),
+        reason: planned.reason.to_string(),
+        bytes: planned.bytes,
     }
 }
 
-/// A broker's load now, and after the plan and the running reassignments.
-#[derive(Serialize, ToSchema)]
-struct BrokerLoadChange {
-    broker_id: i32,
-    /// The disk space that its logs can use; null without a load report.
-    capacity_bytes: Option<u64>,
-    before: BrokerLoad,
-    after: BrokerLoad,
-}
-
-impl From<BrokerChange> for BrokerLoadChange {
-    fn from(BrokerChange { broker, capacity_bytes, before, after }: BrokerChange) -> Self {
-        Self { broker_id: broker.0, capacity_bytes, before: before.into(), after: after.into() }
+/// The controller checks the rest, against its own metadata.
+fn proposal(planned: &PlannedMove, image: &MetadataImage) -> Result<ProposedMove, Problem> {
+    let invalid = |why: &str| Problem::bad_request(format!("{}-{}: {why}", planned.topic, planned.partition));
+    let epoch =
+        planned.partition_epoch.ok_or_else(|| invalid("no partition_epoch; a what-if plan cannot be applied"))?;
+    let topic_id: TopicId = planned.topic_id.parse().map_err(|_| invalid("topic_id is not valid"))?;
+    if image.topics.by_id(topic_id).is_some_and(|topic| *topic.name != *planned.topic) {
+        return Err(invalid("topic_id belongs to another topic"));
     }
+    Ok(ProposedMove {
+        partition: TopicIdPartition { topic_id, partition: planned.partition },
+        partition_epoch: PartitionEpoch(epoch),
+        target: planned.to.iter().copied().map(NodeId).collect(),
+        reason: MoveReason::from_name(&planned.goal).ok_or_else(|| invalid("unknown goal"))?,
+    })
 }
 
-/// The load of a broker.
-#[derive(Serialize, ToSchema)]
-struct BrokerLoad {
-    /// Produced to and consumed from the partitions that it leads.
-    leader_bytes_per_second: i64,
-    /// Written to all its replicas.
-    written_bytes_per_second: i64,
-    stored_bytes: i64,
-    replicas: i64,
-    leaders: i64,
+fn load_change(BrokerChange { broker, capacity_bytes, before, after }: BrokerChange) -> BrokerLoadChange {
+    BrokerLoadChange { broker_id: broker.0, capacity_bytes, before: load(before), after: load(after) }
 }
 
-impl From<Usage> for BrokerLoad {
-    fn from(usage: Usage) -> Self {
-        Self {
-            leader_bytes_per_second: usage[Metric::LeaderTraffic],
-            written_bytes_per_second: usage[Metric::BytesIn],
-            stored_bytes: usage[Metric::StoredBytes],
-            replicas: usage[Metric::Replicas],
-            leaders: usage[Metric::Leaders],
-        }
+fn load(usage: Usage) -> BrokerLoad {
+    BrokerLoad {
+        leader_bytes_per_second: usage[Metric::LeaderTraffic],
+        written_bytes_per_second: usage[Metric::BytesIn],
+        stored_bytes: usage[Metric::StoredBytes],
+        replicas: usage[Metric::Replicas],
+        leaders: usage[Metric::Leaders],
     }
 }
 
@@ -197,11 +130,11 @@ async fn balancer_plan(
     let is_applicable = what_if == WhatIf::default();
     let plan = caller.balancer()?.plan(what_if).await?;
     Ok(Json(BalancerPlan {
-        moves: plan.moves.iter().take(LISTED_MAX).map(|planned| PlannedMove::of(planned, is_applicable)).collect(),
+        moves: plan.moves.iter().take(LISTED_MAX).map(|planned| planned_move(planned, is_applicable)).collect(),
         move_count: plan.moves.len() + plan.omitted_moves,
         bytes: plan.forecast.bytes,
         duration_ms: plan.forecast.duration.as_millis() as u64,
-        brokers: plan.brokers.into_iter().map(Into::into).collect(),
+        brokers: plan.brokers.into_iter().map(load_change).collect(),
         obstacles: plan.obstacles.iter().map(ToString::to_string).collect(),
     }))
 }
@@ -237,7 +170,7 @@ async fn apply_balancer_plan(
     }
     let Json(PlanToApply { moves }) = Json::from_bytes(body.get().as_bytes())?;
     let image = caller.image();
-    let proposed = moves.iter().map(|planned| planned.proposed(&image)).collect::<Result<_, _>>()?;
+    let proposed = moves.iter().map(|planned| proposal(planned, &image)).collect::<Result<_, _>>()?;
     let Err(error) = caller.balancer()?.apply(proposed).await else { return Ok(StatusCode::NO_CONTENT) };
     let mut problem = Problem::from(error);
     // The controller knows a deleted topic only by its id.

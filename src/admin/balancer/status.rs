@@ -8,11 +8,12 @@ use axum::Json;
 use axum::extract::RawQuery;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
+use rookery_api::{BalancerMove, BalancerStatus};
 use rookery_balancer::{RunningMove, State};
 use rookery_client::configs;
 use rookery_protocol::codec::SmolStr;
 use rookery_raft::record::ConfigResource;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -24,54 +25,16 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(set_balancer_mode))
 }
 
-/// The state of the balancer.
-#[derive(Serialize, ToSchema)]
-struct BalancerStatus {
-    /// The node that runs the balancer.
-    controller: i32,
-    /// `off`, `advise`, `heal` or `full`.
-    mode: &'static str,
-    /// `idle`, `moving` or `stalled`.
-    state: &'static str,
-    /// Why it is in that state.
-    reason: String,
-    /// The goals that it cannot reach now, with the causes.
-    obstacles: Vec<String>,
-    /// The first 1000 running moves.
-    moves: Vec<BalancerMove>,
-    /// The number of running moves.
-    running: usize,
-    /// The number of moves that wait for their turn.
-    pending: usize,
-    /// The number of moves that mode `advise` recommends.
-    advised: usize,
-    /// The number of moves completed under this controller.
-    completed: u64,
-    /// The bytes that those moves copied.
-    copied_bytes: u64,
-    /// The copy rate of each receiving broker, after any back-off.
-    bytes_per_second: u64,
-}
-
-/// A reassignment that the balancer is running.
-#[derive(Serialize, ToSchema)]
-struct BalancerMove {
-    topic: String,
-    partition: i32,
-    from: Vec<i32>,
-    /// The target replicas, preferred leader first.
-    to: Vec<i32>,
-    /// The goal that the move serves.
-    goal: &'static str,
-    /// The total bytes to copy.
-    bytes: u64,
-    copied_bytes: u64,
-}
-
-impl From<RunningMove> for BalancerMove {
-    fn from(running: RunningMove) -> Self {
-        let RunningMove { topic, partition, from, to, reason, bytes, copied_bytes } = running;
-        Self { topic, partition, from: ids(&from), to: ids(&to), goal: reason.name(), bytes, copied_bytes }
+fn running_move(running: RunningMove) -> BalancerMove {
+    let RunningMove { topic, partition, from, to, reason, bytes, copied_bytes } = running;
+    BalancerMove {
+        topic,
+        partition,
+        from: ids(&from),
+        to: ids(&to),
+        goal: reason.name().to_owned(),
+        bytes,
+        copied_bytes,
     }
 }
 
@@ -81,11 +44,11 @@ async fn balancer_status(caller: Caller) -> Result<Json<BalancerStatus>, Problem
     let status = caller.balancer()?.status().await?;
     Ok(Json(BalancerStatus {
         controller: status.controller.0,
-        mode: status.mode.as_str(),
-        state: status.state.as_str(),
+        mode: status.mode.as_str().to_owned(),
+        state: status.state.as_str().to_owned(),
         reason: status.reason,
         obstacles: status.problems.iter().map(ToString::to_string).collect(),
-        moves: status.moves.into_iter().map(Into::into).collect(),
+        moves: status.moves.into_iter().map(running_move).collect(),
         running: status.running,
         pending: status.pending,
         advised: status.advised,

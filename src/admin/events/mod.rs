@@ -5,16 +5,17 @@
 
 mod words;
 
+pub use rookery_api::{BrokerPart, ConfigPart, DirectoryPart, EventPage, EventView, PartitionPart};
 pub use words::{because, set, transition, what};
 
 use super::Problem;
-use super::time::rfc3339;
 use axum::http::StatusCode;
+use rookery_api::rfc3339;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::EventsImage;
 use rookery_raft::image::events::{ConfigValue, DirectoryTransition, Event, Happening, kinds};
-use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
+use serde::Deserialize;
+use utoipa::IntoParams;
 
 /// Selects events.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, IntoParams)]
@@ -67,119 +68,6 @@ impl EventQuery {
     }
 }
 
-/// One page of the event log, oldest first.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, ToSchema)]
-pub struct EventPage {
-    /// The events.
-    pub events: Vec<EventView>,
-    /// The `after` value for the next page: the last event number scanned.
-    pub next: u64,
-    /// The number of the oldest retained event; null if there are no events.
-    pub oldest: Option<u64>,
-}
-
-/// One event.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
-pub struct EventView {
-    /// The sequence number of the event.
-    pub number: u64,
-    /// The offset of the event in the metadata log.
-    pub offset: i64,
-    /// The time of the event by the controller's clock (RFC 3339).
-    pub time: String,
-    /// The node id of the controller that recorded the event.
-    pub controller: i32,
-    /// The Raft term.
-    pub term: u64,
-    /// The event kind, as used by the `kind` filter.
-    pub kind: &'static str,
-    /// A description of the event.
-    pub what: String,
-    /// A description of the cause; empty for an observation.
-    pub because: String,
-    /// The affected broker.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub broker: Option<BrokerPart>,
-    /// The affected partitions; may be truncated (see `more`).
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub partitions: Vec<PartitionPart>,
-    /// The affected topics; may be truncated (see `more`).
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub topics: Vec<String>,
-    /// The changed configs; may be truncated (see `more`).
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub configs: Vec<ConfigPart>,
-    /// The affected data directories; may be truncated (see `more`).
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub directories: Vec<DirectoryPart>,
-    /// The number of items omitted from a truncated list.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub more: u32,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
-fn is_zero(more: &u32) -> bool {
-    *more == 0
-}
-
-/// A broker in an event.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
-pub struct BrokerPart {
-    /// The node id.
-    pub id: i32,
-    /// The broker epoch, if the event concerns one registration.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub epoch: Option<i64>,
-    /// The incarnation id, which identifies one run of the broker process.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub incarnation: Option<String>,
-}
-
-/// A partition in an event.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
-pub struct PartitionPart {
-    /// The topic name.
-    pub topic: String,
-    /// The partition number.
-    pub partition: i32,
-    /// The leader before the change, if any.
-    pub leader_before: Option<i32>,
-    /// The leader after the change, if any.
-    pub leader: Option<i32>,
-    /// The leader epoch after the change.
-    pub leader_epoch: i32,
-    /// The ISR before the change.
-    pub isr_before: Vec<i32>,
-    /// The ISR after the change.
-    pub isr: Vec<i32>,
-    /// The eligible leader replicas (ELR) after the change.
-    pub elr: Vec<i32>,
-}
-
-/// A config change. A redacted value is `(hidden)`; null means the default.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
-pub struct ConfigPart {
-    /// The resource, such as `topic NAME`, `broker ID` or `the cluster`.
-    pub of: String,
-    /// The config name.
-    pub name: String,
-    /// The old value.
-    pub before: Option<String>,
-    /// The new value.
-    pub after: Option<String>,
-}
-
-/// A data directory in an event.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
-pub struct DirectoryPart {
-    /// The directory id.
-    pub id: String,
-    /// The old state: `online`, `offline` or `log_lost`; null if the directory is new.
-    pub before: Option<&'static str>,
-    /// The new state; null if the directory was removed.
-    pub after: Option<&'static str>,
-}
-
 /// A page of the log.
 pub fn page(log: &EventsImage, query: &EventQuery) -> Result<EventPage, Problem> {
     query.check()?;
@@ -224,68 +112,66 @@ pub fn view(number: u64, event: &Event) -> EventView {
         directories: Vec::new(),
         more: 0,
     };
-    view.take_parts(happening);
+    take_parts(&mut view, happening);
     view
 }
 
-impl EventView {
-    fn take_parts(&mut self, happening: &Happening) {
-        let broker = |id: &NodeId, epoch: i64| {
-            Some(BrokerPart { id: id.0, epoch: (epoch >= 0).then_some(epoch), incarnation: None })
-        };
-        match happening {
-            Happening::BrokerRegistered { id, epoch, incarnation, directories } => {
-                self.broker =
-                    broker(id, epoch.0).map(|part| BrokerPart { incarnation: Some(incarnation.to_string()), ..part });
-                self.directories = directories.listed.iter().map(directory).collect();
-                self.more = directories.more;
-            }
-            Happening::BrokerFenced { id, epoch }
-            | Happening::BrokerUnfenced { id, epoch }
-            | Happening::BrokerShuttingDown { id, epoch }
-            | Happening::BrokerUnregistered { id, epoch } => self.broker = broker(id, epoch.0),
-            Happening::DirectoriesChanged { id, epoch, directories } => {
-                self.broker = broker(id, epoch.0);
-                self.directories = directories.listed.iter().map(directory).collect();
-                self.more = directories.more;
-            }
-            Happening::Observed(seen) => self.broker = broker(&seen.broker, seen.epoch.0),
-            Happening::PartitionsChanged { partitions, .. } => {
-                let numbers = |ids: &[NodeId]| ids.iter().map(|id| id.0).collect();
-                let leader = |id: NodeId| (id != NodeId::NONE).then_some(id.0);
-                let part = |p: &rookery_raft::image::events::PartitionTransition| PartitionPart {
-                    topic: p.topic.to_string(),
-                    partition: p.partition,
-                    leader_before: leader(p.leader_before),
-                    leader: leader(p.leader),
-                    leader_epoch: p.leader_epoch.0,
-                    isr_before: numbers(&p.isr_before),
-                    isr: numbers(&p.isr),
-                    elr: numbers(&p.elr),
-                };
-                self.partitions = partitions.listed.iter().map(part).collect();
-                self.more = partitions.more;
-            }
-            Happening::TopicsCreated(topics) | Happening::PartitionsAdded(topics) => {
-                self.topics = topics.listed.iter().map(|topic| topic.topic.to_string()).collect();
-                self.more = topics.more;
-            }
-            Happening::TopicsDeleted(topics) => {
-                self.topics = topics.listed.iter().map(ToString::to_string).collect();
-                self.more = topics.more;
-            }
-            Happening::ConfigsChanged(configs) => {
-                let part = |c: &rookery_raft::image::events::ConfigTransition| ConfigPart {
-                    of: words::resource(&c.resource),
-                    name: c.name.clone(),
-                    before: value(&c.before),
-                    after: value(&c.after),
-                };
-                self.configs = configs.listed.iter().map(part).collect();
-                self.more = configs.more;
-            }
-            Happening::ClusterFormed { .. } | Happening::FeatureChanged { .. } | Happening::SecurityChanged { .. } => {}
+fn take_parts(view: &mut EventView, happening: &Happening) {
+    let broker = |id: &NodeId, epoch: i64| {
+        Some(BrokerPart { id: id.0, epoch: (epoch >= 0).then_some(epoch), incarnation: None })
+    };
+    match happening {
+        Happening::BrokerRegistered { id, epoch, incarnation, directories } => {
+            view.broker =
+                broker(id, epoch.0).map(|part| BrokerPart { incarnation: Some(incarnation.to_string()), ..part });
+            view.directories = directories.listed.iter().map(directory).collect();
+            view.more = directories.more;
         }
+        Happening::BrokerFenced { id, epoch }
+        | Happening::BrokerUnfenced { id, epoch }
+        | Happening::BrokerShuttingDown { id, epoch }
+        | Happening::BrokerUnregistered { id, epoch } => view.broker = broker(id, epoch.0),
+        Happening::DirectoriesChanged { id, epoch, directories } => {
+            view.broker = broker(id, epoch.0);
+            view.directories = directories.listed.iter().map(directory).collect();
+            view.more = directories.more;
+        }
+        Happening::Observed(seen) => view.broker = broker(&seen.broker, seen.epoch.0),
+        Happening::PartitionsChanged { partitions, .. } => {
+            let numbers = |ids: &[NodeId]| ids.iter().map(|id| id.0).collect();
+            let leader = |id: NodeId| (id != NodeId::NONE).then_some(id.0);
+            let part = |p: &rookery_raft::image::events::PartitionTransition| PartitionPart {
+                topic: p.topic.to_string(),
+                partition: p.partition,
+                leader_before: leader(p.leader_before),
+                leader: leader(p.leader),
+                leader_epoch: p.leader_epoch.0,
+                isr_before: numbers(&p.isr_before),
+                isr: numbers(&p.isr),
+                elr: numbers(&p.elr),
+            };
+            view.partitions = partitions.listed.iter().map(part).collect();
+            view.more = partitions.more;
+        }
+        Happening::TopicsCreated(topics) | Happening::PartitionsAdded(topics) => {
+            view.topics = topics.listed.iter().map(|topic| topic.topic.to_string()).collect();
+            view.more = topics.more;
+        }
+        Happening::TopicsDeleted(topics) => {
+            view.topics = topics.listed.iter().map(ToString::to_string).collect();
+            view.more = topics.more;
+        }
+        Happening::ConfigsChanged(configs) => {
+            let part = |c: &rookery_raft::image::events::ConfigTransition| ConfigPart {
+                of: words::resource(&c.resource),
+                name: c.name.clone(),
+                before: value(&c.before),
+                after: value(&c.after),
+            };
+            view.configs = configs.listed.iter().map(part).collect();
+            view.more = configs.more;
+        }
+        Happening::ClusterFormed { .. } | Happening::FeatureChanged { .. } | Happening::SecurityChanged { .. } => {}
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::HealthStatus::{AtRisk, Degraded, Healthy, Unavailable};
 use super::{HealthCheck, list};
-use crate::why::{Scene, broker_troubles, regain_vote};
+use crate::why::{Scene, broker_troubles};
+use rookery_api::regain_vote;
 use rookery_broker::VoterState;
 use rookery_raft::ids::{DirectoryId, NodeId};
 use rookery_raft::record::FeatureLevel;

@@ -11,7 +11,7 @@ use rookery_testing::scenario::Scenario;
 use std::collections::BTreeMap;
 
 fn health(scene: &Scene) -> ClusterHealth {
-    ClusterHealth::of(scene, availability::node(scene.node, &[], &[]), availability::partitions(scene), &[])
+    assess(scene, availability::node(scene.node, &[], &[]), availability::partitions(scene), &[])
 }
 
 fn check(scene: &Scene, name: &str) -> HealthCheck {

@@ -1,13 +1,14 @@
 //! Reports transactions that keep `read_committed` consumers waiting.
 
 use super::{HealthCheck, HealthStatus};
-use crate::transactions::{BlockingTransactions, Ownership};
+use crate::transactions::explanation::{needs_attention, remedy, summary};
+use rookery_api::{BlockingTransactions, Ownership};
 use std::collections::BTreeSet;
 
 const NAME: &str = "transactions";
 
 pub fn check(blocking: &BlockingTransactions) -> HealthCheck {
-    let problems: Vec<_> = blocking.transactions.iter().filter(|found| found.needs_attention()).collect();
+    let problems: Vec<_> = blocking.transactions.iter().filter(|found| needs_attention(found)).collect();
     // The other checks report the leaders that are unavailable.
     let unchecked = match blocking.unchecked_partitions {
         0 => String::new(),
@@ -22,7 +23,7 @@ pub fn check(blocking: &BlockingTransactions) -> HealthCheck {
         count => format!("; `rookery transaction blocking` lists {count} more"),
     };
     let topics: BTreeSet<&str> = problems.iter().map(|found| found.topic.as_str()).collect();
-    HealthCheck::new(NAME, status, format!("{}{others}{unchecked}", worst.summary()))
-        .with_repair(worst.remedy())
+    HealthCheck::new(NAME, status, format!("{}{others}{unchecked}", summary(worst)))
+        .with_repair(remedy(worst))
         .with_topics(&Vec::from_iter(topics))
 }

@@ -11,6 +11,7 @@ use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection};
 use axum::extract::{Path, RawQuery};
 use axum::http::StatusCode;
+use rookery_api::Drain;
 use rookery_client::reassignment::{Executor, OnFailure};
 use rookery_client::{ClientError, check, configs};
 use rookery_protocol::codec::SmolStr;
@@ -20,7 +21,7 @@ use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::config_def::CORDONED_LOG_DIRS;
 use rookery_raft::record::ConfigResource;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -40,16 +41,6 @@ struct DrainToBegin {
     /// The replication throttle for each receiving broker (default: none). It stays until
     /// `DELETE /admin/v1/reassignments/throttle`.
     bytes_per_second: Option<u64>,
-}
-
-/// The progress of a drain.
-#[derive(Serialize, ToSchema)]
-struct Drain {
-    broker_id: i32,
-    /// The number of replicas still on the broker. At 0 it can be stopped and removed.
-    replicas: usize,
-    /// The number of partition reassignments that this request started.
-    begun: usize,
 }
 
 /// Drain a broker

@@ -28,7 +28,6 @@ mod routes;
 #[cfg(test)]
 mod tests;
 
-pub use requests::PartitionToMove;
 pub(super) use requests::refuse_query;
 
 use super::Api;

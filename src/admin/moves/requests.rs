@@ -7,6 +7,7 @@ use crate::Problem;
 use crate::kafka::Kafka;
 use crate::named::{self, topic};
 use axum::extract::RawQuery;
+use rookery_api::PartitionToMove;
 use rookery_client::ClientError;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::DescribeLogDirsRequest;
@@ -14,7 +15,7 @@ use rookery_raft::controller::PartitionReassignment;
 use rookery_raft::controller::reassignment_plan::{plan, plan_replication_factor};
 use rookery_raft::ids::{NodeId, TopicPartition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::Path;
@@ -44,21 +45,6 @@ pub(super) struct MovesToBegin {
     /// The replication throttle for each receiving broker (default: none). It stays until
     /// `DELETE /admin/v1/reassignments/throttle`.
     pub bytes_per_second: Option<u64>,
-}
-
-/// The target replicas of a partition.
-#[derive(Debug, Deserialize, Serialize, ToSchema)]
-#[serde(deny_unknown_fields, expecting = "an object with topic, partition and replicas")]
-pub struct PartitionToMove {
-    /// The topic name.
-    topic: String,
-    /// The partition number.
-    partition: i32,
-    /// The broker ids, preferred leader first. Their count is the new replication factor.
-    replicas: Vec<i32>,
-    /// For each replica, `any` or the data directory of its broker.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    log_dirs: Option<Vec<String>>,
 }
 
 /// A new replication factor.
@@ -156,7 +142,7 @@ impl MovesToBegin {
         }
         let mut seen = BTreeSet::new();
         let checked = asked.iter().map(|asked| {
-            let planned = asked.checked(image)?;
+            let planned = validate(asked, image)?;
             match seen.insert(planned.partition.clone()) {
                 true => Ok(planned),
                 false => Err(refused(ErrorCode::InvalidRequest, format!("{} is named twice", planned.partition))),
@@ -190,32 +176,29 @@ impl MovesToBegin {
     }
 }
 
-impl PartitionToMove {
-    /// By the rules of the controller, so that it refuses only what has changed meanwhile.
-    fn checked(&self, image: &MetadataImage) -> Result<PartitionReassignment, Problem> {
-        let Self { topic: name, partition: number, replicas, log_dirs } = self;
-        let found = topic(image, name)?;
-        let partition = named::partition(found, *number)?;
-        let invalid =
-            |why: String| Err(refused(ErrorCode::InvalidReplicaAssignment, format!("{name}-{number}: {why}")));
-        if replicas.is_empty() {
-            return invalid("a partition needs at least one replica".to_owned());
-        }
-        for (at, broker) in replicas.iter().enumerate() {
-            if image.cluster.broker(NodeId(*broker)).is_none() {
-                return invalid(format!("broker {broker} is not registered"));
-            }
-            if replicas[..at].contains(broker) {
-                return invalid(format!("broker {broker} is named twice"));
-            }
-        }
-        if let Some(count) = log_dirs.as_ref().map(Vec::len).filter(|count| *count != replicas.len()) {
-            return invalid(format!("{} replicas, but {count} log_dirs", replicas.len()));
-        }
-        let id = TopicPartition { topic: found.name.clone(), partition: *number };
-        check_not_reassigning(&id, partition)?;
-        Ok(PartitionReassignment { partition: id, replicas: Some(replicas.iter().copied().map(NodeId).collect()) })
+/// By the rules of the controller, so that it refuses only what has changed meanwhile.
+fn validate(requested: &PartitionToMove, image: &MetadataImage) -> Result<PartitionReassignment, Problem> {
+    let PartitionToMove { topic: name, partition: number, replicas, log_dirs } = requested;
+    let found = topic(image, name)?;
+    let partition = named::partition(found, *number)?;
+    let invalid = |why: String| Err(refused(ErrorCode::InvalidReplicaAssignment, format!("{name}-{number}: {why}")));
+    if replicas.is_empty() {
+        return invalid("a partition needs at least one replica".to_owned());
     }
+    for (at, broker) in replicas.iter().enumerate() {
+        if image.cluster.broker(NodeId(*broker)).is_none() {
+            return invalid(format!("broker {broker} is not registered"));
+        }
+        if replicas[..at].contains(broker) {
+            return invalid(format!("broker {broker} is named twice"));
+        }
+    }
+    if let Some(count) = log_dirs.as_ref().map(Vec::len).filter(|count| *count != replicas.len()) {
+        return invalid(format!("{} replicas, but {count} log_dirs", replicas.len()));
+    }
+    let id = TopicPartition { topic: found.name.clone(), partition: *number };
+    check_not_reassigning(&id, partition)?;
+    Ok(PartitionReassignment { partition: id, replicas: Some(replicas.iter().copied().map(NodeId).collect()) })
 }
 
 fn check_not_reassigning(id: &TopicPartition, partition: &PartitionRegistration) -> Result<(), Problem> {

@@ -2,7 +2,7 @@
 
 use super::copies::Sizes;
 use super::requests::{MovesToBegin, ReplicationFactorChange, rate, refuse_query};
-use super::responses::{Move, MovePage, Moves};
+use super::responses;
 use crate::pages::{PageQuery, PartitionKey};
 use crate::stalls::ClusterStalls;
 use crate::{Api, Caller, Problem, named};
@@ -10,6 +10,7 @@ use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query, RawQuery};
 use axum::http::{HeaderMap, StatusCode, header};
+use rookery_api::{Move, MovePage, Moves};
 use rookery_client::reassignment::{ExecutionError, Executor, Moving, OnFailure, ReplicaChange, moving, throttle_rate};
 use rookery_raft::controller::PartitionReassignment;
 use rookery_raft::ids::{TopicIdPartition, TopicPartition};
@@ -77,7 +78,7 @@ async fn list_moves(
         let (topic, partition, _) = moving;
         let id = image.topics.by_name(topic).map(|topic| TopicIdPartition { topic_id: topic.id, partition });
         let stalled = id.and_then(|id| stalls.reassignment_cause(&image, id));
-        Move { copied_bytes, total_bytes, stalled, ..Move::under_way(moving) }
+        Move { copied_bytes, total_bytes, stalled, ..responses::under_way(moving) }
     };
     let moves = page.into_iter().map(shown).collect();
     Ok(Json(MovePage { moves, total: moving(&image).count(), next, bytes_per_second: throttle_rate(&image) }))
@@ -155,7 +156,7 @@ async fn start(
     options: StartOptions,
 ) -> Result<Json<Moves>, Problem> {
     let rate = options.bytes_per_second.map(rate).transpose()?;
-    let moves = plan.iter().map(|planned| ReplicaChange::planned(&image, planned).into()).collect();
+    let moves = plan.iter().map(|planned| responses::shown(ReplicaChange::planned(&image, planned))).collect();
     if !options.dry_run {
         Executor::new(caller.kafka()).start(image, plan, rate, options.on_failure).await?;
     }
@@ -194,7 +195,7 @@ async fn remove_throttle(caller: Caller) -> Result<StatusCode, Problem> {
 async fn cancel_moves(caller: Caller, query: RawQuery) -> Result<Json<Moves>, Problem> {
     refuse_query(query)?;
     let image = caller.image();
-    let moves = moving(&image).map(Move::under_way).collect();
+    let moves = moving(&image).map(responses::under_way).collect();
     cancel(&caller, moves).await
 }
 
@@ -213,7 +214,7 @@ async fn cancel_move(
     if !partition.is_reassigning() {
         return Err(ExecutionError::NoneInProgress.into());
     }
-    cancel(&caller, vec![Move::under_way((topic.as_str(), number, partition.as_ref()))]).await
+    cancel(&caller, vec![responses::under_way((topic.as_str(), number, partition.as_ref()))]).await
 }
 
 async fn cancel(caller: &Caller, moves: Vec<Move>) -> Result<Json<Moves>, Problem> {

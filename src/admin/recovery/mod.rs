@@ -7,14 +7,13 @@ use super::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use futures_util::future::join_all;
+use rookery_api::{FinishRecovery, LogsToAdopt, RecoveryStatus, UnknownLogs};
 use rookery_broker::ChannelError;
 use rookery_raft::controller::ControllerCommand;
 use rookery_raft::controller::recovery_control::RecoveryCommand;
 use rookery_raft::ids::{NodeId, TopicId, TopicIdPartition};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -25,66 +24,6 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(recovery_status))
         .routes(routes!(adopt_logs))
         .routes(routes!(finish_recovery))
-}
-
-/// What finishing a quorum recovery would delete or leave undone.
-#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
-pub struct RecoveryStatus {
-    /// Whether a recovery is unfinished. If not, the other fields are empty.
-    pub in_progress: bool,
-    /// The logs that the metadata does not assign to their brokers, by topic.
-    pub unknown_logs: Vec<UnknownLogs>,
-    /// The brokers that did not list their logs.
-    pub unchecked_brokers: Vec<i32>,
-    /// The number of partitions without a leader.
-    pub offline_partitions: usize,
-}
-
-/// The unknown logs of one topic.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
-pub struct UnknownLogs {
-    pub topic_id: String,
-    /// Null if the metadata lacks the topic.
-    pub topic: Option<String>,
-    pub partitions: Vec<i32>,
-    /// The brokers that have any of the logs.
-    pub brokers: Vec<i32>,
-    /// False if the metadata has all these partitions, on other brokers.
-    pub adoptable: bool,
-    /// The size of all copies.
-    pub bytes: u64,
-}
-
-/// The unknown logs to turn into partitions.
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct LogsToAdopt {
-    pub topic_id: String,
-    /// The name of the topic.
-    pub topic: String,
-}
-
-/// The request to finish a recovery.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct FinishRecovery {
-    /// The brokers that need not respond. They delete their unknown logs if they return.
-    #[serde(default)]
-    pub without_brokers: Vec<i32>,
-}
-
-impl FinishRecovery {
-    /// Fails unless it names all `unchecked` brokers, which may have the only copy of a topic.
-    pub fn check(&self, unchecked: &[i32]) -> Result<(), String> {
-        if unchecked.iter().all(|id| self.without_brokers.contains(id)) {
-            return Ok(());
-        }
-        let brokers = unchecked.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        Err(format!(
-            "brokers {brokers} did not list their logs, and would delete those that the metadata lacks: start them, \
-             or accept that with `rookery quorum recover --finish --without-brokers {brokers}`"
-        ))
-    }
 }
 
 #[derive(Default)]

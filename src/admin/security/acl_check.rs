@@ -1,19 +1,20 @@
 //! Explains the authorizer's decision for any principal.
 
-use crate::v3::AclBinding;
+use crate::v3::acl_binding;
 use crate::{Caller, Problem};
 use axum::Json;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
+use rookery_api::AccessDecision;
 use rookery_base::principal::Principal;
 use rookery_client::acls::{Acl, OPERATIONS, RESOURCE_TYPES};
 use rookery_raft::record::{AclOperation, ResourceType};
 use rookery_security::acl::Action;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::timeout;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -33,19 +34,6 @@ pub struct AccessQuery {
     /// The client's IP address (default: the caller's).
     #[param(value_type = Option<String>)]
     host: Option<IpAddr>,
-}
-
-/// The authorizer's decision.
-#[derive(Serialize, ToSchema)]
-pub struct AccessDecision {
-    allowed: bool,
-    reason: String,
-    /// The ACL that decides, if one does.
-    acl: Option<AclBinding>,
-    /// The address that was checked.
-    host: String,
-    /// False if this node only logs denials.
-    enforced: bool,
 }
 
 /// Check whether a principal may perform an operation, and which ACL decides
@@ -74,7 +62,7 @@ pub async fn check_access(
     Ok(Json(AccessDecision {
         allowed: decision.is_allowed(),
         reason: decision.to_string(),
-        acl: decision.acl().map(|entry| Acl::from(entry).into()),
+        acl: decision.acl().map(|entry| acl_binding(Acl::from(entry))),
         host: host.to_string(),
         enforced: authorizer.is_enforcing(),
     }))

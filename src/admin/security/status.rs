@@ -3,6 +3,7 @@
 use crate::{Caller, Problem};
 use axum::Json;
 use futures_util::future::join_all;
+use rookery_api::{NodeSecurity, SecurityStatus};
 use rookery_peer::rpc::{NO_BODY, Raw, Rpc};
 use rookery_peer::{Lane, PeerServices, kind};
 use rookery_raft::ids::NodeId;
@@ -10,96 +11,43 @@ use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{DeadLetterOwner, FeatureLevel};
 use rookery_security::Security;
 use rookery_security::anonymous::RECENT;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use utoipa::ToSchema;
 
 const STATUS: Rpc<Raw, NodeSecurity> = Rpc::new(Lane::Replication, kind::SECURITY_STATUS);
 const TIMEOUT: Duration = Duration::from_secs(3);
 const GROUPS_MAX: usize = 1000;
 
-/// The security state of the cluster.
-#[derive(Serialize, Deserialize, ToSchema)]
-pub struct SecurityStatus {
-    /// By node id.
-    pub nodes: BTreeMap<i32, NodeSecurity>,
-    /// The nodes that did not respond, or all others until the upgrade is finalized.
-    pub unchecked_nodes: Vec<i32>,
-    /// Up to 1000 share groups whose dead letters have no owner, so that no ACL applies to them.
-    #[serde(default)]
-    pub unowned_dead_letters: Vec<String>,
-}
-
-impl SecurityStatus {
-    /// One line for each set of nodes that enforce ACLs alike; empty if all do.
-    pub fn authorizer_differences(&self) -> Vec<String> {
-        let mut by_settings = BTreeMap::<&str, Vec<i32>>::new();
-        for (id, node) in &self.nodes {
-            let settings =
-                if node.authorizer == "enforce" { node.authorizer_settings.as_deref() } else { Some("not enforced") };
-            if let Some(settings) = settings {
-                by_settings.entry(settings).or_default().push(*id);
-            }
-        }
-        let lines = by_settings.iter().map(|(settings, ids)| format!("nodes {ids:?}: {settings}"));
-        if by_settings.len() > 1 { lines.collect() } else { Vec::new() }
-    }
-}
-
-/// The security state of one node.
-#[derive(Serialize, Deserialize, ToSchema)]
-pub struct NodeSecurity {
-    /// `off`, `accept`, `send` or `require`.
-    pub peer_security: String,
-    /// `none`, `optional` or `required`.
-    pub http_authentication: String,
-    /// `off`, `log` or `enforce`.
-    pub authorizer: String,
-    /// `super.users` and `allow.everyone.if.no.acl.found`, if the node enforces ACLs.
-    #[serde(default)]
-    pub authorizer_settings: Option<String>,
-    /// The anonymous clients of the last ten minutes, as `ADDRESS on LISTENER`.
-    pub anonymous_clients: Vec<String>,
-    /// The latest distinct denials, enforced or not; empty after ten minutes without one.
-    pub denials: Vec<String>,
-    /// Client certificates of the last ten minutes that were refused or that are CAs.
-    #[serde(default)]
-    pub certificate_problems: Vec<String>,
-}
-
-impl NodeSecurity {
-    fn of(security: &Security) -> Self {
-        let authorizer = security.authorizer.as_ref();
-        let denying = authorizer.filter(|authorizer| authorizer.since_last_denial().is_some_and(|age| age < RECENT));
-        Self {
-            peer_security: format!("{:?}", security.peer_mode).to_lowercase(),
-            http_authentication: format!("{:?}", security.http.authentication).to_lowercase(),
-            authorizer: authorizer
-                .map_or("off", |authorizer| if authorizer.is_enforcing() { "enforce" } else { "log" })
-                .to_owned(),
-            authorizer_settings: security.cluster_authorizer.own_settings().map(|own| {
-                let users = own.super_users.iter().map(String::as_str).collect::<Vec<_>>().join(";");
-                format!("super.users={users}, allow.everyone.if.no.acl.found={}", own.allows_without_acl)
-            }),
-            anonymous_clients: security.anonymous.recent(),
-            certificate_problems: security.tls.iter().flat_map(|acceptor| acceptor.certificate_problems()).collect(),
-            denials: denying.map(|authorizer| authorizer.recent_denials()).unwrap_or_default(),
-        }
+fn node_security(security: &Security) -> NodeSecurity {
+    let authorizer = security.authorizer.as_ref();
+    let denying = authorizer.filter(|authorizer| authorizer.since_last_denial().is_some_and(|age| age < RECENT));
+    NodeSecurity {
+        peer_security: format!("{:?}", security.peer_mode).to_lowercase(),
+        http_authentication: format!("{:?}", security.http.authentication).to_lowercase(),
+        authorizer: authorizer
+            .map_or("off", |authorizer| if authorizer.is_enforcing() { "enforce" } else { "log" })
+            .to_owned(),
+        authorizer_settings: security.cluster_authorizer.own_settings().map(|own| {
+            let users = own.super_users.iter().map(String::as_str).collect::<Vec<_>>().join(";");
+            format!("super.users={users}, allow.everyone.if.no.acl.found={}", own.allows_without_acl)
+        }),
+        anonymous_clients: security.anonymous.recent(),
+        certificate_problems: security.tls.iter().flat_map(|acceptor| acceptor.certificate_problems()).collect(),
+        denials: denying.map(|authorizer| authorizer.recent_denials()).unwrap_or_default(),
     }
 }
 
 /// Reports this node's state to the others.
 pub fn service(security: Arc<Security>) -> PeerServices {
-    STATUS.serve(security, |security, _, _| async move { Ok(NodeSecurity::of(&security)) })
+    STATUS.serve(security, |security, _, _| async move { Ok(node_security(&security)) })
 }
 
 /// Get each node's security modes, anonymous clients and recent denials
 #[utoipa::path(get, path = "/admin/v1/security", responses((status = 200, body = SecurityStatus)))]
 pub(super) async fn security_status(caller: Caller) -> Result<Json<SecurityStatus>, Problem> {
     let scene = caller.view().scene().await;
-    let mut nodes = BTreeMap::from([(scene.node.0, NodeSecurity::of(caller.security()?))]);
+    let mut nodes = BTreeMap::from([(scene.node.0, node_security(caller.security()?))]);
     let mut others: BTreeSet<NodeId> = scene.image.cluster.brokers().map(|broker| broker.id()).collect();
     others.extend(scene.voters.keys());
     others.remove(&scene.node);

@@ -1,7 +1,7 @@
 //! Puts held replicas and saved tails into words.
 
 use super::ClusterStalls;
-use crate::time::rfc3339;
+use rookery_api::rfc3339;
 use rookery_base::stalls::Kind;
 
 impl ClusterStalls {

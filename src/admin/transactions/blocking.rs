@@ -8,21 +8,20 @@
 //! A coordinator lists a partition from before the first record until after the marker. So a
 //! transaction that is open in steps 2 and 4, but not listed in step 3, is hanging.
 
-use super::coordinators::{self, Transaction};
+use super::coordinators;
 use crate::kafka::Kafka;
 use crate::positions::list_offsets;
 use futures_util::future::join_all;
+use rookery_api::{BlockingTransaction, BlockingTransactions, Ownership, Transaction};
 use rookery_client::{ClientError, IsolationLevel, LATEST, check};
 use rookery_protocol::messages::describe_producers::TopicRequest;
 use rookery_protocol::messages::{DescribeProducersRequest, ListTransactionsRequest};
 use rookery_raft::ids::{NodeId, TopicPartition};
 use rookery_raft::record::FeatureLevel;
-use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::timeout;
-use utoipa::ToSchema;
 
 /// For each step, so that one silent broker does not hide what the others report.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,137 +30,89 @@ const RECHECK_DELAY: Duration = Duration::from_millis(250);
 /// The number of partitions per leader that step 2 examines, most unstable records first.
 const EXAMINED_MAX: usize = 1000;
 
-/// `owned` if a coordinator will end the transaction, `hanging` if none will, and `unknown` if a
-/// coordinator is not available.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Ownership {
-    Owned,
-    Hanging,
-    #[default]
-    Unknown,
+/// Checks every partition.
+pub async fn in_cluster(kafka: &Kafka) -> BlockingTransactions {
+    let mut all = Vec::new();
+    for topic in kafka.image().topics.iter() {
+        all.extend(topic.iter().map(|(partition, _)| TopicPartition { topic: topic.name.clone(), partition }));
+    }
+    in_partitions(kafka, all).await
 }
 
-/// The oldest open transaction of a partition. `read_committed` consumers cannot pass it.
-#[derive(Debug, Default, Serialize, ToSchema)]
-pub struct BlockingTransaction {
-    pub topic: String,
-    pub partition: i32,
-    /// The offset of the transaction's first record.
-    pub first_offset: i64,
-    /// The high watermark minus the last stable offset.
-    pub unstable_records: i64,
-    pub producer_id: i64,
-    pub producer_epoch: i16,
-    /// The coordinator epoch of the producer's last marker, or -1.
-    pub coordinator_epoch: i32,
-    pub ownership: Ownership,
-    /// The transactional id that has this producer id, if there is one.
-    pub owner: Option<Transaction>,
+/// Checks those of the partitions that exist.
+pub async fn in_partitions(kafka: &Kafka, partitions: Vec<TopicPartition>) -> BlockingTransactions {
+    let image = kafka.image();
+    let mut all = BlockingTransactions::default();
+    if !image.features.is_finalized(FeatureLevel::TRANSACTION_1) {
+        return all;
+    }
+    let mut by_leader = BTreeMap::<NodeId, Vec<TopicPartition>>::new();
+    for id in partitions {
+        if let Some(partition) = image.topics.by_name(&id.topic).and_then(|topic| topic.partition(id.partition)) {
+            by_leader.entry(partition.leader).or_default().push(id);
+        }
+    }
+    let results = join_all(by_leader.iter().map(|(leader, led)| on_leader(kafka, *leader, led))).await;
+    for (led, result) in by_leader.values().zip(results) {
+        let found =
+            result.unwrap_or(BlockingTransactions { transactions: Vec::new(), unchecked_partitions: led.len() });
+        all.transactions.extend(found.transactions);
+        all.unchecked_partitions += found.unchecked_partitions;
+    }
+    all.transactions.sort_by_key(|found| (found.ownership != Ownership::Hanging, Reverse(found.age_ms())));
+    all
 }
 
-/// The transactions that hold back partitions.
-#[derive(Debug, Default, Serialize, ToSchema)]
-pub struct BlockingTransactions {
-    /// Hanging transactions first, then by descending age. Very short transactions are omitted.
-    pub transactions: Vec<BlockingTransaction>,
-    /// Partitions of unavailable leaders, and blocked partitions beyond 1000 per leader.
-    pub unchecked_partitions: usize,
+async fn on_leader(kafka: &Kafka, leader: NodeId, led: &[TopicPartition]) -> Option<BlockingTransactions> {
+    // In this order, a partition without transactions never appears to have unstable records.
+    let ends = step(list_offsets(kafka, led.iter(), LATEST, IsolationLevel::ReadUncommitted)).await?;
+    let stable = step(list_offsets(kafka, led.iter(), LATEST, IsolationLevel::ReadCommitted)).await?;
+    let mut unstable = Vec::new();
+    let mut unchecked_partitions = 0;
+    for id in led {
+        match (ends.get(id), stable.get(id)) {
+            (Some(Ok(end)), Some(Ok(stable))) => unstable.extend((end > stable).then(|| (id.clone(), end - stable))),
+            _ => unchecked_partitions += 1,
+        }
+    }
+    unstable.sort_by_key(|(_, records)| Reverse(*records));
+    unchecked_partitions += unstable.len().saturating_sub(EXAMINED_MAX);
+    let unstable: BTreeMap<_, _> = unstable.into_iter().take(EXAMINED_MAX).collect();
+    let mut transactions = step(oldest_open(kafka, leader, &unstable)).await?;
+    for is_recheck in [false, true] {
+        if is_recheck && transactions.iter().any(|found| found.ownership == Ownership::Hanging) {
+            tokio::time::sleep(RECHECK_DELAY).await;
+        } else if is_recheck || transactions.is_empty() {
+            break;
+        }
+        let owners = step(owners(kafka, &transactions)).await;
+        let later = step(oldest_open(kafka, leader, &unstable)).await?;
+        let still_open: BTreeSet<_> = later.iter().map(start).collect();
+        transactions.retain(|found| still_open.contains(&start(found)));
+        transactions.iter_mut().for_each(|found| set_owner(found, owners.as_ref()));
+    }
+    Some(BlockingTransactions { transactions, unchecked_partitions })
 }
 
-impl BlockingTransactions {
-    /// Checks every partition.
-    pub async fn in_cluster(kafka: &Kafka) -> Self {
-        let mut all = Vec::new();
-        for topic in kafka.image().topics.iter() {
-            all.extend(topic.iter().map(|(partition, _)| TopicPartition { topic: topic.name.clone(), partition }));
-        }
-        Self::in_partitions(kafka, all).await
-    }
-
-    /// Checks those of the partitions that exist.
-    pub async fn in_partitions(kafka: &Kafka, partitions: Vec<TopicPartition>) -> Self {
-        let image = kafka.image();
-        let mut all = Self::default();
-        if !image.features.is_finalized(FeatureLevel::TRANSACTION_1) {
-            return all;
-        }
-        let mut by_leader = BTreeMap::<NodeId, Vec<TopicPartition>>::new();
-        for id in partitions {
-            if let Some(partition) = image.topics.by_name(&id.topic).and_then(|topic| topic.partition(id.partition)) {
-                by_leader.entry(partition.leader).or_default().push(id);
-            }
-        }
-        let results = join_all(by_leader.iter().map(|(leader, led)| Self::on_leader(kafka, *leader, led))).await;
-        for (led, result) in by_leader.values().zip(results) {
-            let found = result.unwrap_or(Self { transactions: Vec::new(), unchecked_partitions: led.len() });
-            all.transactions.extend(found.transactions);
-            all.unchecked_partitions += found.unchecked_partitions;
-        }
-        all.transactions.sort_by_key(|found| (found.ownership != Ownership::Hanging, Reverse(found.age_ms())));
-        all
-    }
-
-    async fn on_leader(kafka: &Kafka, leader: NodeId, led: &[TopicPartition]) -> Option<Self> {
-        // In this order, a partition without transactions never appears to have unstable records.
-        let ends = step(list_offsets(kafka, led.iter(), LATEST, IsolationLevel::ReadUncommitted)).await?;
-        let stable = step(list_offsets(kafka, led.iter(), LATEST, IsolationLevel::ReadCommitted)).await?;
-        let mut unstable = Vec::new();
-        let mut unchecked_partitions = 0;
-        for id in led {
-            match (ends.get(id), stable.get(id)) {
-                (Some(Ok(end)), Some(Ok(stable))) => {
-                    unstable.extend((end > stable).then(|| (id.clone(), end - stable)))
-                }
-                _ => unchecked_partitions += 1,
-            }
-        }
-        unstable.sort_by_key(|(_, records)| Reverse(*records));
-        unchecked_partitions += unstable.len().saturating_sub(EXAMINED_MAX);
-        let unstable: BTreeMap<_, _> = unstable.into_iter().take(EXAMINED_MAX).collect();
-        let mut transactions = step(oldest_open(kafka, leader, &unstable)).await?;
-        for is_recheck in [false, true] {
-            if is_recheck && transactions.iter().any(|found| found.ownership == Ownership::Hanging) {
-                tokio::time::sleep(RECHECK_DELAY).await;
-            } else if is_recheck || transactions.is_empty() {
-                break;
-            }
-            let owners = step(owners(kafka, &transactions)).await;
-            let later = step(oldest_open(kafka, leader, &unstable)).await?;
-            let still_open: BTreeSet<_> = later.iter().map(BlockingTransaction::start).collect();
-            transactions.retain(|found| still_open.contains(&found.start()));
-            transactions.iter_mut().for_each(|found| found.set_owner(owners.as_ref()));
-        }
-        Some(Self { transactions, unchecked_partitions })
-    }
+fn start(found: &BlockingTransaction) -> (&str, i32, i64) {
+    (&found.topic, found.partition, found.first_offset)
 }
 
-impl BlockingTransaction {
-    /// The time since the transaction began, if a coordinator owns it.
-    pub fn age_ms(&self) -> Option<i64> {
-        self.owner.as_ref().filter(|_| self.ownership == Ownership::Owned)?.age_ms
-    }
-
-    fn start(&self) -> (&str, i32, i64) {
-        (&self.topic, self.partition, self.first_offset)
-    }
-
-    fn set_owner(&mut self, owners: Option<&BTreeMap<i64, Transaction>>) {
-        self.owner = owners.and_then(|owners| owners.get(&self.producer_id)).cloned();
-        // Keep only this partition, or a transaction's partitions would be listed once for each.
-        let listed = self.owner.as_mut().is_some_and(|owner| {
-            owner.partitions.retain(|topic, partitions| {
-                partitions.retain(|partition| *topic == self.topic && *partition == self.partition);
-                !partitions.is_empty()
-            });
-            !owner.partitions.is_empty()
+fn set_owner(found: &mut BlockingTransaction, owners: Option<&BTreeMap<i64, Transaction>>) {
+    found.owner = owners.and_then(|owners| owners.get(&found.producer_id)).cloned();
+    // Keep only this partition, or a transaction's partitions would be listed once for each.
+    let listed = found.owner.as_mut().is_some_and(|owner| {
+        owner.partitions.retain(|topic, partitions| {
+            partitions.retain(|partition| *topic == found.topic && *partition == found.partition);
+            !partitions.is_empty()
         });
-        self.ownership = match owners {
-            None => Ownership::Unknown,
-            Some(_) if listed => Ownership::Owned,
-            Some(_) => Ownership::Hanging,
-        };
-    }
+        !owner.partitions.is_empty()
+    });
+    found.ownership = match owners {
+        None => Ownership::Unknown,
+        Some(_) if listed => Ownership::Owned,
+        Some(_) => Ownership::Hanging,
+    };
 }
 
 async fn step<T>(request: impl Future<Output = Result<T, ClientError>>) -> Option<T> {

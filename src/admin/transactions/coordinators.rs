@@ -2,53 +2,27 @@
 
 use crate::kafka::{Kafka, coordinator_in, refused};
 use futures_util::future::try_join_all;
+use rookery_api::Transaction;
 use rookery_client::{ClientError, check, now_ms};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_transactions::TransactionState;
 use rookery_protocol::messages::{DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest};
 use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
 use rookery_raft::ids::NodeId;
-use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use utoipa::ToSchema;
 
-/// A transactional id and its current or last transaction.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
-pub struct Transaction {
-    pub transactional_id: String,
-    /// `Empty`, `Ongoing`, `PrepareCommit`, `PrepareAbort`, `CompleteCommit` or `CompleteAbort`.
-    pub state: String,
-    /// The node id of the coordinator.
-    pub coordinator: i32,
-    pub producer_id: i64,
-    pub producer_epoch: i16,
-    /// The producer's `transaction.timeout.ms`.
-    pub timeout_ms: i32,
-    /// The time since the transaction began; null if it has ended.
-    pub age_ms: Option<i64>,
-    /// The partitions of the transaction, by topic.
-    pub partitions: BTreeMap<String, Vec<i32>>,
-}
-
-impl Transaction {
-    fn new(coordinator: NodeId, described: TransactionState) -> Self {
-        let state = described.transaction_state.to_string();
-        let is_open = state == "Ongoing" || state.starts_with("Prepare");
-        Self {
-            transactional_id: described.transactional_id.into(),
-            state,
-            coordinator: coordinator.0,
-            producer_id: described.producer_id,
-            producer_epoch: described.producer_epoch,
-            timeout_ms: described.transaction_timeout_ms,
-            age_ms: is_open.then(|| now_ms().saturating_sub(described.transaction_start_time_ms).max(0)),
-            partitions: described.topics.into_iter().map(|topic| (topic.topic.into(), topic.partitions)).collect(),
-        }
-    }
-
-    /// Whether the transaction is open and its outcome is undecided.
-    pub fn is_ongoing(&self) -> bool {
-        self.state == "Ongoing"
+fn transaction(coordinator: NodeId, described: TransactionState) -> Transaction {
+    let state = described.transaction_state.to_string();
+    let is_open = state == "Ongoing" || state.starts_with("Prepare");
+    Transaction {
+        transactional_id: described.transactional_id.into(),
+        state,
+        coordinator: coordinator.0,
+        producer_id: described.producer_id,
+        producer_epoch: described.producer_epoch,
+        timeout_ms: described.transaction_timeout_ms,
+        age_ms: is_open.then(|| now_ms().saturating_sub(described.transaction_start_time_ms).max(0)),
+        partitions: described.topics.into_iter().map(|topic| (topic.topic.into(), topic.partitions)).collect(),
     }
 }
 
@@ -91,7 +65,7 @@ pub async fn describe(kafka: &Kafka, ids: Vec<String>) -> Result<Vec<Transaction
         for described in response.transaction_states {
             if described.error_code != ErrorCode::TransactionalIdNotFound.code() {
                 check(described.error_code, None)?;
-                found.push(Transaction::new(*coordinator, described));
+                found.push(transaction(*coordinator, described));
             }
         }
     }

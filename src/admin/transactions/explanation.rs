@@ -1,7 +1,6 @@
 //! Describes a blocking transaction to an operator: its owner, and how to end it.
 
-use super::{BlockingTransaction, BlockingTransactions, Ownership};
-use crate::why::{Reason, Why};
+use rookery_api::{BlockingTransaction, BlockingTransactions, Ownership, Reason, Why};
 use rookery_base::text::escape;
 
 /// The age from which a transaction is a problem: the producers' default `transaction.timeout.ms`.
@@ -9,67 +8,63 @@ const OVERDUE_MS: i64 = 60_000;
 /// The number of transactions that `why` lists.
 const LISTED_MAX: usize = 10;
 
-impl BlockingTransaction {
-    /// Whether the transaction is overdue, or no available coordinator will end it.
-    pub fn needs_attention(&self) -> bool {
-        self.age_ms().is_none_or(|age| age >= OVERDUE_MS)
-    }
+/// Whether the transaction is overdue, or no available coordinator will end it.
+pub fn needs_attention(found: &BlockingTransaction) -> bool {
+    found.age_ms().is_none_or(|age| age >= OVERDUE_MS)
+}
 
-    pub fn summary(&self) -> String {
-        let Self { topic, partition, first_offset, unstable_records, producer_id, .. } = self;
-        let owner = match &self.owner {
-            Some(owner) => format!("`{}` (producer id {producer_id})", escape(&owner.transactional_id)),
-            None => format!("producer id {producer_id}"),
-        };
-        let condition = match (self.ownership, self.age_ms()) {
-            (Ownership::Hanging, _) => "is hanging".to_owned(),
-            (_, Some(age)) => format!("has been open for {} s", age / 1000),
-            (_, None) => "is open".to_owned(),
-        };
-        format!(
-            "a transaction of {owner} {condition} and stops read_committed consumers of {topic}-{partition} at offset \
-             {first_offset}, {unstable_records} before the end"
-        )
-    }
+pub fn summary(found: &BlockingTransaction) -> String {
+    let BlockingTransaction { topic, partition, first_offset, unstable_records, producer_id, .. } = found;
+    let owner = match &found.owner {
+        Some(owner) => format!("`{}` (producer id {producer_id})", escape(&owner.transactional_id)),
+        None => format!("producer id {producer_id}"),
+    };
+    let condition = match (found.ownership, found.age_ms()) {
+        (Ownership::Hanging, _) => "is hanging".to_owned(),
+        (_, Some(age)) => format!("has been open for {} s", age / 1000),
+        (_, None) => "is open".to_owned(),
+    };
+    format!(
+        "a transaction of {owner} {condition} and stops read_committed consumers of {topic}-{partition} at offset \
+         {first_offset}, {unstable_records} before the end"
+    )
+}
 
-    pub fn remedy(&self) -> String {
-        match (self.ownership, &self.owner) {
-            (Ownership::Hanging, _) => format!(
-                "no coordinator will end it; `rookery transaction abort-hanging {} {} {}` discards its records in this \
-                 partition, even if it committed in others",
-                self.topic, self.partition, self.first_offset
-            ),
-            (Ownership::Owned, Some(owner)) if owner.is_ongoing() => format!(
-                "wait for its producer or its timeout of {} s, or run `rookery transaction abort {}`, which fences the \
-                 producer",
-                owner.timeout_ms / 1000,
-                shell_argument(&owner.transactional_id)
-            ),
-            (Ownership::Owned, Some(owner)) => format!(
-                "it is in state {}, and ends when broker {} can write its marker to this partition",
-                owner.state, owner.coordinator
-            ),
-            _ => "a transaction coordinator is unavailable: restore the leaders of __transaction_state".to_owned(),
-        }
+pub fn remedy(found: &BlockingTransaction) -> String {
+    match (found.ownership, &found.owner) {
+        (Ownership::Hanging, _) => format!(
+            "no coordinator will end it; `rookery transaction abort-hanging {} {} {}` discards its records in this \
+             partition, even if it committed in others",
+            found.topic, found.partition, found.first_offset
+        ),
+        (Ownership::Owned, Some(owner)) if owner.is_ongoing() => format!(
+            "wait for its producer or its timeout of {} s, or run `rookery transaction abort {}`, which fences the \
+             producer",
+            owner.timeout_ms / 1000,
+            shell_argument(&owner.transactional_id)
+        ),
+        (Ownership::Owned, Some(owner)) => format!(
+            "it is in state {}, and ends when broker {} can write its marker to this partition",
+            owner.state, owner.coordinator
+        ),
+        _ => "a transaction coordinator is unavailable: restore the leaders of __transaction_state".to_owned(),
     }
 }
 
-impl BlockingTransactions {
-    /// Adds the transactions to the explanation of a partition, or of a group that reads them.
-    pub fn explain(&self, mut why: Why) -> Why {
-        let listed = self.transactions.iter().take(LISTED_MAX);
-        why.because.extend(listed.map(|found| Reason { time: None, event: None, text: found.summary() }));
-        let problem = self.transactions.iter().find(|found| found.needs_attention());
-        if let Some(problem) = problem {
-            why.healthy = false;
-            why.summary = format!("{}; {}", why.summary.trim_start_matches("healthy: "), problem.summary());
-        }
-        if let Some(first) = problem.or(self.transactions.first()) {
-            why.waiting_for.get_or_insert_with(|| "the transaction to end".to_owned());
-            why.what_to_do.get_or_insert_with(|| first.remedy());
-        }
-        why
+/// Adds the transactions to the explanation of a partition, or of a group that reads them.
+pub fn explain(blocking: &BlockingTransactions, mut why: Why) -> Why {
+    let listed = blocking.transactions.iter().take(LISTED_MAX);
+    why.because.extend(listed.map(|found| Reason { time: None, event: None, text: summary(found) }));
+    let problem = blocking.transactions.iter().find(|found| needs_attention(found));
+    if let Some(problem) = problem {
+        why.healthy = false;
+        why.summary = format!("{}; {}", why.summary.trim_start_matches("healthy: "), summary(problem));
     }
+    if let Some(first) = problem.or(blocking.transactions.first()) {
+        why.waiting_for.get_or_insert_with(|| "the transaction to end".to_owned());
+        why.what_to_do.get_or_insert_with(|| remedy(first));
+    }
+    why
 }
 
 /// A client chooses the id, and an operator may paste the command into a shell.
@@ -80,8 +75,8 @@ fn shell_argument(id: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Transaction;
     use super::*;
+    use rookery_api::Transaction;
 
     fn owned(id: &str, age_ms: i64) -> BlockingTransaction {
         let owner = Transaction {
@@ -95,14 +90,14 @@ mod tests {
 
     #[test]
     fn only_a_recent_owned_transaction_is_normal() {
-        assert!(!owned("a", OVERDUE_MS - 1).needs_attention());
-        assert!(owned("a", OVERDUE_MS).needs_attention());
-        assert!(BlockingTransaction { ownership: Ownership::Hanging, ..owned("a", 0) }.needs_attention());
+        assert!(!needs_attention(&owned("a", OVERDUE_MS - 1)));
+        assert!(needs_attention(&owned("a", OVERDUE_MS)));
+        assert!(needs_attention(&BlockingTransaction { ownership: Ownership::Hanging, ..owned("a", 0) }));
     }
 
     #[test]
     fn a_suggested_command_never_contains_shell_syntax_from_a_client() {
-        assert!(owned("app-1", 0).remedy().contains("`rookery transaction abort app-1`"));
-        assert!(owned("a; reboot", 0).remedy().contains("`rookery transaction abort TRANSACTIONAL_ID`"));
+        assert!(remedy(&owned("app-1", 0)).contains("`rookery transaction abort app-1`"));
+        assert!(remedy(&owned("a; reboot", 0)).contains("`rookery transaction abort TRANSACTIONAL_ID`"));
     }
 }

@@ -8,18 +8,16 @@
 //!
 //! Nothing here aborts on its own: a hanging transaction may have lost a commit marker.
 
-mod blocking;
+pub mod blocking;
 mod coordinators;
-mod explanation;
-
-pub use blocking::{BlockingTransaction, BlockingTransactions, Ownership};
+pub mod explanation;
 
 use super::pages::PageQuery;
 use super::{Api, Caller, Problem, named};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query};
-use coordinators::Transaction;
+use rookery_api::{BlockingTransaction, BlockingTransactions, Ownership, Transaction};
 use rookery_client::{ClientError, check};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -123,7 +121,7 @@ async fn abort_transaction(
 /// List the transactions that hold back the last stable offset of a partition
 #[utoipa::path(get, path = "/admin/v1/blocking-transactions", responses((status = 200, body = BlockingTransactions)))]
 async fn list_blocking_transactions(caller: Caller) -> Json<BlockingTransactions> {
-    Json(BlockingTransactions::in_cluster(caller.kafka()).await)
+    Json(blocking::in_cluster(caller.kafka()).await)
 }
 
 /// A hanging transaction, as `GET /admin/v1/blocking-transactions` reports it.
@@ -151,7 +149,7 @@ async fn abort_hanging_transaction(
     let Json(HangingTransaction { topic, partition, first_offset }) = body?;
     let leader = named::partition(named::topic(&caller.image(), &topic)?, partition)?.leader;
     let id = TopicPartition { topic: topic.as_str().into(), partition };
-    let mut found = BlockingTransactions::in_partitions(caller.kafka(), vec![id.clone()]).await;
+    let mut found = blocking::in_partitions(caller.kafka(), vec![id.clone()]).await;
     if found.unchecked_partitions > 0 {
         return Err(Problem::unavailable(format!("the leader of {id} is not available")));
     }
@@ -161,8 +159,8 @@ async fn abort_hanging_transaction(
     if blocking.ownership != Ownership::Hanging {
         return Err(Problem::conflict(format!(
             "not known to be hanging: {}; {}",
-            blocking.summary(),
-            blocking.remedy()
+            explanation::summary(&blocking),
+            explanation::remedy(&blocking)
         )));
     }
     let marker = WritableTxnMarker {

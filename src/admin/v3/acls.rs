@@ -8,6 +8,7 @@ use axum::extract::Query;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use rookery_api::AclBinding;
 use rookery_client::acls::{self, Acl, Filter};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,37 +20,14 @@ pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(list_acls, create_acl, delete_acls)).routes(routes!(create_acls))
 }
 
-/// An ACL.
-#[derive(Serialize, Deserialize, ToSchema)]
-pub struct AclBinding {
-    /// `TOPIC`, `GROUP`, `CLUSTER`, `TRANSACTIONAL_ID`, `DELEGATION_TOKEN` or `USER`.
-    resource_type: String,
-    /// A name, a prefix, or `*`. The cluster's name is `kafka-cluster`.
-    resource_name: String,
-    /// `LITERAL` or `PREFIXED`.
-    pattern_type: String,
-    /// Such as `User:alice`, or `User:*`.
-    principal: String,
-    /// `*`, an IP address or a CIDR range.
-    host: String,
-    /// Such as `READ`, `DESCRIBE_CONFIGS` or `ALL`.
-    operation: String,
-    /// `ALLOW` or `DENY`.
-    permission: String,
+pub fn acl_binding(acl: Acl) -> AclBinding {
+    let Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
+    AclBinding { resource_type, resource_name, pattern_type, principal, host, operation, permission }
 }
 
-impl From<Acl> for AclBinding {
-    fn from(acl: Acl) -> Self {
-        let Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
-        Self { resource_type, resource_name, pattern_type, principal, host, operation, permission }
-    }
-}
-
-impl From<AclBinding> for Acl {
-    fn from(acl: AclBinding) -> Self {
-        let AclBinding { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
-        Self { resource_type, resource_name, pattern_type, principal, host, operation, permission }
-    }
+fn from_binding(acl: AclBinding) -> Acl {
+    let AclBinding { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
+    Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission }
 }
 
 /// An ACL as a resource.
@@ -128,7 +106,7 @@ fn query_string(filter: Filter<'_>) -> String {
 
 fn shown(scope: &Scope, acl: Acl) -> AclData {
     let metadata = scope.metadata(format_args!("acls?{}", query_string(acl.filter())), "acl");
-    AclData { kind: "KafkaAcl", metadata, cluster_id: scope.cluster.clone(), binding: acl.into() }
+    AclData { kind: "KafkaAcl", metadata, cluster_id: scope.cluster.clone(), binding: acl_binding(acl) }
 }
 
 /// List ACLs
@@ -167,7 +145,7 @@ async fn list_acls(
     )
 )]
 async fn create_acl(scope: Scope, body: Result<Json<AclBinding>, JsonRejection>) -> Result<Response, Problem> {
-    let acl = Acl::from(accepted(&scope, body)?);
+    let acl = from_binding(accepted(&scope, body)?);
     create(&scope, std::slice::from_ref(&acl)).await?;
     Ok((StatusCode::CREATED, [(header::LOCATION, shown(&scope, acl).metadata.this)]).into_response())
 }
@@ -188,7 +166,7 @@ async fn create_acls(
     scope: Scope,
     body: Result<Json<CreateAclRequestDataList>, JsonRejection>,
 ) -> Result<StatusCode, Problem> {
-    let new: Vec<Acl> = accepted(&scope, body)?.data.into_iter().map(Acl::from).collect();
+    let new: Vec<Acl> = accepted(&scope, body)?.data.into_iter().map(from_binding).collect();
     create(&scope, &new).await.map(|()| StatusCode::NO_CONTENT)
 }
 

@@ -4,13 +4,12 @@ use super::super::kafka::listener;
 use super::super::pages::PartitionKey;
 use super::super::{Api, Problem};
 use super::partitions::{ReplicaData, replica};
-use super::resource::{Link, List, ListMetadata, Metadata, Page};
+use super::resource::{List, ListMetadata, Page};
 use super::scope::Scope;
 use axum::Json;
+use rookery_api::{BrokerData, ClusterData};
 use rookery_raft::image::BrokerRegistration;
 use rookery_raft::record::AclOperation;
-use serde::Serialize;
-use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -23,43 +22,12 @@ pub fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(list_replicas_of_broker))
 }
 
-/// The cluster.
-#[derive(Serialize, ToSchema)]
-struct ClusterData {
-    kind: &'static str,
-    metadata: Metadata,
-    cluster_id: String,
-    /// A broker that accepts requests for the controller.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    controller: Option<Link>,
-    acls: Link,
-    brokers: Link,
-    broker_configs: Link,
-    consumer_groups: Link,
-    topics: Link,
-    partition_reassignments: Link,
-}
-
-/// A broker that serves clients.
-#[derive(Serialize, ToSchema)]
-struct BrokerData {
-    kind: &'static str,
-    metadata: Metadata,
-    cluster_id: String,
-    broker_id: i32,
-    host: Option<String>,
-    port: Option<u16>,
-    rack: Option<String>,
-    configs: Link,
-    partition_replicas: Link,
-}
-
 fn cluster(scope: &Scope) -> ClusterData {
     // As clients are told it: the active controller if it is a broker too, else any broker, because all pass on.
     let active = scope.brokers().map(|b| b.id()).find(|id| Some(*id) == scope.controller);
     let controller = active.or_else(|| scope.brokers().next().map(|b| b.id()));
     ClusterData {
-        kind: "KafkaCluster",
+        kind: "KafkaCluster".to_owned(),
         metadata: scope.cluster_metadata(),
         cluster_id: scope.cluster.clone(),
         controller: controller.map(|id| scope.link(format_args!("brokers/{id}"))),
@@ -75,7 +43,7 @@ fn cluster(scope: &Scope) -> ClusterData {
 fn broker(scope: &Scope, broker: &BrokerRegistration) -> BrokerData {
     let (id, listener) = (broker.id(), listener(broker));
     BrokerData {
-        kind: "KafkaBroker",
+        kind: "KafkaBroker".to_owned(),
         metadata: scope.metadata(format_args!("brokers/{id}"), format_args!("broker={id}")),
         cluster_id: scope.cluster.clone(),
         broker_id: id.0,

@@ -3,10 +3,11 @@
 use super::super::kafka::coordinator;
 use super::super::pages::PartitionKey;
 use super::super::{Api, Problem, segment};
-use super::resource::{Link, List, Metadata, Page};
+use super::resource::{List, Page};
 use super::scope::Scope;
 use axum::Json;
 use futures_util::future::try_join_all;
+use rookery_api::{ConsumerAssignmentData, ConsumerData, ConsumerGroupData};
 use rookery_client::group_description::{
     CONSUMER_PROTOCOL, GroupDescription, GroupType, SHARE_PROTOCOL, STREAMS_PROTOCOL,
 };
@@ -18,9 +19,7 @@ use rookery_protocol::messages::describe_groups::DescribedGroupMember as Member;
 use rookery_raft::ids::NodeId;
 use rookery_raft::record::AclOperation;
 use rookery_security::acl::Action;
-use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -36,55 +35,6 @@ pub fn routes() -> OpenApiRouter<Api> {
 
 /// The protocol types of groups that consume. It is empty for a group that only stores offsets.
 const CONSUMING: [&str; 4] = ["", CONSUMER_PROTOCOL, STREAMS_PROTOCOL, SHARE_PROTOCOL];
-
-/// A consumer group.
-#[derive(Serialize, ToSchema)]
-struct ConsumerGroupData {
-    kind: &'static str,
-    metadata: Metadata,
-    cluster_id: String,
-    consumer_group_id: String,
-    /// Whether the group only stores offsets and has never had members.
-    is_simple: bool,
-    partition_assignor: String,
-    /// `STABLE`, `EMPTY`, `PREPARING_REBALANCE`, `COMPLETING_REBALANCE`, `ASSIGNING`,
-    /// `RECONCILING`, `NOT_READY` or `DEAD`.
-    state: String,
-    /// `CLASSIC`, `CONSUMER` (KIP-848), `STREAMS` (KIP-1071) or `SHARE` (KIP-932).
-    r#type: &'static str,
-    /// Whether a group of type `CONSUMER` has members that use the classic protocol.
-    is_mixed_consumer_group: bool,
-    coordinator: Link,
-    consumers: Link,
-    lag_summary: Link,
-}
-
-/// A member of a consumer group.
-#[derive(Serialize, ToSchema)]
-struct ConsumerData {
-    kind: &'static str,
-    metadata: Metadata,
-    cluster_id: String,
-    consumer_group_id: String,
-    consumer_id: String,
-    instance_id: Option<String>,
-    client_id: String,
-    assignments: Link,
-}
-
-/// A partition assigned to a consumer.
-#[derive(Serialize, ToSchema)]
-struct ConsumerAssignmentData {
-    kind: &'static str,
-    metadata: Metadata,
-    cluster_id: String,
-    consumer_group_id: String,
-    consumer_id: String,
-    topic_name: String,
-    partition_id: i32,
-    partition: Link,
-    lag: Link,
-}
 
 /// A group as its coordinator describes it.
 pub struct Group {
@@ -127,7 +77,7 @@ impl Group {
         let (id, group) = (self.id(), &self.described.common);
         let path = format!("consumer-groups/{}", segment(id));
         ConsumerGroupData {
-            kind: "KafkaConsumerGroup",
+            kind: "KafkaConsumerGroup".to_owned(),
             metadata: scope.metadata(&path, format_args!("consumer-group={id}")),
             cluster_id: scope.cluster.clone(),
             consumer_group_id: id.to_string(),
@@ -135,10 +85,10 @@ impl Group {
             partition_assignor: group.protocol_data.to_string(),
             state: screaming(&group.group_state),
             r#type: match self.described.group_type {
-                GroupType::Classic => "CLASSIC",
-                GroupType::Consumer => "CONSUMER",
-                GroupType::Streams => "STREAMS",
-                GroupType::Share => "SHARE",
+                GroupType::Classic => "CLASSIC".to_owned(),
+                GroupType::Consumer => "CONSUMER".to_owned(),
+                GroupType::Streams => "STREAMS".to_owned(),
+                GroupType::Share => "SHARE".to_owned(),
             },
             is_mixed_consumer_group: self.described.has_classic_members,
             coordinator: scope.link(format_args!("brokers/{}", self.coordinator)),
@@ -151,7 +101,7 @@ impl Group {
         let (group, id) = (self.id(), &member.member_id);
         let path = format!("consumer-groups/{}/consumers/{}", segment(group), segment(id));
         ConsumerData {
-            kind: "KafkaConsumer",
+            kind: "KafkaConsumer".to_owned(),
             metadata: scope.metadata(&path, format_args!("consumer-group={group}/consumer={id}")),
             cluster_id: scope.cluster.clone(),
             consumer_group_id: group.to_string(),
@@ -170,7 +120,7 @@ impl Group {
         let place = format_args!("{path}/consumers/{}/assignments/{within}", segment(id));
         let name = format_args!("consumer-group={group}/consumer={id}/assignment={topic}/partition={partition}");
         ConsumerAssignmentData {
-            kind: "KafkaConsumerAssignment",
+            kind: "KafkaConsumerAssignment".to_owned(),
             metadata: scope.metadata(place, name),
             cluster_id: scope.cluster.clone(),
             consumer_group_id: group.to_string(),

@@ -7,6 +7,7 @@ use super::groups::Group;
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
 use axum::Json;
+use rookery_api::ConsumerLagData;
 use rookery_client::group_description::GroupType;
 use rookery_raft::ids::TopicPartition;
 use serde::Serialize;
@@ -17,26 +18,6 @@ use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(list_lags)).routes(routes!(get_lag)).routes(routes!(get_lag_summary))
-}
-
-/// The lag of a consumer group on one partition.
-#[derive(Serialize, ToSchema)]
-struct ConsumerLagData {
-    kind: &'static str,
-    metadata: Metadata,
-    cluster_id: String,
-    consumer_group_id: String,
-    topic_name: String,
-    partition_id: i32,
-    /// The committed offset; for a share group, that of the first unfinished record.
-    current_offset: i64,
-    log_end_offset: i64,
-    /// The number of unread records; for a share group, of unfinished ones.
-    lag: i64,
-    /// The assigned consumer; empty if the partition is unassigned.
-    consumer_id: String,
-    instance_id: Option<String>,
-    client_id: String,
 }
 
 /// The total and maximum lag of a consumer group.
@@ -66,7 +47,7 @@ async fn lags(scope: &Scope, group: &Group) -> Result<BTreeMap<PartitionKey, Con
         let path = format_args!("consumer-groups/{}/lags/{topic}/partitions/{partition}", segment(id));
         let reader = assigned.get(&key);
         let lag = ConsumerLagData {
-            kind: "KafkaConsumerLag",
+            kind: "KafkaConsumerLag".to_owned(),
             metadata: scope.metadata(path, format_args!("consumer-group={id}/lag={topic}/partition={partition}")),
             cluster_id: scope.cluster.clone(),
             consumer_group_id: id.to_string(),

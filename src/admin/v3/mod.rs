@@ -32,7 +32,7 @@ mod tests;
 mod topics;
 mod writer;
 
-pub(super) use acls::AclBinding;
+pub(super) use acls::acl_binding;
 pub(super) use groups::screaming;
 
 use super::{Api, Problem};

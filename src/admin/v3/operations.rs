@@ -19,7 +19,7 @@ const ON_TOPIC: [(u8, &str); 8] = [
 ];
 
 /// The operations, in the order of their numbers.
-pub async fn on_topic(kafka: &Kafka, name: &str) -> Result<Vec<&'static str>, ClientError> {
+pub async fn on_topic(kafka: &Kafka, name: &str) -> Result<Vec<String>, ClientError> {
     let topic = MetadataRequestTopic { name: Some(SmolStr::new(name)), ..Default::default() };
     let request = MetadataRequest {
         topics: Some(vec![topic]),
@@ -31,5 +31,5 @@ pub async fn on_topic(kafka: &Kafka, name: &str) -> Result<Vec<&'static str>, Cl
     let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
     check(answer.error_code, None)?;
     let bits = answer.topic_authorized_operations;
-    Ok(ON_TOPIC.iter().filter(|(bit, _)| bits & (1 << bit) != 0).map(|(_, name)| *name).collect())
+    Ok(ON_TOPIC.iter().filter(|(bit, _)| bits & (1 << bit) != 0).map(|(_, name)| (*name).to_owned()).collect())
 }

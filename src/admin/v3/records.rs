@@ -8,7 +8,6 @@ mod search;
 use super::super::record_reader::{
     FETCH_BYTES, Fetched, RECORD_BYTES_MAX, SHOWN_COST, decoded, fetch, record_escape_bytes,
 };
-use super::super::time::rfc3339;
 use super::super::{Api, Problem};
 use super::resource::{List, ListMetadata, Metadata};
 use super::scope::Scope;
@@ -16,10 +15,9 @@ use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use rookery_api::{Data, RecordHeaderData, rfc3339};
 use rookery_client::{IsolationLevel, Unpacked, unpack_fetched};
-use rookery_protocol::batch::{BatchError, Record, RecordHeader};
+use rookery_protocol::batch::{BatchError, Record};
 use rookery_protocol::codec::Records;
 use rookery_raft::ids::TopicPartition;
 use serde::{Deserialize, Serialize};
@@ -66,42 +64,6 @@ struct RecordData {
     key: Option<Data>,
     /// The value; null for a tombstone.
     value: Option<Data>,
-}
-
-/// A header of a record.
-#[derive(Serialize, ToSchema)]
-pub struct RecordHeaderData {
-    name: String,
-    /// The header value in base64.
-    value: Option<String>,
-}
-
-impl RecordHeaderData {
-    pub fn of(header: &RecordHeader) -> Self {
-        Self::new(&header.key, header.value.as_deref())
-    }
-
-    pub fn new(name: &str, value: Option<&[u8]>) -> Self {
-        Self { name: name.to_owned(), value: value.map(|value| BASE64.encode(value)) }
-    }
-}
-
-/// A key or value, in a form that the produce routes accept.
-#[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
-pub struct Data {
-    /// `STRING` if the bytes are valid UTF-8, otherwise `BINARY`.
-    r#type: &'static str,
-    /// Text for `STRING`, base64 for `BINARY`.
-    data: String,
-}
-
-impl Data {
-    pub fn of(bytes: &[u8]) -> Self {
-        match std::str::from_utf8(bytes) {
-            Ok(text) => Self { r#type: "STRING", data: text.to_owned() },
-            Err(_) => Self { r#type: "BINARY", data: BASE64.encode(bytes) },
-        }
-    }
 }
 
 /// Read records from a partition (not part of Confluent's API)

@@ -4,48 +4,11 @@ use super::super::{Api, Problem, pages, segment};
 use super::scope::Scope;
 use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
-use serde::{Deserialize, Serialize};
+pub use rookery_api::{Link, List, ListMetadata, Metadata};
+use serde::Deserialize;
 use std::fmt;
 use std::str::FromStr;
-use utoipa::{IntoParams, ToSchema};
-
-/// The URL and name of a resource.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct Metadata {
-    /// The URL of the resource.
-    #[serde(rename = "self")]
-    pub this: String,
-    /// The Confluent Resource Name (CRN).
-    pub resource_name: String,
-}
-
-/// A link to a related resource.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct Link {
-    /// The URL of the resource.
-    pub related: String,
-}
-
-/// One page of a list.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct List<T> {
-    /// The list type, such as `KafkaTopicList`.
-    pub kind: String,
-    /// The pagination links.
-    pub metadata: ListMetadata,
-    /// The resources on this page.
-    pub data: Vec<T>,
-}
-
-/// The pagination links of a list.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct ListMetadata {
-    /// The URL of the list.
-    #[serde(rename = "self")]
-    pub this: String,
-    /// The URL of the next page; null at the end.
-    pub next: Option<String>,
-}
+use utoipa::IntoParams;
 
 /// Selects a page of a list.
 #[derive(Debug, Default, Deserialize, IntoParams)]

@@ -3,13 +3,14 @@
 use super::super::kafka::refused;
 use super::super::{Api, Problem, named};
 use super::operations;
-use super::resource::{Link, List, Metadata, Page};
+use super::resource::{List, Page};
 use super::scope::Scope;
 use axum::Json;
 use axum::extract::Query;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use rookery_api::TopicData;
 use rookery_client::{ClientError, check};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -41,27 +42,6 @@ pub fn routes() -> OpenApiRouter<Api> {
         grow_topic,
         delete_topic
     ))
-}
-
-/// A topic.
-#[derive(Serialize, ToSchema)]
-struct TopicData {
-    kind: &'static str,
-    metadata: Metadata,
-    cluster_id: String,
-    topic_name: String,
-    is_internal: bool,
-    replication_factor: usize,
-    partitions_count: usize,
-    /// A Rookery extension: `fsync`, or `os` if records are acknowledged before they reach the
-    /// disk.
-    durability: String,
-    partitions: Link,
-    configs: Link,
-    partition_reassignments: Link,
-    /// The operations that the caller may perform; present with `include_authorized_operations`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    authorized_operations: Option<Vec<&'static str>>,
 }
 
 /// Selects optional fields of a topic.
@@ -152,7 +132,7 @@ struct TopicConfig {
 
 fn topic(scope: &Scope, name: &str, partitions_count: usize, replication_factor: usize) -> TopicData {
     TopicData {
-        kind: "KafkaTopic",
+        kind: "KafkaTopic".to_owned(),
         metadata: scope.metadata(format_args!("topics/{name}"), format_args!("topic={name}")),
         cluster_id: scope.cluster.clone(),
         topic_name: name.to_owned(),

@@ -2,10 +2,10 @@
 
 use super::super::Problem;
 use super::super::producers::{NewRecord, ProducerLease, Written};
-use super::super::time::{parse_rfc3339, rfc3339};
 use super::scope::Scope;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use rookery_api::{parse_rfc3339, rfc3339};
 use rookery_client::{now_ms, partition_of_key};
 use rookery_raft::image::TopicImage;
 use serde::{Deserialize, Serialize};

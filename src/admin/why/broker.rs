@@ -1,10 +1,10 @@
 //! Why a broker does not serve, and what hangs on it.
 
 use super::chain::{Chain, Found, clause};
-use super::{Scene, Why, regain_vote};
+use super::{Scene, Why};
 use crate::Problem;
 use crate::events::{because, concerns_broker, what};
-use crate::time::rfc3339;
+use rookery_api::{regain_vote, rfc3339};
 use rookery_broker::VoterState;
 use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::ids::NodeId;

@@ -2,7 +2,7 @@
 
 use super::{Reason, Scene, Why};
 use crate::events::{because, view, what};
-use crate::time::rfc3339;
+use rookery_api::rfc3339;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::events::{Event, Happening};
 use rookery_raft::record::{Cause, Finding};

@@ -16,18 +16,17 @@ pub use group::{GroupState, group};
 pub(super) use group::{group_protocol, group_with_backlog};
 pub use partition::partition;
 pub(super) use partition::partition_with_stalls;
+pub use rookery_api::{Reason, Why};
 pub(super) use share_group::share_group;
 
-use super::events::{EventView, set};
+use super::events::set;
+use rookery_api::REGAIN_MAJORITY;
 use rookery_broker::VoterState;
 use rookery_gossip::Liveness;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
-use serde::Serialize;
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::sync::Arc;
-use utoipa::ToSchema;
 
 /// What a node knows when it is asked.
 #[derive(Debug, Clone)]
@@ -42,58 +41,6 @@ pub struct Scene {
     pub voters: BTreeMap<NodeId, VoterState>,
     /// The liveness of other nodes according to gossip; a broker that fails a probe is suspect.
     pub liveness: BTreeMap<NodeId, Liveness>,
-}
-
-/// An explanation of the state of a partition, broker or group.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
-pub struct Why {
-    /// The partition, broker or group.
-    pub subject: String,
-    /// Whether the subject is healthy.
-    pub healthy: bool,
-    /// The current state, in one sentence.
-    pub summary: String,
-    /// The causes: past events, oldest first, followed by current conditions.
-    pub because: Vec<Reason>,
-    /// What the cluster is waiting for.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub waiting_for: Option<String>,
-    /// The suggested action for an operator.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub what_to_do: Option<String>,
-    /// The subject's most recent event, if the event log still has it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_event: Option<EventView>,
-    /// The id of the responding node.
-    pub node_id: i32,
-    /// The index of the last metadata record that this node has applied.
-    pub applied_index: i64,
-}
-
-/// One cause: a past event or a current condition.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
-pub struct Reason {
-    /// The time of the event; absent for a current condition.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub time: Option<String>,
-    /// The number of the event.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub event: Option<u64>,
-    /// A description of the cause.
-    pub text: String,
-}
-
-/// Advice for a quorum without a majority, in which no voter can be added.
-#[doc(hidden)]
-pub const REGAIN_MAJORITY: &str = "start more voters with their data directories, or restore the network to \
-    them; if most of those directories are lost for good, stop a voter that has one and run `rookery quorum recover \
-    --data-dir DIR --dry-run`";
-
-/// Advice for a voter that responds under a new directory id, while the others have a majority.
-/// Below `metadata.version` 7, only a rebuilt log rejoins by itself.
-#[doc(hidden)]
-pub fn regain_vote(node: impl Display) -> String {
-    format!("`rookery quorum add {node}` restores its vote, unless it rejoins by itself first")
 }
 
 impl Scene {

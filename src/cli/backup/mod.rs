@@ -7,7 +7,7 @@ use super::output::{self, OutputArgument, counted};
 use anyhow::Result;
 use clap::{ArgGroup, Args};
 use indicatif::{BinaryBytes, ProgressBar};
-use rookery_admin::rfc3339;
+use rookery_api::rfc3339;
 use rookery_raft::ids::ClusterId;
 use rookery_storage::backup::{self, BackupProgress, BackupSummary, NewCluster, RestoredNode};
 use rookery_storage::open_files;

@@ -4,7 +4,7 @@ use super::{Finding, Verdict};
 use crate::confirm::abridged;
 use crate::exit::Failure;
 use crate::http::HttpAddress;
-use rookery_admin::security::status::{NodeSecurity, SecurityStatus};
+use rookery_api::{NodeSecurity, SecurityStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(http: &HttpAddress) -> Vec<Finding> {

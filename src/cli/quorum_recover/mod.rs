@@ -19,7 +19,7 @@ use super::http::HttpAddress;
 use super::output::OutputArgument;
 use anyhow::Result;
 use clap::{ArgGroup, Args};
-use rookery_admin::recovery::LogsToAdopt;
+use rookery_api::LogsToAdopt;
 use rookery_base::config::listeners::HostPort;
 use rookery_raft::ids::TopicId;
 use std::path::PathBuf;

@@ -5,7 +5,7 @@ use super::plan::list;
 use crate::http::CHANGE_MAX;
 use crate::output::counted;
 use anyhow::Result;
-use rookery_admin::recovery::{FinishRecovery, LogsToAdopt, RecoveryStatus};
+use rookery_api::{FinishRecovery, LogsToAdopt, RecoveryStatus};
 
 const ROUTE: &str = "/admin/v1/quorum/recovery";
 

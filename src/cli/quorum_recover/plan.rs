@@ -1,7 +1,7 @@
 //! What a recovery keeps and loses, as far as the surviving metadata shows.
 
 use crate::output::counted;
-use rookery_admin::rfc3339;
+use rookery_api::rfc3339;
 use rookery_raft::ids::NodeId;
 use rookery_raft::quorum::recovery::StoredMetadata;
 use serde::Serialize;

@@ -4,7 +4,7 @@
 
 use crate::exit::WrongUsage;
 use anyhow::{Result, ensure};
-use rookery_admin::PartitionToMove;
+use rookery_api::PartitionToMove;
 use rookery_base::config::text::decode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

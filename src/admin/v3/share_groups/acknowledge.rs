@@ -6,9 +6,10 @@ use crate::Problem;
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
+use rookery_api::{AcknowledgeResponse, AcknowledgeResult};
 use rookery_share::partition::REASON_BYTES_MAX;
 use rookery_share::rpc::{Disposition, Receipt};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use utoipa::ToSchema;
@@ -45,20 +46,6 @@ enum AcknowledgeAction {
     Release,
     Reject,
     Renew,
-}
-
-/// One result for each acknowledgement, in the order of the request.
-#[derive(Serialize, ToSchema)]
-pub struct AcknowledgeResponse {
-    results: Vec<AcknowledgeResult>,
-}
-
-/// The result of one acknowledgement.
-#[derive(Serialize, ToSchema)]
-struct AcknowledgeResult {
-    receipt: String,
-    /// Null if confirmed. Status 409: the receipt is stale. Status 503: the outcome is unknown.
-    error: Option<Problem>,
 }
 
 impl Acknowledgement {
@@ -113,8 +100,10 @@ pub async fn acknowledge(
     }
     let status = if outcomes.iter().all(Result::is_ok) { StatusCode::OK } else { StatusCode::MULTI_STATUS };
     let results = acknowledgements.into_iter().zip(outcomes);
-    let results = results
-        .map(|(sent, outcome)| AcknowledgeResult { receipt: sent.receipt, error: outcome.err().map(Problem::from) });
+    let results = results.map(|(sent, outcome)| AcknowledgeResult {
+        receipt: sent.receipt,
+        error: outcome.err().map(|error| Problem::from(error).into()),
+    });
     Ok((status, Json(AcknowledgeResponse { results: results.collect() })))
 }
 

@@ -9,24 +9,21 @@ use super::{List, Page, RECORDS_MAX, Scope, authorize_read, existing_group, grou
 use crate::positions::list_offsets;
 use crate::queues::dead_letter_topic;
 use crate::record_reader::RecordReader;
-use crate::time::rfc3339;
-use crate::v3::records::{Data, RecordHeaderData};
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use rookery_api::{Data, DeadLetterData, DeadLetterSource, RecordHeaderData, rfc3339};
 use rookery_client::share_groups::{self, CURSOR_PREFIX, WITHOUT_LAG};
 use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST};
 use rookery_protocol::batch::Record;
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::image::TopicImage;
 use rookery_share::dead_letter::Origin;
-use serde::Serialize;
 use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
-use utoipa::ToSchema;
 
 /// Fetches for one page, which may find only the dead letters of other groups.
 const FETCHES_MAX: usize = 16;
@@ -83,33 +80,6 @@ pub async fn store_cursor(caller: &Caller, group: &str, pending: &Pending) -> Re
     let request =
         share_groups::alter_offsets(&owner, &pending.id.topic, &[(pending.id.partition, pending.offsets.start)]);
     kafka.ask_coordinator(&owner, &request, i16::MAX, |response| share_groups::altered(&response)).await
-}
-
-/// A record that a share group has rejected or failed to process.
-#[derive(Serialize, ToSchema)]
-pub struct DeadLetterData {
-    /// The dead-letter topic.
-    topic_name: String,
-    partition_id: i32,
-    offset: i64,
-    /// When the dead letter was written (RFC 3339, UTC).
-    timestamp: Option<String>,
-    source: DeadLetterSource,
-    delivery_count: i16,
-    cause: String,
-    /// Whether the headers, key and value are those of the source record.
-    is_copy: bool,
-    headers: Vec<RecordHeaderData>,
-    key: Option<Data>,
-    value: Option<Data>,
-}
-
-/// The position of the record that was dead-lettered.
-#[derive(Serialize, ToSchema)]
-struct DeadLetterSource {
-    topic_name: String,
-    partition_id: i32,
-    offset: i64,
 }
 
 /// Where a page starts.

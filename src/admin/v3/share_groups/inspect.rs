@@ -1,74 +1,26 @@
 //! The unfinished records of a share group: counted by partition, and listed. Nothing is locked.
 
-use super::{Link, List, Page, RECORDS_MAX, Scope, existing_group, group_path};
+use super::{List, Page, RECORDS_MAX, Scope, existing_group, group_path};
 use crate::pages::PartitionKey;
 use crate::queues::{self, Report, describe_stall, holder_name, unread};
 use crate::record_reader::{RecordReader, SHOWN_COST};
-use crate::time::rfc3339;
-use crate::v3::records::Data;
 use crate::{Api, Problem};
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
+use rookery_api::{
+    Data, SharePartitionData, UnfinishedCounts, UnfinishedRecord, UnfinishedState, rfc3339, variant_name,
+};
 use rookery_client::share_groups::WITHOUT_LAG;
 use rookery_protocol::batch::Record;
 use rookery_raft::ids::TopicPartition;
 use rookery_share::manager::{PartitionReport, RecordQuery};
 use rookery_share::partition::{Counts, RecordState, RecordSummary};
-use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
+use serde::Deserialize;
+use utoipa::IntoParams;
 
 /// Bytes of a key or value in a list.
 const PREVIEW_BYTES: usize = 1024;
-
-/// One partition as a share group consumes it.
-#[derive(Serialize, ToSchema)]
-pub struct SharePartitionData {
-    topic_name: String,
-    partition_id: i32,
-    /// The first unfinished offset; null if the group has not started here, or with `error`.
-    start_offset: Option<i64>,
-    /// The high watermark or, under `read_committed`, the last stable offset.
-    log_end_offset: Option<i64>,
-    counts: Option<UnfinishedCounts>,
-    /// Why no unread record is delivered.
-    stall: Option<&'static str>,
-    /// Why dead letters cannot be written.
-    dead_letter_error: Option<String>,
-    /// Why the log cannot be read.
-    read_error: Option<String>,
-    /// Why the state is unknown.
-    error: Option<Problem>,
-    records: Link,
-}
-
-/// The number of unfinished records in each state.
-#[derive(Serialize, ToSchema)]
-struct UnfinishedCounts {
-    /// Offsets that no receive has reached. They may include markers and aborted records.
-    unread: i64,
-    available: usize,
-    locked: usize,
-    delayed: usize,
-    backing_off: usize,
-    /// Waiting for an earlier record of the same key.
-    blocked: usize,
-    /// Waiting to be written to the dead-letter topic.
-    dead_lettering: usize,
-}
-
-/// The state of an unfinished record.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-enum UnfinishedState {
-    Unread,
-    Available,
-    Locked,
-    Delayed,
-    BackingOff,
-    Blocked,
-    DeadLettering,
-}
 
 /// The leader's name for each state. It does not track unread records.
 const STATES: [(UnfinishedState, RecordState); 6] = [
@@ -86,32 +38,6 @@ const STATES: [(UnfinishedState, RecordState); 6] = [
 pub struct StateFilter {
     /// Only records in this state.
     state: Option<UnfinishedState>,
-}
-
-/// A record that is neither accepted nor dead-lettered.
-#[derive(Serialize, ToSchema)]
-pub struct UnfinishedRecord {
-    topic_name: String,
-    partition_id: i32,
-    offset: i64,
-    state: UnfinishedState,
-    delivery_count: i16,
-    /// The holder of the lock: a member id, or the name of an HTTP receiver.
-    consumer: Option<String>,
-    /// The time since the record was locked, including renewals.
-    locked_for_ms: Option<i64>,
-    /// The time until the lock expires, or until the record is due.
-    remaining_ms: Option<i64>,
-    /// The offset of the first unfinished record with the same key.
-    blocked_by: Option<i64>,
-    /// The timestamp (RFC 3339, UTC); null if the record has none or was deleted.
-    timestamp: Option<String>,
-    /// The first 1024 bytes of the key.
-    key: Option<Data>,
-    /// The first 1024 bytes of the value.
-    value: Option<Data>,
-    /// The whole record.
-    record: Link,
 }
 
 /// List a share group's partitions, with their unfinished records counted by state
@@ -144,10 +70,10 @@ fn shown_partition(scope: &Scope, group: &str, id: &TopicPartition, result: Repo
         start_offset: report.map(|report| report.inspection.start_offset),
         log_end_offset: report.map(|report| report.log_end),
         counts: report.map(counts),
-        stall: report.and_then(|report| report.inspection.stall).map(describe_stall),
+        stall: report.and_then(|report| report.inspection.stall).map(|stall| describe_stall(stall).to_owned()),
         dead_letter_error: report.and_then(|report| report.dead_letter_error.clone()),
         read_error: report.and_then(|report| report.read_error.clone()),
-        error: result.err(),
+        error: result.err().map(Into::into),
         records: scope.link(records_path(group, id)),
     }
 }
@@ -231,7 +157,7 @@ fn shown_record(
         topic_name: id.topic.to_string(),
         partition_id: id.partition,
         offset,
-        state: state.map_or(UnfinishedState::Unread, |(shown, _)| *shown),
+        state: variant_name(state.map_or(UnfinishedState::Unread, |(shown, _)| *shown)),
         delivery_count: summary.map_or(0, |summary| summary.delivery_count),
         consumer: summary.and_then(|summary| summary.holder.as_ref()).map(|holder| holder_name(holder).to_owned()),
         locked_for_ms: summary.and_then(|summary| summary.held_ms),

@@ -16,7 +16,7 @@ mod receive;
 mod redrive;
 
 use super::groups::{Group, describe, describe_listed, group_ids, screaming};
-use super::resource::{Link, List, Metadata, Page};
+use super::resource::{List, Page};
 use super::scope::Scope;
 use crate::kafka::refused;
 use crate::named::in_range;
@@ -25,6 +25,7 @@ use crate::{Api, Caller, Problem, named, segment};
 use axum::Json;
 use axum::http::StatusCode;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use rookery_api::ShareGroupData;
 use rookery_client::group_description::{GroupType, SHARE_PROTOCOL};
 use rookery_client::share_groups::{CURSOR_PREFIX, WITH_LAG, topics};
 use rookery_protocol::error::ErrorCode;
@@ -32,10 +33,8 @@ use rookery_raft::ids::TopicId;
 use rookery_raft::record::AclOperation;
 use rookery_raft::record::FeatureLevel;
 use rookery_security::acl::Action;
-use serde::Serialize;
 use std::ops::RangeInclusive;
 use std::time::Duration;
-use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -54,28 +53,6 @@ pub fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(inspect::list_unfinished_records))
         .routes(routes!(dead_letters::list_dead_letters))
         .routes(routes!(redrive::redrive))
-}
-
-/// A share group.
-#[derive(Serialize, ToSchema)]
-struct ShareGroupData {
-    kind: &'static str,
-    metadata: Metadata,
-    cluster_id: String,
-    share_group_id: String,
-    /// `STABLE` if the group has members, otherwise `EMPTY`.
-    state: String,
-    /// The number of members. HTTP receivers are not members.
-    consumer_count: usize,
-    topic_names: Vec<String>,
-    /// The number of unfinished records; null if a partition leader is unavailable.
-    total_lag: Option<i64>,
-    dead_letter_topic: Option<String>,
-    coordinator: Link,
-    consumers: Link,
-    configs: Link,
-    partitions: Link,
-    dead_letters: Link,
 }
 
 /// The group id in the path. Fails before share groups are enabled.
@@ -127,7 +104,7 @@ async fn shown(scope: &Scope, group: Group) -> Result<ShareGroupData, Problem> {
     let offsets = scope.caller.kafka().share_offsets(id, WITH_LAG).await?;
     let path = group_path(id);
     Ok(ShareGroupData {
-        kind: "RookeryShareGroup",
+        kind: "RookeryShareGroup".to_owned(),
         metadata: scope.metadata(&path, format_args!("share-group={id}")),
         cluster_id: scope.cluster.clone(),
         share_group_id: id.to_string(),

@@ -7,21 +7,20 @@ use super::{
     LOCK_MS, RECORDS_MAX, Scope, authorize_read, authorize_topic_id, duration, existing_group, group_id, in_range,
 };
 use crate::record_reader::{SHOWN_COST, batch_bytes_max, escape_bytes};
-use crate::time::rfc3339;
-use crate::v3::records::{Data, RecordHeaderData};
 use crate::{Api, Problem, named, queues};
 use axum::Json;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use rookery_api::{Data, ReceiveResponse, ReceivedRecord, RecordHeaderData, rfc3339};
 use rookery_client::share_groups::{self, CURSOR_PREFIX, WITHOUT_LAG};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicId;
 use rookery_raft::record::AclOperation;
 use rookery_security::acl::Action;
 use rookery_share::rpc::{OwnedRecord, Receive, Received};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::time::Duration;
 use tokio::time::timeout;
 use utoipa::ToSchema;
@@ -50,31 +49,6 @@ pub struct ReceiveRequest {
     lock_ms: Option<u32>,
     /// The name that operators see as the holder of the locks; up to 128 bytes.
     consumer: Option<String>,
-}
-
-/// The records that were locked; none if the wait ended first.
-#[derive(Serialize, ToSchema)]
-struct ReceiveResponse {
-    records: Vec<ReceivedRecord>,
-}
-
-/// One delivery of a record.
-#[derive(Serialize, ToSchema)]
-struct ReceivedRecord {
-    /// Identifies this delivery in an acknowledgement, on any node.
-    receipt: String,
-    topic_name: String,
-    partition_id: i32,
-    offset: i64,
-    /// 1 for the first delivery.
-    delivery_count: i16,
-    /// The duration of the lock.
-    lock_ms: u64,
-    /// The timestamp (RFC 3339, UTC); null if the record has none.
-    timestamp: Option<String>,
-    headers: Vec<RecordHeaderData>,
-    key: Option<Data>,
-    value: Option<Data>,
 }
 
 /// Receive and lock records

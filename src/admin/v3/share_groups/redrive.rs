@@ -22,6 +22,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
+use rookery_api::RedriveResponse;
 use rookery_client::share_groups::{self, DEAD_LETTER_TOPIC, WITHOUT_LAG};
 use rookery_client::{now_ms, partition_of_key};
 use rookery_raft::ids::{TopicIdPartition, TopicPartition};
@@ -30,7 +31,7 @@ use rookery_raft::record::AclOperation;
 use rookery_security::acl;
 use rookery_share::dead_letter::Origin;
 use rookery_share::manager::Revival;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,22 +55,6 @@ pub struct RedriveRequest {
     republish_to: Option<String>,
     /// Pass over the dead letters without delivering them.
     skip: Option<bool>,
-}
-
-/// What one step has done.
-#[derive(Default, Serialize, ToSchema)]
-pub struct RedriveResponse {
-    /// Dead letters whose source records are unfinished again.
-    redriven: usize,
-    /// Dead letters that were written to `republish_to`.
-    republished: usize,
-    skipped: usize,
-    /// Whether the redrive has reached its end.
-    done: bool,
-    /// The end of this redrive. Pass it to the next step.
-    until: String,
-    /// Why the next dead letter could not be redriven; status 410 if its source record is gone.
-    blocked: Option<Problem>,
 }
 
 /// Deliver a share group's dead letters again
@@ -164,7 +149,7 @@ impl Step {
             }
             while !pending.offsets.is_empty() && self.may_continue() {
                 let cursor = pending.offsets.start;
-                self.response.blocked = self.advance(pending).await.err();
+                self.response.blocked = self.advance(pending).await.err().map(Into::into);
                 if pending.offsets.start > cursor {
                     store_cursor(&self.caller, &self.group, pending).await?;
                 }

@@ -1,13 +1,15 @@
-//! What `GET /admin/v1/cluster` answers. Field names are part of the API.
+//! Nodes, brokers and partitions: `/admin/v1/cluster` and `/admin/v1/brokers`.
 
+use rookery_base::config::listeners::HostPort;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::primitive;
 use utoipa::ToSchema;
 
 /// The cluster as one node sees it.
-#[derive(Debug, Clone, Default, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct ClusterView {
     /// The cluster id, 22 characters of base64; null until the cluster is formed.
     pub cluster_id: Option<String>,
@@ -26,13 +28,15 @@ pub struct ClusterView {
 }
 
 /// The cluster as one node sees it, with the nodes that it cannot reach.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct ClusterStatus {
     /// The state according to the node's metadata, which cannot change without a controller.
     #[serde(flatten)]
     pub view: ClusterView,
     /// The voters and brokers that do not respond, whether or not they are fenced.
+    #[serde(default)]
+    #[schema(required = true)]
     pub unreachable: Vec<i32>,
 }
 
@@ -44,7 +48,7 @@ impl ClusterStatus {
 }
 
 /// The metadata quorum as one node sees it.
-#[derive(Debug, Clone, Default, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct QuorumSummary {
     /// The active controller, if this node knows one.
     pub controller: Option<ControllerSummary>,
@@ -62,23 +66,24 @@ pub struct QuorumSummary {
 }
 
 /// The active controller.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct ControllerSummary {
     /// The node id.
     pub node_id: i32,
 }
 
 /// One voter.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct VoterSummary {
     /// The node id.
     pub node_id: i32,
     /// `votes`, `no vote` (its metadata log was replaced and it has not rejoined) or `unreachable`.
-    pub state: &'static str,
+    #[serde(deserialize_with = "crate::interned::required")]
+    pub state: &'static primitive::str,
 }
 
 /// One registered broker.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct BrokerSummary {
     /// The node id.
     pub node_id: i32,
@@ -124,7 +129,7 @@ impl BrokerSummary {
                 listeners: record
                     .listeners
                     .iter()
-                    .map(|l| format!("{}://{}", l.name, rookery_client::address(&l.host, l.port)))
+                    .map(|l| format!("{}://{}", l.name, HostPort { host: l.host.clone(), port: l.port }))
                     .collect(),
                 peer_address: record.peer_address.to_string(),
                 rack: record.rack.clone(),
@@ -137,7 +142,7 @@ impl BrokerSummary {
 }
 
 /// The liveness of one node according to gossip.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct GossipSummary {
     /// The node id.
     pub node_id: i32,
@@ -146,7 +151,7 @@ pub struct GossipSummary {
 }
 
 /// The replication state of the partitions.
-#[derive(Debug, Clone, Default, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct PartitionSummary {
     /// The number of partitions in the cluster.
     pub total: usize,
@@ -165,12 +170,12 @@ pub struct PartitionSummary {
 }
 
 impl PartitionSummary {
-    /// A cluster in trouble must still fit an answer.
+    /// The maximum length of each list, which bounds the response.
     pub const LISTED_MAX: usize = 1000;
 }
 
 /// A topic with under-replicated or offline partitions.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TopicTrouble {
     /// The topic name.
     pub topic: String,
@@ -185,7 +190,7 @@ pub struct TopicTrouble {
 }
 
 /// An under-replicated or offline partition.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct PartitionTrouble {
     /// The topic name.
     pub topic: String,
@@ -199,21 +204,17 @@ pub struct PartitionTrouble {
     pub isr: Vec<i32>,
 }
 
-/// A voter to remove from the metadata quorum.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct VoterToRemove {
-    /// The node id.
-    pub node_id: i32,
-}
-
-/// A voter to add to the metadata quorum.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct VoterToAdd {
-    /// The node id. The node must be running, with `controller` in its `process.roles`.
-    pub node_id: i32,
-    /// The node's `advertised.peer.listener` as HOST:PORT; optional for a registered broker.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub peer_address: Option<String>,
+/// A broker and its problems.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct BrokerState {
+    #[serde(flatten)]
+    pub broker: BrokerSummary,
+    /// Whether the broker is unreachable; without a controller such a broker is not fenced.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub unreachable: bool,
+    /// When the broker's maintenance mode ends (RFC 3339); null outside maintenance.
+    pub maintenance_until: Option<String>,
+    /// The broker's problems; empty if it is healthy. `/admin/v1/why/brokers/{id}` has the causes.
+    pub troubles: Vec<String>,
 }

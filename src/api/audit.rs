@@ -1,7 +1,5 @@
-//! The responses of the audit routes. Field names are part of the API.
+//! The audit logs: `/admin/v1/audit`.
 
-use crate::time::rfc3339;
-use rookery_security::audit::{AuditEntry, AuditEvent, AuditKind, AuditOutcome, AuditReport};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -23,11 +21,9 @@ pub struct ListedAuditEntry {
     /// Counts the node's entries from 1.
     pub sequence: u64,
     /// `login`, `denial`, `access`, `change`, or `log` for the audit log itself.
-    #[schema(value_type = String)]
-    pub kind: AuditKind,
+    pub kind: String,
     /// `success`, `failure`, `partial`, `unknown`, `denied` or `would_deny`.
-    #[schema(value_type = String)]
-    pub outcome: AuditOutcome,
+    pub outcome: String,
     /// The Kafka API, the HTTP route or the login mechanism.
     pub action: String,
     /// For a failed login, the principal that the client claimed.
@@ -42,29 +38,6 @@ pub struct ListedAuditEntry {
     pub error: String,
     /// How many events the entry stands for.
     pub count: u64,
-}
-
-impl From<AuditEntry> for ListedAuditEntry {
-    fn from(entry: AuditEntry) -> Self {
-        let AuditEntry { node, sequence, time_ms, event, count } = entry;
-        let AuditEvent { kind, outcome, action, principal, address, listener, resource, detail, error } = event;
-        let time = rfc3339(time_ms);
-        Self {
-            time,
-            node,
-            sequence,
-            kind,
-            outcome,
-            action,
-            principal,
-            address,
-            listener,
-            resource,
-            detail,
-            error,
-            count,
-        }
-    }
 }
 
 /// A node whose audit log could not be read.
@@ -99,11 +72,4 @@ pub struct VerifiedAuditLog {
     pub anchored_sequence: Option<u64>,
     /// The first signs of tampering or damage. Empty if the log is intact.
     pub problems: Vec<String>,
-}
-
-impl VerifiedAuditLog {
-    pub fn new(report: AuditReport, anchored_sequence: Option<u64>) -> Self {
-        let AuditReport { node, first_sequence, last_sequence, problems } = report;
-        Self { node, first_sequence, last_sequence, anchored_sequence, problems }
-    }
 }

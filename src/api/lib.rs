@@ -1,0 +1,50 @@
+//! The JSON bodies of the HTTP API that both the server and the command line use.
+//!
+//! This crate is internal to Rookery, and does no I/O. Its type names and doc comments become the
+//! schemas of the OpenAPI document.
+//!
+//! A command reads the responses of older and newer nodes, so:
+//!
+//! - A field that a released node omits is an `Option`, or has `#[serde(default)]`. If current
+//!   nodes always send it, `#[schema(required = true)]` keeps it required in the document.
+//! - Responses ignore unknown fields.
+//! - A state or kind is a string, or an enum with a `#[serde(other)]` variant. [`HealthStatus`] and
+//!   [`UpgradeState`] are closed sets: commands act on them, so an unknown value is an error.
+
+mod audit;
+mod balancer;
+mod cluster;
+mod dates;
+mod events;
+mod health;
+mod interned;
+mod quorum;
+mod reassignments;
+mod security;
+mod segment;
+mod share_groups;
+mod storage;
+mod transactions;
+mod upgrade;
+mod v3;
+
+pub use audit::*;
+pub use balancer::*;
+pub use cluster::*;
+pub use dates::*;
+pub use events::*;
+pub use health::*;
+pub use quorum::*;
+pub use reassignments::*;
+pub use security::*;
+pub use segment::*;
+pub use share_groups::*;
+pub use storage::*;
+pub use transactions::*;
+pub use upgrade::*;
+pub use v3::*;
+
+/// The name that a unit variant has in JSON; empty for a value that is not a JSON string.
+pub fn variant_name(variant: impl serde::Serialize) -> String {
+    serde_json::json!(variant).as_str().unwrap_or_default().to_owned()
+}

@@ -1,0 +1,76 @@
+//! Reassignments (`/admin/v1/reassignments`) and broker drains.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A partition reassignment.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Move {
+    pub topic: String,
+    pub partition: i32,
+    /// The target replicas, preferred leader first.
+    pub to: Vec<i32>,
+    /// The replicas being added.
+    pub adding: Vec<i32>,
+    /// The replicas in `adding` that have joined the ISR.
+    pub in_sync: Vec<i32>,
+    /// The replicas to remove once enough target replicas are in sync.
+    pub removing: Vec<i32>,
+    /// The bytes copied so far by the replicas in `adding`; absent before the reassignment starts
+    /// and while the leader's log size is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copied_bytes: Option<u64>,
+    /// The total bytes to copy: the leader's log size times the number of replicas in `adding`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub total_bytes: Option<u64>,
+    /// Why the reassignment makes no progress; absent while it advances or is only throttled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stalled: Option<String>,
+}
+
+/// A page of the reassignments in progress.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct MovePage {
+    /// The reassignments, sorted by topic name.
+    pub moves: Vec<Move>,
+    /// The number of reassignments on all pages.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub total: usize,
+    /// The `after` value for the next page; null on the last page.
+    pub next: Option<String>,
+    /// The replication throttle for each receiving broker; null if there is none.
+    pub bytes_per_second: Option<u64>,
+}
+
+/// The reassignments that a request planned, started or cancelled.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Moves {
+    /// The partitions and their target replicas.
+    pub moves: Vec<Move>,
+}
+
+/// The target replicas of a partition.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object with topic, partition and replicas")]
+pub struct PartitionToMove {
+    /// The topic name.
+    pub topic: String,
+    /// The partition number.
+    pub partition: i32,
+    /// The broker ids, preferred leader first. Their count is the new replication factor.
+    pub replicas: Vec<i32>,
+    /// For each replica, `any` or the data directory of its broker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub log_dirs: Option<Vec<String>>,
+}
+
+/// The progress of a drain.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct Drain {
+    pub broker_id: i32,
+    /// The number of replicas still on the broker. At 0 it can be stopped and removed.
+    pub replicas: usize,
+    /// The number of partition reassignments that this request started.
+    pub begun: usize,
+}
