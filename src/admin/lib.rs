@@ -8,8 +8,11 @@
 //! |---|---|---|
 //! | `/v3` | `v3` | topics, configs, groups and records, as in Confluent's REST API |
 //! | `/v3/…/share-groups` | `v3`, `queues` | receive, acknowledge, inspect and redrive |
-//! | `/health`, `/metrics`, `/admin/v1` | `v1` | this node, [`why`], [`events`], voter changes |
-//! | `/admin/v1/quorum` | `quorum` | each node's position in the metadata log |
+//! | `/health`, `/metrics` | `probes` | this node's readiness and metrics |
+//! | `/admin/v1/{scrub,log/level}` | `node` | operations on this node |
+//! | `/admin/v1/{cluster,brokers}` | `cluster` | nodes, controller and unhealthy partitions |
+//! | `/admin/v1/{events,why}` | [`events`], [`why`] | the event log, and explanations |
+//! | `/admin/v1/quorum` | `quorum`, `voters` | positions in the metadata log; voter changes |
 //! | `/admin/v1/topics` | `topics` | health, sizes and traffic of topics and partitions |
 //! | `/admin/v1/storage` | `storage` | disk usage of the brokers |
 //! | `/admin/v1/health` | `health` | what has failed, and what would not survive a failure |
@@ -48,6 +51,7 @@ mod blocking;
 mod bounds;
 mod broker_replicas;
 mod caller;
+mod cluster;
 mod connections;
 mod console;
 mod elections;
@@ -62,9 +66,11 @@ pub mod live;
 mod memory;
 mod moves;
 mod named;
+mod node;
 mod openapi;
 mod pages;
 mod positions;
+mod probes;
 mod problem;
 mod producers;
 mod queues;
@@ -78,8 +84,8 @@ mod storage;
 mod topics;
 mod transactions;
 mod upgrade;
-mod v1;
 mod v3;
+mod voters;
 pub mod why;
 
 pub use guard::HostNames;

@@ -2,7 +2,7 @@
 //!
 //! What is the same for all operations is put in here, so that none repeats it: parameters in paths, errors, tags.
 
-use super::{Api, Problem, access, moves, security, v1, v3};
+use super::{Api, Problem, access, moves, security, v3};
 use axum::http::header;
 use axum::response::IntoResponse;
 use std::sync::LazyLock;
@@ -28,7 +28,18 @@ pub fn routes() -> OpenApiRouter<Api> {
         .license(Some(LicenseBuilder::new().name(env!("CARGO_PKG_LICENSE")).build()))
         .version(env!("CARGO_PKG_VERSION"));
     OpenApiRouter::with_openapi(OpenApiBuilder::new().info(info.build()).build())
-        .merge(v1::routes())
+        .merge(super::probes::routes())
+        .merge(super::cluster::routes())
+        .merge(super::why::routes::routes())
+        .merge(super::voters::routes())
+        .merge(super::node::routes())
+        .merge(super::health::routes())
+        .merge(super::quorum::routes())
+        .merge(super::storage::routes())
+        .merge(super::elections::routes())
+        .merge(super::transactions::routes())
+        .merge(super::recovery::routes())
+        .merge(super::upgrade::routes())
         .merge(super::live::routes())
         .merge(super::history::routes())
         .merge(super::balancer::routes())

@@ -1,7 +1,8 @@
 //! What `GET /admin/v1/why/…` answers: what is wrong with a partition, a broker or a group now, and how it came to that.
 //!
-//! Pure: a [`Scene`] in, a [`Why`] out. What is wrong is read from the metadata, which alone decides; the event log of the same metadata says
-//! since when and for what reason; gossip and the voters add what is not decided yet. Any node can answer from its own image.
+//! `routes` gathers a [`Scene`], and pure functions turn it into a [`Why`]. The metadata shows what
+//! is wrong, and its event log since when and why. Gossip and the voters add failures that the
+//! controller has not acted on yet. Any node responds from its own image.
 //!
 //! Events may be forgotten by then, or list only the first of many partitions. The answer then has fewer times, but it is no less true.
 
@@ -9,6 +10,7 @@ mod broker;
 mod chain;
 mod group;
 mod partition;
+pub(crate) mod routes;
 mod share_group;
 
 pub use broker::{broker, broker_troubles};

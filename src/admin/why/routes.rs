@@ -1,0 +1,142 @@
+//! The routes of the event log and of the explanations, which quote it.
+
+use crate::backlog::{Backlog, skip_markers};
+use crate::events::{self, EventPage, EventQuery};
+use crate::named::number;
+use crate::positions::positions;
+use crate::stalls::ClusterStalls;
+use crate::transactions::{blocking, explanation};
+use crate::why::{self, GroupState, Scene, Why};
+use crate::{Api, Caller, Problem};
+use axum::Json;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use rookery_client::ClientError;
+use rookery_client::group_description::{GroupDescription, GroupType};
+use rookery_raft::ids::{NodeId, TopicPartition};
+use rookery_raft::image::{EventsImage, MetadataImage};
+use rookery_raft::record::AclOperation;
+use rookery_security::acl::Action;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// Limits each request to the coordinator, which may itself be why the group is stuck.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+pub fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default()
+        .routes(routes!(event_page))
+        .routes(routes!(why_partition))
+        .routes(routes!(why_broker))
+        .routes(routes!(why_group))
+}
+
+/// List recent cluster events and their causes
+#[utoipa::path(get, path = "/admin/v1/events", params(EventQuery), responses((status = 200, body = EventPage)))]
+async fn event_page(
+    caller: Caller,
+    query: Result<Query<EventQuery>, QueryRejection>,
+) -> Result<Json<EventPage>, Problem> {
+    let Query(query) = query?;
+    events::page(&visible_events(&caller, &caller.image()), &query).map(Json)
+}
+
+/// The event log without the config values that the caller may not describe.
+fn visible_events(caller: &Caller, image: &MetadataImage) -> EventsImage {
+    image
+        .events
+        .with_configs_of(|of| caller.may(Action::configs(AclOperation::DescribeConfigs, Some(of.kind), &of.name)))
+}
+
+/// The scene for an explanation, which quotes events.
+async fn visible_scene(caller: &Caller) -> Scene {
+    let mut scene = caller.view().scene().await;
+    Arc::make_mut(&mut scene.image).events = visible_events(caller, &scene.image);
+    scene
+}
+
+/// Explain the state of a partition
+#[utoipa::path(get, path = "/admin/v1/why/partitions/{topic}/{partition}", responses((status = 200, body = Why)))]
+async fn why_partition(
+    caller: Caller,
+    place: Result<Path<(String, String)>, PathRejection>,
+) -> Result<Json<Why>, Problem> {
+    let Path((topic, partition)) = place?;
+    let partition = number("partition", &partition)?;
+    let id = TopicPartition { topic: topic.as_str().into(), partition };
+    let (scene, blocking, stalls) = tokio::join!(
+        visible_scene(&caller),
+        blocking::in_partitions(caller.kafka(), vec![id]),
+        ClusterStalls::of_partition(&caller, &topic, partition)
+    );
+    let why = why::partition_with_stalls(&scene, &topic, partition, &stalls)?;
+    Ok(dated(&caller, explanation::explain(&blocking, stalls.explain(why))))
+}
+
+/// Explain the state of a broker
+#[utoipa::path(get, path = "/admin/v1/why/brokers/{broker}", responses((status = 200, body = Why)))]
+async fn why_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<Json<Why>, Problem> {
+    let id = NodeId(number("broker", &id?)?);
+    let (scene, stalls) = tokio::join!(visible_scene(&caller), ClusterStalls::of_node(&caller, id));
+    Ok(dated(&caller, stalls.explain(why::broker(&scene, id)?)))
+}
+
+/// Marks an explanation that rests on metadata from before this node's start.
+fn dated(caller: &Caller, mut why: Why) -> Json<Why> {
+    if !caller.view().has_caught_up() {
+        let summary = why.summary.trim_start_matches("healthy: ");
+        why.summary = format!("node {} has not caught up since its start; last known: {summary}", why.node_id);
+        why.healthy = false;
+    }
+    Json(why)
+}
+
+/// Explain the state of a consumer group or a share group
+#[utoipa::path(get, path = "/admin/v1/why/groups/{group}", responses((status = 200, body = Why)))]
+async fn why_group(
+    State(api): State<Api>,
+    caller: Caller,
+    id: Result<Path<String>, PathRejection>,
+) -> Result<Json<Why>, Problem> {
+    let Path(id) = id?;
+    let (scene, described, stalls) = tokio::join!(
+        visible_scene(&caller),
+        soon(caller.kafka().describe_group(&id)),
+        ClusterStalls::of_coordinator(&caller, &id)
+    );
+    let (coordinator, group) = match described {
+        Ok(described) => described,
+        Err(error) => return Ok(dated(&caller, stalls.explain(why::group(&scene, &id, Err(error))?))),
+    };
+    if group.group_type == GroupType::Share {
+        return Ok(dated(&caller, stalls.explain(why::share_group(&api, &caller, &scene, &group).await?)));
+    }
+    let (state, backlog) = group_state(&caller, coordinator, &group).await;
+    let mut partitions: BTreeSet<_> = group.assignments.values().flatten().cloned().collect();
+    partitions.extend(state.positions.iter().flatten().map(|(id, _)| id.clone()));
+    let blocking = blocking::in_partitions(caller.kafka(), Vec::from_iter(partitions)).await;
+    let mut why = why::group_with_backlog(&scene, &id, Ok((state, backlog)))?;
+    why.because.extend(why::group_protocol(&group));
+    Ok(dated(&caller, explanation::explain(&blocking, stalls.explain(why))))
+}
+
+async fn group_state(caller: &Caller, coordinator: NodeId, group: &GroupDescription) -> (GroupState, Backlog) {
+    let mut backlog = Backlog::default();
+    let positions = soon(async {
+        let mut positions = positions(caller.kafka(), coordinator, &group.common.group_id).await?;
+        skip_markers(caller.kafka(), &mut positions).await?;
+        backlog = Backlog::fetch(caller.kafka(), group, &positions).await?;
+        Ok(positions)
+    })
+    .await;
+    (GroupState { described: group.common.clone(), positions }, backlog)
+}
+
+async fn soon<T>(asked: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
+    let silent = |_| Err(ClientError::Interrupted(format!("no response within {} s", ANSWER_MAX.as_secs())));
+    timeout(ANSWER_MAX, asked).await.unwrap_or_else(silent)
+}
