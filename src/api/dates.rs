@@ -1,15 +1,24 @@
 //! Wall-clock times for people (RFC 3339, UTC).
 
+use time::format_description::well_known::Rfc2822;
+use time::{Date, Duration, Month, OffsetDateTime};
+
+/// The Gregorian calendar repeats every 400 years.
+const CYCLE_MS: i64 = 146_097 * 86_400_000;
+
 /// Such as `2026-03-01T14:02:11.345Z`.
 pub fn rfc3339(unix_ms: i64) -> String {
-    let (days, ms) = (unix_ms.div_euclid(86_400_000), unix_ms.rem_euclid(86_400_000));
-    let (year, month, day) = civil(days);
-    let (seconds, ms) = (ms / 1000, ms % 1000);
-    let (hours, minutes, seconds) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    // A record can have any timestamp, but `time` ends at the year 9999.
+    let time = OffsetDateTime::UNIX_EPOCH + Duration::milliseconds(unix_ms % CYCLE_MS);
+    let year = i64::from(time.year()) + unix_ms / CYCLE_MS * 400;
+    let month = u8::from(time.month());
+    let day = time.day();
+    let (hours, minutes, seconds, ms) = time.to_hms_milli();
     format!("{year:04}-{month:02}-{day:02}T{hours:02}:{minutes:02}:{seconds:02}.{ms:03}Z")
 }
 
-/// Milliseconds since 1970 at a time such as `2026-03-01T14:02:11Z` or `2026-03-01T15:02:11.345+01:00`.
+/// Parses a time such as `2026-03-01T15:02:11.345+01:00` into milliseconds since 1970. Unlike
+/// strict RFC 3339, it accepts numbers without leading zeros.
 pub fn parse_rfc3339(text: &str) -> Option<i64> {
     let (date, time) = text.split_once(['T', 't'])?;
     let (time, ahead) = match time.strip_suffix(['Z', 'z']) {
@@ -23,36 +32,22 @@ pub fn parse_rfc3339(text: &str) -> Option<i64> {
     let (time, fraction) = time.split_once('.').unwrap_or((time, "0"));
     let ([year, month, day], [hours, minutes, seconds]) = (numbers(date, '-')?, numbers(time, ':')?);
     let [ms] = numbers(format!("{fraction:0<3}").get(..3)?, ':')?;
-    let days = days(year, month, day);
-    let is_one = civil(days) == (year, month, day) && hours < 24 && minutes < 60 && seconds < 60;
-    is_one.then(|| (((days * 24 + hours) * 60 + minutes - ahead) * 60 + seconds) * 1000 + ms)
+    let byte = |number: i64| u8::try_from(number).ok();
+    let date = Date::from_calendar_date(year.try_into().ok()?, Month::try_from(byte(month)?).ok()?, byte(day)?).ok()?;
+    let local = date.with_hms(byte(hours)?, byte(minutes)?, byte(seconds)?).ok()?;
+    Some((local.assume_utc().unix_timestamp() - ahead * 60) * 1000 + ms)
 }
 
-/// As many as are wanted, of four digits at most.
+/// Parses a `Date` header such as `Sun, 06 Nov 1994 08:49:37 GMT` into milliseconds since 1970.
+pub fn parse_http_date(text: &str) -> Option<i64> {
+    Some(OffsetDateTime::parse(text, &Rfc2822).ok()?.unix_timestamp() * 1000)
+}
+
+/// Exactly `N` numbers of up to four digits.
 fn numbers<const N: usize>(text: &str, separator: char) -> Option<[i64; N]> {
     let is_one = |part: &str| part.len() <= 4 && part.bytes().all(|b| b.is_ascii_digit());
     let numbers = text.split(separator).map(|part| part.parse().ok().filter(|_| is_one(part)));
     numbers.collect::<Option<Vec<i64>>>()?.try_into().ok()
-}
-
-/// Days from 1970-01-01 to a date: the inverse of [`civil`].
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = year - i64::from(month <= 2);
-    let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - 719_468
-}
-
-/// The date that many days after 1970-01-01. Counts in eras of 400 years that begin in March, so that leap days come last.
-fn civil(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468; // 0000-03-01
-    let (era, day_of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153; // from March
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    (era * 400 + year_of_era + i64::from(month <= 2), month, day)
 }
 
 #[cfg(test)]
@@ -76,13 +71,15 @@ mod tests {
             assert_eq!(rfc3339(ms), text);
             assert_eq!(parse_rfc3339(text), Some(ms));
         }
+        assert_eq!(rfc3339(i64::MAX), "292278994-08-17T07:12:55.807Z");
+        assert_eq!(rfc3339(i64::MIN), "-292275055-05-16T16:47:04.192Z");
     }
 
     #[test]
     fn times_of_others_are_understood_or_refused() {
         let noon = Some(1_772_366_400_000);
         for text in
-            ["2026-03-01T12:00:00Z", "2026-03-01t12:00:00.0z", "2026-03-01T14:30:00+02:30", "2026-02-28T23:00:00-13:00"]
+            ["2026-03-01T12:00:00Z", "2026-3-1t12:00:00.0z", "2026-03-01T14:30:00+02:30", "2026-02-28T23:00:00-13:00"]
         {
             assert_eq!(parse_rfc3339(text), noon, "{text}");
         }

@@ -9,7 +9,7 @@ use agent::agent;
 use anyhow::{Context, Result};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
-use rookery_api::parse_rfc3339;
+use rookery_api::parse_http_date;
 use rookery_base::config::listeners::HostPort;
 use rookery_base::text::escape;
 use rookery_client::tunnel::Tunnel;
@@ -170,7 +170,7 @@ impl HttpAddress {
         let before = now_ms();
         let answer = agent.get(format!("{self}/health/live")).call()?;
         let after = now_ms();
-        let date = answer.headers().get("date").and_then(|date| http_date(date.to_str().ok()?));
+        let date = answer.headers().get("date").and_then(|date| parse_http_date(date.to_str().ok()?));
         Ok(ahead_ms(before, date.with_context(|| format!("{self} sent no valid Date header"))?, after))
     }
 
@@ -313,15 +313,6 @@ fn ahead_ms(before: i64, said: i64, after: i64) -> i64 {
     if least > 0 { least } else { most.min(0) }
 }
 
-/// Milliseconds since 1970 at a time such as `Sun, 06 Nov 1994 08:49:37 GMT`.
-fn http_date(text: &str) -> Option<i64> {
-    const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let parts: Vec<&str> = text.split(' ').collect();
-    let [_, day, month, year, time, "GMT"] = parts[..] else { return None };
-    let month = MONTHS.iter().position(|name| *name == month)? + 1;
-    parse_rfc3339(&format!("{year}-{month:02}-{day}T{time}Z"))
-}
-
 /// A JSON value for display, with control characters escaped. Not for use in a request.
 pub fn text(value: &Value) -> String {
     match value {
@@ -361,9 +352,12 @@ mod tests {
 
     #[test]
     fn a_clock_is_wrong_only_by_more_than_what_http_leaves_open() {
-        let said = http_date("Sun, 06 Nov 1994 08:49:37 GMT").unwrap();
+        let said = parse_http_date("Sun, 06 Nov 1994 08:49:37 GMT").unwrap();
         assert_eq!(said, 784_111_777_000);
-        assert_eq!(["", "Sunday, 06-Nov-94 08:49:37 GMT", "Sun, 06 Nov 1994 08:49:37 CET"].map(http_date), [None; 3]);
+        assert_eq!(
+            ["", "Sunday, 06-Nov-94 08:49:37 GMT", "Sun, 06 Nov 1994 08:49:37 CET"].map(parse_http_date),
+            [None; 3]
+        );
         assert_eq!(ahead_ms(said + 900, said, said + 950), 0);
         assert_eq!(ahead_ms(said - 400, said, said + 100), 0, "the answer took half a second");
         assert_eq!(ahead_ms(said - 5_000, said, said - 4_000), 4_000);
