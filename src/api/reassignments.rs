@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// A partition reassignment.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Move {
     pub topic: String,
     pub partition: i32,

@@ -8,7 +8,7 @@ use std::primitive;
 use utoipa::ToSchema;
 
 /// The URL and name of a resource.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Metadata {
     /// The URL of the resource.
     #[serde(rename = "self")]
@@ -18,7 +18,7 @@ pub struct Metadata {
 }
 
 /// A link to a related resource.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Link {
     /// The URL of the resource.
     pub related: String,
@@ -98,7 +98,7 @@ pub struct TopicData {
 }
 
 /// A consumer group.
-#[derive(Serialize, Deserialize, ToSchema)]
+#[derive(Default, Serialize, Deserialize, ToSchema)]
 pub struct ConsumerGroupData {
     pub kind: String,
     pub metadata: Metadata,
@@ -147,7 +147,7 @@ pub struct ConsumerAssignmentData {
 }
 
 /// The lag of a consumer group on one partition.
-#[derive(Serialize, Deserialize, ToSchema)]
+#[derive(Default, Serialize, Deserialize, ToSchema)]
 pub struct ConsumerLagData {
     pub kind: String,
     pub metadata: Metadata,

@@ -5,11 +5,12 @@ use super::client::KafkaClient;
 use super::confirm::{Confirm, abridged};
 use super::dual_address::DualAddress;
 use super::exit::WrongUsage;
-use super::http::{HttpAddress, text};
+use super::http::HttpAddress;
 use super::output::{OutputArgument, counted, say, table};
 use super::tries::NotThere;
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
+use rookery_api::AccessDecision;
 use rookery_base::text::escape;
 use rookery_client::ClientError;
 use rookery_client::acls::{self, Acl, Filter, OPERATIONS};
@@ -258,15 +259,13 @@ fn check(attempt: Attempt, http: &HttpAddress, output: OutputArgument) -> Result
         ("resource_name", name.to_owned()),
     ];
     parameters.extend(attempt.host.map(|host| ("host", host.to_string())));
-    let decision = http.get_with("/admin/v1/acls/check", &parameters)?;
-    if decision["enforced"] == false {
+    let decision = http.get_with::<AccessDecision>("/admin/v1/acls/check", &parameters)?;
+    if !decision.enforced {
         say("warning: this node only logs denials (authorizer.mode=log)");
     }
-    let is_allowed = decision["allowed"] == true;
-    let result = if is_allowed { "allowed" } else { "denied" };
+    let result = if decision.allowed { "allowed" } else { "denied" };
     // A closed pipe must not turn a denial into success.
-    let shown =
-        output.show(&decision, || format!("{result} from {}: {}", text(&decision["host"]), text(&decision["reason"])));
-    ensure!(is_allowed, "the operation is denied");
+    let shown = output.show(&decision, || format!("{result} from {}: {}", decision.host, escape(&decision.reason)));
+    ensure!(decision.allowed, "the operation is denied");
     shown
 }

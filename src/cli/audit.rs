@@ -95,7 +95,7 @@ fn list(arguments: &ListArguments, address: &HttpAddress, output: OutputArgument
             ("limit", Some((arguments.limit - all.entries.len()).min(PAGE_MAX).to_string())),
         ];
         let parameters: Vec<_> = parameters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-        let page: AuditPage = serde_json::from_value(address.get_with("/admin/v1/audit", &parameters)?)?;
+        let page: AuditPage = address.get_with("/admin/v1/audit", &parameters)?.body;
         all.entries.extend(page.entries);
         all.unavailable.extend(page.unavailable);
         all.next = page.next;
@@ -116,9 +116,8 @@ fn row(entry: &ListedAuditEntry) -> [String; 8] {
     let repeats = if entry.count > 1 { format!("({} times)", entry.count) } else { String::new() };
     let details = [&entry.resource, &entry.detail, &entry.error, &repeats].map(String::as_str);
     let details = details.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(" ");
-    let [node, kind, outcome] =
-        [json!(entry.node), json!(entry.kind), json!(entry.outcome)].map(|v| super::http::text(&v));
-    [&entry.time, &node, &kind, &outcome, &entry.principal, &entry.address, &entry.action, &details]
+    let node = entry.node.to_string();
+    [&entry.time, &node, &entry.kind, &entry.outcome, &entry.principal, &entry.address, &entry.action, &details]
         .map(|text| escape(text).into_owned())
 }
 

@@ -1,11 +1,13 @@
 //! `rookery balancer`: the status, mode and plans of the controller's balancer.
 
-use super::http::{CHANGE_MAX, HttpAddress, rows, text};
-use super::output::{OutputArgument, counted, say, table};
+use super::http::{CHANGE_MAX, HttpAddress};
+use super::output::{OutputArgument, counted, joined, or_dash, row, say, size, table};
 use super::reassign::plan_file;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use indicatif::{BinaryBytes, FormattedDuration};
+use rookery_api::{BalancerPlan, BalancerStatus, BrokerLoad};
+use rookery_base::text::escape;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -75,12 +77,12 @@ pub fn run(arguments: &BalancerArguments) -> Result<()> {
     let BalancerArguments { command, output, address: http } = arguments;
     match command {
         BalancerCommand::Status => {
-            let status = http.get(PATH)?;
+            let status = http.get::<BalancerStatus>(PATH)?;
             output.show(&status, || status_text(&status))
         }
         BalancerCommand::Mode { mode: None } => {
-            let status = http.get(PATH)?;
-            output.show(&json!({ "mode": status["mode"] }), || text(&status["mode"]))
+            let status = http.get::<BalancerStatus>(PATH)?;
+            output.show(&json!({ "mode": status.mode }), || status.mode.clone())
         }
         BalancerCommand::Mode { mode: Some(mode) } => {
             let change = json!({ "mode": mode });
@@ -92,9 +94,9 @@ pub fn run(arguments: &BalancerArguments) -> Result<()> {
             let if_dies: Vec<String> = if_dies.iter().map(ToString::to_string).collect();
             let mut parameters = vec![("if_joins", if_joins.join(",")), ("if_dies", if_dies.join(","))];
             parameters.retain(|(_, list)| !list.is_empty());
-            let plan = http.get_within(&format!("{PATH}/plan"), &parameters, CHANGE_MAX)?;
+            let plan = http.get_within::<BalancerPlan>(&format!("{PATH}/plan"), &parameters, CHANGE_MAX)?;
             if let Some(file) = save {
-                std::fs::write(file, format!("{plan:#}\n"))
+                std::fs::write(file, format!("{:#}\n", plan.json))
                     .with_context(|| format!("cannot write {}", file.display()))?;
             }
             output.show(&plan, || plan_text(&plan))
@@ -135,68 +137,63 @@ fn queue(http: &HttpAddress, moves: &[Value]) -> Result<()> {
     http.post(&format!("{PATH}/apply"), &json!({ "moves": moves }), CHANGE_MAX).map(drop)
 }
 
-fn status_text(status: &Value) -> String {
-    let field = |name: &str| text(&status[name]);
-    let mut lines = vec![format!("{} in mode {}: {}", field("state"), field("mode"), field("reason"))];
-    lines.extend(rows(&status["obstacles"]).filter(|obstacle| **obstacle != status["reason"]).map(note));
+fn status_text(status: &BalancerStatus) -> String {
+    let BalancerStatus { state, mode, reason, running, pending, completed, .. } = status;
+    let mut lines = vec![format!("{state} in mode {mode}: {}", escape(reason))];
+    lines.extend(status.obstacles.iter().filter(|obstacle| *obstacle != reason).map(|obstacle| note(obstacle)));
     lines.push(format!(
-        "moves: {} running, {} pending, {} completed ({}); up to {}/s per broker",
-        field("running"),
-        field("pending"),
-        field("completed"),
-        bytes(&status["copied_bytes"]),
-        bytes(&status["bytes_per_second"]),
+        "moves: {running} running, {pending} pending, {completed} completed ({}); up to {}/s per broker",
+        BinaryBytes(status.copied_bytes),
+        BinaryBytes(status.bytes_per_second),
     ));
-    let progress = |row: &Value| format!("{} of {}", bytes(&row["copied_bytes"]), bytes(&row["bytes"]));
-    lines.extend(moves_table(&status["moves"], "goal", progress));
+    let moves = status.moves.iter().map(|m| {
+        let copy = format!("{} of {}", BinaryBytes(m.copied_bytes), BinaryBytes(m.bytes));
+        row(&[&format!("{}-{}", m.topic, m.partition), &joined(&m.from, ","), &joined(&m.to, ","), &copy, &m.goal])
+    });
+    lines.extend(moves_table(moves.collect(), "goal"));
     lines.join("\n")
 }
 
-fn plan_text(plan: &Value) -> String {
-    let duration = Duration::from_secs(plan["duration_ms"].as_u64().unwrap_or_default().div_ceil(1000));
-    let cost = format!("{} to copy, in about {}", bytes(&plan["bytes"]), FormattedDuration(duration));
-    let mut lines = vec![match plan["move_count"].as_u64().unwrap_or_default() {
+fn plan_text(plan: &BalancerPlan) -> String {
+    let duration = Duration::from_secs(plan.duration_ms.div_ceil(1000));
+    let cost = format!("{} to copy, in about {}", BinaryBytes(plan.bytes), FormattedDuration(duration));
+    let mut lines = vec![match plan.move_count {
         0 => "nothing to move".to_owned(),
         count => format!("{}: {cost}", counted(count, "move")),
     }];
-    lines.extend(rows(&plan["obstacles"]).map(note));
-    lines.extend(moves_table(&plan["moves"], "reason", |row| bytes(&row["bytes"])));
+    lines.extend(plan.obstacles.iter().map(|obstacle| note(obstacle)));
+    let moves = plan.moves.iter().map(|m| {
+        let copy = BinaryBytes(m.bytes);
+        row(&[&format!("{}-{}", m.topic, m.partition), &joined(&m.from, ","), &joined(&m.to, ","), &copy, &m.reason])
+    });
+    lines.extend(moves_table(moves.collect(), "reason"));
     let mut brokers = table(["broker", "leader traffic/s", "written/s", "stored", "capacity", "replicas", "leaders"]);
-    for broker in rows(&plan["brokers"]) {
-        let change = |name: &str, show: fn(&Value) -> String| {
-            let [before, after] = ["before", "after"].map(|time| show(&broker[time][name]));
+    for broker in &plan.brokers {
+        let change = |show: fn(&BrokerLoad) -> String| {
+            let [before, after] = [&broker.before, &broker.after].map(show);
             if before == after { before } else { format!("{before} -> {after}") }
         };
         brokers.add_row([
-            text(&broker["broker_id"]),
-            change("leader_bytes_per_second", bytes),
-            change("written_bytes_per_second", bytes),
-            change("stored_bytes", bytes),
-            bytes(&broker["capacity_bytes"]),
-            change("replicas", text),
-            change("leaders", text),
+            broker.broker_id.to_string(),
+            change(|load| size(Some(load.leader_bytes_per_second))),
+            change(|load| size(Some(load.written_bytes_per_second))),
+            change(|load| size(Some(load.stored_bytes))),
+            or_dash(&broker.capacity_bytes.map(BinaryBytes)),
+            change(|load| load.replicas.to_string()),
+            change(|load| load.leaders.to_string()),
         ]);
     }
     format!("{}\n\n{brokers}", lines.join("\n"))
 }
 
-/// `None` without moves. `why` names the field for the last column.
-fn moves_table(moves: &Value, why: &str, copy: impl Fn(&Value) -> String) -> Option<String> {
-    rows(moves).next()?;
+/// `None` without moves. `why` is the heading of the last column.
+fn moves_table(moves: Vec<Vec<String>>, why: &str) -> Option<String> {
+    let more = if moves.len() > ROWS_MAX { "\n--output json lists more" } else { "" };
     let mut shown = table(["partition", "from", "to", "copy", why]);
-    for row in rows(moves).take(ROWS_MAX) {
-        let brokers = |name: &str| rows(&row[name]).map(text).collect::<Vec<_>>().join(",");
-        let name = format!("{}-{}", text(&row["topic"]), row["partition"]);
-        shown.add_row([name, brokers("from"), brokers("to"), copy(row), text(&row[why])]);
-    }
-    let more = if rows(moves).count() > ROWS_MAX { "\n--output json lists more" } else { "" };
-    Some(format!("\n{shown}{more}"))
+    shown.add_rows(moves.into_iter().take(ROWS_MAX));
+    (!shown.is_empty()).then(|| format!("\n{shown}{more}"))
 }
 
-fn note(obstacle: &Value) -> String {
-    format!("note: {}", text(obstacle))
-}
-
-fn bytes(value: &Value) -> String {
-    value.as_u64().map_or_else(|| "-".to_owned(), |bytes| BinaryBytes(bytes).to_string())
+fn note(obstacle: &str) -> String {
+    format!("note: {}", escape(obstacle))
 }

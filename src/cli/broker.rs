@@ -1,15 +1,15 @@
 //! `rookery broker`: brokers that come and go.
 
 use super::confirm::Confirm;
-use super::http::{HttpAddress, rows, text};
+use super::http::{HttpAddress, Typed};
 use super::maintenance::{self, MaintenanceArguments};
-use super::output::{OutputArgument, progress, say, table};
+use super::output::{OutputArgument, or_dash, progress, row, say, size, table};
 use super::reassign::moving;
 use super::reassign::waiting::{StallNotices, across_restarts, stalls};
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::{Args, Subcommand};
-use indicatif::BinaryBytes;
-use serde_json::{Value, json};
+use rookery_api::{BrokerState, BrokerSummary, Drain, QuorumInfo, StorageView};
+use serde_json::json;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -106,7 +106,7 @@ pub fn run(arguments: &BrokerArguments) -> Result<()> {
     let http = &arguments.address;
     match arguments.command {
         BrokerCommand::List { output } => {
-            let brokers = Value::from(http.pages("/admin/v1/brokers", "brokers")?.0);
+            let (brokers, _) = http.pages::<BrokerState>("/admin/v1/brokers", "brokers")?;
             output.show(&brokers, || list(&brokers))
         }
         BrokerCommand::Storage { ref topic, broker, limit, ref after, output } => {
@@ -114,7 +114,7 @@ pub fn run(arguments: &BrokerArguments) -> Result<()> {
             parameters.extend(topic.clone().map(|name| ("topic", name)));
             parameters.extend(broker.map(|id| ("broker", id.to_string())));
             parameters.extend(after.clone().map(|next| ("after", next)));
-            let found = http.get_with("/admin/v1/storage", &parameters)?;
+            let found = http.get_with::<StorageView>("/admin/v1/storage", &parameters)?;
             output.show(&found, || storage(&found))
         }
         BrokerCommand::CanStop { id, output } => maintenance::can_stop(http, id, output),
@@ -141,8 +141,8 @@ pub fn run(arguments: &BrokerArguments) -> Result<()> {
 
 /// Does not prompt for a removal that the node refuses anyway.
 fn confirm_removal(http: &HttpAddress, id: i32, confirm: Confirm) -> Result<()> {
-    let (brokers, _) = http.pages("/admin/v1/brokers", "brokers")?;
-    if !brokers.iter().any(|broker| broker["node_id"] == id && broker["fenced"] == true && broker["replicas"] == 0) {
+    let (brokers, _) = http.pages::<BrokerState>("/admin/v1/brokers", "brokers")?;
+    if !brokers.iter().any(|b| b.broker.node_id == id && b.broker.fenced && b.broker.replicas == 0) {
         return Ok(());
     }
     let loss = format!(
@@ -153,64 +153,47 @@ fn confirm_removal(http: &HttpAddress, id: i32, confirm: Confirm) -> Result<()> 
     confirm.ask([loss], &format!("Remove broker {id}?"))
 }
 
-fn list(brokers: &Value) -> String {
+fn list(brokers: &[Typed<BrokerState>]) -> String {
     let mut table = table(["node", "state", "leads", "replicas", "rack", "listeners", "troubles"]);
-    for broker in rows(brokers) {
-        let joined = |list: &Value| rows(list).map(text).collect::<Vec<_>>().join("; ");
-        table.add_row([
-            text(&broker["node_id"]),
-            state(broker).to_owned(),
-            text(&broker["leads"]),
-            text(&broker["replicas"]),
-            text(&broker["rack"]),
-            joined(&broker["listeners"]),
-            joined(&broker["troubles"]),
-        ]);
+    for listed in brokers {
+        let BrokerSummary { node_id, leads, replicas, rack, listeners, .. } = &listed.broker;
+        let state = state(&listed.broker, listed.unreachable, listed.maintenance_until.is_some());
+        let troubles = listed.troubles.join("; ");
+        table.add_row(row(&[node_id, &state, leads, replicas, &or_dash(rack), &listeners.join("; "), &troubles]));
     }
     table.to_string()
 }
 
-fn storage(found: &Value) -> String {
-    let bytes = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |bytes| BinaryBytes(bytes).to_string());
+fn storage(found: &StorageView) -> String {
     let mut directories = table(["broker", "total", "free", "replicas", "size", "directory", "error"]);
-    for directory in rows(&found["directories"]) {
-        directories.add_row([
-            text(&directory["broker_id"]),
-            bytes(&directory["total_bytes"]),
-            bytes(&directory["usable_bytes"]),
-            text(&directory["replicas"]),
-            bytes(&directory["replica_bytes"]),
-            text(&directory["path"]),
-            text(&directory["error"]),
-        ]);
+    for directory in &found.directories {
+        let [total, free, used] =
+            [directory.total_bytes, directory.usable_bytes, Some(directory.replica_bytes)].map(size);
+        let [path, error] = [&directory.path, &directory.error].map(or_dash);
+        directories.add_row(row(&[&directory.broker_id, &total, &free, &directory.replicas, &used, &path, &error]));
     }
     let mut replicas = table(["replica", "broker", "size", "lag"]);
-    for replica in rows(&found["replicas"]) {
-        let future = if replica["is_future"] == true { " (future)" } else { "" };
-        replicas.add_row([
-            format!("{}-{}{future}", text(&replica["topic"]), replica["partition"]),
-            text(&replica["broker_id"]),
-            bytes(&replica["size_bytes"]),
-            text(&replica["offset_lag"]),
-        ]);
+    for replica in &found.replicas {
+        let future = if replica.is_future { " (future)" } else { "" };
+        let name = format!("{}-{}{future}", replica.topic, replica.partition);
+        replicas.add_row(row(&[&name, &replica.broker_id, &size(Some(replica.size_bytes)), &replica.offset_lag]));
     }
-    let more = match found["more"].as_u64().unwrap_or_default() {
+    let more = match found.more {
         0 => String::new(),
-        more => format!("\nand {more} smaller ones (--after {}; or --limit, --topic, --broker)", text(&found["next"])),
+        more => format!("\nand {more} smaller ones (--after {}; or --limit, --topic, --broker)", or_dash(&found.next)),
     };
     format!("{directories}\n\n{replicas}{more}")
 }
 
 /// What a broker does, in a word or two.
-pub fn state(broker: &Value) -> &'static str {
-    let is = |what: &str| broker[what] == true;
+pub fn state(broker: &BrokerSummary, is_unreachable: bool, in_maintenance: bool) -> &'static str {
     match () {
-        () if is("fenced") => "fenced",
-        () if is("unreachable") => "unreachable",
-        () if is("shutting_down") => "leaving",
-        () if broker["maintenance_until"].is_string() => "maintenance",
-        () if is("cordoned") && broker["replicas"] == 0 => "drained",
-        () if is("cordoned") => "draining",
+        () if broker.fenced => "fenced",
+        () if is_unreachable => "unreachable",
+        () if broker.shutting_down => "leaving",
+        () if in_maintenance => "maintenance",
+        () if broker.cordoned && broker.replicas == 0 => "drained",
+        () if broker.cordoned => "draining",
         () => "in service",
     }
 }
@@ -218,8 +201,8 @@ pub fn state(broker: &Value) -> &'static str {
 /// A voter that is gone for good is one less that may fail.
 fn tell_of_vote(http: &HttpAddress, id: i32) {
     // That is only a hint: what was asked for is done.
-    let Ok(quorum) = http.get("/admin/v1/quorum") else { return };
-    if rows(&quorum["voters"]).any(|voter| voter["node_id"] == id) {
+    let Ok(quorum) = http.get::<QuorumInfo>("/admin/v1/quorum") else { return };
+    if quorum.voters.iter().any(|voter| voter.node_id == id) {
         say(format_args!(
             "node {id} is also a voter in the metadata quorum; remove it with `rookery quorum remove {id}`"
         ));
@@ -229,9 +212,9 @@ fn tell_of_vote(http: &HttpAddress, id: i32) {
 /// How many replicas are left: none, if it is waited for.
 fn drain(http: &HttpAddress, id: i32, throttle: Option<u64>, wait: bool) -> Result<u64> {
     let asked = json!({ "bytes_per_second": throttle });
-    let ask = || http.post(&format!("/admin/v1/brokers/{id}/drain"), &asked, super::http::CHANGE_MAX);
-    let mut answer = ask()?;
-    let all = answer["replicas"].as_u64().unwrap_or_default();
+    let path = format!("/admin/v1/brokers/{id}/drain");
+    let ask = || Typed::<Drain>::parse(http.post(&path, &asked, super::http::CHANGE_MAX)?);
+    let all = ask()?.replicas as u64;
     if !wait && all > 0 {
         say(format_args!("moving {all} replicas off broker {id}: `rookery broker list` shows how many are left"));
         if throttle.is_some() {
@@ -244,16 +227,12 @@ fn drain(http: &HttpAddress, id: i32, throttle: Option<u64>, wait: bool) -> Resu
     let mut notices = StallNotices::new();
     while left > 0 {
         sleep(POLL);
-        notices.show(&bar, || moving(http).map(|moving| stalls(&moving["moves"])).unwrap_or_default());
+        notices.show(&bar, || moving(http).map(|moving| stalls(&moving.moves)).unwrap_or_default());
         // What was created a moment before it was cordoned moves, too.
-        answer = across_restarts(ask)?;
-        left = answer["replicas"].as_u64().unwrap_or_default();
+        left = across_restarts(ask)?.replicas as u64;
         bar.set_position(all.saturating_sub(left));
     }
     bar.finish_and_clear();
-    if answer["replicas"].is_null() {
-        bail!("unexpected response from the node: {answer}");
-    }
     if throttle.is_some() {
         super::reassign::remove_throttle(http)?;
     }
@@ -277,7 +256,7 @@ mod tests {
             "next": "t:3:1",
             "more": 1,
         });
-        let said = storage(&found);
+        let said = storage(&serde_json::from_value(found).unwrap());
         let line = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
         let lines: Vec<String> = said.lines().map(line).collect();
         let expected = [

@@ -1,16 +1,19 @@
 //! `rookery cluster` and `rookery quorum`: what the admin API of a node says, and asks of it.
 
 use super::confirm::Confirm;
-use super::http::{HttpAddress, Refusal, rows, text};
-use super::output::{OutputArgument, table};
+use super::http::{HttpAddress, Refusal, Typed};
+use super::output::{OutputArgument, joined, or_dash, row, table};
 use super::quorum_rebuild::{self, RebuildArguments};
 use super::quorum_recover::{self, QuorumRecoverArguments};
 use super::upgrade::{self, FinalizeArguments};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use comfy_table::Table;
-use rookery_api::{REGAIN_MAJORITY, UpgradeState, VoterToAdd, VoterToRemove, regain_vote};
-use serde_json::{Value, json};
+use rookery_api::{
+    BrokerSummary, ClusterStatus, ClusterView, ControllerSummary, Health, PartitionSummary, PartitionTrouble,
+    QuorumInfo, REGAIN_MAJORITY, TopicTrouble, UpgradeState, VoterSummary, VoterToAdd, VoterToRemove, regain_vote,
+};
+use serde_json::json;
 use std::time::Duration;
 
 /// A voter that is taken in has to catch up first.
@@ -114,48 +117,52 @@ pub fn run(arguments: &ClusterArguments) -> Result<()> {
 }
 
 fn show(address: &HttpAddress, output: OutputArgument) -> Result<()> {
-    let mut view = address.get("/admin/v1/cluster")?;
-    let mut summary = summary(&view);
+    let Typed { body: cluster, mut json } = address.get::<ClusterStatus>("/admin/v1/cluster")?;
+    let mut summary = summary(&cluster.view);
     // An older node has no upgrade status, and neither has a node without metadata.
-    if let (Ok(status), Some(fields)) = (upgrade::status(address), view.as_object_mut()) {
+    if let Ok(status) = upgrade::status(address) {
         if status.state != UpgradeState::Finalized {
             summary += &format!("\nupgrade      {}", upgrade::describe(&status));
         }
-        fields.insert("upgrade".to_owned(), json!(status));
+        json["upgrade"] = json!(status);
     }
-    output.show(&view, || format!("{summary}\n\n{}\n{}", brokers(&view), trouble(&view["partitions"])))
+    output.show(&json, || format!("{summary}\n\n{}\n{}", brokers(&cluster), trouble(&cluster.view.partitions)))
 }
 
-fn summary(view: &Value) -> String {
-    let p = &view["partitions"];
+fn cluster_view(address: &HttpAddress) -> Result<ClusterView> {
+    Ok(address.get::<ClusterStatus>("/admin/v1/cluster")?.body.view)
+}
+
+fn summary(view: &ClusterView) -> String {
+    let p = &view.partitions;
     let stale = if has_controller(view) { "" } else { " (last known; see `rookery health --cluster`)" };
     [
-        format!("cluster      {}", text(&view["cluster_id"])),
+        format!("cluster      {}", or_dash(&view.cluster_id)),
         quorum_summary(view),
         format!(
             "partitions   {}, under-replicated {}, below min.insync.replicas {}, without leader {}{stale}",
-            p["total"], p["under_replicated"], p["under_min_isr"], p["offline"]
+            p.total, p.under_replicated, p.under_min_isr, p.offline
         ),
     ]
     .join("\n")
 }
 
-fn has_controller(view: &Value) -> bool {
-    view["quorum"]["has_majority"] != false && !view["quorum"]["controller"].is_null()
+fn has_controller(view: &ClusterView) -> bool {
+    view.quorum.has_majority != Some(false) && view.quorum.controller.is_some()
 }
 
 /// The quorum as the responding node sees it.
-fn quorum_summary(view: &Value) -> String {
-    let quorum = &view["quorum"];
-    let controller = match &quorum["controller"]["node_id"] {
-        Value::Null => "none".to_owned(),
-        id if has_controller(view) => text(id),
-        id => format!("{id}, as last known"),
+fn quorum_summary(view: &ClusterView) -> String {
+    let quorum = &view.quorum;
+    let controller = match &quorum.controller {
+        None => "none".to_owned(),
+        Some(controller) if has_controller(view) => controller.node_id.to_string(),
+        Some(controller) => format!("{}, as last known", controller.node_id),
     };
     // A broker-only node does not know the term.
-    let term = if quorum["term"] == 0 { String::new() } else { format!(" (term {})", quorum["term"]) };
+    let term = if quorum.term == 0 { String::new() } else { format!(" (term {})", quorum.term) };
     [
-        format!("reported by  node {}, {}", view["node_id"], text(&view["state"])),
+        format!("reported by  node {}, {}", view.node_id, view.state),
         format!("controller   {controller}{term}"),
         format!("voters       {}", voters(view)),
     ]
@@ -163,17 +170,17 @@ fn quorum_summary(view: &Value) -> String {
 }
 
 /// Who votes, whether that is enough, and what to do where it is not.
-fn voters(view: &Value) -> String {
-    let quorum = &view["quorum"];
+fn voters(view: &ClusterView) -> String {
+    let quorum = &view.quorum;
     let of = |state: &str| -> Vec<String> {
-        rows(&quorum["voter_states"]).filter(|v| v["state"] == state).map(|v| text(&v["node_id"])).collect()
+        quorum.voter_states.iter().filter(|v| v.state == state).map(|v| v.node_id.to_string()).collect()
     };
-    let all = rows(&quorum["voter_states"]).count();
+    let all = quorum.voter_states.len();
     if all == 0 {
         return "unknown to this node: point --http at a controller".to_owned();
     }
     let (votes, wiped, away) = (of("votes"), of("no vote"), of("unreachable"));
-    if view["cluster_id"].is_null() {
+    if view.cluster_id.is_none() {
         return format!("the cluster is not formed; {} of {all} can be reached", all - away.len());
     }
     let mut said = match votes.is_empty() {
@@ -181,12 +188,12 @@ fn voters(view: &Value) -> String {
         false => format!("{} of {all}: {}", votes.len(), votes.join(" ")),
     };
     let majority =
-        if quorum["has_majority"] == true { "majority available" } else { "NO MAJORITY: metadata cannot change" };
+        if quorum.has_majority == Some(true) { "majority available" } else { "NO MAJORITY: metadata cannot change" };
     said += &format!("; {majority}");
     if !away.is_empty() {
         said += &format!("\n             unreachable: {}", away.join(" "));
     }
-    if quorum["has_majority"] != true {
+    if quorum.has_majority != Some(true) {
         said.extend(wiped.iter().map(|node| format!("\n             without a vote: {node}")));
         return format!("{said}\n             {REGAIN_MAJORITY}");
     }
@@ -196,102 +203,83 @@ fn voters(view: &Value) -> String {
     said
 }
 
-fn brokers(view: &Value) -> Table {
-    let gossip = |node: &Value| {
-        let state = rows(&view["gossip"]).find(|m| m["node_id"] == *node).map(|m| text(&m["state"]));
-        state.unwrap_or_else(|| "-".to_owned())
-    };
+fn brokers(ClusterStatus { view, unreachable, .. }: &ClusterStatus) -> Table {
     let mut table = table(["node", "epoch", "state", "gossip", "leads", "replicas", "listeners", "rack"]);
-    for broker in rows(&view["brokers"]) {
-        let is_unreachable = broker["fenced"] != true && rows(&view["unreachable"]).any(|id| *id == broker["node_id"]);
-        let state = if is_unreachable { "unreachable" } else { super::broker::state(broker) };
-        table.add_row([
-            text(&broker["node_id"]),
-            text(&broker["epoch"]),
-            state.to_owned(),
-            gossip(&broker["node_id"]),
-            text(&broker["leads"]),
-            text(&broker["replicas"]),
-            rows(&broker["listeners"]).map(text).collect::<Vec<_>>().join(" "),
-            text(&broker["rack"]),
-        ]);
+    for broker in &view.brokers {
+        let BrokerSummary { node_id, epoch, leads, replicas, listeners, rack, .. } = broker;
+        let state = super::broker::state(broker, unreachable.contains(node_id), false);
+        let gossip = view.gossip.iter().find(|member| member.node_id == *node_id).map_or("-", |member| &member.state);
+        table.add_row(row(&[node_id, epoch, &state, &gossip, leads, replicas, &listeners.join(" "), &or_dash(rack)]));
     }
     table
 }
 
 /// Each partition in trouble where they are few, else the worst topics.
-fn trouble(partitions: &Value) -> String {
-    let few: Vec<&Value> = rows(&partitions["in_trouble"]).collect();
+fn trouble(partitions: &PartitionSummary) -> String {
+    let few = &partitions.in_trouble;
     let mut lines: Vec<String> = if few.len() <= LINES_MAX {
-        let line = |p: &&Value| {
-            let [topic, leader] = [&p["topic"], &p["leader"]].map(text);
-            format!("{topic}-{}: leader {leader}, in sync {} of {}", p["partition"], p["isr"], p["replicas"])
+        let line = |p: &PartitionTrouble| {
+            let [isr, replicas] = [&p.isr, &p.replicas].map(|brokers| joined(brokers, ","));
+            format!("{}-{}: leader {}, in sync [{isr}] of [{replicas}]", p.topic, p.partition, or_dash(&p.leader))
         };
         few.iter().map(line).collect()
     } else {
-        let line = |t: &Value| {
+        let line = |t: &TopicTrouble| {
             let counts = [
-                ("without leader", &t["offline"]),
-                ("below min.insync.replicas", &t["under_min_isr"]),
-                ("under-replicated", &t["under_replicated"]),
+                ("without leader", t.offline),
+                ("below min.insync.replicas", t.under_min_isr),
+                ("under-replicated", t.under_replicated),
             ];
-            let counts = counts.iter().filter(|(_, n)| **n != 0).map(|(what, n)| format!("{n} {what}"));
-            format!("{} ({} partitions): {}", text(&t["topic"]), t["partitions"], counts.collect::<Vec<_>>().join(", "))
+            let counts = counts.iter().filter(|(_, n)| *n != 0).map(|(what, n)| format!("{n} {what}"));
+            format!("{} ({} partitions): {}", t.topic, t.partitions, counts.collect::<Vec<_>>().join(", "))
         };
-        rows(&partitions["worst_topics"]).take(LINES_MAX).map(line).collect()
+        partitions.worst_topics.iter().take(LINES_MAX).map(line).collect()
     };
-    let topics = partitions["topics_in_trouble"].as_u64().and_then(|n| usize::try_from(n).ok()).unwrap_or_default();
+    let topics = partitions.topics_in_trouble;
     if few.len() > LINES_MAX && topics > lines.len() {
         lines.push(format!("and {} more topics (--output json lists them)", topics - lines.len()));
     }
     lines.iter().map(|line| format!("\n{line}")).chain((!lines.is_empty()).then(|| "\n".to_owned())).collect()
 }
 
-fn status(quorum: &Value) -> String {
+fn status(quorum: &QuorumInfo) -> String {
+    let QuorumInfo { leader, term, high_watermark, voters, observers, .. } = quorum;
     let mut table = table(["node", "role", "log end", "lag", "last fetch", "last caught up", "directory"]);
-    for (role, replicas) in [("voter", &quorum["voters"]), ("observer", &quorum["observers"])] {
-        for replica in rows(replicas) {
-            let role = if replica["node_id"] == quorum["leader"] { "leader" } else { role };
-            table.add_row([
-                text(&replica["node_id"]),
-                role.to_owned(),
-                text(&replica["log_end_offset"]),
-                text(&replica["lag"]),
-                text(&replica["last_fetch_time"]),
-                text(&replica["last_caught_up_time"]),
-                text(&replica["directory_id"]),
-            ]);
+    for (role, replicas) in [("voter", voters), ("observer", observers)] {
+        for r in replicas {
+            let role = if r.node_id == *leader { "leader" } else { role };
+            let [fetched, caught_up] = [&r.last_fetch_time, &r.last_caught_up_time].map(or_dash);
+            table.add_row(row(&[&r.node_id, &role, &r.log_end_offset, &r.lag, &fetched, &caught_up, &r.directory_id]));
         }
     }
-    let [leader, term, committed] = [&quorum["leader"], &quorum["term"], &quorum["high_watermark"]].map(text);
-    format!("leader           node {leader} (term {term})\nhigh watermark   {committed}\n\n{table}")
+    format!("leader           node {leader} (term {term})\nhigh watermark   {high_watermark}\n\n{table}")
 }
 
 /// Shows the leader's view of the quorum. Without a leader it shows the node's own, then fails.
 fn show_quorum(address: &HttpAddress, output: OutputArgument) -> Result<()> {
-    let error = match address.get("/admin/v1/quorum") {
+    let error = match address.get::<QuorumInfo>("/admin/v1/quorum") {
         Ok(quorum) => return output.show(&quorum, || status(&quorum) + &missing_voters(address)),
         Err(error) => error,
     };
     if error.is::<Refusal>()
-        && let Ok(view) = address.get("/admin/v1/cluster")
+        && let Ok(cluster) = address.get::<ClusterStatus>("/admin/v1/cluster")
     {
-        let quorum = &view["quorum"];
+        let quorum = &cluster.view.quorum;
         let local = json!({
-            "leader": has_controller(&view).then_some(&quorum["controller"]["node_id"]),
-            "has_majority": quorum["has_majority"],
-            "voters": quorum["voter_states"],
+            "leader": quorum.controller.as_ref().filter(|_| has_controller(&cluster.view)).map(|leader| leader.node_id),
+            "has_majority": quorum.has_majority,
+            "voters": cluster.json.pointer("/quorum/voter_states"),
         });
         // A closed pipe must not turn the failure into success.
-        let _ = output.show(&local, || quorum_summary(&view));
+        let _ = output.show(&local, || quorum_summary(&cluster.view));
     }
     Err(error)
 }
 
 /// A note on the voters that are down: while the metadata does not change, their lag stays 0.
 fn missing_voters(address: &HttpAddress) -> String {
-    let view = address.get("/admin/v1/cluster").unwrap_or_default();
-    match rows(&view["quorum"]["voter_states"]).all(|voter| voter["state"] == "votes") {
+    let view = cluster_view(address).unwrap_or_default();
+    match view.quorum.voter_states.iter().all(|voter| voter.state == "votes") {
         true => String::new(),
         false => format!("\n\nvoters       {}", voters(&view)),
     }
@@ -299,19 +287,19 @@ fn missing_voters(address: &HttpAddress) -> String {
 
 /// What removing `node_id` does to the quorum's fault tolerance, counting only the voters that
 /// respond.
-fn removal_effects(view: &Value, node_id: i32) -> Vec<String> {
-    let before: Vec<&Value> = rows(&view["quorum"]["voter_states"]).collect();
-    let after: Vec<&Value> = before.iter().copied().filter(|voter| voter["node_id"] != node_id).collect();
+fn removal_effects(view: &ClusterView, node_id: i32) -> Vec<String> {
+    let before: Vec<&VoterSummary> = view.quorum.voter_states.iter().collect();
+    let after: Vec<&VoterSummary> = before.iter().copied().filter(|voter| voter.node_id != node_id).collect();
     if after.is_empty() || after.len() == before.len() {
         // The controller rejects the request and names the cause.
         return Vec::new();
     }
-    let tolerated = |voters: &[&Value]| {
-        voters.iter().filter(|voter| voter["state"] == "votes").count().checked_sub(voters.len() / 2 + 1)
+    let tolerated = |voters: &[&VoterSummary]| {
+        voters.iter().filter(|voter| voter.state == "votes").count().checked_sub(voters.len() / 2 + 1)
     };
-    let name = |voter: &&Value| match text(&voter["state"]).as_str() {
-        "votes" => text(&voter["node_id"]),
-        state => format!("{} ({state})", voter["node_id"]),
+    let name = |voter: &&VoterSummary| match voter.state {
+        "votes" => voter.node_id.to_string(),
+        state => format!("{} ({state})", voter.node_id),
     };
     let names = after.iter().map(name).collect::<Vec<_>>().join(", ");
     let mut effects =
@@ -325,7 +313,7 @@ fn removal_effects(view: &Value, node_id: i32) -> Vec<String> {
         effects.push("the next voter to fail will stop leader elections and metadata changes".to_owned());
     }
     if let [last] = after[..] {
-        effects.push(format!("losing the disk of node {} will lose the cluster's metadata", last["node_id"]));
+        effects.push(format!("losing the disk of node {} will lose the cluster's metadata", last.node_id));
     }
     effects
 }
@@ -336,22 +324,25 @@ pub fn quorum(arguments: &QuorumArguments) -> Result<()> {
         QuorumCommand::Status { output, address } => show_quorum(address, *output),
         QuorumCommand::Add { node_id, peer, output, address } => {
             let request = VoterToAdd { node_id: *node_id, peer_address: peer.clone() };
-            let status = address.post("/admin/v1/quorum/add", &request, CATCH_UP_MAX)?["status"].clone();
+            let Health { status, .. } =
+                Typed::parse(address.post("/admin/v1/quorum/add", &request, CATCH_UP_MAX)?)?.body;
             let is_new = status == "added";
             let said = if is_new { "is a voter" } else { "is already a voter: nothing to do" };
             output.show(&json!({ "node_id": node_id, "status": status }), || format!("node {node_id} {said}"))
         }
         QuorumCommand::Remove { node_id, confirm, output, address } => {
-            let effects = removal_effects(&address.get("/admin/v1/cluster")?, *node_id);
+            let effects = removal_effects(&cluster_view(address)?, *node_id);
             confirm.ask(effects, &format!("Remove node {node_id} from the voters?"))?;
             let request = VoterToRemove { node_id: *node_id };
-            let status = address.post("/admin/v1/quorum/remove", &request, CATCH_UP_MAX)?["status"].clone();
+            let Health { status, .. } =
+                Typed::parse(address.post("/admin/v1/quorum/remove", &request, CATCH_UP_MAX)?)?.body;
             let told = || format!("node {node_id} is no longer a voter");
             output.show(&json!({ "node_id": node_id, "status": status }), told)
         }
         QuorumCommand::Transfer { output, address } => {
             let controller = address.post("/admin/v1/quorum/transfer", &json!({}), TRANSFER_MAX)?;
-            output.show(&controller, || format!("node {} is the active controller", text(&controller["node_id"])))
+            let controller = Typed::<ControllerSummary>::parse(controller)?;
+            output.show(&controller, || format!("node {} is the active controller", controller.node_id))
         }
         QuorumCommand::Rebuild(arguments) => quorum_rebuild::run(arguments),
         QuorumCommand::Recover(arguments) => quorum_recover::run(arguments),
@@ -361,13 +352,13 @@ pub fn quorum(arguments: &QuorumArguments) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rookery_api::QuorumSummary;
 
-    fn quorum(states: &[&str], has_majority: Option<bool>) -> Value {
-        let voters = states.iter().zip(1..).map(|(state, id)| json!({ "node_id": id, "state": state }));
-        let voters: Vec<Value> = voters.collect();
-        let quorum =
-            json!({ "voter_states": voters, "has_majority": has_majority, "term": 4, "controller": { "node_id": 1 } });
-        json!({ "cluster_id": "c", "node_id": 1, "state": "running", "quorum": quorum })
+    fn quorum(states: &[&'static str], has_majority: Option<bool>) -> ClusterView {
+        let voter_states = states.iter().zip(1..).map(|(&state, node_id)| VoterSummary { node_id, state }).collect();
+        let controller = Some(ControllerSummary { node_id: 1 });
+        let quorum = QuorumSummary { voter_states, has_majority, term: 4, controller, ..Default::default() };
+        ClusterView { cluster_id: Some("c".into()), node_id: 1, state: "running".into(), quorum, ..Default::default() }
     }
 
     #[test]
@@ -389,13 +380,13 @@ mod tests {
         let said = summary(&quorum(&[], None));
         assert!(said.contains("voters       unknown to this node"), "{said}");
         let mut view = quorum(&["no vote", "unreachable"], Some(false));
-        view["cluster_id"] = Value::Null;
+        view.cluster_id = None;
         assert!(summary(&view).contains("not formed; 1 of 2 can be reached"));
     }
 
     #[test]
     fn removing_a_voter_reports_the_tolerance_of_the_voters_that_respond() {
-        let effects = |states: &[&str], node| removal_effects(&quorum(states, Some(true)), node).join("\n");
+        let effects = |states: &[&'static str], node| removal_effects(&quorum(states, Some(true)), node).join("\n");
         let one_down = ["votes", "votes", "votes", "unreachable"];
         for (states, node, expected) in [
             (&["votes"; 5][..], 1, "2 now, 1 after"),
@@ -411,12 +402,13 @@ mod tests {
 
     #[test]
     fn a_quorum_shows_who_leads_it_and_who_lags() {
-        let replica = |id: i32, lag: i32| json!({ "node_id": id, "log_end_offset": 9 - lag, "lag": lag, "last_fetch_time": null });
+        let replica =
+            |id: i32, lag: i32| json!({ "node_id": id, "log_end_offset": 9 - lag, "lag": lag, "directory_id": "d" });
         let quorum = json!({
-            "leader": 2, "term": 4, "high_watermark": 8,
+            "leader": 2, "term": 4, "high_watermark": 8, "log_end_offset": 9,
             "voters": [replica(1, 3), replica(2, 0)], "observers": [replica(4, 1)],
         });
-        let said = status(&quorum);
+        let said = status(&serde_json::from_value(quorum).unwrap());
         assert!(said.starts_with("leader           node 2 (term 4)\nhigh watermark   8\n"), "{said}");
         let row = |line: &str| line.split_whitespace().take(5).collect::<Vec<_>>().join(" ");
         let rows: Vec<String> = said.lines().skip(4).map(row).collect();
@@ -425,15 +417,20 @@ mod tests {
 
     #[test]
     fn a_cluster_in_trouble_scrolled_its_summary_away() {
-        let partition =
-            |n: usize| json!({ "topic": "t", "partition": n, "leader": null, "isr": [1], "replicas": [1, 2] });
-        let topic = |n: usize| json!({ "topic": format!("t{n}"), "partitions": 9, "offline": 0, "under_min_isr": 1, "under_replicated": 4 });
-        let view = |partitions: usize, topics: usize| {
-            json!({
-                "in_trouble": (0..partitions).map(partition).collect::<Vec<_>>(),
-                "topics_in_trouble": topics,
-                "worst_topics": (0..topics).map(topic).collect::<Vec<_>>(),
-            })
+        let partition = |partition| PartitionTrouble {
+            topic: "t".into(),
+            partition,
+            leader: None,
+            isr: vec![1],
+            replicas: vec![1, 2],
+        };
+        let topic =
+            TopicTrouble { topic: "t0".into(), partitions: 9, offline: 0, under_min_isr: 1, under_replicated: 4 };
+        let view = |partitions: i32, topics: usize| PartitionSummary {
+            in_trouble: (0..partitions).map(partition).collect(),
+            topics_in_trouble: topics,
+            worst_topics: vec![topic.clone(); topics],
+            ..Default::default()
         };
         assert_eq!(trouble(&view(0, 0)), "");
         assert_eq!(trouble(&view(1, 1)), "\nt-0: leader -, in sync [1] of [1,2]\n");

@@ -8,6 +8,7 @@ use super::ClusterAddress;
 use super::client::CLIENT_ID;
 use super::http::{HttpAddress, Refusal, is_loopback};
 use anyhow::{Context, Result, bail, ensure};
+use rookery_api::{ClusterStatus, Health};
 use rookery_base::config::listeners::HostPort;
 use rookery_client::tunnel::Tunnel;
 use rookery_client::{ClientError, check, configs};
@@ -81,7 +82,7 @@ async fn of_broker(cluster: &ClusterAddress, kafka_address: &str) -> Result<Http
     let http = HttpAddress::of(&HostPort { host: host.to_owned(), port: listener.port }, is_https, security);
     if security.login.is_some() || security.tls.is_some() {
         let tunneled = http.tunneled(Tunnel::new(kafka_address.to_owned(), CLIENT_ID, security.clone())?);
-        if tunneled.get("/health/live").is_ok() {
+        if tunneled.get::<Health>("/health/live").is_ok() {
             return Ok(tunneled);
         }
     }
@@ -93,8 +94,8 @@ async fn of_broker(cluster: &ClusterAddress, kafka_address: &str) -> Result<Http
     if security.login.is_some() && !is_https && is_loopback(host) {
         ensure!(UdpSocket::bind((broker.host.as_str(), 0)).is_ok(), "broker {id} serves HTTP only at {listener}{hint}");
     }
-    let problem = match http.get("/admin/v1/cluster") {
-        Ok(view) if view["node_id"] == id && view["cluster_id"].as_str() == metadata.cluster_id.as_deref() => {
+    let problem = match http.get::<ClusterStatus>("/admin/v1/cluster").map(|status| status.body.view) {
+        Ok(view) if view.node_id == id && view.cluster_id.as_deref() == metadata.cluster_id.as_deref() => {
             return Ok(http);
         }
         Ok(_) => "a different node responds there".to_owned(),

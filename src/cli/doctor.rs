@@ -6,13 +6,13 @@ mod security;
 
 use super::exit::{Failure, WrongUsage};
 use super::health::cluster_health;
-use super::http::{HttpAddress, Refusal, checked_url, rows, text};
-use super::output::{OutputArgument, table};
+use super::http::{HttpAddress, Refusal, checked_url};
+use super::output::{OutputArgument, joined, table};
 use super::server::ServerArguments;
 use super::upgrade;
 use anyhow::{Result, bail};
 use clap::Args;
-use rookery_api::{HealthCheck, HealthStatus, UpgradeState};
+use rookery_api::{ClusterStatus, ClusterView, HealthCheck, HealthStatus, PartitionSummary, UpgradeState};
 use rookery_base::config::ServerConfig;
 use rookery_base::config::listeners::HostPort;
 use rookery_base::text::escape;
@@ -99,7 +99,8 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
     let expects_node = named.is_some();
     let is_https = config.settings.node().boolean("http.ssl.enable")?;
     let http = named.or_else(|| config.http.as_ref().map(|listener| HttpAddress::of(listener, is_https, client)));
-    let cluster = http.as_ref().map(|http| http.get("/admin/v1/cluster"));
+    let cluster =
+        http.as_ref().map(|http| http.get::<ClusterStatus>("/admin/v1/cluster").map(|status| status.body.view));
     let is_running = cluster.as_ref().is_some_and(|result| result.as_ref().err().is_none_or(is_access_problem));
     let mut findings = vec![open_files(storage::open_files::most()), free_space(&config), syncs(&config.data_dir)];
     let warning = |found| Finding { what: "settings".to_owned(), verdict: Verdict::Warning, found };
@@ -260,8 +261,8 @@ fn ports(config: &ServerConfig) -> Finding {
 
 /// How many milliseconds clocks are ahead of this machine's at least: those of the node that answers here, and of others that have their admin
 /// API on the same port.
-fn ask_clocks(http: &HttpAddress, view: &serde_json::Value) -> Vec<(HttpAddress, i64)> {
-    let peers = rows(&view["brokers"]).filter_map(|broker| HostPort::parse(broker["peer_address"].as_str()?));
+fn ask_clocks(http: &HttpAddress, view: &ClusterView) -> Vec<(HttpAddress, i64)> {
+    let peers = view.brokers.iter().filter_map(|broker| HostPort::parse(&broker.peer_address));
     let hosts: BTreeSet<String> = peers.map(|peer| peer.host).collect();
     let others = hosts.iter().map(|host| http.on(host)).filter(|other| other.to_string() != http.to_string());
     let ask = |node: HttpAddress| {
@@ -299,7 +300,7 @@ fn clocks(ahead_ms: &[(HttpAddress, i64)]) -> Finding {
     Finding { what: "clock".to_owned(), verdict, found }
 }
 
-fn health(http: &HttpAddress, view: &serde_json::Value) -> Vec<Finding> {
+fn health(http: &HttpAddress, view: &ClusterView) -> Vec<Finding> {
     let error = match cluster_health(http) {
         Ok(health) => return health.checks.into_iter().map(Finding::from).collect(),
         Err(error) => error,
@@ -319,21 +320,17 @@ fn pending_upgrade(http: &HttpAddress) -> Option<Finding> {
 }
 
 /// The checks that are possible against a node without `/admin/v1/health`.
-fn cluster(view: &serde_json::Value) -> Vec<Finding> {
-    let (quorum, partitions) = (&view["quorum"], &view["partitions"]);
-    let away = rows(&quorum["voter_states"]).filter(|voter| voter["state"] != "votes").map(|v| text(&v["node_id"]));
-    let away = away.collect::<Vec<_>>().join(", ");
-    let (verdict, found) = match &quorum["has_majority"] {
-        _ if rows(&quorum["voter_states"]).next().is_none() => {
-            (Verdict::Warning, "unknown to this node: point --http at a controller".to_owned())
-        }
-        majority if majority == false => (Verdict::Failed, format!("no majority; start the missing voters: {away}")),
+fn cluster(view: &ClusterView) -> Vec<Finding> {
+    let voters = &view.quorum.voter_states;
+    let away = joined(voters.iter().filter(|voter| voter.state != "votes").map(|voter| voter.node_id), ", ");
+    let (verdict, found) = match view.quorum.has_majority {
+        _ if voters.is_empty() => (Verdict::Warning, "unknown to this node: point --http at a controller".to_owned()),
+        Some(false) => (Verdict::Failed, format!("no majority; start the missing voters: {away}")),
         _ if !away.is_empty() => (Verdict::Warning, format!("majority available; missing voters: {away}")),
         _ => (Verdict::Ok, "all voters are up".to_owned()),
     };
     let voters = Finding { what: "voters".to_owned(), verdict, found };
-    let of = |field: &str| partitions[field].as_u64().unwrap_or_default();
-    let (total, offline, few) = (of("total"), of("offline"), of("under_replicated"));
+    let PartitionSummary { total, offline, under_replicated: few, .. } = view.partitions;
     let (verdict, found) = match (offline, few) {
         (0, 0) => (Verdict::Ok, format!("all {total} are in sync")),
         (0, few) => (Verdict::Warning, format!("{few} of {total} are under-replicated: `rookery cluster` lists them")),
@@ -345,7 +342,7 @@ fn cluster(view: &serde_json::Value) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use rookery_api::{QuorumSummary, VoterSummary};
 
     #[test]
     fn a_disk_that_cannot_be_written_is_told_and_nothing_is_left_on_one_that_can() {
@@ -358,10 +355,12 @@ mod tests {
 
     #[test]
     fn a_cluster_in_trouble_fails() {
-        let view = |majority: bool, offline: u64| {
-            let voters = [json!({ "node_id": 1, "state": "votes" }), json!({ "node_id": 2, "state": "unreachable" })];
-            json!({ "quorum": { "has_majority": majority, "voter_states": voters },
-                    "partitions": { "total": 9, "offline": offline, "under_replicated": offline } })
+        let view = |majority: bool, offline: usize| {
+            let voters = [(1, "votes"), (2, "unreachable")].map(|(node_id, state)| VoterSummary { node_id, state });
+            let quorum =
+                QuorumSummary { has_majority: Some(majority), voter_states: voters.into(), ..Default::default() };
+            let partitions = PartitionSummary { total: 9, offline, under_replicated: offline, ..Default::default() };
+            ClusterView { quorum, partitions, ..Default::default() }
         };
         let verdicts = |view| cluster(&view).iter().map(|finding| finding.verdict).collect::<Vec<_>>();
         assert_eq!(verdicts(view(true, 0)), [Verdict::Warning, Verdict::Ok]);

@@ -3,9 +3,11 @@
 
 use crate::HTTP_VARIABLE;
 use crate::address::{ClusterAddress, args_from_flags, is_flag};
-use crate::http::{HttpAddress, checked_url, rows, segment, text};
+use crate::http::{HttpAddress, checked_url, segment};
+use crate::output::or_dash;
 use anyhow::{Result, anyhow};
 use clap::{ArgMatches, Args};
+use rookery_api::BrokerData;
 use rookery_client::address;
 
 #[derive(Args)]
@@ -48,8 +50,9 @@ impl DualAddress {
         if !self.follows_http {
             return Ok(self.cluster);
         }
-        let brokers = self.http.list("brokers")?;
-        let addresses: Vec<_> = rows(&brokers).map(|broker| address(&text(&broker["host"]), &broker["port"])).collect();
+        let brokers = self.http.list::<BrokerData>("brokers")?;
+        let addresses: Vec<_> =
+            brokers.iter().map(|broker| address(&or_dash(&broker.host), or_dash(&broker.port))).collect();
         let bootstrap = addresses.join(",").parse().map_err(|_| anyhow!("{} lists no broker in service", self.http))?;
         Ok(ClusterAddress { bootstrap, ..self.cluster })
     }

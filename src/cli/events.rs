@@ -1,10 +1,11 @@
 //! `rookery events`: the event log of the cluster, as any node has it.
 
-use super::http::{HttpAddress, rows, text};
+use super::http::HttpAddress;
 use super::output::OutputArgument;
 use anyhow::Result;
 use clap::Args;
-use serde_json::Value;
+use rookery_api::{EventPage, EventView};
+use rookery_base::text::escape;
 
 /// Show recent cluster events, such as fencing, elections, ISR changes and config changes
 #[derive(Args)]
@@ -49,19 +50,16 @@ pub fn show(arguments: &EventsArguments) -> Result<()> {
     add("broker", arguments.broker.map(|id| id.to_string()));
     add("topic", arguments.topic.clone());
     add("kind", arguments.kind.clone());
-    let page = arguments.address.get_with("/admin/v1/events", &parameters)?;
-    arguments.output.show(&page, || match rows(&page["events"]).map(line).collect::<Vec<_>>() {
+    let page = arguments.address.get_with::<EventPage>("/admin/v1/events", &parameters)?;
+    arguments.output.show(&page, || match page.events.iter().map(line).collect::<Vec<_>>() {
         none if none.is_empty() => "no matching events".to_owned(),
         some => some.join("\n"),
     })
 }
 
 /// One event in one line.
-pub fn line(event: &Value) -> String {
-    let because = match event["because"].as_str() {
-        None | Some("") => String::new(),
-        Some(_) => format!(", because {}", text(&event["because"])),
-    };
-    let [number, time, what] = [&event["number"], &event["time"], &event["what"]].map(text);
-    format!("{time}  {:>7}  {what}{because}", format!("#{number}"))
+pub fn line(event: &EventView) -> String {
+    let EventView { number, time, what, because, .. } = event;
+    let because = if because.is_empty() { String::new() } else { format!(", because {}", escape(because)) };
+    format!("{time}  {:>7}  {}{because}", format!("#{number}"), escape(what))
 }

@@ -1,11 +1,13 @@
 //! `rookery group`: consumer groups, what they have read, and what they should read.
 
 use super::group_offsets;
-use super::http::{HttpAddress, rows, segment, text};
-use super::output::{OutputArgument, table};
+use super::http::{HttpAddress, Typed, segment};
+use super::output::{OutputArgument, row, table};
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use rookery_api::{ConsumerAssignmentData, ConsumerData, ConsumerGroupData, ConsumerLagData};
+use rookery_base::text::escape;
+use serde_json::json;
 
 /// List, describe and delete consumer and share groups, and reset their offsets
 #[derive(Args)]
@@ -46,77 +48,64 @@ enum GroupCommand {
 pub async fn run(arguments: GroupArguments) -> Result<()> {
     match arguments.command {
         GroupCommand::List { output, address } => {
-            let groups = address.list("consumer-groups")?;
+            let groups = address.list::<ConsumerGroupData>("consumer-groups")?;
             output.show(&groups, || {
                 let mut table = table(["group", "state", "assignor", "type"]);
-                rows(&groups).for_each(|g| {
-                    table.add_row(
-                        ["consumer_group_id", "state", "partition_assignor", "type"].map(|field| text(&g[field])),
-                    );
-                });
+                for g in &groups {
+                    table.add_row(row(&[&g.consumer_group_id, &g.state, &g.partition_assignor, &g.r#type]));
+                }
                 table.to_string()
             })
         }
-        GroupCommand::Describe { group, output, address } => {
-            let path = format!("consumer-groups/{}", segment(&group));
-            let mut found = address.resource(&path)?;
-            found["consumers"] = address.list(&format!("{path}/consumers"))?;
-            found["lags"] = address.list(&format!("{path}/lags"))?;
-            // The members of a share group have the same partitions.
-            if found["type"] != "SHARE" {
-                add_unread(&address, &path, &mut found)?;
-            }
-            output.show(&found, || described(&found))
-        }
+        GroupCommand::Describe { group, output, address } => describe(&address, &group, output),
         GroupCommand::Delete(arguments) => group_offsets::delete(arguments).await,
         GroupCommand::Reset(arguments) => group_offsets::reset(arguments).await,
     }
 }
 
-/// Partitions that a member reads, and of which nothing is committed yet.
-fn add_unread(address: &HttpAddress, path: &str, group: &mut Value) -> Result<()> {
-    let mut unread = Vec::new();
-    for member in rows(&group["consumers"]) {
-        let id = member["consumer_id"].as_str().unwrap_or_default();
-        for assigned in rows(&address.list(&format!("{path}/consumers/{}/assignments", segment(id)))?) {
-            let is_same =
-                |lag: &&Value| ["topic_name", "partition_id"].iter().all(|field| lag[*field] == assigned[*field]);
-            if rows(&group["lags"]).find(is_same).is_none() {
-                unread.push(json!({
-                    "topic_name": assigned["topic_name"],
-                    "partition_id": assigned["partition_id"],
-                    "consumer_id": assigned["consumer_id"],
-                }));
-            }
+fn describe(address: &HttpAddress, id: &str, output: OutputArgument) -> Result<()> {
+    let path = format!("consumer-groups/{}", segment(id));
+    let Typed { body: group, mut json } = address.resource::<ConsumerGroupData>(&path)?;
+    let members = address.list::<ConsumerData>(&format!("{path}/consumers"))?;
+    let lags = address.list::<ConsumerLagData>(&format!("{path}/lags"))?;
+    let mut unread: Vec<Typed<ConsumerAssignmentData>> = Vec::new();
+    // The members of a share group have the same partitions.
+    if group.r#type != "SHARE" {
+        for member in &members {
+            unread
+                .append(&mut address.list(&format!("{path}/consumers/{}/assignments", segment(&member.consumer_id)))?);
         }
     }
-    if let Value::Array(lags) = &mut group["lags"] {
-        lags.extend(unread);
-    }
-    Ok(())
+    unread.retain(|a| !lags.iter().any(|lag| lag.topic_name == a.topic_name && lag.partition_id == a.partition_id));
+    let without_offsets = unread
+        .iter()
+        .map(|a| json!({ "topic_name": a.topic_name, "partition_id": a.partition_id, "consumer_id": a.consumer_id }));
+    json["consumers"] = json!(members);
+    json["lags"] = lags.iter().map(|lag| lag.json.clone()).chain(without_offsets).collect();
+    output.show(&json, || described(&group, members.len(), &lags, &unread))
 }
 
-fn described(group: &Value) -> String {
+/// `unread` has the assigned partitions without a committed offset.
+fn described(
+    group: &ConsumerGroupData,
+    members: usize,
+    lags: &[Typed<ConsumerLagData>],
+    unread: &[Typed<ConsumerAssignmentData>],
+) -> String {
     let mut offsets = table(["partition", "offset", "end", "lag", "consumer"]);
-    for lag in rows(&group["lags"]) {
-        offsets.add_row([
-            format!("{}-{}", text(&lag["topic_name"]), text(&lag["partition_id"])),
-            text(&lag["current_offset"]),
-            text(&lag["log_end_offset"]),
-            text(&lag["lag"]),
-            text(&lag["consumer_id"]),
-        ]);
+    for lag in lags {
+        let name = format!("{}-{}", lag.topic_name, lag.partition_id);
+        offsets.add_row(row(&[&name, &lag.current_offset, &lag.log_end_offset, &lag.lag, &lag.consumer_id]));
     }
-    let members = rows(&group["consumers"]).count();
-    let protocol = match group["type"].as_str() {
-        Some("CLASSIC") | None => String::new(),
-        Some(_) => format!(", {} protocol", text(&group["type"]).to_lowercase()),
+    for assigned in unread {
+        let name = format!("{}-{}", assigned.topic_name, assigned.partition_id);
+        offsets.add_row(row(&[&name, &"-", &"-", &"-", &assigned.consumer_id]));
+    }
+    let protocol = match group.r#type.as_str() {
+        "CLASSIC" => String::new(),
+        other => format!(", {} protocol", other.to_lowercase()),
     };
-    format!(
-        "group {}, {}, {members} members{protocol}\n{offsets}",
-        text(&group["consumer_group_id"]),
-        text(&group["state"])
-    )
+    format!("group {}, {}, {members} members{protocol}\n{offsets}", escape(&group.consumer_group_id), group.state)
 }
 
 #[cfg(test)]
@@ -125,8 +114,10 @@ mod tests {
 
     #[test]
     fn a_group_is_told_with_what_it_has_not_read() {
-        let lag = json!({ "topic_name": "t", "partition_id": 0, "current_offset": 9, "log_end_offset": 49, "lag": 40, "consumer_id": "" });
-        let said = described(&json!({ "consumer_group_id": "g", "state": "EMPTY", "consumers": [], "lags": [lag] }));
+        let lag = ConsumerLagData { topic_name: "t".into(), lag: 40, ..Default::default() };
+        let [consumer_group_id, state, r#type] = ["g", "EMPTY", "CLASSIC"].map(String::from);
+        let group = ConsumerGroupData { consumer_group_id, state, r#type, ..Default::default() };
+        let said = described(&group, 0, &[Typed::parse(json!(lag)).unwrap()], &[]);
         assert!(said.starts_with("group g, EMPTY, 0 members\n") && said.contains("t-0"), "{said}");
     }
 }

@@ -1,12 +1,13 @@
 //! `rookery health`: the readiness of a node, or the health of the whole cluster.
 
 use super::exit::{Failure, WrongUsage};
-use super::http::{HttpAddress, rows, text};
+use super::http::HttpAddress;
 use super::output::{OutputArgument, say, table};
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
-use rookery_api::{ClusterHealth, HealthStatus};
+use rookery_api::{ClusterHealth, Health, HealthStatus};
 use rookery_base::text::escape;
+use serde::Deserialize;
 
 /// Check whether a node is ready or, with --cluster, whether the cluster is healthy
 #[derive(Args)]
@@ -55,11 +56,13 @@ pub fn show(arguments: &HealthArguments) -> Result<()> {
         bail!(WrongUsage("health checks one node: pass one --bootstrap address, --http or --cluster".to_owned()));
     }
     let path = if arguments.in_sync { "/health/in-sync" } else { "/health/ready" };
-    let (is_ready, health) = arguments.address.status(path).map_err(explain_missing_route)?;
-    arguments.output.show(&health, || text(&health["status"]))?;
-    rows(&health["warnings"]).for_each(|warning| say(format_args!("{}", text(warning))));
+    let (is_ready, json) = arguments.address.status(path).map_err(explain_missing_route)?;
+    // A refused request returns a problem document, whose status is the HTTP status code.
+    let health = Health::deserialize(&json).unwrap_or_else(|_| Health::of(&json["status"].to_string()));
+    arguments.output.show(&json, || health.status.clone())?;
+    health.warnings.iter().for_each(say);
     if !is_ready {
-        let reasons = rows(&health["reasons"]).map(text).collect::<Vec<_>>().join("; ");
+        let reasons = health.reasons.join("; ");
         bail!("{}", if reasons.is_empty() { "the reasons need Describe on the cluster" } else { &reasons });
     }
     Ok(())
@@ -67,8 +70,7 @@ pub fn show(arguments: &HealthArguments) -> Result<()> {
 
 /// Requests the cluster's health from one node.
 pub fn cluster_health(http: &HttpAddress) -> Result<ClusterHealth> {
-    let health = http.get("/admin/v1/health").context("cannot get the cluster's health")?;
-    serde_json::from_value(health).with_context(|| format!("{http} sent an invalid health report"))
+    Ok(http.get("/admin/v1/health").context("cannot get the cluster's health")?.body)
 }
 
 fn explain_missing_route(error: anyhow::Error) -> anyhow::Error {

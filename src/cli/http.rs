@@ -2,6 +2,7 @@
 
 mod agent;
 mod tunnel;
+mod typed;
 
 use super::address::{ClusterAddress, DiscoveryFlags, args_from_flags, is_flag};
 use super::discovery;
@@ -9,12 +10,12 @@ use agent::agent;
 use anyhow::{Context, Result};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
-use rookery_api::parse_http_date;
+use rookery_api::{ClusterData, List, parse_http_date};
 use rookery_base::config::listeners::HostPort;
-use rookery_base::text::escape;
 use rookery_client::tunnel::Tunnel;
 use rookery_client::{ClientSecurity, now_ms};
 use rookery_security::tunnel::TunnelRequest;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::fmt;
 use std::sync::OnceLock;
@@ -23,6 +24,7 @@ use ureq::http::{StatusCode, Uri};
 
 pub use agent::is_loopback;
 pub use rookery_api::segment;
+pub use typed::Typed;
 
 /// A node that hangs still accepts connections.
 pub const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -31,6 +33,9 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 30;
 
 /// Several steps in the cluster, one after the other.
 pub const CHANGE_MAX: Duration = Duration::from_secs(60);
+
+/// Sends one request. A trait object, so that the code around it is compiled once.
+type Call<'a> = &'a dyn Fn(&ureq::Agent) -> Result<ureq::http::Response<ureq::Body>, ureq::Error>;
 
 /// A node answered with an error.
 #[derive(Debug, thiserror::Error)]
@@ -175,13 +180,13 @@ impl HttpAddress {
     }
 
     /// `GET` of a path.
-    pub fn get(&self, path: &str) -> Result<Value> {
-        self.ask(|agent| agent.get(format!("{self}{path}")).call(), ANSWER_MAX)
+    pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Typed<T>> {
+        self.get_with(path, &[])
     }
 
     /// `GET` of a path that answers with an error where something is not well, and what is not; whether all is.
     pub fn status(&self, path: &str) -> Result<(bool, Value)> {
-        let (status, body) = self.answer(|agent| agent.get(format!("{self}{path}")).call(), ANSWER_MAX)?;
+        let (status, body) = self.answer(&|agent| agent.get(format!("{self}{path}")).call(), ANSWER_MAX)?;
         if status == StatusCode::NOT_FOUND {
             succeeded(status, &body)?;
         }
@@ -190,34 +195,37 @@ impl HttpAddress {
 
     /// `DELETE` of a path.
     pub fn delete(&self, path: &str) -> Result<Value> {
-        self.ask(|agent| agent.delete(format!("{self}{path}")).call(), CHANGE_MAX)
+        self.ask(&|agent| agent.delete(format!("{self}{path}")).call(), CHANGE_MAX)
     }
 
     /// A resource of the cluster, below `/v3/clusters/ID`.
-    pub fn resource(&self, path: &str) -> Result<Value> {
+    pub fn resource<T: DeserializeOwned>(&self, path: &str) -> Result<Typed<T>> {
         self.get(&format!("{}/{path}", self.cluster()?))
     }
 
     /// All resources of a list of the cluster, over all its pages.
-    pub fn list(&self, path: &str) -> Result<Value> {
-        self.list_first(path, usize::MAX).map(Value::from)
+    pub fn list<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<Typed<T>>> {
+        self.list_first(path, usize::MAX)
     }
 
     /// The first `count` resources of a list of the cluster.
-    pub fn list_first(&self, path: &str, count: usize) -> Result<Vec<Value>> {
+    pub fn list_first<T: DeserializeOwned>(&self, path: &str, count: usize) -> Result<Vec<Typed<T>>> {
+        self.list_json(path, count)?.into_iter().map(Typed::parse).collect()
+    }
+
+    fn list_json(&self, path: &str, count: usize) -> Result<Vec<Value>> {
         let (mut all, mut next) = (Vec::new(), Some(format!("{}/{path}", self.cluster()?)));
         while let Some(path) = next.filter(|_| all.len() < count) {
-            let (status, mut page) = self.answer(|agent| agent.get(format!("{self}{path}")).call(), ANSWER_MAX)?;
+            let (status, page) = self.answer(&|agent| agent.get(format!("{self}{path}")).call(), ANSWER_MAX)?;
             // Confluent's API says so of a list without anything in it.
             if status == StatusCode::NOT_FOUND {
                 break;
             }
             succeeded(status, &page)?;
+            let page: List<Value> = Typed::parse(page)?.body;
             // The node names itself as it was called.
-            next = page["metadata"]["next"].as_str().and_then(|url| url.find("/v3/").map(|at| url[at..].to_owned()));
-            if let Value::Array(data) = page["data"].take() {
-                all.extend(data);
-            }
+            next = page.metadata.next.and_then(|url| url.find("/v3/").map(|at| url[at..].to_owned()));
+            all.extend(page.data);
         }
         all.truncate(count);
         Ok(all)
@@ -225,27 +233,38 @@ impl HttpAddress {
 
     /// The path of the cluster, `/v3/clusters/ID`.
     pub fn cluster(&self) -> Result<String> {
-        let clusters = self.get("/v3/clusters")?;
-        Ok(format!("/v3/clusters/{}", text(&clusters["data"][0]["cluster_id"])))
+        let clusters = self.get::<List<ClusterData>>("/v3/clusters")?;
+        Ok(format!("/v3/clusters/{}", clusters.data.first().map_or("-", |cluster| &cluster.cluster_id)))
     }
 
     /// `GET` of a path with parameters.
-    pub fn get_with(&self, path: &str, parameters: &[(&str, String)]) -> Result<Value> {
+    pub fn get_with<T: DeserializeOwned>(&self, path: &str, parameters: &[(&str, String)]) -> Result<Typed<T>> {
         self.get_within(path, parameters, ANSWER_MAX)
     }
 
     /// [`Self::get_with`], for a response that may take up to `timeout`.
-    pub fn get_within(&self, path: &str, parameters: &[(&str, String)], timeout: Duration) -> Result<Value> {
+    pub fn get_within<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        parameters: &[(&str, String)],
+        timeout: Duration,
+    ) -> Result<Typed<T>> {
+        Typed::parse(self.get_json(path, parameters, timeout)?)
+    }
+
+    fn get_json(&self, path: &str, parameters: &[(&str, String)], timeout: Duration) -> Result<Value> {
         let pairs = parameters.iter().map(|(name, value)| (*name, value.as_str()));
-        self.ask(|agent| agent.get(format!("{self}{path}")).query_pairs(pairs).call(), timeout)
+        self.ask(&|agent| agent.get(format!("{self}{path}")).query_pairs(pairs.clone()).call(), timeout)
     }
 
     /// The elements of a list below `/admin/v1` over all its pages, and the last page with what else it says.
-    pub fn pages(&self, path: &str, list: &str) -> Result<(Vec<Value>, Value)> {
+    pub fn pages<T: DeserializeOwned>(&self, path: &str, list: &str) -> Result<(Vec<Typed<T>>, Value)> {
         let (mut all, mut parameters) = (Vec::new(), Vec::new());
         loop {
-            let page = self.get_with(path, &parameters)?;
-            all.extend(rows(&page[list]).cloned());
+            let page = self.get_json(path, &parameters, ANSWER_MAX)?;
+            for item in page[list].as_array().into_iter().flatten() {
+                all.push(Typed::parse(item.clone())?);
+            }
             let Some(next) = page["next"].as_str() else { return Ok((all, page)) };
             parameters = vec![("after", next.to_owned())];
         }
@@ -253,24 +272,16 @@ impl HttpAddress {
 
     /// `POST` of JSON to a path.
     pub fn post(&self, path: &str, body: &impl serde::Serialize, answer_max: Duration) -> Result<Value> {
-        self.ask(|agent| agent.post(format!("{self}{path}")).send_json(body), answer_max)
+        self.ask(&|agent| agent.post(format!("{self}{path}")).send_json(body), answer_max)
     }
 
-    fn ask(
-        &self,
-        request: impl FnOnce(&ureq::Agent) -> Result<ureq::http::Response<ureq::Body>, ureq::Error>,
-        answer_max: Duration,
-    ) -> Result<Value> {
+    fn ask(&self, request: Call<'_>, answer_max: Duration) -> Result<Value> {
         let (status, body) = self.answer(request, answer_max)?;
         succeeded(status, &body)?;
         Ok(body)
     }
 
-    fn answer(
-        &self,
-        request: impl FnOnce(&ureq::Agent) -> Result<ureq::http::Response<ureq::Body>, ureq::Error>,
-        answer_max: Duration,
-    ) -> Result<(StatusCode, Value)> {
+    fn answer(&self, request: Call<'_>, answer_max: Duration) -> Result<(StatusCode, Value)> {
         self.discover()?;
         let agent = match self.target() {
             Target::Tunnel(_, tunnel) => tunnel::agent(tunnel.clone(), answer_max),
@@ -311,20 +322,6 @@ fn succeeded(status: StatusCode, body: &Value) -> Result<(), Refusal> {
 fn ahead_ms(before: i64, said: i64, after: i64) -> i64 {
     let (least, most) = (said - after, said + 999 - before);
     if least > 0 { least } else { most.min(0) }
-}
-
-/// A JSON value for display, with control characters escaped. Not for use in a request.
-pub fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => escape(text).into_owned(),
-        Value::Null => "-".to_owned(),
-        other => other.to_string(),
-    }
-}
-
-/// The elements of a JSON list.
-pub fn rows(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
 }
 
 /// Accepts `HOST:PORT`, or an http or https URL.

@@ -1,9 +1,10 @@
 //! `rookery broker maintenance` and `rookery broker can-stop`.
 
-use super::http::{CHANGE_MAX, HttpAddress, rows, text};
-use super::output::{OutputArgument, say, table};
+use super::http::{CHANGE_MAX, HttpAddress, Typed};
+use super::output::{OutputArgument, row, say, table};
 use anyhow::{Result, ensure};
 use clap::Args;
+use rookery_api::CanStop;
 use rookery_raft::controller::balancer_control::MAINTENANCE_MAX;
 use rookery_raft::image::config_def::units;
 use serde_json::json;
@@ -41,27 +42,27 @@ pub fn run(http: &HttpAddress, arguments: &MaintenanceArguments) -> Result<()> {
         return output.tell(&json!({ "node_id": id, "maintenance": false }));
     }
     let check = http.post(&path, &json!({ "duration_ms": duration.as_millis() as u64, "force": force }), CHANGE_MAX)?;
+    let check = Typed::<CanStop>::parse(check)?;
     say(format_args!("broker {id} is in maintenance; end it with `rookery broker maintenance {id} --end`"));
-    say(text(&check["summary"]));
-    output.tell(&json!({ "node_id": id, "maintenance": true, "can_stop": check["can_stop"] }))
+    say(&check.summary);
+    output.tell(&json!({ "node_id": id, "maintenance": true, "can_stop": check.can_stop }))
 }
 
 /// Fails if the broker cannot stop, so that a script can wait for it.
 pub fn can_stop(http: &HttpAddress, id: i32, output: OutputArgument) -> Result<()> {
-    let check = http.get(&format!("/admin/v1/brokers/{id}/can-stop"))?;
-    let is_safe = check["can_stop"] == true;
+    let check = http.get::<CanStop>(&format!("/admin/v1/brokers/{id}/can-stop"))?;
     let shown = output.show(&check, || {
-        if is_safe {
-            return text(&check["summary"]);
+        if check.can_stop {
+            return check.summary.clone();
         }
         let mut partitions = table(["partition", "in sync without it", "min.insync.replicas"]);
-        for row in rows(&check["partitions"]) {
-            let name = format!("{}-{}", text(&row["topic"]), row["partition"]);
-            partitions.add_row([name, text(&row["remaining"]), text(&row["min_insync_replicas"])]);
+        for blocked in &check.partitions {
+            let name = format!("{}-{}", blocked.topic, blocked.partition);
+            partitions.add_row(row(&[&name, &blocked.remaining, &blocked.min_insync_replicas]));
         }
         if partitions.is_empty() { String::new() } else { partitions.to_string() }
     });
     // Checked first, because a closed standard output would exit with 0.
-    ensure!(is_safe, "{}", text(&check["summary"]));
+    ensure!(check.can_stop, "{}", check.summary);
     shown
 }

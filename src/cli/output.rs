@@ -4,11 +4,11 @@
 //! connection that broke, and [`is_reader_gone`] finds it where the process ends.
 //!
 //! Every line is escaped ([`escape`]). Newlines in a result are its layout, so values are escaped
-//! before they are laid out; `http::text` does that for values from the admin API.
+//! before they are laid out; [`row`] does that for the cells of a table.
 
 use clap::{Args, ValueEnum};
 use comfy_table::Table;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::{BinaryBytes, ProgressBar, ProgressStyle};
 use rookery_base::config::ConfigError;
 use rookery_base::text::escape;
 use serde::Serialize;
@@ -101,10 +101,7 @@ impl OutputArgument {
             Output::Table => told(),
             Output::Json => serde_json::to_string_pretty(value)?,
         };
-        let mut out = Results::new();
-        // Tables fill their lines up.
-        text.trim_end().lines().try_for_each(|line| writeln!(out, "{}", escape(line.trim_end())))?;
-        Ok(())
+        print_lines(&text)
     }
 
     /// Tell a program what was done. A person sees it from there being no error, and from what is said on the way.
@@ -113,11 +110,38 @@ impl OutputArgument {
     }
 }
 
+/// Not generic, so that it is compiled once and not for each command.
+fn print_lines(text: &str) -> anyhow::Result<()> {
+    let mut out = Results::new();
+    // Tables pad their lines with spaces.
+    Ok(text.trim_end().lines().try_for_each(|line| writeln!(out, "{}", escape(line.trim_end())))?)
+}
+
 /// A table without lines.
 pub fn table<const N: usize>(columns: [&str; N]) -> Table {
     let mut table = Table::new();
     table.load_style(comfy_table::presets::NOTHING).set_header(columns);
     table
+}
+
+/// The cells of a table row, escaped.
+pub fn row(cells: &[&dyn Display]) -> Vec<String> {
+    cells.iter().map(|cell| escape(&cell.to_string()).into_owned()).collect()
+}
+
+/// The value, escaped, or `-` if there is none.
+pub fn or_dash(value: &Option<impl Display>) -> String {
+    value.as_ref().map_or_else(|| "-".to_owned(), |value| escape(&value.to_string()).into_owned())
+}
+
+/// A size such as `1.50 KiB`, or `-` if it is unknown or negative.
+pub fn size(bytes: Option<i64>) -> String {
+    or_dash(&bytes.and_then(|bytes| u64::try_from(bytes).ok()).map(BinaryBytes))
+}
+
+/// The items with `separator` between them.
+pub fn joined(items: impl IntoIterator<Item = impl Display>, separator: &str) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
 }
 
 /// A count with its noun: `1 record`, `2 records`.

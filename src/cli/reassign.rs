@@ -8,11 +8,12 @@ pub(super) mod plan_file;
 pub(super) mod waiting;
 
 use super::confirm::Confirm;
-use super::http::{CHANGE_MAX, HttpAddress, rows, segment, text};
-use super::output::{OutputArgument, progress, say, table};
+use super::http::{CHANGE_MAX, HttpAddress, Typed, segment};
+use super::output::{OutputArgument, joined, progress, say, table};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use indicatif::{BinaryBytes, DecimalBytes};
+use rookery_api::{Move, MovePage, Moves, TopicData};
 use rookery_base::config::size;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -170,14 +171,14 @@ pub fn run(arguments: &ReassignArguments) -> Result<()> {
             output.tell(&asked)
         }
         ReassignCommand::Wait { output } => {
-            let all = rows(&once_available(|| moving(http))?["moves"]).count();
+            let all = once_available(|| moving(http))?.moves.len();
             wait(http, all, true)?;
             output.tell(&json!({ "waited_for": all }))
         }
         ReassignCommand::Cancel { output } => {
-            let cancelled = http.delete(PATH)?;
+            let cancelled = Typed::<Moves>::parse(http.delete(PATH)?)?;
             remove_throttle(http)?;
-            say(format_args!("cancelled the reassignment of {} partition(s)", rows(&cancelled["moves"]).count()));
+            say(format_args!("cancelled the reassignment of {} partition(s)", cancelled.moves.len()));
             output.tell(&cancelled)
         }
     }
@@ -231,15 +232,15 @@ fn begin(http: &HttpAddress, request: Request, course: Course) -> Result<()> {
     body["bytes_per_second"] = json!(throttle);
     let mut post = |dry_run: bool| {
         body["dry_run"] = json!(dry_run);
-        http.post(path, &body, CHANGE_MAX)
+        Typed::<Moves>::parse(http.post(path, &body, CHANGE_MAX)?)
     };
     if let Some(confirm) = confirm {
-        let losses = losses::describe(&post(true)?["moves"]);
+        let losses = losses::describe(&post(true)?.moves);
         if dry_run {
             losses.iter().for_each(say);
         } else if !losses.is_empty() {
             confirm.ask(&losses, "Lower the replication factor?")?;
-            if confirm.prompts() && losses::describe(&post(true)?["moves"]) != losses {
+            if confirm.prompts() && losses::describe(&post(true)?.moves) != losses {
                 anyhow::bail!(
                     "the cluster changed during the prompt, so other replicas would be lost; nothing was changed"
                 );
@@ -252,9 +253,9 @@ fn begin(http: &HttpAddress, request: Request, course: Course) -> Result<()> {
         }
     };
     let begun = post(dry_run).inspect_err(|_| tell_throttle())?;
-    let moves = &begun["moves"];
+    let moves = &begun.moves;
     output.show(&begun, || shown(moves, unchanged))?;
-    let all = rows(moves).count();
+    let all = moves.len();
     if dry_run || (all == 0 && (no_wait || !always_waits)) {
         return Ok(());
     }
@@ -263,7 +264,7 @@ fn begin(http: &HttpAddress, request: Request, course: Course) -> Result<()> {
             say("--throttle has no effect on running reassignments: use `rookery reassign throttle`");
         }
         wait(http, all, throttle.is_some()).inspect_err(|_| tell_throttle())?;
-        if always_waits && rows(&post(true)?["moves"]).next().is_some() {
+        if always_waits && !post(true)?.moves.is_empty() {
             anyhow::bail!(
                 "some partitions lack the replication factor: they are new, or their reassignment was cancelled"
             );
@@ -280,13 +281,13 @@ fn plan(http: &HttpAddress, subject: &Subject, to: &[i32]) -> Result<Vec<Value>>
     if let Some(partition) = partition {
         return Ok(vec![json!({ "topic": topic, "partition": partition, "replicas": to })]);
     }
-    let found = http.resource(&format!("topics/{}", segment(topic)))?;
-    Ok(turns(topic, found["partitions_count"].as_u64().unwrap_or_default(), to))
+    let found = http.resource::<TopicData>(&format!("topics/{}", segment(topic)))?;
+    Ok(turns(topic, found.partitions_count, to))
 }
 
-fn turns(topic: &str, partitions: u64, to: &[i32]) -> Vec<Value> {
+fn turns(topic: &str, partitions: usize, to: &[i32]) -> Vec<Value> {
     let mut replicas = to.to_vec();
-    let turn = |partition: u64| {
+    let turn = |partition: usize| {
         let planned = json!({ "topic": topic, "partition": partition, "replicas": replicas });
         replicas.rotate_left(1);
         planned
@@ -295,20 +296,20 @@ fn turns(topic: &str, partitions: u64, to: &[i32]) -> Vec<Value> {
 }
 
 /// Everything that moves now, over all pages of the list, and the throttle.
-pub(super) fn moving(http: &HttpAddress) -> Result<Value> {
-    let (moves, last) = http.pages(PATH, "moves")?;
-    Ok(json!({ "moves": moves, "bytes_per_second": last["bytes_per_second"] }))
+pub(super) fn moving(http: &HttpAddress) -> Result<Typed<MovePage>> {
+    let (moves, last) = http.pages::<Move>(PATH, "moves")?;
+    Typed::parse(json!({ "moves": moves, "bytes_per_second": last["bytes_per_second"] }))
 }
 
-fn status(moving: &Value) -> String {
-    let mut moves = shown(&moving["moves"], "no reassignments in progress");
-    let stalls = waiting::stalls(&moving["moves"]);
+fn status(moving: &MovePage) -> String {
+    let mut moves = shown(&moving.moves, "no reassignments in progress");
+    let stalls = waiting::stalls(&moving.moves);
     if !stalls.is_empty() {
         moves = format!("{moves}\n\n{}", stalls.join("\n"));
     }
-    let Some(rate) = moving["bytes_per_second"].as_u64() else { return moves };
+    let Some(rate) = moving.bytes_per_second else { return moves };
     let rate = DecimalBytes(rate);
-    match rows(&moving["moves"]).next() {
+    match moving.moves.first() {
         Some(_) => format!("{moves}\n\nthrottled: {rate} per second to each broker"),
         None => {
             format!("{moves}, but a throttle of {rate} per second is still set: `rookery reassign wait` removes it")
@@ -316,26 +317,23 @@ fn status(moving: &Value) -> String {
     }
 }
 
-fn shown(moves: &Value, none: &str) -> String {
-    if rows(moves).next().is_none() {
+fn shown(moves: &[Move], none: &str) -> String {
+    if moves.is_empty() {
         return none.to_owned();
     }
     let mut table = table(["partition", "to", "adding", "in sync", "removing", "copied"]);
-    let list = |list: &Value| match rows(list).map(text).collect::<Vec<_>>().join(",") {
-        none if none.is_empty() => "-".to_owned(),
-        some => some,
-    };
-    for m in rows(moves) {
-        let copied = match (m["copied_bytes"].as_u64(), m["total_bytes"].as_u64()) {
+    let list = |brokers: &[i32]| if brokers.is_empty() { "-".to_owned() } else { joined(brokers, ",") };
+    for m in moves {
+        let copied = match (m.copied_bytes, m.total_bytes) {
             (Some(copied), Some(total)) => format!("{} of {}", BinaryBytes(copied), BinaryBytes(total)),
             _ => "-".to_owned(),
         };
         table.add_row([
-            format!("{}-{}", text(&m["topic"]), text(&m["partition"])),
-            list(&m["to"]),
-            list(&m["adding"]),
-            list(&m["in_sync"]),
-            list(&m["removing"]),
+            format!("{}-{}", m.topic, m.partition),
+            list(&m.to),
+            list(&m.adding),
+            list(&m.in_sync),
+            list(&m.removing),
             copied,
         ]);
     }
@@ -348,10 +346,10 @@ fn wait(http: &HttpAddress, all: usize, is_throttled: bool) -> Result<()> {
     let mut notices = StallNotices::new();
     loop {
         let moving = across_restarts(|| moving(http))?;
-        notices.show(&bar, || waiting::stalls(&moving["moves"]));
-        let left = rows(&moving["moves"]).count();
+        notices.show(&bar, || waiting::stalls(&moving.moves));
+        let left = moving.moves.len();
         bar.set_position(all.saturating_sub(left) as u64);
-        bar.set_message(format!("partitions moved, {} to copy", BinaryBytes(to_copy(&moving["moves"]))));
+        bar.set_message(format!("partitions moved, {} to copy", BinaryBytes(to_copy(&moving.moves))));
         if left == 0 {
             break;
         }
@@ -363,9 +361,8 @@ fn wait(http: &HttpAddress, all: usize, is_throttled: bool) -> Result<()> {
 }
 
 /// Bytes that are still to be copied, as far as they are known.
-fn to_copy(moves: &Value) -> u64 {
-    let bytes = |m: &Value, name: &str| m[name].as_u64().unwrap_or_default();
-    rows(moves).map(|m| bytes(m, "total_bytes").saturating_sub(bytes(m, "copied_bytes"))).sum()
+fn to_copy(moves: &[Move]) -> u64 {
+    moves.iter().map(|m| m.total_bytes.unwrap_or(0).saturating_sub(m.copied_bytes.unwrap_or(0))).sum()
 }
 
 /// Replicas are copied as fast as can be again.
@@ -418,15 +415,16 @@ mod tests {
     fn a_status_tells_what_is_copied_and_which_throttle_is_left() {
         let m = json!({ "topic": "t", "partition": 0, "to": [4, 1], "adding": [4], "in_sync": [], "removing": [2],
             "copied_bytes": 512, "total_bytes": 2048 });
-        let moving = json!({ "moves": [m], "bytes_per_second": 50_000_000 });
+        let page = |moves, bytes_per_second| MovePage { moves, total: 0, next: None, bytes_per_second };
+        let moving = page(vec![serde_json::from_value(m).unwrap()], Some(50_000_000));
         let said = status(&moving);
         assert!(said.contains("512 B of 2.00 KiB") && said.contains("throttled: 50.00 MB per second"), "{said}");
-        assert_eq!(to_copy(&moving["moves"]), 1536);
-        let said = status(&json!({ "moves": [], "bytes_per_second": 50_000_000 }));
+        assert_eq!(to_copy(&moving.moves), 1536);
+        let said = status(&page(vec![], Some(50_000_000)));
         assert!(
             said.starts_with("no reassignments in progress, but a throttle of 50.00 MB per second is still set"),
             "{said}"
         );
-        assert_eq!(status(&json!({ "moves": [], "bytes_per_second": null })), "no reassignments in progress");
+        assert_eq!(status(&page(vec![], None)), "no reassignments in progress");
     }
 }

@@ -1,11 +1,12 @@
 //! `rookery transaction`: lists and aborts transactions through the admin API.
 
 use super::confirm::{Confirm, abridged};
-use super::http::{CHANGE_MAX, HttpAddress, rows, segment, text};
-use super::output::{OutputArgument, counted, say, table};
+use super::http::{CHANGE_MAX, HttpAddress, Typed, segment};
+use super::output::{OutputArgument, counted, joined, or_dash, row, say, table};
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use rookery_api::{BlockingTransactions, Transaction, variant_name};
+use serde_json::json;
 
 const TRANSACTIONS: &str = "/admin/v1/transactions";
 const BLOCKING: &str = "/admin/v1/blocking-transactions";
@@ -61,31 +62,27 @@ enum TransactionCommand {
 pub fn run(TransactionArguments { command, output, address }: TransactionArguments) -> Result<()> {
     match command {
         TransactionCommand::List => {
-            let (transactions, _) = address.pages(TRANSACTIONS, "transactions")?;
+            let (transactions, _) = address.pages::<Transaction>(TRANSACTIONS, "transactions")?;
             output.show(&transactions, || states(&transactions))
         }
         TransactionCommand::Describe { id } => {
-            let found = address.get(&format!("{TRANSACTIONS}/{}", segment(&id)))?;
+            let found = address.get::<Transaction>(&format!("{TRANSACTIONS}/{}", segment(&id)))?;
             output.show(&found, || {
                 let state = states(std::slice::from_ref(&found));
                 std::iter::once(state).chain(partitions(&found)).collect::<Vec<_>>().join("\n")
             })
         }
         TransactionCommand::Blocking => {
-            let found = address.get(BLOCKING)?;
-            if found["unchecked_partitions"] != 0 {
-                say(format_args!("warning: could not check {}", counted(&found["unchecked_partitions"], "partition")));
+            let found = address.get::<BlockingTransactions>(BLOCKING)?;
+            if found.unchecked_partitions != 0 {
+                say(format_args!("warning: could not check {}", counted(found.unchecked_partitions, "partition")));
             }
             output.show(&found, || blocking(&found))
         }
         TransactionCommand::Abort { id, confirm } => {
             let path = format!("{TRANSACTIONS}/{}", segment(&id));
-            let found = address.get(&path)?;
-            ensure!(
-                found["state"] == "Ongoing",
-                "{id} has no open transaction: its state is {}",
-                text(&found["state"])
-            );
+            let found = address.get::<Transaction>(&path)?;
+            ensure!(found.is_ongoing(), "{id} has no open transaction: its state is {}", found.state);
             say(format_args!("aborting fences the producer of {id} and discards its uncommitted records in:"));
             confirm.ask(abridged(partitions(&found)), "Abort the transaction?")?;
             output.tell(&address.post(&format!("{path}/abort"), &json!({}), CHANGE_MAX)?)
@@ -102,20 +99,24 @@ pub fn run(TransactionArguments { command, output, address }: TransactionArgumen
     }
 }
 
-fn states(transactions: &[Value]) -> String {
+fn states(transactions: &[Typed<Transaction>]) -> String {
     let mut table = table(["transactional id", "state", "age ms", "timeout ms", "producer id", "epoch", "coordinator"]);
-    let fields = ["transactional_id", "state", "age_ms", "timeout_ms", "producer_id", "producer_epoch", "coordinator"];
-    table.add_rows(transactions.iter().map(|transaction| fields.map(|field| text(&transaction[field]))));
+    table.add_rows(transactions.iter().map(|t| {
+        let age = or_dash(&t.age_ms);
+        row(&[&t.transactional_id, &t.state, &age, &t.timeout_ms, &t.producer_id, &t.producer_epoch, &t.coordinator])
+    }));
     table.to_string()
 }
 
 /// One line for each topic of a transaction.
-fn partitions(transaction: &Value) -> impl Iterator<Item = String> {
-    let topics = transaction["partitions"].as_object().into_iter().flatten();
-    topics.map(|(topic, numbers)| format!("topic {topic}, partitions {numbers}"))
+fn partitions(transaction: &Transaction) -> impl Iterator<Item = String> {
+    transaction
+        .partitions
+        .iter()
+        .map(|(topic, numbers)| format!("topic {topic}, partitions [{}]", joined(numbers, ",")))
 }
 
-fn blocking(found: &Value) -> String {
+fn blocking(found: &BlockingTransactions) -> String {
     let mut table = table([
         "partition",
         "first offset",
@@ -125,17 +126,12 @@ fn blocking(found: &Value) -> String {
         "transactional id",
         "age ms",
     ]);
-    for transaction in rows(&found["transactions"]) {
-        let owner = &transaction["owner"];
-        table.add_row([
-            format!("{}-{}", text(&transaction["topic"]), transaction["partition"]),
-            text(&transaction["first_offset"]),
-            text(&transaction["unstable_records"]),
-            text(&transaction["ownership"]),
-            text(&transaction["producer_id"]),
-            text(&owner["transactional_id"]),
-            text(if transaction["ownership"] == "owned" { &owner["age_ms"] } else { &Value::Null }),
-        ]);
+    for t in &found.transactions {
+        let name = format!("{}-{}", t.topic, t.partition);
+        let ownership = variant_name(t.ownership);
+        let owner = t.owner.as_ref().map_or("-", |owner| &owner.transactional_id);
+        let age = or_dash(&t.age_ms());
+        table.add_row(row(&[&name, &t.first_offset, &t.unstable_records, &ownership, &t.producer_id, &owner, &age]));
     }
     table.to_string()
 }

@@ -3,7 +3,7 @@
 use super::confirm::{Confirm, abridged};
 use super::exit::Failure;
 use super::http::{CHANGE_MAX, HttpAddress};
-use super::output::{OutputArgument, say};
+use super::output::{OutputArgument, joined, say};
 use anyhow::{Result, bail};
 use clap::Args;
 use rookery_api::{SecurityStatus, UpgradeState, UpgradeStatus};
@@ -28,8 +28,7 @@ pub fn finalize(arguments: &FinalizeArguments, address: &HttpAddress, output: Ou
         abridged(status.topics_to_compact.iter().map(|topic| format!("topic {topic}"))).into_iter().for_each(say);
     }
     if status.state == UpgradeState::Ready {
-        let security: SecurityStatus = serde_json::from_value(address.get("/admin/v1/security")?)?;
-        let differences = security.authorizer_differences();
+        let differences = address.get::<SecurityStatus>("/admin/v1/security")?.authorizer_differences();
         if !differences.is_empty() {
             say("Finalizing applies the strictest authorizer settings to administrative requests, and they differ:");
             differences.into_iter().for_each(say);
@@ -53,11 +52,11 @@ pub fn finalize(arguments: &FinalizeArguments, address: &HttpAddress, output: Ou
 
 /// Fails against the first release, which lacks the route.
 pub fn status(address: &HttpAddress) -> Result<UpgradeStatus> {
-    match address.get("/admin/v1/upgrade") {
+    match address.get::<UpgradeStatus>("/admin/v1/upgrade") {
         Err(error) if Failure::of(&error) == Failure::Unknown => {
             bail!("the node at {address} runs an older version; upgrade every node first")
         }
-        response => Ok(serde_json::from_value(response?)?),
+        response => Ok(response?.body),
     }
 }
 
@@ -76,8 +75,7 @@ pub fn describe(status: &UpgradeStatus) -> String {
 }
 
 fn clause(label: &str, nodes: &[i32]) -> String {
-    let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    if ids.is_empty() { String::new() } else { format!("; {label}: {}", ids.join(", ")) }
+    if nodes.is_empty() { String::new() } else { format!("; {label}: {}", joined(nodes, ", ")) }
 }
 
 fn levels(status: &UpgradeStatus) -> String {

@@ -1,10 +1,11 @@
 //! `rookery why`: what is wrong with a partition, a broker or a group, and how it came to that.
 
-use super::http::{HttpAddress, rows, segment, text};
+use super::http::{HttpAddress, segment};
 use super::output::OutputArgument;
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use serde_json::Value;
+use rookery_api::Why;
+use rookery_base::text::escape;
 
 /// As wide as a time, for what has none.
 const NOW: &str = "now                     ";
@@ -61,29 +62,22 @@ pub fn show(arguments: &WhyArguments) -> Result<()> {
         Subject::Group { id } => format!("groups/{}", segment(id)),
         Subject::Balancer => "balancer".to_owned(),
     };
-    let answer = arguments.address.get(&format!("/admin/v1/why/{path}"))?;
+    let answer = arguments.address.get::<Why>(&format!("/admin/v1/why/{path}"))?;
     arguments.output.show(&answer, || told(&answer))
 }
 
-fn told(answer: &Value) -> String {
-    let mut lines = vec![format!("{}: {}", text(&answer["subject"]), text(&answer["summary"]))];
-    let reason = |reason: &Value| {
-        let time = reason["time"].as_str().unwrap_or(NOW);
-        let number = reason["event"].as_u64().map_or_else(String::new, |number| format!("#{number}"));
-        format!("  {time}  {number:>7}  {}", text(&reason["text"]))
-    };
-    lines.extend(rows(&answer["because"]).map(reason));
-    let last = &answer["last_event"];
-    let is_told = rows(&answer["because"]).any(|reason| reason["event"] == last["number"]);
-    if !last.is_null() && !is_told {
-        lines.push(format!("last event:  {}", super::events::line(last).trim_start()));
+fn told(why: &Why) -> String {
+    let mut lines = vec![format!("{}: {}", why.subject, why.summary)];
+    for reason in &why.because {
+        let time = reason.time.as_deref().unwrap_or(NOW);
+        let number = reason.event.map_or_else(String::new, |number| format!("#{number}"));
+        lines.push(format!("  {time}  {number:>7}  {}", reason.text));
     }
-    for (name, label) in [("waiting_for", "waiting for"), ("what_to_do", "what to do")] {
-        if answer[name].is_string() {
-            lines.push(format!("{:<12} {}", format!("{label}:"), text(&answer[name])));
-        }
-    }
-    lines.into_iter().map(|line| line + "\n").collect()
+    let last = why.last_event.iter().filter(|last| why.because.iter().all(|reason| reason.event != Some(last.number)));
+    lines.extend(last.map(|last| format!("last event:  {}", super::events::line(last))));
+    lines.extend(why.waiting_for.iter().map(|text| format!("waiting for: {text}")));
+    lines.extend(why.what_to_do.iter().map(|text| format!("what to do:  {text}")));
+    lines.iter().map(|line| escape(line).into_owned() + "\n").collect()
 }
 
 #[cfg(test)]
@@ -93,8 +87,8 @@ mod tests {
 
     #[test]
     fn a_chain_reads_from_the_oldest_event_to_now() {
-        let last =
-            json!({ "number": 8, "time": "2026-03-01T14:02:11.345Z", "what": "broker 2 fenced", "because": "it died" });
+        let last = json!({ "number": 8, "time": "2026-03-01T14:02:11.345Z", "what": "broker 2 fenced", "because": "it died",
+            "offset": 9, "controller": 1, "term": 1, "kind": "broker_fenced" });
         let answer = json!({
             "subject": "partition t-0",
             "summary": "leader none",
@@ -104,7 +98,9 @@ mod tests {
             ],
             "waiting_for": "broker 2",
             "last_event": last,
+            "healthy": false, "node_id": 1, "applied_index": 9,
         });
+        let answer: Why = serde_json::from_value(answer).unwrap();
         let said = told(&answer);
         let expected = "partition t-0: leader none
   2026-03-01T14:02:11.345Z       #8  broker 2 fenced, because it died
@@ -112,7 +108,8 @@ mod tests {
 waiting for: broker 2
 ";
         assert_eq!(said, expected);
-        let well = json!({ "subject": "broker 1", "summary": "serves", "because": [], "last_event": last });
+        let well =
+            Why { subject: "broker 1".into(), summary: "serves".into(), because: vec![], waiting_for: None, ..answer };
         let line = "2026-03-01T14:02:11.345Z       #8  broker 2 fenced, because it died";
         assert_eq!(told(&well), format!("broker 1: serves\nlast event:  {line}\n"));
     }

@@ -58,11 +58,11 @@ fn run(arguments: &str, reply: Option<&str>, script: &[(Call, Option<Value>)]) -
 }
 
 fn raising(topic: &str) -> Option<Value> {
-    Some(json!({ "topic": topic, "partition": 0, "to": [1, 2], "adding": [2], "removing": [] }))
+    Some(json!({ "topic": topic, "partition": 0, "to": [1, 2], "adding": [2], "in_sync": [], "removing": [] }))
 }
 
 fn removing(broker: i32) -> Option<Value> {
-    Some(json!({ "topic": "t", "partition": 0, "to": [1], "adding": [], "removing": [broker] }))
+    Some(json!({ "topic": "t", "partition": 0, "to": [1], "adding": [], "in_sync": [], "removing": [broker] }))
 }
 
 #[test]

@@ -8,7 +8,7 @@ use rookery_api::{NodeSecurity, SecurityStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(http: &HttpAddress) -> Vec<Finding> {
-    match http.get("/admin/v1/security").and_then(|status| Ok(serde_json::from_value(status)?)) {
+    match http.get::<SecurityStatus>("/admin/v1/security") {
         Ok(status) => findings(&status).into_iter().chain(certificates(&status)).collect(),
         // An older version.
         Err(error) if Failure::of(&error) == Failure::Unknown => Vec::new(),

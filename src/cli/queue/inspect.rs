@@ -1,12 +1,14 @@
 //! `rookery queue list` and `inspect`. Neither locks a record.
 
 use super::DualAddress;
-use crate::http::{rows, segment, text};
-use crate::output::{OutputArgument, table};
+use crate::http::{Typed, segment};
+use crate::output::{OutputArgument, or_dash, row, table};
 use anyhow::Result;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
-use serde_json::Value;
+use rookery_api::{Data, DeadLetterData, ShareGroupData, SharePartitionData, UnfinishedRecord};
+use rookery_base::text::escape;
+use serde_json::json;
 
 /// The states of unfinished records in the HTTP API.
 const STATES: [&str; 7] = ["unread", "available", "locked", "delayed", "backing_off", "blocked", "dead_lettering"];
@@ -28,18 +30,15 @@ pub struct InspectArguments {
 }
 
 pub fn list(address: &DualAddress, output: OutputArgument) -> Result<()> {
-    let queues = address.http.list("share-groups")?;
+    let queues = address.http.list::<ShareGroupData>("share-groups")?;
     output.show(&queues, || {
         let mut table = table(["queue", "unfinished", "members", "topics", "dead-letter topic"]);
-        table.add_rows(rows(&queues).map(|queue| {
-            [
-                text(&queue["share_group_id"]),
-                text(&queue["total_lag"]),
-                text(&queue["consumer_count"]),
-                rows(&queue["topic_names"]).map(text).collect::<Vec<_>>().join(","),
-                text(&queue["dead_letter_topic"]),
-            ]
-        }));
+        for queue in &queues {
+            let lag = or_dash(&queue.total_lag);
+            let topics = queue.topic_names.join(",");
+            let dead_letter_topic = or_dash(&queue.dead_letter_topic);
+            table.add_row(row(&[&queue.share_group_id, &lag, &queue.consumer_count, &topics, &dead_letter_topic]));
+        }
         table.to_string()
     })
 }
@@ -47,102 +46,92 @@ pub fn list(address: &DualAddress, output: OutputArgument) -> Result<()> {
 pub fn run(arguments: &InspectArguments, address: &DualAddress, output: OutputArgument) -> Result<()> {
     let InspectArguments { queue, state, max_records } = arguments;
     let path = format!("share-groups/{}", segment(queue));
-    let mut found = address.http.resource(&path)?;
-    let partitions = address.http.list(&format!("{path}/partitions"))?;
+    let mut found = address.http.resource::<ShareGroupData>(&path)?.json;
+    let partitions = address.http.list::<SharePartitionData>(&format!("{path}/partitions"))?;
     let page = format!("page_size={}", (*max_records).clamp(1, 100));
     let filter = state.as_ref().map(|state| format!("&state={state}")).unwrap_or_default();
     let is_wanted = |name: &str| state.as_ref().is_none_or(|state| state == name);
     let mut records = Vec::new();
-    for partition in rows(&partitions) {
-        if STATES.iter().any(|name| is_wanted(name) && partition["counts"][*name].as_u64() > Some(0)) {
-            let topic = text(&partition["topic_name"]);
-            let path = format!("{path}/topics/{topic}/partitions/{}/records?{page}{filter}", partition["partition_id"]);
-            records.extend(address.http.list_first(&path, max_records - records.len())?);
+    for partition in &partitions {
+        if STATES.into_iter().zip(by_state(partition)).any(|(name, count)| is_wanted(name) && count > Some(0)) {
+            let SharePartitionData { topic_name, partition_id, .. } = &partition.body;
+            let path = format!("{path}/topics/{topic_name}/partitions/{partition_id}/records?{page}{filter}");
+            records.extend(address.http.list_first::<UnfinishedRecord>(&path, max_records - records.len())?);
         }
     }
-    let dead_letters_max = if is_wanted(DEAD) { *max_records } else { 0 };
-    found["dead_letters"] = address.http.list_first(&format!("{path}/dead-letters?{page}"), dead_letters_max)?.into();
-    found["partitions"] = partitions;
-    found["records"] = records.into();
+    let letters_max = if is_wanted(DEAD) { *max_records } else { 0 };
+    let letters = address.http.list_first::<DeadLetterData>(&format!("{path}/dead-letters?{page}"), letters_max)?;
+    found["dead_letters"] = json!(letters);
+    found["partitions"] = json!(partitions);
+    found["records"] = json!(records);
     output.show(&found, || {
-        let parts = [Some(counts(&found)), unfinished(&found["records"]), dead_letters(&found, *max_records)];
+        let parts = [Some(counts(&partitions)), unfinished(&records), dead_letters(&letters, *max_records)];
         parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
     })
 }
 
-fn counts(queue: &Value) -> String {
+/// The number of records in each of [`STATES`], if known.
+fn by_state(partition: &SharePartitionData) -> [Option<usize>; 7] {
+    let Some(c) = &partition.counts else { return [None; 7] };
+    let unread = usize::try_from(c.unread).unwrap_or(0);
+    [unread, c.available, c.locked, c.delayed, c.backing_off, c.blocked, c.dead_lettering].map(Some)
+}
+
+fn counts(partitions: &[Typed<SharePartitionData>]) -> String {
     let mut table =
         table(["partition", "unread", "available", "locked", "delayed", "backing off", "blocked", "dead-lettering"]);
     let mut lines = Vec::new();
-    for partition in rows(&queue["partitions"]) {
-        let name = format!("{}-{}", text(&partition["topic_name"]), partition["partition_id"]);
-        let problems = [
-            &partition["error"]["detail"],
-            &partition["stall"],
-            &partition["read_error"],
-            &partition["dead_letter_error"],
-        ];
-        lines.extend(
-            problems
-                .into_iter()
-                .filter(|problem| !problem.is_null())
-                .map(|problem| format!("{name}: {}", text(problem))),
-        );
-        table.add_row(std::iter::once(name).chain(STATES.map(|state| text(&partition["counts"][state]))));
+    for partition in partitions {
+        let name = format!("{}-{}", partition.topic_name, partition.partition_id);
+        let error = partition.error.as_ref().map(|problem| problem.detail.clone());
+        let problems = [&error, &partition.stall, &partition.read_error, &partition.dead_letter_error];
+        lines.extend(problems.into_iter().flatten().map(|problem| format!("{name}: {}", escape(problem))));
+        table.add_row(std::iter::once(name).chain(by_state(partition).map(|count| or_dash(&count))));
     }
     lines.insert(0, table.to_string());
     lines.join("\n")
 }
 
-fn unfinished(records: &Value) -> Option<String> {
+fn unfinished(records: &[Typed<UnfinishedRecord>]) -> Option<String> {
     let mut table = table(["record", "state", "deliveries", "key", "value"]);
-    for record in rows(records) {
-        let seconds = record["remaining_ms"].as_u64().unwrap_or_default().div_ceil(1000);
-        let state = match text(&record["state"]).as_str() {
-            "locked" => format!("locked by {}, {seconds} s left", text(&record["consumer"])),
+    for record in records {
+        let seconds = record.remaining_ms.unwrap_or(0).max(0).cast_unsigned().div_ceil(1000);
+        let state = match record.state.as_str() {
+            "locked" => format!("locked by {}, {seconds} s left", or_dash(&record.consumer)),
             "delayed" => format!("delayed, {seconds} s left"),
             "backing_off" => format!("backing off, {seconds} s left"),
-            "blocked" => format!("blocked by offset {}", text(&record["blocked_by"])),
+            "blocked" => format!("blocked by offset {}", or_dash(&record.blocked_by)),
             other => other.replace('_', "-"),
         };
-        table.add_row([
-            position(record),
-            state,
-            text(&record["delivery_count"]),
-            preview(&record["key"]),
-            preview(&record["value"]),
-        ]);
+        let name = position(&record.topic_name, record.partition_id, record.offset);
+        table.add_row(row(&[&name, &state, &record.delivery_count, &preview(&record.key), &preview(&record.value)]));
     }
     (!table.is_empty()).then(|| table.to_string())
 }
 
-fn dead_letters(queue: &Value, max_records: usize) -> Option<String> {
+fn dead_letters(letters: &[Typed<DeadLetterData>], max_records: usize) -> Option<String> {
     let mut table = table(["dead letter", "cause", "deliveries", "key", "value"]);
-    for letter in rows(&queue["dead_letters"]) {
-        let [cause, deliveries] = [&letter["cause"], &letter["delivery_count"]].map(text);
-        table.add_row([
-            position(&letter["source"]),
-            cause,
-            deliveries,
-            preview(&letter["key"]),
-            preview(&letter["value"]),
-        ]);
+    for letter in letters {
+        let DeadLetterData { source, cause, delivery_count, key, value, .. } = &letter.body;
+        let name = position(&source.topic_name, source.partition_id, source.offset);
+        table.add_row(row(&[&name, cause, delivery_count, &preview(key), &preview(value)]));
     }
     let more = if table.row_count() == max_records { "\nthere may be more dead letters: raise -n" } else { "" };
     (!table.is_empty()).then(|| format!("{table}{more}"))
 }
 
 /// Such as `jobs-0@17`.
-pub fn position(record: &Value) -> String {
-    format!("{}-{}@{}", text(&record["topic_name"]), record["partition_id"], record["offset"])
+pub fn position(topic: &str, partition: i32, offset: i64) -> String {
+    format!("{topic}-{partition}@{offset}")
 }
 
 /// A key or value, escaped.
-pub fn content(data: &Value) -> String {
-    format!("{}{}", if data["type"] == "BINARY" { "base64:" } else { "" }, text(&data["data"]))
+pub fn content(data: &Option<Data>) -> String {
+    let Some(Data { r#type, data }) = data else { return "-".to_owned() };
+    format!("{}{}", if *r#type == "BINARY" { "base64:" } else { "" }, escape(data))
 }
 
-fn preview(data: &Value) -> String {
+fn preview(data: &Option<Data>) -> String {
     let content = content(data);
     match content.char_indices().nth(PREVIEW_CHARS) {
         Some((end, _)) => format!("{}…", &content[..end]),

@@ -3,13 +3,14 @@
 use super::inspect::{content, position};
 use super::{DualAddress, milliseconds};
 use crate::client::CLIENT_ID;
-use crate::http::{CHANGE_MAX, rows, text};
+use crate::http::{CHANGE_MAX, Typed};
 use crate::output::{OutputArgument, counted, say};
 use anyhow::{Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
-use rookery_base::text::escape_bytes;
+use rookery_api::{AcknowledgeResponse, ReceiveResponse, ReceivedRecord};
+use rookery_base::text::{escape, escape_bytes};
 use serde_json::{Value, json};
 
 /// The longest wait of one HTTP request.
@@ -71,7 +72,7 @@ pub struct AcknowledgeArguments {
 pub fn receive(arguments: &ReceiveArguments, address: &DualAddress, output: OutputArgument) -> Result<()> {
     let path = address.queue_path(&arguments.queue)?;
     let mut remaining_ms = arguments.wait;
-    let records = loop {
+    let response = loop {
         let wait_ms = remaining_ms.min(POLL_MAX_MS);
         remaining_ms -= wait_ms;
         let request = json!({
@@ -82,24 +83,26 @@ pub fn receive(arguments: &ReceiveArguments, address: &DualAddress, output: Outp
             "consumer": arguments.consumer,
         });
         let response = address.http.post(&format!("{path}/receive"), &request, CHANGE_MAX)?;
-        let records: Vec<Value> = rows(&response["records"]).cloned().collect();
-        if !records.is_empty() || remaining_ms == 0 {
-            break records;
+        let response = Typed::<ReceiveResponse>::parse(response)?;
+        if !response.records.is_empty() || remaining_ms == 0 {
+            break response;
         }
     };
-    if records.first().is_some_and(|record| record["lock_ms"].as_u64() < arguments.lock.map(u64::from)) {
+    let records = &response.records;
+    if records.first().is_some_and(|record| Some(record.lock_ms) < arguments.lock.map(u64::from)) {
         say("warning: --lock is shortened to the broker's group.share.max.record.lock.duration.ms");
     }
-    output.show(&records, || records.iter().map(|record| block(record, !arguments.accept)).collect())?;
+    output
+        .show(&response.json["records"], || records.iter().map(|record| block(record, !arguments.accept)).collect())?;
     match records.first() {
         Some(_) if arguments.accept => {
-            let accepts = records.iter().map(|record| json!({ "receipt": record["receipt"], "action": "accept" }));
-            check_results(&post_acknowledgements(address, &path, accepts.collect())?)?;
+            let accepts = records.iter().map(|record| json!({ "receipt": record.receipt, "action": "accept" }));
+            check_results(&post_acknowledgements(address, &path, accepts.collect())?.body)?;
         }
         _ if output.is_json() => {}
         Some(first) => say(format_args!(
             "locked for {} s; finish with `rookery queue ack {} RECEIPT`",
-            first["lock_ms"].as_f64().unwrap_or_default() / 1000.0,
+            first.lock_ms as f64 / 1000.0,
             arguments.queue
         )),
         None => say("no record is available"),
@@ -107,15 +110,16 @@ pub fn receive(arguments: &ReceiveArguments, address: &DualAddress, output: Outp
     Ok(())
 }
 
-fn block(record: &Value, with_receipt: bool) -> String {
-    let mut fields = vec![("record", format!("{}, delivery {}", position(record), record["delivery_count"]))];
-    fields.extend(record["key"].is_object().then(|| ("key", content(&record["key"]))));
-    fields.extend(rows(&record["headers"]).map(|header| {
-        let value = header["value"].as_str().and_then(|value| BASE64.decode(value).ok()).unwrap_or_default();
-        ("header", format!("{}={}", text(&header["name"]), escape_bytes(&value)))
+fn block(record: &ReceivedRecord, with_receipt: bool) -> String {
+    let position = position(&record.topic_name, record.partition_id, record.offset);
+    let mut fields = vec![("record", format!("{position}, delivery {}", record.delivery_count))];
+    fields.extend(record.key.is_some().then(|| ("key", content(&record.key))));
+    fields.extend(record.headers.iter().map(|header| {
+        let value = header.value.as_ref().and_then(|value| BASE64.decode(value).ok()).unwrap_or_default();
+        ("header", format!("{}={}", escape(&header.name), escape_bytes(&value)))
     }));
-    fields.push(("value", content(&record["value"])));
-    fields.extend(with_receipt.then(|| ("receipt", text(&record["receipt"]))));
+    fields.push(("value", content(&record.value)));
+    fields.extend(with_receipt.then(|| ("receipt", record.receipt.clone())));
     let lines: Vec<_> = fields.iter().map(|(name, value)| format!("{name:<8} {value}")).collect();
     lines.join("\n") + "\n\n"
 }
@@ -138,18 +142,18 @@ pub fn acknowledge(arguments: &AcknowledgeArguments, address: &DualAddress, outp
     });
     let response = post_acknowledgements(address, &address.queue_path(&arguments.queue)?, acknowledgements.collect())?;
     // A closed pipe must not turn a failure into success.
-    let shown = output.tell(&response["results"]);
+    let shown = output.tell(&response.json["results"]);
     check_results(&response).and(shown)
 }
 
-fn post_acknowledgements(address: &DualAddress, path: &str, acknowledgements: Value) -> Result<Value> {
-    address.http.post(&format!("{path}/acknowledge"), &json!({ "acknowledgements": acknowledgements }), CHANGE_MAX)
+fn post_acknowledgements(address: &DualAddress, path: &str, all: Value) -> Result<Typed<AcknowledgeResponse>> {
+    Typed::parse(address.http.post(&format!("{path}/acknowledge"), &json!({ "acknowledgements": all }), CHANGE_MAX)?)
 }
 
-fn check_results(response: &Value) -> Result<()> {
-    let failed: Vec<_> = rows(&response["results"]).filter(|result| !result["error"].is_null()).collect();
-    for result in &failed {
-        say(format_args!("{}: {}", text(&result["receipt"]), text(&result["error"]["detail"])));
+fn check_results(response: &AcknowledgeResponse) -> Result<()> {
+    let failed: Vec<_> = response.results.iter().filter_map(|r| Some((&r.receipt, r.error.as_ref()?))).collect();
+    for (receipt, problem) in &failed {
+        say(format_args!("{receipt}: {}", problem.detail));
     }
     ensure!(failed.is_empty(), "{} failed; the others are confirmed", counted(failed.len(), "acknowledgement"));
     Ok(())

@@ -3,12 +3,13 @@
 
 use super::DualAddress;
 use crate::confirm::Confirm;
-use crate::http::{CHANGE_MAX, text};
+use crate::http::{CHANGE_MAX, Typed};
 use crate::output::{OutputArgument, counted};
 use anyhow::{Result, bail};
 use clap::Args;
+use rookery_api::RedriveResponse;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// The most dead letters of one request.
@@ -67,7 +68,7 @@ pub fn run(arguments: &RedriveArguments, address: &DualAddress, output: OutputAr
 
 fn repeat(arguments: &RedriveArguments, address: &DualAddress, path: &str, totals: &mut Totals) -> Result<()> {
     let wanted = arguments.max_records.unwrap_or(u64::MAX);
-    let mut until = Value::Null;
+    let mut until: Option<String> = None;
     loop {
         let started = Instant::now();
         let before = totals.sum();
@@ -77,22 +78,21 @@ fn repeat(arguments: &RedriveArguments, address: &DualAddress, path: &str, total
             "republish_to": arguments.republish_to,
             "skip": arguments.skip,
         });
-        let step = address.http.post(path, &request, CHANGE_MAX)?;
-        let count = |name: &str| step[name].as_u64().unwrap_or_default();
-        totals.redriven += count("redriven");
-        totals.republished += count("republished");
-        totals.skipped += count("skipped");
-        if !step["blocked"].is_null() {
-            let remedy = match step["blocked"]["status"].as_u64() {
-                Some(410) => "`--republish-to TOPIC` writes its copy to a topic; `--skip -n 1` passes over it",
+        let step: RedriveResponse = Typed::parse(address.http.post(path, &request, CHANGE_MAX)?)?.body;
+        totals.redriven += step.redriven as u64;
+        totals.republished += step.republished as u64;
+        totals.skipped += step.skipped as u64;
+        if let Some(problem) = step.blocked {
+            let remedy = match problem.status {
+                410 => "`--republish-to TOPIC` writes its copy to a topic; `--skip -n 1` passes over it",
                 _ => "run the command again to continue",
             };
-            bail!("the redrive stopped: {}; {remedy}", text(&step["blocked"]["detail"]));
+            bail!("the redrive stopped: {}; {remedy}", problem.detail);
         }
-        if step["done"] != false || totals.sum() >= wanted {
+        if step.done || totals.sum() >= wanted {
             return Ok(());
         }
-        until = step["until"].clone();
+        until = Some(step.until);
         if let Some(rate) = arguments.rate {
             let allowed = Duration::from_micros((totals.sum() - before) * 1_000_000 / rate);
             std::thread::sleep(allowed.saturating_sub(started.elapsed()));

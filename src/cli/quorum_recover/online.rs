@@ -18,7 +18,7 @@ pub fn adopt(arguments: &QuorumRecoverArguments, logs: &LogsToAdopt) -> Result<(
 
 pub fn finish(arguments: &QuorumRecoverArguments) -> Result<()> {
     let QuorumRecoverArguments { address, output, confirm, dry_run, .. } = arguments;
-    let mut status: RecoveryStatus = serde_json::from_value(address.get(ROUTE)?)?;
+    let mut status: RecoveryStatus = address.get(ROUTE)?.body;
     if !status.in_progress {
         return output.show(&status, || "no recovery is in progress: nothing to do".to_owned());
     }

@@ -1,11 +1,12 @@
 //! What commands need while they wait for replicas to move: retries, and notices of stalls.
 
 use crate::exit::Failure;
-use crate::http::{Refusal, rows, text};
+use crate::http::Refusal;
 use crate::output::say;
 use anyhow::Result;
 use indicatif::ProgressBar;
-use serde_json::Value;
+use rookery_api::Move;
+use rookery_base::text::escape;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 use ureq::http::StatusCode;
@@ -40,11 +41,9 @@ fn retry<T>(mut request: impl FnMut() -> Result<T>, is_retriable: impl Fn(&anyho
 }
 
 /// One line for each stalled reassignment in a list.
-pub fn stalls(moves: &Value) -> Vec<String> {
-    let stalled = rows(moves).filter(|m| m["stalled"].is_string());
-    stalled
-        .map(|m| format!("{}-{} is stalled: {}", text(&m["topic"]), text(&m["partition"]), text(&m["stalled"])))
-        .collect()
+pub fn stalls(moves: &[Move]) -> Vec<String> {
+    let line = |m: &Move| Some(format!("{}-{} is stalled: {}", m.topic, m.partition, escape(m.stalled.as_ref()?)));
+    moves.iter().filter_map(line).collect()
 }
 
 /// Prints the first stall, at most once a minute.
