@@ -6,9 +6,9 @@
 use super::pages::{Listing, SortKey, SummaryQuery};
 use super::{Api, Caller, Problem, named};
 use crate::blocking::off_runtime;
+use crate::extract::Path;
 use axum::Json;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use rookery_protocol::messages::DescribeLogDirsRequest;
 use rookery_protocol::messages::describe_log_dirs::DescribeLogDirsResult;
 use rookery_raft::ids::NodeId;
@@ -97,11 +97,11 @@ impl HostedReplicaRole {
 async fn list_broker_replicas(
     State(api): State<Api>,
     caller: Caller,
-    id: Result<Path<String>, PathRejection>,
+    id: Result<Path<String>, Problem>,
     Listing { query, filter }: Listing<ReplicaOrder>,
 ) -> Result<Json<HostedReplicaPage>, Problem> {
     let image = caller.image();
-    let broker = named::broker(&image, &id?)?;
+    let broker = named::broker(&image, &id?.0)?;
     let id = broker.id();
     let directories = match broker.fenced {
         true => Vec::new(),

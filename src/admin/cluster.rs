@@ -1,10 +1,9 @@
 //! `/admin/v1/cluster` and `/admin/v1/brokers`: the cluster as this node sees it.
 
+use crate::extract::Query;
 use crate::pages::PageQuery;
 use crate::{Api, Caller, Problem, why};
 use axum::Json;
-use axum::extract::Query;
-use axum::extract::rejection::QueryRejection;
 use rookery_api::{BrokerState, BrokerSummary, ClusterStatus, rfc3339};
 use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::ids::NodeId;
@@ -39,8 +38,7 @@ struct BrokerPage {
     params(PageQuery),
     responses((status = 200, body = BrokerPage))
 )]
-async fn brokers(caller: Caller, query: Result<Query<PageQuery>, QueryRejection>) -> Result<Json<BrokerPage>, Problem> {
-    let Query(query) = query?;
+async fn brokers(caller: Caller, Query(query): Query<PageQuery>) -> Result<Json<BrokerPage>, Problem> {
     let scene = caller.view().scene().await;
     let (page, next) = query.cut(BrokerSummary::all(&scene.image), |broker| broker.node_id)?;
     let state = |broker: BrokerSummary| {

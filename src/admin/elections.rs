@@ -6,8 +6,8 @@
 use super::kafka::Kafka;
 use super::named::{self, topic};
 use super::{Api, Caller, Problem};
+use crate::extract::JsonBody;
 use axum::Json;
-use axum::extract::rejection::JsonRejection;
 use rookery_broker::ChannelError;
 use rookery_client::check;
 use rookery_protocol::codec::SmolStr;
@@ -140,9 +140,8 @@ impl ElectionOutcome {
 )]
 async fn elect_leaders(
     caller: Caller,
-    body: Result<Json<LeadersToElect>, JsonRejection>,
+    JsonBody(asked): JsonBody<LeadersToElect>,
 ) -> Result<Json<ElectionOutcome>, Problem> {
-    let Json(asked) = body?;
     if let Some(broker) = asked.broker {
         let elected = elect_broker(&caller, asked, NodeId(broker)).await?;
         return Ok(Json(ElectionOutcome { elected: vec![elected], refused: Vec::new() }));

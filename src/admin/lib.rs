@@ -56,6 +56,7 @@ mod connections;
 mod console;
 mod elections;
 pub mod events;
+mod extract;
 pub mod groups;
 mod guard;
 mod health;

@@ -1,8 +1,8 @@
 //! Operations on the responding node only: its scrub and its log level.
 
+use crate::extract::JsonBody;
 use crate::{Api, Caller, Problem};
 use axum::Json;
-use axum::extract::rejection::JsonRejection;
 use rookery_api::Health;
 use rookery_base::telemetry::TelemetryError;
 use serde::{Deserialize, Serialize};
@@ -55,8 +55,7 @@ async fn log_level(caller: Caller) -> Result<Json<LogLevel>, Problem> {
     request_body = LogLevel,
     responses((status = 200, body = LogLevel))
 )]
-async fn set_log_level(caller: Caller, body: Result<Json<LogLevel>, JsonRejection>) -> Result<Json<LogLevel>, Problem> {
-    let Json(asked) = body?;
+async fn set_log_level(caller: Caller, JsonBody(asked): JsonBody<LogLevel>) -> Result<Json<LogLevel>, Problem> {
     caller.set_log_level(&asked.level).map_err(|error| match error {
         TelemetryError::Filter { reason, .. } => Problem::bad_request(format!("level: `{}`: {reason}", asked.level)),
         other => Problem::conflict(other.to_string()),

@@ -1,10 +1,9 @@
 //! `/health` and `/metrics`: the routes that orchestrators and monitoring systems poll.
 
+use crate::extract::Query;
 use crate::stalls::ClusterStalls;
 use crate::{Api, Caller, Problem};
 use axum::Json;
-use axum::extract::Query;
-use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use rookery_api::Health;
@@ -71,8 +70,7 @@ fn readiness(caller: &Caller, reasons: Vec<String>) -> Response {
     params(MetricsQuery),
     responses((status = 200, body = String, content_type = "text/plain"))
 )]
-async fn metrics(caller: Caller, query: Result<Query<MetricsQuery>, QueryRejection>) -> Result<Response, Problem> {
-    let Query(MetricsQuery { partitions }) = query?;
+async fn metrics(caller: Caller, Query(MetricsQuery { partitions }): Query<MetricsQuery>) -> Result<Response, Problem> {
     let text = caller.view().metrics(partitions).await;
     Ok(([("content-type", "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }

@@ -9,9 +9,8 @@ use super::kafka::Kafka;
 use super::named::{self, topic};
 use super::pages::{self, PartitionKey};
 use super::{Api, Caller, Problem};
+use crate::extract::Query;
 use axum::Json;
-use axum::extract::Query;
-use axum::extract::rejection::QueryRejection;
 use futures_util::future::join_all;
 use rookery_api::{DataDirectory, StorageView, StoredReplica};
 use rookery_client::{ClientError, check};
@@ -166,11 +165,7 @@ impl FromStr for Place {
     params(StorageQuery),
     responses((status = 200, body = StorageView))
 )]
-async fn describe_storage(
-    caller: Caller,
-    query: Result<Query<StorageQuery>, QueryRejection>,
-) -> Result<Json<StorageView>, Problem> {
-    let Query(query) = query?;
+async fn describe_storage(caller: Caller, Query(query): Query<StorageQuery>) -> Result<Json<StorageView>, Problem> {
     let (image, after, limit) = (caller.image(), pages::after(query.after.as_deref())?, named::limit(query.limit)?);
     let (brokers, request) = (query.brokers(&image)?, query.request(&image)?);
     let asked = brokers.into_iter().map(|broker| ask(caller.kafka(), broker, &request, after.as_ref(), limit));

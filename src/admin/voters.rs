@@ -1,8 +1,8 @@
 //! Changes the voters and the leader of the metadata quorum. Any node forwards to the controller.
 
+use crate::extract::JsonBody;
 use crate::{Api, Caller, Problem};
 use axum::Json;
-use axum::extract::rejection::JsonRejection;
 use rookery_api::{ControllerSummary, Health, VoterToAdd, VoterToRemove};
 use rookery_broker::VoterChange;
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
@@ -25,8 +25,10 @@ pub fn routes() -> OpenApiRouter<Api> {
     request_body = VoterToAdd,
     responses((status = 200, body = Health))
 )]
-async fn add_voter(caller: Caller, body: Result<Json<VoterToAdd>, JsonRejection>) -> Result<Json<Health>, Problem> {
-    let Json(VoterToAdd { node_id, peer_address }) = body?;
+async fn add_voter(
+    caller: Caller,
+    JsonBody(VoterToAdd { node_id, peer_address }): JsonBody<VoterToAdd>,
+) -> Result<Json<Health>, Problem> {
     change_voters(&caller, VoterChange::Add(whichever_directory(node_id), peer_address), "added").await
 }
 
@@ -41,9 +43,8 @@ async fn add_voter(caller: Caller, body: Result<Json<VoterToAdd>, JsonRejection>
 )]
 async fn remove_voter(
     caller: Caller,
-    body: Result<Json<VoterToRemove>, JsonRejection>,
+    JsonBody(VoterToRemove { node_id }): JsonBody<VoterToRemove>,
 ) -> Result<Json<Health>, Problem> {
-    let Json(VoterToRemove { node_id }) = body?;
     change_voters(&caller, VoterChange::Remove(whichever_directory(node_id)), "removed").await
 }
 

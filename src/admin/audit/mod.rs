@@ -3,9 +3,8 @@
 pub mod rpc;
 
 use super::{Api, Caller, Problem};
+use crate::extract::Query;
 use axum::Json;
-use axum::extract::Query;
-use axum::extract::rejection::QueryRejection;
 use futures_util::future::join_all;
 use rookery_api::{
     AuditPage, AuditVerification, ListedAuditEntry, UnavailableAuditLog, VerifiedAuditLog, rfc3339, variant_name,
@@ -66,11 +65,8 @@ type Cursor = BTreeMap<i32, u64>;
 
 /// List recent logins, denials and administrative changes of all nodes
 #[utoipa::path(get, path = "/admin/v1/audit", params(ListQuery), responses((status = 200, body = AuditPage)))]
-async fn list_audit_entries(
-    caller: Caller,
-    query: Result<Query<ListQuery>, QueryRejection>,
-) -> Result<Json<AuditPage>, Problem> {
-    let Query(ListQuery { node, kind, outcome, principal, resource, after, limit }) = query?;
+async fn list_audit_entries(caller: Caller, Query(query): Query<ListQuery>) -> Result<Json<AuditPage>, Problem> {
+    let ListQuery { node, kind, outcome, principal, resource, after, limit } = query;
     let limit = limit.unwrap_or(LIMIT_DEFAULT);
     if !(1..=LIMIT_MAX).contains(&limit) {
         return Err(Problem::bad_request(format!("`limit` must be from 1 to {LIMIT_MAX}")));
@@ -93,9 +89,8 @@ async fn list_audit_entries(
 #[utoipa::path(post, path = "/admin/v1/audit/verify", params(VerifyQuery), responses((status = 200, body = AuditVerification)))]
 async fn verify_audit_logs(
     caller: Caller,
-    query: Result<Query<VerifyQuery>, QueryRejection>,
+    Query(query): Query<VerifyQuery>,
 ) -> Result<Json<AuditVerification>, Problem> {
-    let Query(query) = query?;
     let mut checks = Vec::new();
     for (node, log) in logs(&caller, query.node)? {
         let anchor = AuditAnchor::get(&caller.image(), node);

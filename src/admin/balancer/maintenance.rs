@@ -1,11 +1,9 @@
 //! Maintenance mode, and the check whether a broker can stop.
 
-use crate::moves::refuse_query;
+use crate::extract::{JsonBody, NoQuery, Path};
 use crate::named::number;
 use crate::{Api, Caller, Problem};
 use axum::Json;
-use axum::extract::rejection::{JsonRejection, PathRejection};
-use axum::extract::{Path, RawQuery};
 use axum::http::StatusCode;
 use rookery_api::{CanStop, PartitionBelowMinIsr};
 use rookery_raft::controller::balancer_control::{BlockedPartition, StopCheck};
@@ -50,8 +48,8 @@ fn shown(broker: NodeId, check: &StopCheck) -> CanStop {
 
 /// Check whether a broker can stop without blocking writes or the metadata quorum
 #[utoipa::path(get, path = "/admin/v1/brokers/{broker}/can-stop", responses((status = 200, body = CanStop)))]
-async fn can_stop(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<Json<CanStop>, Problem> {
-    let id = NodeId(number("broker", &id?)?);
+async fn can_stop(caller: Caller, Path(id): Path<String>) -> Result<Json<CanStop>, Problem> {
+    let id = NodeId(number("broker", &id)?);
     Ok(Json(shown(id, &caller.balancer()?.can_stop(id).await?)))
 }
 
@@ -78,13 +76,12 @@ struct MaintenanceToBegin {
 )]
 async fn begin_maintenance(
     caller: Caller,
-    id: Result<Path<String>, PathRejection>,
-    query: RawQuery,
-    body: Result<Json<MaintenanceToBegin>, JsonRejection>,
+    _: NoQuery,
+    Path(id): Path<String>,
+    body: Result<JsonBody<MaintenanceToBegin>, Problem>,
 ) -> Result<Json<CanStop>, Problem> {
-    refuse_query(query)?;
-    let id = NodeId(number("broker", &id?)?);
-    let Json(MaintenanceToBegin { duration_ms, force }) = body?;
+    let id = NodeId(number("broker", &id)?);
+    let JsonBody(MaintenanceToBegin { duration_ms, force }) = body?;
     let duration = duration_ms.map_or(DURATION_DEFAULT, Duration::from_millis);
     let check = shown(id, &caller.balancer()?.begin_maintenance(id, duration, force).await?);
     if check.can_stop || force { Ok(Json(check)) } else { Err(Problem::conflict(check.summary)) }
@@ -96,13 +93,8 @@ async fn begin_maintenance(
     path = "/admin/v1/brokers/{broker}/maintenance",
     responses((status = 204, description = "The broker is not in maintenance"))
 )]
-async fn end_maintenance(
-    caller: Caller,
-    id: Result<Path<String>, PathRejection>,
-    query: RawQuery,
-) -> Result<StatusCode, Problem> {
-    refuse_query(query)?;
-    let id = NodeId(number("broker", &id?)?);
+async fn end_maintenance(caller: Caller, _: NoQuery, Path(id): Path<String>) -> Result<StatusCode, Problem> {
+    let id = NodeId(number("broker", &id)?);
     caller.balancer()?.end_maintenance(id).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,11 +1,9 @@
 //! Dry runs of the balancer, and applying their result.
 
 use super::ids;
-use crate::moves::refuse_query;
+use crate::extract::{JsonBody, NoQuery, Query};
 use crate::{Api, Caller, Problem};
 use axum::Json;
-use axum::extract::rejection::{JsonRejection, QueryRejection};
-use axum::extract::{Query, RawQuery};
 use axum::http::StatusCode;
 use rookery_api::{BalancerPlan, BrokerLoad, BrokerLoadChange, PlannedMove};
 use rookery_balancer::BalancerError;
@@ -124,9 +122,9 @@ fn load(usage: Usage) -> BrokerLoad {
 )]
 async fn balancer_plan(
     caller: Caller,
-    query: Result<Query<PlanQuery>, QueryRejection>,
+    query: Result<Query<PlanQuery>, Problem>,
 ) -> Result<Json<BalancerPlan>, Problem> {
-    let what_if = query?.what_if(&caller.image())?;
+    let what_if = query?.0.what_if(&caller.image())?;
     let is_applicable = what_if == WhatIf::default();
     let plan = caller.balancer()?.plan(what_if).await?;
     Ok(Json(BalancerPlan {
@@ -159,11 +157,9 @@ struct PlanToApply {
 )]
 async fn apply_balancer_plan(
     caller: Caller,
-    query: RawQuery,
-    body: Result<Json<Box<RawValue>>, JsonRejection>,
+    _: NoQuery,
+    JsonBody(body): JsonBody<Box<RawValue>>,
 ) -> Result<StatusCode, Problem> {
-    refuse_query(query)?;
-    let Json(body) = body?;
     // Serde would read `[[]]` as an empty plan, which drops the queue.
     if !body.get().starts_with('{') {
         return Err(Problem::bad_request("expected a JSON object with `moves`"));

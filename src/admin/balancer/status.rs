@@ -1,12 +1,10 @@
 //! Shows and explains the balancer's state, and sets its mode.
 
 use super::ids;
-use crate::moves::refuse_query;
+use crate::extract::{JsonBody, NoQuery};
 use crate::why::{Reason, Why};
 use crate::{Api, Caller, Problem};
 use axum::Json;
-use axum::extract::RawQuery;
-use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use rookery_api::{BalancerMove, BalancerStatus};
 use rookery_balancer::{RunningMove, State};
@@ -108,11 +106,9 @@ struct BalancerModeChange {
 )]
 async fn set_balancer_mode(
     caller: Caller,
-    query: RawQuery,
-    body: Result<Json<BalancerModeChange>, JsonRejection>,
+    _: NoQuery,
+    JsonBody(BalancerModeChange { mode }): JsonBody<BalancerModeChange>,
 ) -> Result<StatusCode, Problem> {
-    refuse_query(query)?;
-    let Json(BalancerModeChange { mode }) = body?;
     let change = (SmolStr::new("balancer.mode"), Some(SmolStr::new(mode)));
     let response = caller.kafka().ask_any(&configs::alter(&ConfigResource::cluster(), [change], false)).await?;
     configs::altered(&response)?;

@@ -2,13 +2,13 @@
 
 use super::{Group, GroupProtocol, PARTITION_BYTES};
 use crate::access::authorized_operations;
+use crate::extract::Path;
 use crate::positions::{Position, partial_offsets};
 use crate::queues::dead_letter_topic;
 use crate::v3::screaming;
 use crate::{Api, Caller, Problem};
 use axum::Json;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use rookery_client::group_description::{GroupDescription, GroupType};
 use rookery_client::share_groups::WITH_LAG;
 use rookery_client::{EARLIEST, LATEST};
@@ -75,7 +75,7 @@ struct GroupPartition {
 pub async fn get_group_details(
     State(api): State<Api>,
     caller: Caller,
-    id: Result<Path<String>, PathRejection>,
+    id: Result<Path<String>, Problem>,
 ) -> Result<Json<GroupDetails>, Problem> {
     let group = Group::find(&caller, id).await?;
     let partitions = partitions(&api, &caller, &group).await?;

@@ -16,10 +16,8 @@ mod list;
 mod reset;
 pub mod rpc;
 
-use super::moves::refuse_query;
 use super::{Api, Caller, Problem, named};
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, RawQuery};
+use crate::extract::{NoQuery, Path};
 use axum::http::StatusCode;
 use rookery_client::group_description::{GroupDescription, GroupType};
 use rookery_client::{ClientError, check, groups};
@@ -63,7 +61,7 @@ struct Group {
 }
 
 impl Group {
-    async fn find(caller: &Caller, id: Result<Path<String>, PathRejection>) -> Result<Self, Problem> {
+    async fn find(caller: &Caller, id: Result<Path<String>, Problem>) -> Result<Self, Problem> {
         let Path(id) = id?;
         let (coordinator, mut described) = match caller.kafka().describe_group(named::group_id(&id)?).await {
             Err(error) if error.kafka() == Some(ErrorCode::GroupIdNotFound) => {
@@ -91,12 +89,7 @@ impl Group {
 ///
 /// Discards its committed offsets, or the delivery state of a share group.
 #[utoipa::path(delete, path = "/admin/v1/groups/{group}", responses((status = 204, description = "The group is deleted")))]
-async fn delete_group(
-    caller: Caller,
-    id: Result<Path<String>, PathRejection>,
-    query: RawQuery,
-) -> Result<StatusCode, Problem> {
-    refuse_query(query)?;
+async fn delete_group(caller: Caller, id: Result<Path<String>, Problem>, _: NoQuery) -> Result<StatusCode, Problem> {
     let group = Group::find(&caller, id).await?;
     delete(&caller, group.coordinator, &group.id).await
 }

@@ -11,12 +11,11 @@
 //! 4. It is recorded in the audit log with the old and the new offsets, or refused.
 
 use super::{Group, PARTITION_BYTES};
-use crate::moves::refuse_query;
+use crate::extract::{JsonBody, NoQuery, Path};
 use crate::positions::{PartialOffsets, partial_offsets};
 use crate::{Api, Caller, Problem, named};
 use axum::Json;
-use axum::extract::rejection::{JsonRejection, PathRejection};
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use rookery_client::groups::NAMED_TOPICS_VERSION_MAX;
 use rookery_client::offset_reset::{self, ResetInput, ResetTarget};
@@ -114,10 +113,9 @@ type Offsets = BTreeMap<TopicPartition, i64>;
 pub async fn preview_offset_reset(
     State(api): State<Api>,
     caller: Caller,
-    id: Result<Path<String>, PathRejection>,
-    body: Result<Json<ResetPreviewRequest>, JsonRejection>,
+    id: Result<Path<String>, Problem>,
+    JsonBody(request): JsonBody<ResetPreviewRequest>,
 ) -> Result<Json<ResetPreview>, Problem> {
-    let Json(request) = body?;
     let selected = request.selection(&caller)?;
     let target = request.target()?;
     let group = Group::find(&caller, id).await?;
@@ -152,12 +150,10 @@ pub async fn preview_offset_reset(
 pub async fn reset_offsets(
     State(api): State<Api>,
     caller: Caller,
-    id: Result<Path<String>, PathRejection>,
-    query: RawQuery,
-    body: Result<Json<ResetRequest>, JsonRejection>,
+    id: Result<Path<String>, Problem>,
+    _: NoQuery,
+    JsonBody(ResetRequest { mut changes }): JsonBody<ResetRequest>,
 ) -> Result<StatusCode, Problem> {
-    refuse_query(query)?;
-    let Json(ResetRequest { mut changes }) = body?;
     let image = caller.image();
     let mut selected = BTreeSet::new();
     for change in &changes {

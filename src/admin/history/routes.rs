@@ -7,9 +7,9 @@ use super::series::{Rows, STEP_MS, Span};
 use super::store::{CurrentGroup, HistoryLimits, TOTALS, TRAFFIC};
 use crate::blocking::off_runtime;
 use crate::console::{accepts_gzip, gzip};
+use crate::extract::Query;
 use crate::{Api, Caller, Problem};
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use rookery_client::now_ms;
@@ -54,7 +54,7 @@ struct NamesQuery {
 }
 
 /// `Query` cannot deserialize a repeated parameter into a struct.
-type Parameters = Result<Query<Vec<(String, String)>>, QueryRejection>;
+type Parameters = Result<Query<Vec<(String, String)>>, Problem>;
 
 impl NamesQuery {
     fn parse(parameters: Parameters) -> Result<Self, Problem> {
@@ -157,10 +157,10 @@ async fn cluster_history(
     State(api): State<Api>,
     caller: Caller,
     headers: HeaderMap,
-    query: Result<Query<ClusterQuery>, QueryRejection>,
+    query: Result<Query<ClusterQuery>, Problem>,
 ) -> Result<Response, Problem> {
     type Totals = BTreeMap<NodeId, Rows<TOTALS>>;
-    let span = span_since(query?.since);
+    let span = span_since(query?.0.since);
     let mut gathering = Gathering::new(&caller, &api.memory)?;
     let mut responses = gathering.request::<Totals>(Request::Totals { others: Vec::new(), span }).await?;
     // A broker that has just restarted responds, but has not read its past back yet.
@@ -334,9 +334,8 @@ async fn partition_history(
     State(api): State<Api>,
     caller: Caller,
     headers: HeaderMap,
-    query: Result<Query<PartitionsQuery>, QueryRejection>,
+    Query(query): Query<PartitionsQuery>,
 ) -> Result<Response, Problem> {
-    let Query(query) = query?;
     caller.authorize(Action::group(Describe, &query.group))?;
     let span = span_since(query.since);
     let mut gathering = Gathering::new(&caller, &api.memory)?;

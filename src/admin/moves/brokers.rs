@@ -3,13 +3,12 @@
 //! A drain first cordons the broker (`cordoned.log.dirs`, KIP-1066), so that it gets no new
 //! replicas while the others leave. Every step is safe to repeat.
 
-use super::requests::{rate, refuse_query};
+use super::requests::rate;
+use crate::extract::{JsonBody, NoQuery, Path};
 use crate::kafka::Kafka;
 use crate::named::broker;
 use crate::{Api, Caller, Problem};
 use axum::Json;
-use axum::extract::rejection::{JsonRejection, PathRejection};
-use axum::extract::{Path, RawQuery};
 use axum::http::StatusCode;
 use rookery_api::Drain;
 use rookery_client::reassignment::{Executor, OnFailure};
@@ -54,15 +53,13 @@ struct DrainToBegin {
 )]
 async fn drain_broker(
     caller: Caller,
-    id: Result<Path<String>, PathRejection>,
-    query: RawQuery,
-    body: Result<Json<DrainToBegin>, JsonRejection>,
+    id: Result<Path<String>, Problem>,
+    _: NoQuery,
+    JsonBody(asked): JsonBody<DrainToBegin>,
 ) -> Result<Json<Drain>, Problem> {
-    refuse_query(query)?;
-    let Json(asked) = body?;
     let rate = asked.bytes_per_second.map(rate).transpose()?;
     let image = caller.image();
-    let broker = broker(&image, &id?)?;
+    let broker = broker(&image, &id?.0)?;
     let id = broker.id();
     let leaving = BTreeSet::from([id]);
     let planned = |image: &MetadataImage| plan(image, &leaving, false).map_err(|e| Problem::conflict(e.to_string()));
@@ -85,8 +82,8 @@ async fn drain_broker(
     path = "/admin/v1/brokers/{broker}/restore",
     responses((status = 204, description = "The broker is uncordoned"))
 )]
-async fn restore_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
-    let id = broker(&caller.image(), &id?)?.id();
+async fn restore_broker(caller: Caller, Path(id): Path<String>) -> Result<StatusCode, Problem> {
+    let id = broker(&caller.image(), &id)?.id();
     cordon(caller.kafka(), id, None).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -97,9 +94,9 @@ async fn restore_broker(caller: Caller, id: Result<Path<String>, PathRejection>)
     path = "/admin/v1/brokers/{broker}",
     responses((status = 204, description = "The broker is unregistered"))
 )]
-async fn remove_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
+async fn remove_broker(caller: Caller, id: Result<Path<String>, Problem>) -> Result<StatusCode, Problem> {
     let image = caller.image();
-    let broker = broker(&image, &id?)?;
+    let broker = broker(&image, &id?.0)?;
     let id = broker.id();
     let replicas = replicas_on(&image, id);
     if replicas > 0 {

@@ -28,8 +28,6 @@ mod routes;
 #[cfg(test)]
 mod tests;
 
-pub(super) use requests::refuse_query;
-
 use super::Api;
 use utoipa_axum::router::OpenApiRouter;
 

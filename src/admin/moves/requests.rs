@@ -6,7 +6,6 @@
 use crate::Problem;
 use crate::kafka::Kafka;
 use crate::named::{self, topic};
-use axum::extract::RawQuery;
 use rookery_api::PartitionToMove;
 use rookery_client::ClientError;
 use rookery_protocol::error::ErrorCode;
@@ -65,14 +64,6 @@ pub(super) struct ReplicationFactorChange {
     /// The throttle for each receiving broker; it stays until
     /// `DELETE /admin/v1/reassignments/throttle`.
     pub bytes_per_second: Option<u64>,
-}
-
-/// Ignoring `?dry_run=true` or `?topic=t` would change more than the caller intends.
-pub(crate) fn refuse_query(RawQuery(query): RawQuery) -> Result<(), Problem> {
-    match query.filter(|query| !query.is_empty()) {
-        Some(query) => Err(Problem::bad_request(format!("this request takes no query parameters: `{query}`"))),
-        None => Ok(()),
-    }
 }
 
 /// Validates the `bytes_per_second` of a request.

@@ -1,14 +1,13 @@
 //! The routes under `/admin/v1/reassignments`.
 
 use super::copies::Sizes;
-use super::requests::{MovesToBegin, ReplicationFactorChange, rate, refuse_query};
+use super::requests::{MovesToBegin, ReplicationFactorChange, rate};
 use super::responses;
+use crate::extract::{JsonBody, NoQuery, Path, Query};
 use crate::pages::{PageQuery, PartitionKey};
 use crate::stalls::ClusterStalls;
 use crate::{Api, Caller, Problem, named};
 use axum::Json;
-use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
-use axum::extract::{Path, Query, RawQuery};
 use axum::http::{HeaderMap, StatusCode, header};
 use rookery_api::{Move, MovePage, Moves};
 use rookery_client::reassignment::{ExecutionError, Executor, Moving, OnFailure, ReplicaChange, moving, throttle_rate};
@@ -53,11 +52,7 @@ pub(super) fn page<'i>(
     params(PageQuery),
     responses((status = 200, body = MovePage))
 )]
-async fn list_moves(
-    caller: Caller,
-    query: Result<Query<PageQuery>, QueryRejection>,
-) -> Result<Json<MovePage>, Problem> {
-    let Query(query) = query?;
+async fn list_moves(caller: Caller, Query(query): Query<PageQuery>) -> Result<Json<MovePage>, Problem> {
     // Callers take an empty list for success, so it must not come from a node that lags.
     let mut image = caller.image();
     let is_idle = moving(&image).next().is_none();
@@ -93,12 +88,10 @@ async fn list_moves(
 )]
 async fn begin_moves(
     caller: Caller,
-    query: RawQuery,
     headers: HeaderMap,
-    body: Result<Json<Box<RawValue>>, JsonRejection>,
+    _: NoQuery,
+    JsonBody(body): JsonBody<Box<RawValue>>,
 ) -> Result<Json<Moves>, Problem> {
-    refuse_query(query)?;
-    let Json(body) = body?;
     let request =
         MovesToBegin::parse(body.get(), headers.get(header::USER_AGENT).map_or(&[], |agent| agent.as_bytes()))?;
     let image = caller.image();
@@ -118,11 +111,9 @@ async fn begin_moves(
 )]
 async fn change_replication_factor(
     caller: Caller,
-    query: RawQuery,
-    body: Result<Json<ReplicationFactorChange>, JsonRejection>,
+    _: NoQuery,
+    JsonBody(request): JsonBody<ReplicationFactorChange>,
 ) -> Result<Json<Moves>, Problem> {
-    refuse_query(query)?;
-    let Json(request) = body?;
     let image = caller.image();
     let (request, planned) = plan_blocking(&image, request, ReplicationFactorChange::plan).await?;
     let ReplicationFactorChange { dry_run, bytes_per_second, .. } = request;
@@ -170,8 +161,10 @@ async fn start(
     request_body = Rate,
     responses((status = 204, description = "The throttle is set"))
 )]
-async fn change_throttle(caller: Caller, body: Result<Json<Rate>, JsonRejection>) -> Result<StatusCode, Problem> {
-    let Json(Rate { bytes_per_second }) = body?;
+async fn change_throttle(
+    caller: Caller,
+    JsonBody(Rate { bytes_per_second }): JsonBody<Rate>,
+) -> Result<StatusCode, Problem> {
     Executor::new(caller.kafka()).change_throttle(&caller.image(), rate(bytes_per_second)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -192,8 +185,7 @@ async fn remove_throttle(caller: Caller) -> Result<StatusCode, Problem> {
 
 /// Cancel all reassignments in progress and restore the original replicas
 #[utoipa::path(delete, path = "/admin/v1/reassignments", responses((status = 200, body = Moves)))]
-async fn cancel_moves(caller: Caller, query: RawQuery) -> Result<Json<Moves>, Problem> {
-    refuse_query(query)?;
+async fn cancel_moves(caller: Caller, _: NoQuery) -> Result<Json<Moves>, Problem> {
     let image = caller.image();
     let moves = moving(&image).map(responses::under_way).collect();
     cancel(&caller, moves).await
@@ -203,11 +195,9 @@ async fn cancel_moves(caller: Caller, query: RawQuery) -> Result<Json<Moves>, Pr
 #[utoipa::path(delete, path = "/admin/v1/reassignments/{topic}/{partition}", responses((status = 200, body = Moves)))]
 async fn cancel_move(
     caller: Caller,
-    path: Result<Path<(String, String)>, PathRejection>,
-    query: RawQuery,
+    _: NoQuery,
+    Path((topic, number)): Path<(String, String)>,
 ) -> Result<Json<Moves>, Problem> {
-    refuse_query(query)?;
-    let Path((topic, number)) = path?;
     let number = named::number("partition", &number)?;
     let image = caller.image();
     let partition = named::partition(named::topic(&image, &topic)?, number)?;

@@ -4,8 +4,8 @@
 pub mod rpc;
 
 use super::{Api, Caller, Problem};
+use crate::extract::JsonBody;
 use axum::Json;
-use axum::extract::rejection::JsonRejection;
 use futures_util::future::join_all;
 use rookery_api::{FinishRecovery, LogsToAdopt, RecoveryStatus, UnknownLogs};
 use rookery_broker::ChannelError;
@@ -87,11 +87,7 @@ async fn recovery_status(caller: Caller) -> Result<Json<RecoveryStatus>, Problem
     request_body = LogsToAdopt,
     responses((status = 200, body = LogsToAdopt))
 )]
-async fn adopt_logs(
-    caller: Caller,
-    body: Result<Json<LogsToAdopt>, JsonRejection>,
-) -> Result<Json<LogsToAdopt>, Problem> {
-    let Json(request) = body?;
+async fn adopt_logs(caller: Caller, JsonBody(request): JsonBody<LogsToAdopt>) -> Result<Json<LogsToAdopt>, Problem> {
     let topic_id: TopicId = request.topic_id.parse().map_err(|_| Problem::bad_request("topic_id is not a topic id"))?;
     let (mut topics, unchecked) = collect(&caller).await?;
     // Its logs would be left out of the topic.
@@ -114,9 +110,8 @@ async fn adopt_logs(
 )]
 async fn finish_recovery(
     caller: Caller,
-    body: Result<Json<FinishRecovery>, JsonRejection>,
+    JsonBody(request): JsonBody<FinishRecovery>,
 ) -> Result<Json<RecoveryStatus>, Problem> {
-    let Json(request) = body?;
     if caller.image().cluster.history().is_recovering() {
         let (_, unchecked) = collect(&caller).await?;
         request.check(&unchecked).map_err(Problem::conflict)?;

@@ -1,10 +1,9 @@
 //! Explains the authorizer's decision for any principal.
 
+use crate::extract::Query;
 use crate::v3::acl_binding;
 use crate::{Caller, Problem};
 use axum::Json;
-use axum::extract::Query;
-use axum::extract::rejection::QueryRejection;
 use rookery_api::AccessDecision;
 use rookery_base::principal::Principal;
 use rookery_client::acls::{Acl, OPERATIONS, RESOURCE_TYPES};
@@ -38,11 +37,7 @@ pub struct AccessQuery {
 
 /// Check whether a principal may perform an operation, and which ACL decides
 #[utoipa::path(get, path = "/admin/v1/acls/check", params(AccessQuery), responses((status = 200, body = AccessDecision)))]
-pub async fn check_access(
-    caller: Caller,
-    query: Result<Query<AccessQuery>, QueryRejection>,
-) -> Result<Json<AccessDecision>, Problem> {
-    let Query(query) = query?;
+pub async fn check_access(caller: Caller, Query(query): Query<AccessQuery>) -> Result<Json<AccessDecision>, Problem> {
     let principal =
         Principal::parse(&query.principal).ok_or_else(|| Problem::bad_request("principal: expected User:NAME"))?;
     let operation = AclOperation::from_id(OPERATIONS.id(&query.operation)?.cast_unsigned())

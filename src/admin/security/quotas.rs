@@ -1,11 +1,9 @@
 //! Client quotas.
 
-use crate::moves::refuse_query;
+use crate::extract::{JsonBody, NoQuery, Query};
 use crate::pages::PageQuery;
 use crate::{Caller, Problem};
 use axum::Json;
-use axum::extract::rejection::{JsonRejection, QueryRejection};
-use axum::extract::{Query, RawQuery};
 use axum::http::StatusCode;
 use rookery_client::quotas;
 use serde::{Deserialize, Serialize};
@@ -43,11 +41,7 @@ pub struct QuotaChanges {
 
 /// List the client quotas
 #[utoipa::path(get, path = "/admin/v1/quotas", params(PageQuery), responses((status = 200, body = QuotaPage)))]
-pub async fn list_quotas(
-    caller: Caller,
-    query: Result<Query<PageQuery>, QueryRejection>,
-) -> Result<Json<QuotaPage>, Problem> {
-    let Query(query) = query?;
+pub async fn list_quotas(caller: Caller, Query(query): Query<PageQuery>) -> Result<Json<QuotaPage>, Problem> {
     let all = quotas::described(caller.kafka().ask_any(&quotas::describe_all()).await?)?.into_iter();
     let all: BTreeMap<_, _> =
         all.map(|(entity, limits)| (serde_json::json!(entity).to_string(), EntityQuotas { entity, limits })).collect();
@@ -64,11 +58,10 @@ pub async fn list_quotas(
 )]
 pub async fn alter_quotas(
     caller: Caller,
-    query: RawQuery,
-    body: Result<Json<QuotaChanges>, JsonRejection>,
+    _: NoQuery,
+    JsonBody(body): JsonBody<QuotaChanges>,
 ) -> Result<StatusCode, Problem> {
-    refuse_query(query)?;
-    let Json(QuotaChanges { entity, limits, validate_only }) = body?;
+    let QuotaChanges { entity, limits, validate_only } = body;
     if limits.is_empty() {
         return Err(Problem::bad_request("limits: expected at least one quota"));
     }

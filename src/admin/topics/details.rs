@@ -3,12 +3,12 @@
 use super::sizes::LogSizes;
 use super::summary::{ReplicationHealth, TopicSummary};
 use crate::access::authorized_operations;
+use crate::extract::Path;
 use crate::pages::{Listing, SortKey, SummaryQuery};
 use crate::positions::{PartialOffsets, partial_offsets};
 use crate::{Api, Caller, Problem, history, named};
 use axum::Json;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use rookery_client::{EARLIEST, LATEST};
 use rookery_raft::ids::{NodeId, TopicPartition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
@@ -133,10 +133,9 @@ impl TopicPartitionRow {
 pub(super) async fn get_topic_details(
     caller: Caller,
     State(api): State<Api>,
-    name: Result<Path<String>, PathRejection>,
     listing: Listing<PartitionFilter>,
+    Path(name): Path<String>,
 ) -> Result<Json<TopicDetails>, Problem> {
-    let Path(name) = name?;
     let Listing { query, filter } = listing;
     let image = caller.image();
     let topic = named::topic(&image, &name)?;

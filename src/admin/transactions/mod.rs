@@ -14,9 +14,8 @@ pub mod explanation;
 
 use super::pages::PageQuery;
 use super::{Api, Caller, Problem, named};
+use crate::extract::{JsonBody, Path, Query};
 use axum::Json;
-use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
-use axum::extract::{Path, Query};
 use rookery_api::{BlockingTransaction, BlockingTransactions, Ownership, Transaction};
 use rookery_client::{ClientError, check};
 use rookery_protocol::codec::SmolStr;
@@ -67,9 +66,8 @@ struct TransactionQuery {
 #[utoipa::path(get, path = "/admin/v1/transactions", params(TransactionQuery), responses((status = 200, body = TransactionPage)))]
 async fn list_transactions(
     caller: Caller,
-    query: Result<Query<TransactionQuery>, QueryRejection>,
+    Query(TransactionQuery { open, after, limit }): Query<TransactionQuery>,
 ) -> Result<Json<TransactionPage>, Problem> {
-    let Query(TransactionQuery { open, after, limit }) = query?;
     let mut request = ListTransactionsRequest::default();
     if open == Some(true) {
         request.state_filters.extend(["Ongoing", "PrepareCommit", "PrepareAbort"].map(SmolStr::new));
@@ -85,11 +83,8 @@ async fn list_transactions(
 
 /// Get the current transaction of a transactional id
 #[utoipa::path(get, path = "/admin/v1/transactions/{transactional_id}", responses((status = 200, body = Transaction)))]
-async fn get_transaction(
-    caller: Caller,
-    id: Result<Path<String>, PathRejection>,
-) -> Result<Json<Transaction>, Problem> {
-    find(&caller, &id?).await.map(Json)
+async fn get_transaction(caller: Caller, Path(id): Path<String>) -> Result<Json<Transaction>, Problem> {
+    find(&caller, &id).await.map(Json)
 }
 
 async fn find(caller: &Caller, id: &str) -> Result<Transaction, Problem> {
@@ -105,11 +100,7 @@ async fn find(caller: &Caller, id: &str) -> Result<Transaction, Problem> {
     path = "/admin/v1/transactions/{transactional_id}/abort",
     responses((status = 200, body = Transaction))
 )]
-async fn abort_transaction(
-    caller: Caller,
-    id: Result<Path<String>, PathRejection>,
-) -> Result<Json<Transaction>, Problem> {
-    let Path(id) = id?;
+async fn abort_transaction(caller: Caller, Path(id): Path<String>) -> Result<Json<Transaction>, Problem> {
     let transaction = find(&caller, &id).await?;
     if !transaction.is_ongoing() {
         return Err(Problem::conflict(format!("`{id}` has no open transaction: its state is {}", transaction.state)));
@@ -144,9 +135,9 @@ struct HangingTransaction {
 )]
 async fn abort_hanging_transaction(
     caller: Caller,
-    body: Result<Json<HangingTransaction>, JsonRejection>,
+    JsonBody(body): JsonBody<HangingTransaction>,
 ) -> Result<Json<BlockingTransaction>, Problem> {
-    let Json(HangingTransaction { topic, partition, first_offset }) = body?;
+    let HangingTransaction { topic, partition, first_offset } = body;
     let leader = named::partition(named::topic(&caller.image(), &topic)?, partition)?.leader;
     let id = TopicPartition { topic: topic.as_str().into(), partition };
     let mut found = blocking::in_partitions(caller.kafka(), vec![id.clone()]).await;

@@ -2,10 +2,9 @@
 
 use super::resource::{List, Metadata, Page};
 use super::scope::Scope;
+use crate::extract::{JsonBody, Query};
 use crate::{Api, Problem, segment};
 use axum::Json;
-use axum::extract::Query;
-use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use rookery_api::AclBinding;
@@ -122,7 +121,7 @@ fn shown(scope: &Scope, acl: Acl) -> AclData {
 async fn list_acls(
     scope: Scope,
     page: Page,
-    query: Result<Query<AclQuery>, QueryRejection>,
+    query: Result<Query<AclQuery>, Problem>,
 ) -> Result<Json<List<AclData>>, Problem> {
     scope.caller.authorizer()?;
     let Query(query) = query?;
@@ -144,7 +143,7 @@ async fn list_acls(
         (status = 400, description = "Invalid, or SECURITY_DISABLED")
     )
 )]
-async fn create_acl(scope: Scope, body: Result<Json<AclBinding>, JsonRejection>) -> Result<Response, Problem> {
+async fn create_acl(scope: Scope, body: Result<JsonBody<AclBinding>, Problem>) -> Result<Response, Problem> {
     let acl = from_binding(accepted(&scope, body)?);
     create(&scope, std::slice::from_ref(&acl)).await?;
     Ok((StatusCode::CREATED, [(header::LOCATION, shown(&scope, acl).metadata.this)]).into_response())
@@ -164,14 +163,14 @@ async fn create_acl(scope: Scope, body: Result<Json<AclBinding>, JsonRejection>)
 )]
 async fn create_acls(
     scope: Scope,
-    body: Result<Json<CreateAclRequestDataList>, JsonRejection>,
+    body: Result<JsonBody<CreateAclRequestDataList>, Problem>,
 ) -> Result<StatusCode, Problem> {
     let new: Vec<Acl> = accepted(&scope, body)?.data.into_iter().map(from_binding).collect();
     create(&scope, &new).await.map(|()| StatusCode::NO_CONTENT)
 }
 
 /// SECURITY_DISABLED takes precedence, as in release 0.1.0, and also names a mistake in the body.
-fn accepted<T>(scope: &Scope, body: Result<Json<T>, JsonRejection>) -> Result<T, Problem> {
+fn accepted<T>(scope: &Scope, body: Result<JsonBody<T>, Problem>) -> Result<T, Problem> {
     let Err(mut disabled) = scope.caller.authorizer() else { return Ok(body?.0) };
     if let Err(invalid) = body {
         disabled.detail = format!("{}; {}", disabled.detail, Problem::from(invalid).detail);
@@ -198,8 +197,8 @@ async fn create(scope: &Scope, new: &[Acl]) -> Result<(), Problem> {
 )]
 async fn delete_acls(
     scope: Scope,
-    query: Result<Query<AclQuery>, QueryRejection>,
-    given: Result<Query<BTreeMap<String, String>>, QueryRejection>,
+    query: Result<Query<AclQuery>, Problem>,
+    given: Result<Query<BTreeMap<String, String>>, Problem>,
 ) -> Result<Json<DeletedAcls>, Problem> {
     scope.caller.authorizer()?;
     let Query(query) = query?;

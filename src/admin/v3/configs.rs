@@ -6,8 +6,8 @@ pub mod all;
 use super::super::{Problem, named, segment};
 use super::resource::{List, Metadata, Page};
 use super::scope::Scope;
+use crate::extract::JsonBody;
 use axum::Json;
-use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use rookery_client::{ClientError, configs};
 use rookery_protocol::codec::SmolStr;
@@ -225,9 +225,9 @@ async fn get(scope: &Scope) -> Result<Json<ConfigData>, Problem> {
 
 async fn update(
     scope: &Scope,
-    body: Result<Json<UpdateConfigRequestData>, JsonRejection>,
+    body: Result<JsonBody<UpdateConfigRequestData>, Problem>,
 ) -> Result<StatusCode, Problem> {
-    let (owner, Json(asked)) = (Owner::of(scope)?, body?);
+    let (owner, JsonBody(asked)) = (Owner::of(scope)?, body?);
     let value = asked.value.ok_or_else(|| Problem::bad_request("value is missing; DELETE resets a config"))?;
     let name = SmolStr::new(scope.text("name"));
     owner.alter(scope, [(name, Some(value.into()))], false).await
@@ -242,9 +242,9 @@ async fn reset(scope: &Scope) -> Result<StatusCode, Problem> {
 
 async fn alter(
     scope: &Scope,
-    body: Result<Json<AlterConfigBatchRequestData>, JsonRejection>,
+    body: Result<JsonBody<AlterConfigBatchRequestData>, Problem>,
 ) -> Result<StatusCode, Problem> {
-    let (owner, Json(asked)) = (Owner::of(scope)?, body?);
+    let (owner, JsonBody(asked)) = (Owner::of(scope)?, body?);
     let change = |change: ConfigChange| {
         let (name, value) = (SmolStr::from(change.name), change.value.map(SmolStr::from));
         match change.operation.unwrap_or(ConfigOperation::Set) {
@@ -307,7 +307,7 @@ macro_rules! configs_at {
             )]
             async fn update(
                 scope: Scope,
-                body: Result<Json<UpdateConfigRequestData>, JsonRejection>,
+                body: Result<JsonBody<UpdateConfigRequestData>, Problem>,
             ) -> Result<StatusCode, Problem> {
                 super::update(&scope, body).await
             }
@@ -333,7 +333,7 @@ macro_rules! configs_at {
             )]
             async fn alter(
                 scope: Scope,
-                body: Result<Json<AlterConfigBatchRequestData>, JsonRejection>,
+                body: Result<JsonBody<AlterConfigBatchRequestData>, Problem>,
             ) -> Result<StatusCode, Problem> {
                 super::alter(&scope, body).await
             }

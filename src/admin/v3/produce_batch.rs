@@ -3,8 +3,8 @@
 use super::super::{Api, Problem};
 use super::scope::Scope;
 use super::writer::{ProduceRequest, ProduceRequestData, ProduceRequestHeader, Writer, WrittenRecord};
+use crate::extract::JsonBody;
 use axum::Json;
-use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -77,10 +77,10 @@ struct ProduceBatchResponseFailureEntry {
 )]
 async fn produce_records_batch(
     scope: Scope,
-    body: Result<Json<ProduceBatchRequest>, JsonRejection>,
+    body: Result<JsonBody<ProduceBatchRequest>, Problem>,
 ) -> Result<(StatusCode, Json<ProduceBatchResponse>), Problem> {
     scope.topic()?;
-    let Json(ProduceBatchRequest { entries }) = body?;
+    let JsonBody(ProduceBatchRequest { entries }) = body?;
     check(&entries).map_err(|detail| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail))?;
     let split = |entry| {
         let ProduceBatchRequestEntry { id, partition_id, headers, key, value, timestamp } = entry;

@@ -11,9 +11,9 @@ use super::super::record_reader::{
 use super::super::{Api, Problem};
 use super::resource::{List, ListMetadata, Metadata};
 use super::scope::Scope;
+use crate::extract::Query;
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use rookery_api::{Data, RecordHeaderData, rfc3339};
 use rookery_client::{IsolationLevel, Unpacked, unpack_fetched};
@@ -79,9 +79,8 @@ struct RecordData {
 async fn list_records(
     State(api): State<Api>,
     scope: Scope,
-    range: Result<Query<Range>, QueryRejection>,
+    Query(Range { offset, limit }): Query<Range>,
 ) -> Result<Response, Problem> {
-    let Query(Range { offset, limit }) = range?;
     let limit = limit.unwrap_or(LIMIT);
     if !(1..=LIMIT_MAX).contains(&limit) {
         return Err(Problem::bad_request(format!("limit must be from 1 to {LIMIT_MAX}, not {limit}")));

@@ -5,9 +5,8 @@ use super::super::{Api, Problem, named};
 use super::operations;
 use super::resource::{List, Page};
 use super::scope::Scope;
+use crate::extract::{JsonBody, Query};
 use axum::Json;
-use axum::extract::Query;
-use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use rookery_api::TopicData;
@@ -172,8 +171,7 @@ async fn list_topics(scope: Scope, page: Page) -> Result<Json<List<TopicData>>, 
     params(TopicQuery),
     responses((status = 200, body = TopicData))
 )]
-async fn get_topic(scope: Scope, query: Result<Query<TopicQuery>, QueryRejection>) -> Result<Json<TopicData>, Problem> {
-    let Query(query) = query?;
+async fn get_topic(scope: Scope, Query(query): Query<TopicQuery>) -> Result<Json<TopicData>, Problem> {
     let mut found = known(&scope, scope.topic()?);
     if query.include_authorized_operations {
         found.authorized_operations = Some(operations::on_topic(scope.caller.kafka(), &found.topic_name).await?);
@@ -191,11 +189,7 @@ async fn get_topic(scope: Scope, query: Result<Query<TopicQuery>, QueryRejection
         (status = 200, body = TopicData, description = "The request is valid; nothing was created (`validate_only`)")
     )
 )]
-async fn create_topic(
-    scope: Scope,
-    body: Result<Json<CreateTopicRequestData>, JsonRejection>,
-) -> Result<Response, Problem> {
-    let Json(asked) = body?;
+async fn create_topic(scope: Scope, JsonBody(asked): JsonBody<CreateTopicRequestData>) -> Result<Response, Problem> {
     let validate_only = asked.validate_only.unwrap_or_default();
     let durability = asked.configs.iter().flatten().rfind(|c| c.name == DURABILITY).and_then(|c| c.value.clone());
     let topics = vec![creatable(asked)?];
@@ -250,9 +244,8 @@ fn creatable(asked: CreateTopicRequestData) -> Result<CreatableTopic, Problem> {
 )]
 async fn grow_topic(
     mut scope: Scope,
-    body: Result<Json<UpdatePartitionCountRequestData>, JsonRejection>,
+    JsonBody(asked): JsonBody<UpdatePartitionCountRequestData>,
 ) -> Result<Json<TopicData>, Problem> {
-    let Json(asked) = body?;
     let name = scope.topic()?.name.clone();
     let topic = CreatePartitionsTopic { name: SmolStr::new(&name), count: asked.partitions_count, assignments: None };
     let request = CreatePartitionsRequest { topics: vec![topic], timeout_ms: CHANGE_MAX_MS, validate_only: false };
@@ -270,11 +263,7 @@ async fn grow_topic(
     params(DeletionQuery),
     responses((status = 204, description = "The topic is deleted"))
 )]
-async fn delete_topic(
-    scope: Scope,
-    query: Result<Query<DeletionQuery>, QueryRejection>,
-) -> Result<StatusCode, Problem> {
-    let Query(query) = query?;
+async fn delete_topic(scope: Scope, Query(query): Query<DeletionQuery>) -> Result<StatusCode, Problem> {
     let name = SmolStr::new(scope.text("topic_name"));
     let mut request = DeleteTopicsRequest { timeout_ms: CHANGE_MAX_MS, ..Default::default() };
     if let Some(id) = query.topic_id {

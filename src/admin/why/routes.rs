@@ -2,6 +2,7 @@
 
 use crate::backlog::{Backlog, skip_markers};
 use crate::events::{self, EventPage, EventQuery};
+use crate::extract::{Path, Query};
 use crate::named::number;
 use crate::positions::positions;
 use crate::stalls::ClusterStalls;
@@ -9,8 +10,7 @@ use crate::transactions::{blocking, explanation};
 use crate::why::{self, GroupState, Scene, Why};
 use crate::{Api, Caller, Problem};
 use axum::Json;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::State;
 use rookery_client::ClientError;
 use rookery_client::group_description::{GroupDescription, GroupType};
 use rookery_raft::ids::{NodeId, TopicPartition};
@@ -37,11 +37,7 @@ pub fn routes() -> OpenApiRouter<Api> {
 
 /// List recent cluster events and their causes
 #[utoipa::path(get, path = "/admin/v1/events", params(EventQuery), responses((status = 200, body = EventPage)))]
-async fn event_page(
-    caller: Caller,
-    query: Result<Query<EventQuery>, QueryRejection>,
-) -> Result<Json<EventPage>, Problem> {
-    let Query(query) = query?;
+async fn event_page(caller: Caller, Query(query): Query<EventQuery>) -> Result<Json<EventPage>, Problem> {
     events::page(&visible_events(&caller, &caller.image()), &query).map(Json)
 }
 
@@ -61,11 +57,7 @@ async fn visible_scene(caller: &Caller) -> Scene {
 
 /// Explain the state of a partition
 #[utoipa::path(get, path = "/admin/v1/why/partitions/{topic}/{partition}", responses((status = 200, body = Why)))]
-async fn why_partition(
-    caller: Caller,
-    place: Result<Path<(String, String)>, PathRejection>,
-) -> Result<Json<Why>, Problem> {
-    let Path((topic, partition)) = place?;
+async fn why_partition(caller: Caller, Path((topic, partition)): Path<(String, String)>) -> Result<Json<Why>, Problem> {
     let partition = number("partition", &partition)?;
     let id = TopicPartition { topic: topic.as_str().into(), partition };
     let (scene, blocking, stalls) = tokio::join!(
@@ -79,8 +71,8 @@ async fn why_partition(
 
 /// Explain the state of a broker
 #[utoipa::path(get, path = "/admin/v1/why/brokers/{broker}", responses((status = 200, body = Why)))]
-async fn why_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<Json<Why>, Problem> {
-    let id = NodeId(number("broker", &id?)?);
+async fn why_broker(caller: Caller, Path(id): Path<String>) -> Result<Json<Why>, Problem> {
+    let id = NodeId(number("broker", &id)?);
     let (scene, stalls) = tokio::join!(visible_scene(&caller), ClusterStalls::of_node(&caller, id));
     Ok(dated(&caller, stalls.explain(why::broker(&scene, id)?)))
 }
@@ -97,12 +89,7 @@ fn dated(caller: &Caller, mut why: Why) -> Json<Why> {
 
 /// Explain the state of a consumer group or a share group
 #[utoipa::path(get, path = "/admin/v1/why/groups/{group}", responses((status = 200, body = Why)))]
-async fn why_group(
-    State(api): State<Api>,
-    caller: Caller,
-    id: Result<Path<String>, PathRejection>,
-) -> Result<Json<Why>, Problem> {
-    let Path(id) = id?;
+async fn why_group(State(api): State<Api>, caller: Caller, Path(id): Path<String>) -> Result<Json<Why>, Problem> {
     let (scene, described, stalls) = tokio::join!(
         visible_scene(&caller),
         soon(caller.kafka().describe_group(&id)),

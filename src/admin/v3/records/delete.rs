@@ -2,14 +2,12 @@
 
 use super::super::scope::Scope;
 use super::partitions::{self, RecordsError};
+use crate::extract::{JsonBody, NoQuery};
 use crate::kafka::Kafka;
 use crate::leaders::{ByLeader, PartitionResults};
-use crate::moves::refuse_query;
 use crate::named::{self, in_range};
 use crate::{Api, Problem};
 use axum::Json;
-use axum::extract::RawQuery;
-use axum::extract::rejection::JsonRejection;
 use rookery_client::{ClientError, check};
 use rookery_protocol::messages::DeleteRecordsRequest;
 use rookery_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -62,11 +60,9 @@ struct RecordDeletionResult {
 )]
 async fn delete_records(
     scope: Scope,
-    query: RawQuery,
-    request: Result<Json<RecordDeletion>, JsonRejection>,
+    _: NoQuery,
+    JsonBody(request): JsonBody<RecordDeletion>,
 ) -> Result<Json<RecordDeletionResult>, Problem> {
-    refuse_query(query)?;
-    let Json(request) = request?;
     let topic = scope.topic()?;
     if let Some(id) = &request.topic_id {
         named::topic_id(&scope.image, &topic.name, id)?;

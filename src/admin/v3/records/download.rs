@@ -1,11 +1,11 @@
 //! The key or the value of one record, as it was produced.
 
 use super::super::scope::Scope;
+use crate::extract::Query;
 use crate::named::in_range;
 use crate::record_reader::{Fetched, PlainBatches, decoded, fetch};
 use crate::{Api, Problem};
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use rookery_client::IsolationLevel;
@@ -44,9 +44,8 @@ struct Download {
 async fn download_record(
     State(api): State<Api>,
     scope: Scope,
-    query: Result<Query<Download>, QueryRejection>,
+    Query(Download { offset, key }): Query<Download>,
 ) -> Result<Response, Problem> {
-    let Query(Download { offset, key }) = query?;
     in_range("offset", offset, 0..=i64::MAX)?;
     let (topic, partition, _) = scope.partition()?;
     let id = TopicPartition { topic: topic.name.clone(), partition };

@@ -3,8 +3,8 @@
 
 use super::{LOCK_MS, RECORDS_MAX, Scope, authorize_topic_id, duration, group_id, in_range};
 use crate::Problem;
+use crate::extract::JsonBody;
 use axum::Json;
-use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use rookery_api::{AcknowledgeResponse, AcknowledgeResult};
 use rookery_share::partition::REASON_BYTES_MAX;
@@ -85,9 +85,8 @@ impl Acknowledgement {
 )]
 pub async fn acknowledge(
     scope: Scope,
-    body: Result<Json<AcknowledgeRequest>, JsonRejection>,
+    JsonBody(AcknowledgeRequest { acknowledgements }): JsonBody<AcknowledgeRequest>,
 ) -> Result<(StatusCode, Json<AcknowledgeResponse>), Problem> {
-    let Json(AcknowledgeRequest { acknowledgements }) = body?;
     let group = group_id(&scope)?;
     let parsed = parse_all(&acknowledgements)?;
     // Receipts are not signed, so a caller can name any topic.

@@ -1,13 +1,13 @@
 //! The unfinished records of a share group: counted by partition, and listed. Nothing is locked.
 
 use super::{List, Page, RECORDS_MAX, Scope, existing_group, group_path};
+use crate::extract::Query;
 use crate::pages::PartitionKey;
 use crate::queues::{self, Report, describe_stall, holder_name, unread};
 use crate::record_reader::{RecordReader, SHOWN_COST};
 use crate::{Api, Problem};
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use rookery_api::{
     Data, SharePartitionData, UnfinishedCounts, UnfinishedRecord, UnfinishedState, rfc3339, variant_name,
 };
@@ -104,9 +104,8 @@ pub async fn list_unfinished_records(
     State(api): State<Api>,
     scope: Scope,
     page: Page,
-    filter: Result<Query<StateFilter>, QueryRejection>,
+    Query(StateFilter { state }): Query<StateFilter>,
 ) -> Result<Json<List<UnfinishedRecord>>, Problem> {
-    let Query(StateFilter { state }) = filter?;
     let from = page.after::<i64>()?.unwrap_or(0).max(0);
     let (topic, partition, _) = scope.partition()?;
     let id = TopicPartition { topic: topic.name.clone(), partition };

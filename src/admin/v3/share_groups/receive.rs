@@ -6,11 +6,10 @@
 use super::{
     LOCK_MS, RECORDS_MAX, Scope, authorize_read, authorize_topic_id, duration, existing_group, group_id, in_range,
 };
+use crate::extract::JsonBody;
 use crate::record_reader::{SHOWN_COST, batch_bytes_max, escape_bytes};
 use crate::{Api, Problem, named, queues};
-use axum::Json;
 use axum::extract::State;
-use axum::extract::rejection::JsonRejection;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use rookery_api::{Data, ReceiveResponse, ReceivedRecord, RecordHeaderData, rfc3339};
@@ -64,7 +63,7 @@ pub struct ReceiveRequest {
 pub async fn receive(
     State(api): State<Api>,
     scope: Scope,
-    body: Result<Json<ReceiveRequest>, JsonRejection>,
+    body: Result<JsonBody<ReceiveRequest>, Problem>,
 ) -> Result<Response, Problem> {
     let mut request = validate(&api, &scope, body?.0).await?;
     scope.caller.await_quota().await?;

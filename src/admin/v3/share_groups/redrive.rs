@@ -14,13 +14,13 @@
 
 use super::dead_letters::{Letter, Pending, pending, store_cursor};
 use super::{RECORDS_MAX, Scope, authorize_read, existing_group, in_range};
+use crate::extract::JsonBody;
 use crate::producers::NewRecord;
 use crate::queues::dead_letter_topic;
 use crate::record_reader::RecordReader;
 use crate::{Api, Caller, Problem, named};
 use axum::Json;
 use axum::extract::State;
-use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use rookery_api::RedriveResponse;
 use rookery_client::share_groups::{self, DEAD_LETTER_TOPIC, WITHOUT_LAG};
@@ -70,9 +70,9 @@ pub struct RedriveRequest {
 pub async fn redrive(
     State(api): State<Api>,
     scope: Scope,
-    body: Result<Json<RedriveRequest>, JsonRejection>,
+    JsonBody(body): JsonBody<RedriveRequest>,
 ) -> Result<Json<RedriveResponse>, Problem> {
-    let Json(RedriveRequest { max_records, until, republish_to, skip }) = body?;
+    let RedriveRequest { max_records, until, republish_to, skip } = body;
     let max_records = in_range("max_records", max_records.unwrap_or(RECORDS_MAX), 1..=RECORDS_MAX)?;
     let until = until.map(|ends| ends.split(',').map(str::parse).collect::<Result<Vec<i64>, _>>()).transpose();
     let until = until.map_err(|_| Problem::bad_request("until: expected the `until` of the previous response"))?;

@@ -16,13 +16,12 @@ mod topic;
 use super::super::scope::Scope;
 use super::partitions::{self, RecordsError};
 use crate::blocking::off_runtime;
+use crate::extract::JsonBody;
 use crate::memory::Held;
 use crate::named::in_range;
 use crate::record_reader::{FETCH_BYTES, SHOWN_COST};
 use crate::{Api, Problem};
-use axum::Json;
 use axum::extract::State;
-use axum::extract::rejection::JsonRejection;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use chunk::PageQuery;
@@ -121,9 +120,8 @@ struct SearchedPartition {
 async fn search_records(
     State(api): State<Api>,
     mut scope: Scope,
-    request: Result<Json<RecordSearch>, JsonRejection>,
+    JsonBody(mut request): JsonBody<RecordSearch>,
 ) -> Result<Response, Problem> {
-    let Json(mut request) = request?;
     let query = Arc::new(page_query(&mut request).await?);
     let mut memory = api.memory.hold();
     let mut tail_permit = None;
