@@ -91,8 +91,7 @@ pub fn run(arguments: &BalancerArguments) -> Result<()> {
             output.tell(&change)
         }
         BalancerCommand::Plan { if_joins, if_dies, save } => {
-            let if_dies: Vec<String> = if_dies.iter().map(ToString::to_string).collect();
-            let mut parameters = vec![("if_joins", if_joins.join(",")), ("if_dies", if_dies.join(","))];
+            let mut parameters = vec![("if_joins", if_joins.join(",")), ("if_dies", joined(if_dies, ","))];
             parameters.retain(|(_, list)| !list.is_empty());
             let plan = http.get_within::<BalancerPlan>(&format!("{PATH}/plan"), &parameters, CHANGE_MAX)?;
             if let Some(file) = save {

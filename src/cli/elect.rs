@@ -6,7 +6,7 @@
 use super::client::{KafkaClient, check};
 use super::confirm::{Confirm, abridged};
 use super::http::{CHANGE_MAX, HttpAddress, checked_url};
-use super::output::{OutputArgument, say};
+use super::output::{OutputArgument, joined, say};
 use super::tries::NotThere;
 use anyhow::{Result, bail};
 use clap::Args;
@@ -156,7 +156,7 @@ fn needs(p: &Partition, unclean: bool) -> bool {
 
 fn what_may_be_lost(topic: &str, p: &Partition) -> String {
     let number = p.partition_index;
-    let list = |ids: &[i32]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let list = |ids: &[i32]| joined(ids, ", ");
     let holders: Vec<i32> = p.isr_nodes.iter().chain(p.eligible_leader_replicas.iter().flatten()).copied().collect();
     let left: Vec<i32> = p.replica_nodes.iter().filter(|id| !p.offline_replicas.contains(id)).copied().collect();
     let lost = match holders.is_empty() {

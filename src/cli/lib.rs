@@ -61,6 +61,7 @@ use address::ClusterAddress;
 use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
+use futures_util::future::LocalBoxFuture;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -207,7 +208,8 @@ fn man_pages(directory: &Path) -> anyhow::Result<()> {
 /// A client's work needs no more than this thread.
 fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let done = runtime.block_on(work);
+    // A trait object, so that the scheduler is not compiled again for each command.
+    let done = runtime.block_on::<LocalBoxFuture<_>>(Box::pin(work));
     // A name service that hangs, or input that never comes, must not hold the process.
     runtime.shutdown_background();
     done

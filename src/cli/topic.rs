@@ -2,7 +2,7 @@
 
 use super::client::{KafkaClient, check};
 use super::exit::WrongUsage;
-use super::output::{OutputArgument, say, table};
+use super::output::{OutputArgument, joined, say, table};
 use super::{elect, topic_delete};
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
@@ -163,7 +163,7 @@ pub async fn create(client: &mut KafkaClient, topic: CreatableTopic, if_not_exis
 async fn describe(client: &mut KafkaClient, name: &str, output: OutputArgument) -> Result<()> {
     let topic = client.topic(name).await?;
     check(topic.error_code, None).with_context(|| format!("topic {name}"))?;
-    let list = |ids: &[i32]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let list = |ids: &[i32]| joined(ids, ",");
     let mut table = table(["partition", "leader", "epoch", "replicas", "in sync", "offline"]);
     for p in &topic.partitions {
         let leader = if p.leader_id < 0 { "none".to_owned() } else { p.leader_id.to_string() };
