@@ -17,7 +17,7 @@ Exits with 0 if the check passes, 1 if it fails, and 4 if the node does not resp
   rookery health
   rookery health --http n2:8090 --output json
   until rookery health 2>/dev/null; do sleep 1; done    wait until a node serves
-  rookery health --in-sync                              the check for rolling restarts
+  rookery health --in-sync                              for a readiness probe
   rookery health --cluster                              fails if a node is down or a replica is out of sync
   rookery health --cluster --fail-on at-risk            also if something would not survive the loss of a node")]
 pub struct HealthArguments {

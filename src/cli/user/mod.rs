@@ -30,7 +30,7 @@ A user can log in with SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and HTTP Basic. `rook
   rookery user create alice                        prompt for the password, or read standard input
   rookery user create billing --generate           print a random password
   rookery user set-password alice --password-file alice.password
-  rookery user recover admin --secret-file cluster.secret --peer node1:9093")]
+  rookery user recover admin --secret-file cluster.secret --peer node1:9192")]
 pub struct UserArguments {
     #[command(subcommand)]
     command: UserCommand,
