@@ -18,6 +18,7 @@
 //! | `acls`, `users`, `quotas` | the requests that manage security |
 //! | `share_groups` | the start offsets and the lag of a share group |
 //! | `offset_reset` | the new offsets of a group that is reset |
+//! | `recovery` | reads a node's metadata for a quorum recovery |
 //! | `isolation` | hides markers and aborted transactions |
 //! | `partitioner`, `assignor` | Kafka's mapping of keys to partitions and of partitions to members |
 //!
@@ -44,6 +45,7 @@ mod partitioner;
 mod pipeline;
 pub mod quotas;
 pub mod reassignment;
+pub mod recovery;
 mod relay;
 mod sasl;
 mod security;

@@ -13,9 +13,9 @@
 use super::context::NodeContext;
 use super::error::StartError;
 use futures_util::future::join_all;
-use rookery_admin::recovery::rpc::{self, MetadataState};
 use rookery_base::config::ServerConfig;
 use rookery_broker::{LocalMetadata, Metadata, MetadataQuorum};
+use rookery_client::recovery::{self, MetadataState};
 use rookery_peer::PeerPool;
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
@@ -55,7 +55,7 @@ async fn check_log(config: &ServerConfig, quorum: &MetadataQuorum, pool: &PeerPo
     let mut others: BTreeSet<NodeId> = config.voters.iter().map(|voter| voter.node_id).collect();
     others.extend(image.cluster.voters().iter().map(|voter| voter.id.node_id));
     others.remove(&config.node_id);
-    let states = join_all(others.into_iter().map(|id| rpc::state(pool, id, POLL_TIMEOUT))).await;
+    let states = join_all(others.into_iter().map(|id| recovery::state(pool, id, POLL_TIMEOUT))).await;
     let states: Vec<MetadataState> = states.into_iter().flatten().collect();
     let own = MetadataState::of(&image);
     let newest = states.iter().map(|state| state.recovered_at).fold(own.recovered_at, Ord::max);

@@ -4,52 +4,20 @@
 
 use bytes::Bytes;
 use rookery_broker::{LocalMetadata, Metadata, MetadataCell};
+use rookery_client::recovery::{CHUNK_BYTES, ChunkRequest, IMAGE, MetadataState, STATE};
 use rookery_peer::message::refusal;
 use rookery_peer::rpc::{NO_BODY, Raw, Rpc};
 use rookery_peer::{Lane, PeerError, PeerPool, PeerServices, kind};
-use rookery_raft::history::Stamp;
-use rookery_raft::ids::{MetadataOffset, NodeId, QuorumNodeId, TopicIdPartition};
-use rookery_raft::image::{MetadataImage, read_snapshot, write_snapshot};
-use rookery_raft::record::Voter;
+use rookery_raft::ids::{NodeId, TopicIdPartition};
+use rookery_raft::image::write_snapshot;
 use rookery_replica::ReplicaLane;
 use rookery_storage::blocking;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const STATE: Rpc<Raw, MetadataState> = Rpc::repeatable(Lane::Control, kind::METADATA_STATE);
-const IMAGE: Rpc<ChunkRequest, Raw> = Rpc::repeatable(Lane::Replication, kind::IMAGE);
 const UNKNOWN_LOGS: Rpc<Raw, Vec<UnknownLog>> = Rpc::repeatable(Lane::Replication, kind::UNKNOWN_LOGS);
 
 const LOGS_TIMEOUT: Duration = Duration::from_secs(5);
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
-const CHUNK_BYTES: usize = 4 << 20;
-const IMAGE_BYTES_MAX: usize = 1 << 30;
-
-/// The position of a node's metadata.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct MetadataState {
-    pub offset: MetadataOffset,
-    pub stamp: Option<Stamp>,
-    /// Where the last quorum recovery began.
-    pub recovered_at: Option<MetadataOffset>,
-    /// The voters that formed the cluster, or began its last recovery.
-    pub first_voters: Vec<QuorumNodeId>,
-    pub voters: Vec<Voter>,
-    pub is_active_controller: bool,
-}
-
-impl MetadataState {
-    pub fn of(image: &MetadataImage) -> Self {
-        Self {
-            offset: image.offset,
-            stamp: image.cluster.history().stamp(),
-            recovered_at: image.cluster.history().recovery().map(|recovery| recovery.offset),
-            first_voters: image.cluster.formation().map(|formation| formation.voters.clone()).unwrap_or_default(),
-            voters: image.cluster.voters().to_vec(),
-            is_active_controller: false,
-        }
-    }
-}
 
 /// A log that the metadata does not assign to the broker that has it.
 #[derive(Serialize, Deserialize)]
@@ -58,33 +26,8 @@ pub(super) struct UnknownLog {
     pub bytes: u64,
 }
 
-#[derive(Serialize, Deserialize)]
-struct ChunkRequest {
-    /// Fails the request if the image has changed.
-    offset: MetadataOffset,
-    position: usize,
-}
-
-pub async fn state(peers: &PeerPool, node: NodeId, timeout: Duration) -> Result<MetadataState, PeerError> {
-    STATE.call(peers, node, &NO_BODY, timeout).await
-}
-
 pub(super) async fn unknown_logs(peers: &PeerPool, node: NodeId) -> Result<Vec<UnknownLog>, PeerError> {
     UNKNOWN_LOGS.call(peers, node, &NO_BODY, LOGS_TIMEOUT).await
-}
-
-/// Copies the image of a node, which must stay at `offset`.
-pub async fn image(peers: &PeerPool, node: NodeId, offset: MetadataOffset) -> Result<MetadataImage, PeerError> {
-    let mut bytes = Vec::new();
-    while bytes.len() < IMAGE_BYTES_MAX {
-        let Raw(chunk) =
-            IMAGE.call(peers, node, &ChunkRequest { offset, position: bytes.len() }, CHUNK_TIMEOUT).await?;
-        bytes.extend_from_slice(&chunk);
-        if chunk.len() < CHUNK_BYTES {
-            return read_snapshot(&bytes[..]).map_err(refusal);
-        }
-    }
-    Err(refusal("the metadata is too large"))
 }
 
 /// Serves these requests.

@@ -5,7 +5,7 @@ use super::plan::{Plan, list};
 use super::survey::Survey;
 use crate::output::say;
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use rookery_admin::recovery::rpc::{self, MetadataState};
+use rookery_client::recovery::{self, MetadataState};
 use rookery_raft::history::Ancestry;
 use rookery_raft::ids::{NodeId, QuorumNodeId};
 use rookery_raft::image::MetadataImage;
@@ -166,7 +166,7 @@ async fn copy_image(survey: &Survey, node: NodeId) -> Result<Arc<MetadataImage>>
     let running = survey.running.get(&node);
     let running = running.with_context(|| format!("node {node} does not respond; --nodes adds its peer address"))?;
     let state = running.state.as_ref().with_context(|| format!("node {node} runs an older version"))?;
-    let image = rpc::image(&survey.pool, node, state.offset).await;
+    let image = recovery::image(&survey.pool, node, state.offset).await;
     image.map(Arc::new).with_context(|| format!("cannot copy the metadata of node {node}"))
 }
 

@@ -4,7 +4,7 @@ use super::QuorumRecoverArguments;
 use crate::operator_pool::operator_pool;
 use anyhow::{Result, bail};
 use futures_util::{StreamExt, stream};
-use rookery_admin::recovery::rpc::{self, MetadataState};
+use rookery_client::recovery::{self, MetadataState};
 use rookery_peer::{PeerError, PeerIdentity, PeerPool};
 use rookery_raft::ids::{ClusterId, NodeId, QuorumNodeId};
 use rookery_raft::image::MetadataImage;
@@ -63,7 +63,7 @@ impl Survey {
                 ),
                 Some(_) => pool.book().set(node_id, address.as_str(), None),
             }
-            let state = match rpc::state(pool, node_id, TIMEOUT).await {
+            let state = match recovery::state(pool, node_id, TIMEOUT).await {
                 Ok(state) => Some(state),
                 Err(PeerError::UnknownKind(_)) => None,
                 Err(error) => bail!("node {node_id} is running, but does not report its state: {error}"),
