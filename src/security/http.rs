@@ -1,7 +1,8 @@
 //! The login settings of the HTTP API. `admin/access` applies them.
 //!
 //! Invariant: HTTP demands what the node's Kafka listeners demand, unless the setting in the last
-//! column says otherwise. `sasl/http.rs` does the same for passwords and tokens.
+//! column says otherwise. `sasl/http.rs` does the same for passwords and tokens. A
+//! controller-only node has no listeners, and takes the [`LoginDemands`] that the brokers publish.
 //!
 //! | the listeners | HTTP | setting |
 //! |---|---|---|
@@ -14,10 +15,11 @@
 use super::acl::parse_host;
 use crate::config::{ConfigError, SecurityProtocol, ServerConfig, Settings};
 use ipnet::IpNet;
+use rookery_raft::record::LoginDemands;
 use std::net::IpAddr;
 
 const AUTHENTICATION: &str = "http.authentication";
-const CLIENT_AUTH: &str = "ssl.client.auth";
+pub(super) const CLIENT_AUTH: &str = "ssl.client.auth";
 pub(crate) const LOGINS_REFUSED: &str = "the HTTP port accepts no login, because the Kafka listeners require a client \
     certificate: set http.ssl.enable=true and http.ssl.client.auth=required, or waive it with \
     http.ssl.client.auth=none. rookery commands with --bootstrap need neither";
@@ -38,10 +40,9 @@ pub(crate) struct HttpSettings {
     pub authentication: HttpAuthentication,
     pub session_timeout_ms: i64,
     pub anonymous_needs_https: bool,
-    /// See [`LOGINS_REFUSED`].
-    pub refuses_logins: bool,
-    /// Whether a client certificate alone names a principal.
-    pub certificate_is_login: bool,
+    /// Whether an `http.*` setting names a login or decides about client certificates.
+    has_own_logins: bool,
+    requires_certificate: bool,
     pub is_tunnel_enabled: bool,
     pub tunnel: super::tunnel::Endpoint,
     trusted_proxies: Vec<IpNet>,
@@ -61,9 +62,6 @@ impl HttpSettings {
         let names = || config.listeners.iter().map(|listener| listener.name.as_str());
         let protocol = |name: &str| config.settings.security_protocol(name);
         let has_tls = |name: &str| matches!(protocol(name), SecurityProtocol::SaslSsl | SecurityProtocol::Ssl);
-        let is_mutual = |name: &str| requires_certificate(&config.settings, name);
-        let needs_both =
-            needs_certificate(config) && names().all(|name| has_sasl(&config.settings, name) || !is_mutual(name));
         let http = config.settings.http();
         let takes_certificates = http.is_prefixed(CLIENT_AUTH) && !http.text(CLIENT_AUTH).eq_ignore_ascii_case("none");
         let has_own_crl = |name: &str| !["", http.text(CRL)].contains(&config.settings.listener(name).text(CRL));
@@ -71,22 +69,34 @@ impl HttpSettings {
             let why = format!("HTTP would accept the certificates that a listener's {CRL} revokes: set http.{CRL}");
             return Err(ConfigError::Conflict(why));
         }
-        let has_own_logins = http.overrides_any("sasl.") || !settings.text("http.oidc.issuer").is_empty();
-        let refuses_logins = lacks_certificate(config) && !has_own_logins;
+        let has_own_logins = http.is_prefixed(CLIENT_AUTH)
+            || http.overrides_any("sasl.")
+            || !settings.text("http.oidc.issuer").is_empty();
+        let refuses_logins = needs_certificate(config) && !has_own_logins;
         if refuses_logins && config.http.is_some() && authentication != HttpAuthentication::None {
             tracing::warn!("{LOGINS_REFUSED}");
         }
         Ok(Self {
             authentication,
             anonymous_needs_https: settings.text(AUTHENTICATION).is_empty() && names().all(has_tls),
-            refuses_logins,
-            certificate_is_login: !(needs_both && http.text(CLIENT_AUTH).eq_ignore_ascii_case("required")),
+            has_own_logins,
+            requires_certificate: http.text(CLIENT_AUTH).eq_ignore_ascii_case("required"),
             is_tunnel_enabled: settings.boolean("http.over.kafka.enable")?,
             tunnel: super::tunnel::Endpoint::default(),
             session_timeout_ms: settings.number("http.session.timeout.ms")?,
             trusted_proxies: proxies
                 .ok_or_else(|| settings.invalid(PROXIES, "IP addresses or CIDR ranges, comma-separated"))?,
         })
+    }
+
+    /// See [`LOGINS_REFUSED`].
+    pub fn refuses_logins(&self, demands: LoginDemands) -> bool {
+        demands.certificate && !self.has_own_logins
+    }
+
+    /// Whether a client certificate alone names a principal.
+    pub fn certificate_is_login(&self, demands: LoginDemands) -> bool {
+        !(demands.sasl && self.requires_certificate)
     }
 
     pub fn is_trusted_proxy(&self, address: IpAddr) -> bool {
@@ -105,9 +115,12 @@ fn needs_certificate(config: &ServerConfig) -> bool {
     names().any(is_mutual) && names().filter(|name| has_sasl(&config.settings, name)).all(is_mutual)
 }
 
-/// Whether HTTP would skip that certificate. It then takes only what `http.*` settings name.
-pub(super) fn lacks_certificate(config: &ServerConfig) -> bool {
-    needs_certificate(config) && !config.settings.http().is_prefixed(CLIENT_AUTH)
+pub(super) fn login_demands(config: &ServerConfig, takes_only_tokens: bool) -> LoginDemands {
+    let settings = &config.settings;
+    let certificate = needs_certificate(config);
+    let mut mutual = config.listeners.iter().filter(|listener| requires_certificate(settings, &listener.name));
+    let sasl = certificate && mutual.all(|listener| has_sasl(settings, &listener.name));
+    LoginDemands::new(certificate, sasl, takes_only_tokens)
 }
 
 pub(super) fn requires_certificate(settings: &Settings, listener: &str) -> bool {

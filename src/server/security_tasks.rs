@@ -1,4 +1,4 @@
-//! Publishes the authorizer's settings, anchors the audit log and removes expired delegation
+//! Publishes the node's security policy, anchors the audit log and removes expired delegation
 //! tokens. None of the tasks has a timer while idle.
 
 use super::NodeClock;
@@ -12,7 +12,7 @@ use rookery_raft::controller::security_control::{DelegationToken, SecurityComman
 use rookery_raft::controller::{CommandResponse, ControllerCommand, ControllerError};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::{AuthorizerSettings, FeatureLevel, StateTable};
+use rookery_raft::record::{FeatureLevel, NodePolicy, StateTable};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -56,8 +56,8 @@ pub fn spawn(node: &NodeContext) -> Result<(), StartError> {
     for warning in authorizer.warnings(&node.metadata.image()) {
         tracing::warn!("{warning}");
     }
-    let settings = authorizer.own_settings().cloned();
-    node.tasks.spawn(publish_authorizer(SecurityChannel::new(node), node.config.node_id, settings));
+    let settings = NodePolicy::new(authorizer.own_settings().cloned(), node.security.sasl.http().own_demands());
+    node.tasks.spawn(publish_policy(SecurityChannel::new(node), node.config.node_id, settings));
     if let Some(log) = node.security.audit.log() {
         node.tasks.spawn(anchor_audit(SecurityChannel::new(node), node.config.node_id, log.clone()));
     }
@@ -68,14 +68,14 @@ pub fn spawn(node: &NodeContext) -> Result<(), StartError> {
 }
 
 /// Sends the settings whenever the metadata has others. An unsecured cluster stores nothing.
-async fn publish_authorizer(channel: SecurityChannel, node: NodeId, settings: Option<AuthorizerSettings>) {
-    let command = ControllerCommand::Authorizer { node, settings: settings.clone() };
+async fn publish_policy(channel: SecurityChannel, node: NodeId, settings: Option<NodePolicy>) {
+    let command = ControllerCommand::Policy { node, settings: settings.clone() };
     let is_due = |image: &Arc<MetadataImage>| {
-        image.cluster.is_authorizer_outdated(node, settings.as_ref()) && command.check_supported(image).is_ok()
+        image.cluster.is_policy_outdated(node, settings.as_ref()) && command.check_supported(image).is_ok()
     };
     let mut images = channel.metadata.images();
     while images.wait_for(is_due).await.is_ok() {
-        let mut stall = channel.channel.stalls().guard(Work::new(Kind::Metadata, "publish the authorizer settings"));
+        let mut stall = channel.channel.stalls().guard(Work::new(Kind::Metadata, "publish the security settings"));
         while let Err(error) = channel.channel.command(command.clone(), COMMAND_TIMEOUT).await {
             stall.failed(error);
             sleep(RETRY_INTERVAL).await;

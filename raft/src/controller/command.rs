@@ -11,7 +11,7 @@ use super::security_control::{NAME_BYTES_MAX, SecurityCommand, SecurityResponse}
 use super::{Batch, Controller, ControllerError, ControllerRequest, ControllerResponse, StampedRequest};
 use crate::ids::NodeId;
 use crate::image::MetadataImage;
-use crate::record::{AuthorizerSettings, DeadLetterOwner, FeatureLevel, InternalRecord};
+use crate::record::{DeadLetterOwner, FeatureLevel, InternalRecord, NodePolicy};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -38,9 +38,9 @@ pub enum ControllerCommand {
     /// Reports logs for an election, or chooses a leader.
     #[doc(hidden)]
     Election(ElectionCommand),
-    /// Publishes the settings with which a node enforces the ACLs, or that it does not.
+    /// Publishes what a node demands of its clients, if anything.
     #[doc(hidden)]
-    Authorizer { node: NodeId, settings: Option<AuthorizerSettings> },
+    Policy { node: NodeId, settings: Option<NodePolicy> },
     /// AlterConfigs or IncrementalAlterConfigs, with the client that sent it.
     #[doc(hidden)]
     Configs { client: DeadLetterOwner, request: Box<ControllerRequest> },
@@ -77,7 +77,7 @@ impl ControllerCommand {
     pub fn speaker(&self) -> Option<NodeId> {
         match self {
             Self::Stamped(stamped) => stamped.request.speaker(),
-            Self::DedicatedController(node) | Self::Authorizer { node, .. } => Some(*node),
+            Self::DedicatedController(node) | Self::Policy { node, .. } => Some(*node),
             Self::Election(command) => command.speaker(),
             Self::Security(_) | Self::Balancer(_) | Self::Recovery(_) | Self::Configs { .. } => None,
         }
@@ -89,7 +89,7 @@ impl ControllerCommand {
             // A stamp proves that the level was finalized, even if the image was rolled back.
             Self::Stamped(_) => return Ok(()),
             Self::DedicatedController(_) | Self::Recovery(_) | Self::Election(_) => FeatureLevel::METADATA_7,
-            Self::Authorizer { .. } | Self::Configs { .. } => FeatureLevel::METADATA_7,
+            Self::Policy { .. } | Self::Configs { .. } => FeatureLevel::METADATA_7,
             Self::Security(SecurityCommand::EndSessions { .. }) => FeatureLevel::METADATA_7,
             Self::Security(_) | Self::Balancer(_) => FeatureLevel::METADATA_5,
         };
@@ -124,13 +124,14 @@ impl Controller {
                 }
                 Ok(CommandResponse::Done)
             }
-            ControllerCommand::Authorizer { node, settings } => {
-                let super_users = settings.iter().flat_map(|settings| &settings.super_users);
+            ControllerCommand::Policy { node, settings } => {
+                let authorizer = settings.as_ref().and_then(|policy| policy.authorizer.as_ref());
+                let super_users = authorizer.into_iter().flat_map(|settings| &settings.super_users);
                 if super_users.map(String::len).sum::<usize>() > SUPER_USERS_BYTES_MAX {
                     return Err(ControllerError::InvalidRequest("super.users is too long".into()));
                 }
-                if batch.image().cluster.is_authorizer_outdated(node, settings.as_ref()) {
-                    batch.push_internal(InternalRecord::Authorizer { node, settings })?;
+                if batch.image().cluster.is_policy_outdated(node, settings.as_ref()) {
+                    batch.push_internal(InternalRecord::Policy { node, settings })?;
                 }
                 Ok(CommandResponse::Done)
             }

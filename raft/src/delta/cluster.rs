@@ -4,7 +4,7 @@ use super::Impossible;
 use crate::history::History;
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId};
 use crate::image::{BrokerRegistration, ClusterImage};
-use crate::record::{AuthorizerSettings, DeadLetterOwner, Formation, RegisterBroker, Voter};
+use crate::record::{DeadLetterOwner, Formation, NodePolicy, RegisterBroker, Voter};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -61,10 +61,10 @@ impl ClusterDelta {
     }
 
     /// Also drops the settings of the nodes that have left the cluster.
-    pub(super) fn set_authorizer(&mut self, node: NodeId, settings: Option<AuthorizerSettings>) {
-        let others = self.image.authorizers().filter(|(other, _)| *other != node);
+    pub(super) fn set_policy(&mut self, node: NodeId, settings: Option<NodePolicy>) {
+        let others = self.image.policies().filter(|(other, _)| *other != node);
         let others = others.map(|(other, settings)| (other, settings.clone()));
-        self.image.authorizers = others.chain(settings.map(|settings| (node, settings))).collect();
+        self.image.policies = others.chain(settings.map(|settings| (node, settings))).collect();
     }
 
     pub(super) fn set_dead_letter_owner(&mut self, group: &str, owner: Option<DeadLetterOwner>) {

@@ -228,7 +228,7 @@ impl MetadataDelta {
             InternalRecord::StampSynced { broker, directory, offset } => history.set_synced(broker, directory, offset),
             InternalRecord::SessionsEnded { user, until_ms } => self.scram.logouts.end(user, until_ms),
             InternalRecord::DedicatedController(node) => self.cluster.dedicate(node),
-            InternalRecord::Authorizer { node, ref settings } => self.cluster.set_authorizer(node, settings.clone()),
+            InternalRecord::Policy { node, ref settings } => self.cluster.set_policy(node, settings.clone()),
             InternalRecord::DeadLetterOwner { ref group, ref owner } => {
                 self.cluster.set_dead_letter_owner(group, owner.clone())
             }

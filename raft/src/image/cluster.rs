@@ -2,7 +2,9 @@
 
 use crate::history::History;
 use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId};
-use crate::record::{AuthorizerSettings, DeadLetterOwner, DirectoryState, Formation, RegisterBroker, Voter};
+use crate::record::{
+    AuthorizerSettings, DeadLetterOwner, DirectoryState, Formation, LoginDemands, NodePolicy, RegisterBroker, Voter,
+};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,7 +54,7 @@ pub struct ClusterImage {
     pub(crate) history: History,
     /// The voters that have reported that they have no broker role.
     pub(crate) dedicated: RedBlackTreeSetSync<NodeId>,
-    pub(crate) authorizers: RedBlackTreeMapSync<NodeId, AuthorizerSettings>,
+    pub(crate) policies: RedBlackTreeMapSync<NodeId, NodePolicy>,
     /// By share group.
     pub(crate) dead_letter_owners: RedBlackTreeMapSync<String, DeadLetterOwner>,
 }
@@ -112,12 +114,20 @@ impl ClusterImage {
     /// The members that enforce ACLs, with their settings.
     #[doc(hidden)]
     pub fn authorizers(&self) -> impl Iterator<Item = (NodeId, &AuthorizerSettings)> {
-        self.authorizers.iter().map(|(node, settings)| (*node, settings)).filter(|(node, _)| self.is_member(*node))
+        self.policies().filter_map(|(node, policy)| Some((node, policy.authorizer.as_ref()?)))
     }
-    /// Whether `node` is a member whose stored authorizer settings differ from `settings`.
+    /// All that the listeners of any registered broker demand, fenced or not.
     #[doc(hidden)]
-    pub fn is_authorizer_outdated(&self, node: NodeId, settings: Option<&AuthorizerSettings>) -> bool {
-        self.is_member(node) && self.authorizers.get(&node) != settings
+    pub fn login_demands(&self) -> LoginDemands {
+        self.policies().map(|(_, policy)| policy.logins).fold(LoginDemands::default(), LoginDemands::union)
+    }
+    pub(crate) fn policies(&self) -> impl Iterator<Item = (NodeId, &NodePolicy)> {
+        self.policies.iter().map(|(node, policy)| (*node, policy)).filter(|(node, _)| self.is_member(*node))
+    }
+    /// Whether `node` is a member whose stored policy differs from `policy`.
+    #[doc(hidden)]
+    pub fn is_policy_outdated(&self, node: NodeId, policy: Option<&NodePolicy>) -> bool {
+        self.is_member(node) && self.policies.get(&node) != policy
     }
     /// `None` if the group's dead-letter topic was set while no node enforced ACLs, or before
     /// `metadata.version` 7.

@@ -16,8 +16,8 @@ use super::{BrokerRegistration, Logouts, MetadataImage, TopicImage};
 use crate::history::History;
 use crate::ids::{LeaderEpoch, MetadataOffset, NodeId, TopicId, TopicIdPartition, TopicName};
 use crate::record::{
-    AccessControlEntry, AuthorizerSettings, ConfigResource, ConfigResourceType, DeadLetterOwner, Decoder, Encoder,
-    FeatureLevel, METADATA_VERSION_FEATURE, MetadataRecord, PartitionRegistration, QuotaEntity, RecordError,
+    AccessControlEntry, ConfigResource, ConfigResourceType, DeadLetterOwner, Decoder, Encoder, FeatureLevel,
+    METADATA_VERSION_FEATURE, MetadataRecord, NodePolicy, PartitionRegistration, QuotaEntity, RecordError,
     RegisterBroker, UserScramCredential, decode_records, encode_records,
 };
 use std::collections::BTreeMap;
@@ -56,7 +56,7 @@ mod tag {
     pub(super) const HISTORY: u64 = 15;
     pub(super) const UNCLEAN_EPOCH: u64 = 16;
     pub(super) const DEDICATED_CONTROLLER: u64 = 17;
-    pub(super) const AUTHORIZER: u64 = 18;
+    pub(super) const POLICY: u64 = 18;
     pub(super) const DEAD_LETTER_OWNER: u64 = 19;
     pub(super) const LOGOUTS: u64 = 20;
 }
@@ -164,8 +164,8 @@ fn write_small_sections<W: Write>(image: &MetadataImage, out: &mut ChunkWriter<W
     for node in &image.cluster.dedicated {
         out.item(tag::DEDICATED_CONTROLLER, |e| e.i32(node.0))?;
     }
-    for (node, settings) in &image.cluster.authorizers {
-        out.item(tag::AUTHORIZER, |e| {
+    for (node, settings) in &image.cluster.policies {
+        out.item(tag::POLICY, |e| {
             e.i32(node.0);
             settings.encode(e);
         })?;
@@ -339,8 +339,8 @@ impl Builder {
                 self.image.topics.unclean_epochs.insert_mut(id, LeaderEpoch(input.i32()?));
             }
             tag::DEDICATED_CONTROLLER => self.image.cluster.dedicated.insert_mut(NodeId(input.i32()?)),
-            tag::AUTHORIZER => {
-                self.image.cluster.authorizers.insert_mut(NodeId(input.i32()?), AuthorizerSettings::decode(input)?);
+            tag::POLICY => {
+                self.image.cluster.policies.insert_mut(NodeId(input.i32()?), NodePolicy::decode(input)?);
             }
             tag::DEAD_LETTER_OWNER => {
                 self.image.cluster.dead_letter_owners.insert_mut(input.string()?, DeadLetterOwner::decode(input)?);

@@ -4,6 +4,59 @@ use super::{Decoder, Encoder, RecordError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
+/// What a node demands of its clients. Other nodes read it so that they demand no less.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodePolicy {
+    /// `None` unless the node enforces ACLs.
+    pub authorizer: Option<AuthorizerSettings>,
+    /// What its Kafka listeners demand.
+    pub logins: LoginDemands,
+}
+
+impl NodePolicy {
+    /// `None` if there is nothing to publish.
+    pub fn new(authorizer: Option<AuthorizerSettings>, logins: LoginDemands) -> Option<Self> {
+        (authorizer.is_some() || logins != LoginDemands::default()).then_some(Self { authorizer, logins })
+    }
+
+    pub(crate) fn encode(&self, out: &mut Encoder) {
+        out.option(self.authorizer.as_ref(), |out, settings| settings.encode(out));
+        out.bool(self.logins.certificate);
+        out.bool(self.logins.sasl);
+        out.bool(self.logins.token);
+    }
+
+    pub(crate) fn decode(input: &mut Decoder<'_>) -> Result<Self, RecordError> {
+        let authorizer = input.option(AuthorizerSettings::decode)?;
+        Ok(Self { authorizer, logins: LoginDemands::new(input.bool()?, input.bool()?, input.bool()?) })
+    }
+}
+
+/// What a login on a broker's Kafka listeners needs, where a password is not enough.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LoginDemands {
+    /// Every login needs a client certificate.
+    pub certificate: bool,
+    /// That certificate counts only together with SASL.
+    pub sasl: bool,
+    /// SASL takes only bearer tokens.
+    pub token: bool,
+}
+
+impl LoginDemands {
+    pub fn new(certificate: bool, sasl: bool, token: bool) -> Self {
+        Self { certificate, sasl, token }
+    }
+
+    pub(crate) fn union(self, other: Self) -> Self {
+        Self::new(self.certificate || other.certificate, self.sasl || other.sasl, self.token || other.token)
+    }
+}
+
 /// The settings with which a node enforces the ACLs.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@
 //! next type number and a new level, replay it in `MetadataDelta::replay_internal`, and store its
 //! result in the snapshot.
 
-use super::{AuthorizerSettings, DeadLetterOwner, Decoder, Encoder, FeatureLevel, MetadataRecord, RecordError};
+use super::{DeadLetterOwner, Decoder, Encoder, FeatureLevel, MetadataRecord, NodePolicy, RecordError};
 use crate::history::TermId;
 use crate::ids::{DirectoryId, MetadataOffset, NodeId};
 
@@ -13,7 +13,7 @@ const TERM_STARTED: u64 = 23;
 const RECOVERY_FINISHED: u64 = 24;
 const STAMP_SYNCED: u64 = 25;
 const DEDICATED_CONTROLLER: u64 = 26;
-const AUTHORIZER: u64 = 27;
+const POLICY: u64 = 27;
 const DEAD_LETTER_OWNER: u64 = 28;
 const SESSIONS_ENDED: u64 = 29;
 /// The highest type number that this build knows.
@@ -37,8 +37,8 @@ pub(crate) enum InternalRecord {
     StampSynced { broker: NodeId, directory: DirectoryId, offset: MetadataOffset },
     /// A voter has no broker role.
     DedicatedController(NodeId),
-    /// A node enforces the ACLs with these settings, or not at all.
-    Authorizer { node: NodeId, settings: Option<AuthorizerSettings> },
+    /// What a node demands of its clients, if anything.
+    Policy { node: NodeId, settings: Option<NodePolicy> },
     /// The dead letters of a share group have this owner, or none.
     DeadLetterOwner { group: String, owner: Option<DeadLetterOwner> },
     /// The HTTP sessions that a user was issued up to this time have ended. See `Logouts`.
@@ -54,7 +54,7 @@ impl InternalRecord {
             | Self::SessionsEnded { .. }
             | Self::StampSynced { .. }
             | Self::DedicatedController(_)
-            | Self::Authorizer { .. }
+            | Self::Policy { .. }
             | Self::DeadLetterOwner { .. } => FeatureLevel::METADATA_7,
         }
     }
@@ -77,8 +77,8 @@ impl InternalRecord {
                 out.uuid(directory.0);
                 out.i64(offset.0);
             }
-            Self::Authorizer { node, settings } => {
-                header(AUTHORIZER);
+            Self::Policy { node, settings } => {
+                header(POLICY);
                 out.i32(node.0);
                 out.option(settings.as_ref(), |out, settings| settings.encode(out));
             }
@@ -110,9 +110,7 @@ impl InternalRecord {
                 offset: MetadataOffset(input.i64()?),
             },
             DEDICATED_CONTROLLER => Self::DedicatedController(NodeId(input.i32()?)),
-            AUTHORIZER => {
-                Self::Authorizer { node: NodeId(input.i32()?), settings: input.option(AuthorizerSettings::decode)? }
-            }
+            POLICY => Self::Policy { node: NodeId(input.i32()?), settings: input.option(NodePolicy::decode)? },
             DEAD_LETTER_OWNER => {
                 Self::DeadLetterOwner { group: input.string()?, owner: input.option(DeadLetterOwner::decode)? }
             }

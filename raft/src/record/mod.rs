@@ -37,7 +37,7 @@ mod version;
 pub(crate) mod arbitrary;
 
 pub use crate::limits::MAX_ENTRY_BYTES;
-pub use authorization::{AuthorizerSettings, DeadLetterOwner};
+pub use authorization::{AuthorizerSettings, DeadLetterOwner, LoginDemands, NodePolicy};
 pub(crate) use balancer_cause::BalancerCause;
 pub use balancer_cause::MoveReason;
 pub use broker::{Address, Directory, DirectoryState, FeatureRange, Listener, RegisterBroker, SecurityProtocol};

@@ -150,7 +150,7 @@ impl Authenticator {
 
     /// Fails if no credential may be accepted from this client.
     pub(super) fn check_transport(&self, remote: Remote) -> Result<(), Problem> {
-        if self.security.http.refuses_logins {
+        if self.security.http.refuses_logins(self.security.sasl.http().demands()) {
             return Err(Problem::new(StatusCode::FORBIDDEN, LOGINS_REFUSED));
         }
         if !remote.is_confidential() {
@@ -168,9 +168,10 @@ impl Authenticator {
         headers: &HeaderMap,
     ) -> Result<Option<Identity>, Problem> {
         let settings = &self.security.http;
+        let demands = self.security.sasl.http().demands();
         // A proxy's certificate says nothing about its clients.
         let certificate =
-            connection.certificate.as_ref().filter(|_| settings.certificate_is_login && !remote.is_proxied);
+            connection.certificate.as_ref().filter(|_| settings.certificate_is_login(demands) && !remote.is_proxied);
         let credentials = (headers.get(header::AUTHORIZATION), cookie::find(headers), certificate);
         let admits_anonymous = settings.authentication == HttpAuthentication::Optional
             && (remote.is_confidential() || !settings.anonymous_needs_https);

@@ -15,9 +15,10 @@ use super::credentials::{Credentials, fingerprint, user_identity};
 use super::server::MECHANISMS;
 use super::{AuthError, CredentialId, Identity, Mechanism, SaslServer};
 use crate::config::{ConfigError, Secret, ServerConfig};
-use crate::security::http::{lacks_certificate, requires_certificate};
+use crate::security::http::{CLIENT_AUTH, login_demands, requires_certificate};
 use crate::security::oauth::JWKS_URL;
 use rookery_raft::image::Logouts;
+use rookery_raft::record::LoginDemands;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -30,9 +31,14 @@ pub(crate) struct HttpLogins {
     listeners: Vec<Inherited>,
     accepts_passwords: bool,
     accepts_tokens: bool,
-    accepts_scram_users: bool,
+    /// Whether `http.sasl.enabled.mechanisms` is set.
+    names_mechanisms: bool,
+    /// Whether `http.ssl.client.auth` is set.
+    names_client_auth: bool,
+    /// `None` on a controller-only node.
+    own_demands: Option<LoginDemands>,
     /// `bootstrap.admin.user`, for whom the operator has configured a password.
-    first_admin: Option<String>,
+    first_admin: String,
 }
 
 struct Inherited {
@@ -47,12 +53,10 @@ impl HttpLogins {
         credentials: Arc<Credentials>,
     ) -> Result<Self, ConfigError> {
         let settings = &config.settings;
-        let inherits = !lacks_certificate(config);
         // If all of them need a certificate, so does HTTP. Otherwise those that do are left out.
         let all_need_certificates = servers.keys().all(|name| requires_certificate(settings, name));
-        let listeners: Vec<_> = servers
+        let mut listeners: Vec<_> = servers
             .iter()
-            .filter(|_| inherits)
             .filter(|(name, _)| all_need_certificates || !requires_certificate(settings, name))
             .map(|(name, server)| Inherited {
                 server: server.clone(),
@@ -63,23 +67,47 @@ impl HttpLogins {
             })
             .collect();
         let scope = settings.http();
-        let mechanisms: Vec<_> = match scope.is_prefixed(MECHANISMS) {
+        let is_password = |mechanism: &Mechanism| *mechanism != Mechanism::OAuthBearer;
+        let offered: Vec<_> = listeners.iter().flat_map(|listener| listener.server.mechanisms()).collect();
+        let demands = login_demands(config, !offered.is_empty() && !offered.iter().any(is_password));
+        let names_client_auth = scope.is_prefixed(CLIENT_AUTH);
+        if demands.certificate && !names_client_auth {
+            listeners.clear();
+        }
+        let names_mechanisms = scope.is_prefixed(MECHANISMS);
+        let mechanisms: Vec<_> = match names_mechanisms {
             true => {
                 let named: Option<_> = scope.list(MECHANISMS).map(Mechanism::from_name).collect();
                 named.ok_or_else(|| scope.invalid(MECHANISMS, "PLAIN, OAUTHBEARER or both"))?
             }
-            false => listeners.iter().flat_map(|listener| listener.server.mechanisms()).collect(),
+            false => vec![Mechanism::Plain, Mechanism::OAuthBearer],
         };
-        let is_explicit = scope.is_prefixed(MECHANISMS);
-        let has_passwords = mechanisms.iter().any(|mechanism| *mechanism != Mechanism::OAuthBearer);
         Ok(Self {
             own: SaslServer::for_http(&scope, credentials)?,
-            accepts_passwords: !is_explicit || has_passwords,
-            accepts_tokens: !is_explicit || mechanisms.contains(&Mechanism::OAuthBearer),
-            accepts_scram_users: has_passwords || (inherits && mechanisms.is_empty()),
-            first_admin: inherits.then(|| settings.text("bootstrap.admin.user").to_owned()),
+            accepts_passwords: mechanisms.iter().any(is_password),
+            accepts_tokens: mechanisms.contains(&Mechanism::OAuthBearer),
+            names_mechanisms,
+            names_client_auth,
+            own_demands: config.is_broker.then_some(demands),
+            first_admin: settings.text("bootstrap.admin.user").to_owned(),
             listeners,
         })
+    }
+
+    /// What this node publishes.
+    pub fn own_demands(&self) -> LoginDemands {
+        self.own_demands.unwrap_or_default()
+    }
+
+    /// The demands of this broker's listeners, or of all brokers on a controller-only node.
+    pub fn demands(&self) -> LoginDemands {
+        self.own_demands.unwrap_or_else(|| self.own.credentials.image().cluster.login_demands())
+    }
+
+    fn accepts_scram_user(&self, user: &str) -> bool {
+        let demands = self.demands();
+        let skips_certificate = demands.certificate && !self.names_client_auth;
+        self.names_mechanisms || (!skips_certificate && (!demands.token || user == self.first_admin))
     }
 
     pub fn failure_delay(&self) -> Duration {
@@ -98,10 +126,7 @@ impl HttpLogins {
             return Ok(user_identity(user, CredentialId::External));
         }
         let identity = self.own.verify_password(user, password, from).await?;
-        if identity.credential == CredentialId::Password
-            && !self.accepts_scram_users
-            && Some(user) != self.first_admin.as_deref()
-        {
+        if identity.credential == CredentialId::Password && !self.accepts_scram_user(user) {
             return Err(AuthError::of(user, NOT_ENABLED));
         }
         Ok(identity)

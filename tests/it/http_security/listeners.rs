@@ -1,8 +1,8 @@
 //! Nodes with Kafka's listener settings: what their admins can do, and what HTTP then demands.
 
-use super::PASSWORD;
 use super::bearer::{key, token};
 use super::login::whoami_on;
+use super::{Client, PASSWORD};
 use crate::harness::{Cluster, Role, rookery};
 use aws_lc_rs::signature::KeyPair;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
@@ -28,8 +28,7 @@ impl Node {
         for name in ["root", "guest"] {
             node.cluster.security(&["certificate"], "", &[name]);
         }
-        let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "kid": "1", "x": BASE64_URL_SAFE_NO_PAD.encode(key(1).public_key()) });
-        fs::write(node.cluster.security_file("jwks"), json!({ "keys": [jwk] }).to_string()).unwrap();
+        fs::write(node.cluster.security_file("jwks"), jwks()).unwrap();
         let settings = [
             &format!("listener.security.protocol.map=PLAINTEXT:{protocol}"),
             "ssl.keystore.location=$DIR/node.pem",
@@ -72,6 +71,11 @@ impl Node {
     fn whoami(&self, headers: &str) -> String {
         whoami_on(TcpStream::connect(("127.0.0.1", self.cluster.nodes[0].http)).unwrap(), headers)
     }
+}
+
+fn jwks() -> String {
+    let x = BASE64_URL_SAFE_NO_PAD.encode(key(1).public_key());
+    json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "kid": "1", "x": x }] }).to_string()
 }
 
 fn basic(user: &str, password: &str) -> String {
@@ -164,4 +168,60 @@ fn the_operator_can_keep_the_admin_api_off_the_kafka_listeners() {
     let mut node = Node::start("SSL", &[MUTUAL, "http.over.kafka.enable=false"]);
     node.cluster.wait_ready(0);
     assert!(node.run(CERTIFICATE, "group list").unwrap_err().contains("403"));
+}
+
+/// Alice's client for a controller-only node, whose broker then restarts with `settings`.
+fn controller_of_broker_with(settings: &[&str]) -> (Cluster, Client) {
+    let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);
+    cluster.secure();
+    cluster.launch_all();
+    let alice = Client { url: cluster.url(0, ""), ..Client::admin(&cluster, 1).create_alice() };
+    await_login(&cluster, &alice, 200);
+    cluster.terminate(1);
+    cluster.launch_with(1, &settings.iter().flat_map(|setting| ["--set", setting]).collect::<Vec<_>>());
+    (cluster, alice)
+}
+
+fn await_login(cluster: &Cluster, client: &Client, status: u16) {
+    cluster.until(&format!("a login gets {status}"), || {
+        TcpStream::connect(("127.0.0.1", cluster.nodes[0].http)).ok()?;
+        (client.send("GET", "/admin/v1/whoami", "").status == status).then_some(())
+    });
+}
+
+#[test]
+fn a_controller_needs_certificate_and_password_if_the_brokers_do() {
+    let (mut cluster, alice) = controller_of_broker_with(&["listener.name.sasl_ssl.ssl.client.auth=required"]);
+    await_login(&cluster, &alice, 403);
+    cluster.kill(0);
+    cluster.launch_with(0, &["--set=http.ssl.client.auth=none"]);
+    await_login(&cluster, &alice, 200);
+
+    cluster.kill(0);
+    cluster.launch_with(0, &["--set=http.ssl.client.auth=required"]);
+    let port = cluster.nodes[0].http;
+    let password = basic("alice", PASSWORD);
+    cluster.until("a certificate counts only with a password", || {
+        TcpStream::connect(("127.0.0.1", port)).ok()?;
+        let certified = |headers: &str| status(&whoami_on(cluster.connect_tls(port, Some("carol")), headers));
+        (certified(&password) == 200 && certified("") == 401).then_some(())
+    });
+}
+
+#[test]
+fn a_controller_takes_no_password_while_the_brokers_take_only_tokens() {
+    let keys = tempfile::NamedTempFile::new().unwrap();
+    fs::write(keys.path(), jwks()).unwrap();
+    let (mut cluster, alice) = controller_of_broker_with(&[
+        "sasl.enabled.mechanisms=OAUTHBEARER",
+        &format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", keys.path().display()),
+        "sasl.oauthbearer.expected.issuer=provider",
+        "sasl.oauthbearer.expected.audience=kafka",
+    ]);
+    await_login(&cluster, &alice, 401);
+    await_login(&cluster, &alice.basic("admin", &cluster.admin_password()), 200);
+    cluster.terminate(1);
+    assert_eq!(alice.send("GET", "/admin/v1/whoami", "").status, 401, "a stopped broker counts");
+    cluster.launch(1);
+    await_login(&cluster, &alice, 200);
 }

@@ -6,7 +6,7 @@ use crate::ids::NodeId;
 use crate::image::{MetadataImage, read_snapshot, write_snapshot};
 use crate::record::{
     AuthorizerSettings, Cause, ConfigResource, ConfigResourceType, DeadLetterOwner, InternalRecord, LogRecord,
-    MetadataRecord, decode_entry,
+    LoginDemands, MetadataRecord, NodePolicy, decode_entry,
 };
 
 const TOPIC: &str = DeadLetterOwner::TOPIC_CONFIG;
@@ -67,10 +67,11 @@ fn a_snapshot_keeps_owners_and_authorizer_settings() {
     let mut batch = batch();
     assert!(replace(&mut batch, Some("a"), &[(TOPIC, "dlq.a")]).is_some());
     let settings = Some(AuthorizerSettings::new(["User:root".to_owned()].into(), true));
-    batch.push_internal(InternalRecord::Authorizer { node: NodeId(1), settings }).unwrap();
+    let settings = NodePolicy::new(settings, LoginDemands::new(true, false, false));
+    batch.push_internal(InternalRecord::Policy { node: NodeId(1), settings }).unwrap();
     let mut bytes = Vec::new();
     write_snapshot(batch.image(), &mut bytes).unwrap();
     let cluster = read_snapshot(&bytes[..]).unwrap().cluster;
     assert_eq!(cluster, batch.image().cluster);
-    assert_eq!((cluster.authorizers.size(), cluster.authorizers().count()), (1, 0), "node 1 is not a member");
+    assert_eq!((cluster.policies.size(), cluster.authorizers().count()), (1, 0), "node 1 is not a member");
 }
