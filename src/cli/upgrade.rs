@@ -32,7 +32,7 @@ pub fn finalize(arguments: &FinalizeArguments, address: &HttpAddress, output: Ou
         let security: SecurityStatus = serde_json::from_value(address.get("/admin/v1/security")?)?;
         let differences = security.authorizer_differences();
         if !differences.is_empty() {
-            say("Finalizing applies the strictest authorizer settings to administrative requests, and they differ:");
+            say("Finalizing applies the strictest authorizer settings to all clients, and they differ:");
             differences.into_iter().for_each(say);
         }
     }

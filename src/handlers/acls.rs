@@ -32,9 +32,7 @@ impl AclError {
 
 pub fn check_enabled(handlers: &Handlers) -> Result<(), AclError> {
     let message = "no authorizer is configured: set authorizer.class.name=standard on every node";
-    let image = handlers.broker.image();
-    let authorizer = handlers.security.as_ref().and_then(|security| security.cluster_authorizer.current(&image));
-    authorizer.map(|_| ()).ok_or_else(|| AclError::new(ErrorCode::SecurityDisabled, message))
+    handlers.authorizer().map(|_| ()).ok_or_else(|| AclError::new(ErrorCode::SecurityDisabled, message))
 }
 
 /// Decodes the wire id of an enum. `field` names it in the error.

@@ -207,8 +207,8 @@ impl Handlers {
         Self { security: Some(security), ..self }
     }
 
-    fn authorizer(&self) -> Option<&Arc<Authorizer>> {
-        self.security.as_ref()?.authorizer.as_ref()
+    fn authorizer(&self) -> Option<Arc<Authorizer>> {
+        self.security.as_ref()?.cluster_authorizer.current(&self.broker.image())
     }
 
     /// Makes Produce refuse the producer ids that `producers` does not admit.

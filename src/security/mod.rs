@@ -53,9 +53,9 @@ pub(crate) struct Security {
     pub secret: Option<Arc<ClusterSecret>>,
     pub peer_mode: PeerMode,
     pub sasl: Arc<sasl::Sasl>,
-    /// Decides about the producers and consumers of this broker's partitions and groups.
+    /// This node's own settings, for reports.
     pub authorizer: Option<Arc<acl::Authorizer>>,
-    /// Decides about everything else.
+    /// Decides about all requests.
     pub cluster_authorizer: Arc<acl::ClusterAuthorizer>,
     pub quotas: Arc<Quotas>,
     pub audit: audit::Audit,

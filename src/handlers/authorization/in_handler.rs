@@ -1,7 +1,7 @@
 //! The checks that handlers call themselves. Without an authorizer, each returns at once.
 
 use super::caller::Caller;
-use super::{TOPIC_DENIED, TRANSACTIONAL_ID_DENIED, stricter_access, take_denied, with_caller};
+use super::{TOPIC_DENIED, TRANSACTIONAL_ID_DENIED, take_denied, with_caller};
 use crate::handlers::Handlers;
 use crate::handlers::context::RequestContext;
 use crate::replica::fetch_session::Asked;
@@ -101,10 +101,7 @@ pub fn may_deliver(handlers: &Handlers, context: &RequestContext, group: &str, t
 
 /// Checks a topic that the broker would create for the caller.
 pub fn may_create_topic(handlers: &Handlers, context: &RequestContext, name: &str) -> bool {
-    let stricter = stricter_access(handlers, context);
-    let access = stricter.as_ref().or(context.session.access.as_deref());
-    let image = &handlers.broker.image();
-    access.is_none_or(|access| Caller { access, context, image, version: context.version }.may_create_topic(name))
+    with_caller(handlers, context, |caller| caller.may_create_topic(name)).unwrap_or(true)
 }
 
 /// Checks a topic of a DescribeTopicPartitions page. Only a topic that `is_named` in the request

@@ -14,7 +14,7 @@
 //! 2. A topic id is authorized by the topic's name. An id that is unknown at the check is refused,
 //!    even if the topic appears a moment later.
 //! 3. A fetch returns records only if the ACLs allow it after its wait.
-//! 4. A broker with laxer settings changes no metadata that another node would refuse to change.
+//! 4. A broker with laxer settings admits no request that another node would deny.
 
 mod caller;
 mod cluster;
@@ -74,24 +74,25 @@ impl<R> Ruling<R> {
     }
 }
 
-/// Gives the session the [`Access`] of its current principal, if the node has an authorizer.
+/// Gives the session the [`Access`] of its current principal under the cluster's current settings.
 pub(super) fn attach(handlers: &Handlers, connection: &ConnectionInfo, session: &mut Arc<Session>) {
-    let Some(authorizer) = handlers.authorizer() else { return };
-    if session.access.as_ref().is_none_or(|access| *access.principal() != session.principal) {
+    let Some(authorizer) = handlers.authorizer() else {
+        if session.access.is_some() {
+            Arc::make_mut(session).access = None;
+        }
+        return;
+    };
+    let is_current =
+        |access: &Access| *access.principal() == session.principal && Arc::ptr_eq(access.authorizer(), &authorizer);
+    if !session.access.as_deref().is_some_and(is_current) {
         let principal = session.principal.clone();
-        let access = Access::new(authorizer.clone(), principal, connection.peer.ip(), connection.listener.clone());
+        let access = Access::new(authorizer, principal, connection.peer.ip(), connection.listener.clone());
         Arc::make_mut(session).access = Some(Arc::new(access));
     }
 }
 
 /// Runs the request's handler on what the caller is authorized for.
 pub(super) async fn call(handlers: &Handlers, context: &mut RequestContext, mut request: RequestKind) -> Outcome {
-    if table::is_cluster_wide(&request)
-        && let Some(access) = stricter_access(handlers, context)
-    {
-        // These requests are deferred, so the connection keeps its own session.
-        Arc::make_mut(&mut context.session).access = Some(Arc::new(access));
-    }
     let amendment = match with_caller(handlers, context, |caller| table::apply(caller, &mut request)) {
         None | Some(Ruling::Proceed) => None,
         Some(Ruling::Amend(amendment)) => Some(amendment),
@@ -113,13 +114,6 @@ pub(super) async fn call(handlers: &Handlers, context: &mut RequestContext, mut 
     };
     with_caller(handlers, context, |caller| amendment(caller, &mut response));
     Outcome::Done(Completion::response(response))
-}
-
-/// The caller's access under the cluster's settings, if they are stricter than this broker's.
-fn stricter_access(handlers: &Handlers, context: &RequestContext) -> Option<Access> {
-    let authorizer = handlers.security.as_ref()?.cluster_authorizer.stricter(&handlers.broker.image())?;
-    let connection = &context.connection;
-    Some(Access::new(authorizer, context.session.principal.clone(), connection.peer.ip(), connection.listener.clone()))
 }
 
 /// Runs `check` against the current metadata. Returns `None` without an authorizer.

@@ -117,19 +117,3 @@ rules! {
         SaslHandshake,
     }
 }
-
-/// Whether the strictest settings of all nodes apply. Only producers and consumers that use this
-/// broker's own partitions and groups are exempt. Transactions reach other brokers' partitions.
-pub(super) fn is_cluster_wide(request: &RequestKind) -> bool {
-    use ApiKey::*;
-    if let RequestKind::InitProducerId(request) = request {
-        return request.transactional_id.is_some();
-    }
-    let api = request.key();
-    let is_discovery = matches!(api, ApiVersions | SaslHandshake | SaslAuthenticate | Metadata | FindCoordinator);
-    let is_for_leader =
-        matches!(api, Produce | Fetch | ListOffsets | OffsetForLeaderEpoch | ShareFetch | ShareAcknowledge);
-    let is_from_member = matches!(api, JoinGroup | SyncGroup | Heartbeat | LeaveGroup | OffsetCommit | OffsetFetch)
-        || matches!(api, ConsumerGroupHeartbeat | ShareGroupHeartbeat | StreamsGroupHeartbeat);
-    !(is_discovery || is_for_leader || is_from_member)
-}

@@ -165,7 +165,10 @@ fn resource(action: Action<'_>) -> String {
 /// Equal values get the same decisions.
 impl PartialEq for Access {
     fn eq(&self, other: &Self) -> bool {
-        self.principal == other.principal && self.address == other.address
+        self.principal == other.principal
+            && self.address == other.address
+            && self.authorizer.is_enforcing == other.authorizer.is_enforcing
+            && self.authorizer.policy.settings == other.authorizer.policy.settings
     }
 }
 

@@ -1,9 +1,9 @@
-//! The strictest authorizer settings of the cluster, for requests that reach beyond one broker.
+//! The strictest authorizer settings of the cluster, with which every node decides.
 //!
 //! ACLs are metadata, but each node has its own settings. So a node that enforces ACLs publishes
-//! its settings in the metadata (`server/security_tasks.rs`). Every node combines them for the HTTP
-//! API, for Kafka's administrative APIs and for dead letters. That covers each call that such a
-//! request makes to another node, and the metadata that the node has itself.
+//! its settings in the metadata (`server/security_tasks.rs`). Every node combines them for all
+//! Kafka and HTTP requests and for dead letters. A node never publishes the combination, so a
+//! rolling restart adds a restriction with its first node and removes one with its last.
 //!
 //! # Invariants
 //!
@@ -15,9 +15,10 @@
 use super::denials::Denials;
 use super::policy::Policy;
 use super::{Authorizer, cache_memory};
+use crate::memory::Pool;
 use crate::security::audit::Audit;
-use parking_lot::Mutex;
-use rookery_raft::ids::NodeId;
+use arc_swap::ArcSwapOption;
+use rookery_raft::ids::{MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{AuthorizerSettings, ResourceType};
 use std::sync::Arc;
@@ -27,14 +28,21 @@ pub(crate) struct ClusterAuthorizer {
     own: Option<Arc<Authorizer>>,
     denials: Arc<Denials>,
     audit: Audit,
-    /// The last result that differed from `own`.
-    combined: Mutex<Option<Arc<Authorizer>>>,
+    cache_memory: Pool,
+    last: ArcSwapOption<Combined>,
+}
+
+/// The result for one image, so that a request does not compare the settings of all nodes.
+struct Combined {
+    offset: MetadataOffset,
+    authorizer: Option<Arc<Authorizer>>,
 }
 
 impl ClusterAuthorizer {
     pub fn new(node: NodeId, own: Option<Arc<Authorizer>>, audit: Audit) -> Arc<Self> {
         let denials = own.as_ref().map(|own| own.denials.clone()).unwrap_or_default();
-        Arc::new(Self { node, own, denials, audit, combined: Mutex::default() })
+        let cache_memory = own.as_ref().map_or_else(cache_memory, |own| own.cache_memory.clone());
+        Arc::new(Self { node, own, denials, audit, cache_memory, last: ArcSwapOption::empty() })
     }
 
     /// What this node publishes. `None` unless it enforces ACLs.
@@ -44,30 +52,35 @@ impl ClusterAuthorizer {
 
     /// `None` if this node has no authorizer, and no other enforces ACLs.
     pub fn current(&self, image: &MetadataImage) -> Option<Arc<Authorizer>> {
-        self.stricter(image).or_else(|| self.own.clone())
+        let last = self.last.load();
+        let earlier = last.as_deref().and_then(|last| last.authorizer.clone());
+        if last.as_deref().is_some_and(|last| last.offset == image.offset) {
+            return earlier;
+        }
+        let authorizer = self.stricter(image, earlier).or_else(|| self.own.clone());
+        self.last.store(Some(Arc::new(Combined { offset: image.offset, authorizer: authorizer.clone() })));
+        authorizer
     }
 
-    /// Like [`current`](Self::current), but `None` if this node's own settings are the strictest.
-    pub fn stricter(&self, image: &MetadataImage) -> Option<Arc<Authorizer>> {
+    /// `None` if this node's own settings are the strictest. Returns `earlier` if it still applies,
+    /// so that connections keep their cached decisions.
+    fn stricter(&self, image: &MetadataImage, earlier: Option<Arc<Authorizer>>) -> Option<Arc<Authorizer>> {
         let others = self.stricter_nodes(image);
         let mut settings = others.first()?.1.clone();
         for other in others.iter().map(|(_, other)| *other).chain(self.own_settings()) {
             settings.super_users.retain(|user| other.super_users.contains(user));
             settings.allows_without_acl &= other.allows_without_acl;
         }
-        let mut combined = self.combined.lock();
-        if combined.as_ref().is_none_or(|combined| combined.policy.settings != settings) {
-            let earlier = combined.as_ref().or(self.own.as_ref());
-            let cache_memory = earlier.map_or_else(cache_memory, |earlier| earlier.cache_memory.clone());
-            *combined = Some(Arc::new(Authorizer {
-                policy: Policy { settings },
-                is_enforcing: true,
-                denials: self.denials.clone(),
-                audit: self.audit.clone(),
-                cache_memory,
-            }));
+        if earlier.as_ref().is_some_and(|earlier| earlier.is_enforcing && earlier.policy.settings == settings) {
+            return earlier;
         }
-        combined.clone()
+        Some(Arc::new(Authorizer {
+            policy: Policy { settings },
+            is_enforcing: true,
+            denials: self.denials.clone(),
+            audit: self.audit.clone(),
+            cache_memory: self.cache_memory.clone(),
+        }))
     }
 
     /// The nodes that count, and deny something that this node allows.

@@ -2,7 +2,8 @@
 
 use super::{Client, PASSWORD, record, secured_node};
 use crate::harness::{Cluster, Role, ask_on};
-use rookery_protocol::messages::InitProducerIdRequest;
+use rookery_protocol::ErrorCode;
+use rookery_protocol::messages::{FetchRequest, HeartbeatRequest, fetch};
 use serde_json::json;
 
 const RECEIVE: &str = "~/share-groups/jobs/receive";
@@ -73,9 +74,35 @@ fn a_laxer_broker_makes_no_change_that_the_controller_would_deny() {
         cluster.rookery(&create, "");
         admin.grant(&["READ:TOPIC:t"]);
         assert!(doctor(&cluster).contains("they differ: nodes"), "{setting}");
+    }
+}
+
+#[test]
+fn a_laxer_broker_guards_its_partitions_and_groups_while_another_node_enforces() {
+    let partitions = vec![fetch::FetchPartition { partition_max_bytes: 1000, ..Default::default() }];
+    let topics = vec![fetch::FetchTopic { topic: "t".into(), partitions, ..Default::default() }];
+    let read = FetchRequest { topics, ..Default::default() };
+    let heartbeat = HeartbeatRequest { group_id: "g".into(), ..Default::default() };
+    for setting in LAXER_SETTINGS {
+        let mut cluster = mixed_cluster(1, setting);
+        Client::admin(&cluster, 1).create_alice();
+        cluster.rookery(&["topic", "create", "t", "--replication-factor", "1"], "");
+        // One connection lasts while the controller stops enforcing and starts again.
         let mut alice = cluster.login(1, "alice", PASSWORD);
-        let idempotent = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-        cluster.until("its own producers work", || (ask_on(&mut alice, 1, &idempotent).error_code == 0).then_some(()));
+        let mut expect = |cluster: &Cluster, error: ErrorCode| {
+            cluster.until(&format!("{setting}: a fetch gets {error:?}"), || {
+                (ask_on(&mut alice, 11, &read).responses[0].partitions[0].error_code == error.code()).then_some(())
+            });
+            let is_denied = ask_on(&mut alice, 3, &heartbeat).error_code == ErrorCode::GroupAuthorizationFailed.code();
+            assert_eq!(is_denied, error != ErrorCode::None, "{setting}");
+        };
+        expect(&cluster, ErrorCode::TopicAuthorizationFailed);
+        cluster.terminate(0);
+        cluster.launch_with(0, &[setting]);
+        expect(&cluster, ErrorCode::None);
+        cluster.terminate(0);
+        cluster.launch(0);
+        expect(&cluster, ErrorCode::TopicAuthorizationFailed);
     }
 }
 
