@@ -35,6 +35,14 @@ pub fn finalize(arguments: &FinalizeArguments, address: &HttpAddress, output: Ou
             say("Finalizing applies the strictest authorizer settings to all clients, and they differ:");
             differences.into_iter().for_each(say);
         }
+        if !security.unowned_dead_letters.is_empty() && security.nodes.values().any(|node| node.authorizer == "enforce")
+        {
+            say("After finalizing, dead letters wait if a user may read them but not their source.");
+            say("To allow such readers, then set the dead-letter topic again for:");
+            abridged(security.unowned_dead_letters.iter().map(|group| format!("queue {group}")))
+                .into_iter()
+                .for_each(say);
+        }
     }
     match status.state {
         UpgradeState::Blocked => {

@@ -115,7 +115,8 @@ impl ConfigControl<'_> {
         Ok(())
     }
 
-    /// A client owns a group's dead letters once it sets their topic or turns copying on.
+    /// A client owns a group's dead letters once it sets their topic. If another principal turns
+    /// copying on, neither has approved both configs, so there is no owner.
     fn new_owner(
         &self,
         image: &MetadataImage,
@@ -129,11 +130,11 @@ impl ConfigControl<'_> {
         };
         let topic = wanted.get(DeadLetterOwner::TOPIC_CONFIG);
         let sets_topic = names_topic || topic != present.get(DeadLetterOwner::TOPIC_CONFIG);
-        let takes_over = sets_topic || (copies(wanted) && !copies(present));
-        let owner = self.client.filter(|_| topic.is_some_and(|topic| !topic.trim().is_empty()));
-        let is_new =
-            resource.kind == ConfigResourceType::Group && image.cluster.dead_letter_owner(&resource.name) != owner;
-        (takes_over && is_new)
+        let current = image.cluster.dead_letter_owner(&resource.name);
+        let is_owner = self.client.zip(current).is_some_and(|(client, owner)| client.principal == owner.principal);
+        let disowns = copies(wanted) && !copies(present) && !is_owner;
+        let owner = self.client.filter(|_| sets_topic && topic.is_some_and(|topic| !topic.trim().is_empty()));
+        (resource.kind == ConfigResourceType::Group && (sets_topic || disowns) && current != owner)
             .then(|| InternalRecord::DeadLetterOwner { group: resource.name.clone(), owner: owner.cloned() })
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct SecurityStatus {
     pub nodes: BTreeMap<i32, NodeSecurity>,
     /// The nodes that did not respond, or all others until the upgrade is finalized.
     pub unchecked_nodes: Vec<i32>,
-    /// Up to 1000 share groups whose dead letters have no owner, so that no ACL applies to them.
+    /// Up to 1000 share groups whose dead letters have no owner.
     #[serde(default)]
     pub unowned_dead_letters: Vec<String>,
 }

@@ -57,7 +57,8 @@ fn findings(status: &SecurityStatus) -> Vec<Finding> {
     if !status.unowned_dead_letters.is_empty() && nodes().any(|node| node.authorizer == "enforce") {
         let groups = abridged(status.unowned_dead_letters.iter().cloned()).join(", ");
         let remedy = "finalize any upgrade, then run `rookery queue configure QUEUE --dead-letter-topic TOPIC`";
-        findings.push(finding("dead letters", false, format!("copied without an ACL check for {groups}: {remedy}")));
+        let risk = "they wait if a user may read them but not their source";
+        findings.push(finding("dead letters", false, format!("no owner for {groups}, so {risk}: {remedy}")));
     }
     let logging: Vec<_> = nodes().filter(|node| node.authorizer == "log").collect();
     if !logging.is_empty() {

@@ -28,7 +28,7 @@ mod tests;
 
 pub(crate) use access::Access;
 pub(crate) use cluster::ClusterAuthorizer;
-pub(crate) use policy::{Action, Decision, parse_host};
+pub(crate) use policy::{Action, Decision, distinct_clients, parse_host};
 
 use super::audit::Audit;
 use crate::config::{ConfigError, Settings};

@@ -8,6 +8,7 @@ use rookery_raft::image::AclsImage;
 use rookery_raft::record::{
     AccessControlEntry, AclOperation, AclPermission, AuthorizerSettings, ConfigResourceType, PatternType, ResourceType,
 };
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -201,6 +202,31 @@ fn grants(acl: &AccessControlEntry, operation: AclOperation) -> bool {
         (All, _) | (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
     );
     acl.permission == AclPermission::Allow && (acl.operation == operation || is_implied)
+}
+
+/// One client for each set of clients that the ACLs of these topics treat alike. `User:*` stands
+/// for the users that they do not name.
+pub(crate) fn distinct_clients(image: &AclsImage, topics: [&str; 2]) -> Vec<(Principal, IpAddr)> {
+    // A decision can change only at the first address of a range, or after its last.
+    let mut shared = BTreeSet::from([IpAddr::from([0u8; 4]), IpAddr::from([0u8; 16])]);
+    let mut by_principal = BTreeMap::from([(EVERY_USER, BTreeSet::new())]);
+    for acl in topics.into_iter().flat_map(|topic| image.applying_to(None, ResourceType::Topic, topic)) {
+        let name: &str = &acl.principal;
+        let addresses = if name == EVERY_USER { &mut shared } else { by_principal.entry(name).or_default() };
+        if let Some(range) = parse_host(&acl.host) {
+            let after = match range.broadcast() {
+                IpAddr::V4(last) => IpAddr::V4(last.to_bits().saturating_add(1).into()),
+                IpAddr::V6(last) => IpAddr::V6(last.to_bits().saturating_add(1).into()),
+            };
+            addresses.extend([range.network(), after]);
+        }
+    }
+    let mut clients = Vec::new();
+    for (name, own) in by_principal {
+        let Some(principal) = Principal::parse(name) else { continue };
+        clients.extend(own.union(&shared).map(|address| (principal.clone(), *address)));
+    }
+    clients
 }
 
 fn host_matches(host: &str, address: IpAddr) -> bool {

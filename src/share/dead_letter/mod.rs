@@ -11,7 +11,8 @@
 //! 3. A record that no retry could copy, because it is deleted or too large, becomes a reference:
 //!    headers only, one of which gives the reason. So it does not hold up the others.
 //! 4. A dead letter is written only while the principal that configured it may read the source
-//!    and write the dead-letter topic.
+//!    and write the dead-letter topic. If none is known, that topic's readers must be able to
+//!    read the source.
 
 mod copy;
 mod origin;

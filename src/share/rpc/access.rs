@@ -3,13 +3,13 @@
 use super::{LocalBroker, RpcError};
 use crate::envelope::{HTTP_LISTENER, Origin};
 use crate::principal::Principal;
-use crate::security::acl::{Access, Action, Authorizer};
+use crate::security::acl::{Access, Action, Authorizer, distinct_clients};
 use crate::share::dead_letter::DeadLetters;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::AclOperation::{Read, Write};
-use rookery_raft::record::{ConfigResource, ConfigResourceType, DeadLetterOwner};
+use rookery_raft::record::AclOperation::{AlterConfigs, Read, Write};
+use rookery_raft::record::{ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -46,7 +46,8 @@ impl LocalBroker {
         Ok(())
     }
 
-    /// Checks that the group's [`DeadLetterOwner`], if it has one, could copy the records itself.
+    /// Checks that the group's [`DeadLetterOwner`] could copy the records itself. Without an owner,
+    /// checks the readers of the dead-letter topic.
     pub(in crate::share) fn authorize_dead_letters(&self, letters: &DeadLetters, source: &str) -> Result<(), RpcError> {
         let image = self.broker.image();
         let Some(authorizer) = self.authorizer(&image).filter(|authorizer| authorizer.is_enforcing()) else {
@@ -60,7 +61,9 @@ impl LocalBroker {
         {
             return Err(RpcError::new(ErrorCode::InvalidConfig, "the group's dead-letter configs have just changed"));
         }
-        let Some(owner) = image.cluster.dead_letter_owner(&letters.group) else { return Ok(()) };
+        let Some(owner) = image.cluster.dead_letter_owner(&letters.group) else {
+            return check_readers(&authorizer, &image, letters, source);
+        };
         let client = Principal::parse(&owner.principal).zip(owner.host.parse::<IpAddr>().ok());
         for (operation, topic) in [(Read, source), (Write, &*letters.topic)] {
             let is_allowed = client.as_ref().is_some_and(|(principal, host)| {
@@ -77,4 +80,30 @@ impl LocalBroker {
         }
         Ok(())
     }
+}
+
+/// Fails if a client could read the dead letters but not their source. Before `metadata.version` 7
+/// an admin cannot approve such a reader, so only one that may configure the group counts.
+fn check_readers(
+    authorizer: &Authorizer,
+    image: &MetadataImage,
+    letters: &DeadLetters,
+    source: &str,
+) -> Result<(), RpcError> {
+    let stores_owners = image.features.is_finalized(FeatureLevel::METADATA_7);
+    for (principal, address) in distinct_clients(&image.acls, [&*letters.topic, source]) {
+        let may = |action: Action<'_>| authorizer.decide(&image.acls, &principal, address, action).is_allowed();
+        if may(Action::topic(Read, &letters.topic))
+            && !may(Action::topic(Read, source))
+            && (stores_owners || may(Action::group(AlterConfigs, &letters.group)))
+        {
+            let message = format!(
+                "it has no owner, and {principal} may read it but not topic `{source}`; change those ACLs, or \
+                 finalize any upgrade and set {} again",
+                DeadLetterOwner::TOPIC_CONFIG
+            );
+            return Err(RpcError::new(ErrorCode::TopicAuthorizationFailed, message));
+        }
+    }
+    Ok(())
 }

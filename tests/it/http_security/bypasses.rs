@@ -7,6 +7,7 @@ use rookery_protocol::messages::{FetchRequest, HeartbeatRequest, fetch};
 use serde_json::json;
 
 const RECEIVE: &str = "~/share-groups/jobs/receive";
+const ALICE_READS: &str = "User:alice may read it but not topic `jobs`";
 const NO_AUTHORIZER: &str = "--set=authorizer.class.name=";
 const LAXER_SETTINGS: [&str; 3] = [NO_AUTHORIZER, "--set=authorizer.mode=log", "--set=super.users=User:alice"];
 
@@ -106,6 +107,37 @@ fn a_laxer_broker_guards_its_partitions_and_groups_while_another_node_enforces()
     }
 }
 
+fn record_count(admin: &Client, topic: &str) -> serde_json::Value {
+    admin.get(&format!("~/topics/{topic}/partitions/0/offset"))["latest_offset"].clone()
+}
+
+fn reject(admin: &Client) {
+    admin.ok("POST", "~/topics/jobs/records", record("private"));
+    let receipt = admin.ok("POST", RECEIVE, json!({ "wait_ms": 20_000 }))["records"][0]["receipt"].clone();
+    let rejection = json!({ "acknowledgements": [{ "receipt": receipt, "action": "reject" }] });
+    admin.ok("POST", "~/share-groups/jobs/acknowledge", rejection);
+}
+
+fn await_refusal(cluster: &Cluster, reason: &str) {
+    cluster.until(reason, || cluster.get(0, "/admin/v1/why/groups/jobs")?.to_string().contains(reason).then_some(()));
+}
+
+#[test]
+fn turning_copying_on_does_not_approve_the_topic_of_another_user() {
+    let cluster = secured_node(&[]);
+    cluster.rookery(&["queue", "create", "jobs", "--partitions", "1"], "");
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    admin.grant(&["ALL:GROUP:jobs", "ALL:TOPIC:dlq.jobs"]);
+    let config = |name: &str| format!("~/groups/jobs/configs/errors.deadletterqueue.{name}");
+    alice.ok("PUT", &config("topic.name"), json!({ "value": "dlq.jobs" }));
+    alice.ok("PUT", &config("copy.record.enable"), json!({ "value": "false" }));
+    admin.ok("PUT", &config("copy.record.enable"), json!({ "value": "true" }));
+    reject(&admin);
+    await_refusal(&cluster, ALICE_READS);
+    assert_eq!(record_count(&admin, "dlq.jobs"), 0);
+}
+
 #[test]
 fn dead_letters_are_copied_only_for_a_principal_that_may_read_them() {
     let mut cluster = secured_node(&[]);
@@ -116,28 +148,17 @@ fn dead_letters_are_copied_only_for_a_principal_that_may_read_them() {
     let enable = json!([{ "name": "errors.deadletterqueue.group.enable", "value": "true" }]);
     alice.ok("POST", "~/topics", json!({ "topic_name": "dlq.own", "partitions_count": 1, "configs": enable }));
     let config = |name: &str| format!("~/groups/jobs/configs/errors.deadletterqueue.{name}");
-    let count = |topic: &str| admin.get(&format!("~/topics/{topic}/partitions/0/offset"))["latest_offset"].clone();
-    let reject = || {
-        admin.ok("POST", "~/topics/jobs/records", record("private"));
-        let receipt = admin.ok("POST", RECEIVE, json!({ "wait_ms": 20_000 }))["records"][0]["receipt"].clone();
-        let rejection = json!({ "acknowledgements": [{ "receipt": receipt, "action": "reject" }] });
-        admin.ok("POST", "~/share-groups/jobs/acknowledge", rejection);
-    };
-    let await_refusal = |cluster: &Cluster| {
-        cluster.until("the copy is refused", || {
-            let why = admin.send("GET", "/admin/v1/why/groups/jobs", "").text;
-            why.contains("User:alice configured it and lacks Read on topic `jobs`").then_some(())
-        });
-    };
+    let count = |topic: &str| record_count(&admin, topic);
+    let lacks_read = "User:alice configured it and lacks Read on topic `jobs`";
 
     alice.ok("PUT", &config("topic.name"), json!({ "value": "dlq.own" }));
     // A change of another config approves nothing.
     cluster.rookery(&["queue", "configure", "jobs", "--max-deliveries", "3"], "");
-    reject();
-    await_refusal(&cluster);
+    reject(&admin);
+    await_refusal(&cluster, lacks_read);
     cluster.kill(0);
     cluster.launch_all();
-    await_refusal(&cluster);
+    await_refusal(&cluster, lacks_read);
     admin.ok("PUT", &config("topic.name"), json!({ "value": "dlq.jobs" }));
     cluster.until("the waiting dead letter is written", || (count("dlq.jobs") == 1).then_some(()));
     assert_eq!(count("dlq.own"), 0);
@@ -146,26 +167,47 @@ fn dead_letters_are_copied_only_for_a_principal_that_may_read_them() {
 
     admin.ok("PUT", &config("copy.record.enable"), json!({ "value": "false" }));
     alice.ok("DELETE", &config("copy.record.enable"), "");
-    reject();
-    await_refusal(&cluster);
+    reject(&admin);
+    await_refusal(&cluster, ALICE_READS);
+    admin.grant(&["ALL:GROUP:jobs", "ALL:TOPIC:dlq.jobs"]);
+    alice.ok("PUT", &config("topic.name"), json!({ "value": "dlq.jobs" }));
     admin.grant(&["READ:TOPIC:jobs"]);
-    cluster.until("the owner also needs Write", || {
-        admin.get("/admin/v1/why/groups/jobs").to_string().contains("lacks Write").then_some(())
-    });
+    await_refusal(&cluster, "lacks Write");
     admin.ok("PUT", &config("topic.name"), json!({ "value": "dlq.jobs" }));
     cluster.until("setting the same topic approves it", || (count("dlq.jobs") == 2).then_some(()));
 }
 
 #[test]
-fn doctor_lists_a_dead_letter_topic_from_before_enforcement_until_it_is_set_again() {
+fn a_dead_letter_topic_from_before_enforcement_gets_only_what_its_readers_may_read() {
     let mut cluster = secured_node(&["authorizer.mode=log"]);
     cluster.rookery(&["queue", "create", "jobs", "--partitions", "1"], "");
     cluster.terminate(0);
     cluster.launch_all();
+    let admin = Client::admin(&cluster, 0);
+    admin.grant(&["READ:TOPIC:dlq.jobs", "READ:TOPIC:jobs"]);
+    reject(&admin);
+    cluster.until("the dead letter is written", || (record_count(&admin, "dlq.jobs") == 1).then_some(()));
+
+    admin.grant(&["READ:TOPIC:dlq.jobs"]);
+    reject(&admin);
+    await_refusal(&cluster, ALICE_READS);
+    let allow_everyone = |topic: &str, host: &str| {
+        let acl = json!({
+            "principal": "User:*", "host": host, "permission": "ALLOW", "operation": "READ",
+            "resource_type": "TOPIC", "resource_name": topic, "pattern_type": "LITERAL",
+        });
+        admin.ok("POST", "~/acls", acl);
+    };
+    allow_everyone("jobs", "192.0.2.0/25");
+    allow_everyone("dlq.jobs", "192.0.2.0/24");
+    await_refusal(&cluster, "User:* may read it");
+    assert_eq!(record_count(&admin, "dlq.jobs"), 1);
+
     let report = doctor(&cluster);
-    assert!(report.contains("without an ACL check for jobs"), "{report}");
+    assert!(report.contains("no owner for jobs"), "{report}");
     cluster.rookery(&["queue", "configure", "jobs", "--dead-letter-topic", "dlq.jobs"], "");
-    assert!(!doctor(&cluster).contains("without an ACL check"));
+    assert!(!doctor(&cluster).contains("no owner for"));
+    cluster.until("an owner approves the readers", || (record_count(&admin, "dlq.jobs") == 2).then_some(()));
 }
 
 #[test]
