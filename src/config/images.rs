@@ -18,6 +18,8 @@ const APACHE: &[(&str, &str)] = &[
     ("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", "ssl.truststore.password"),
 ];
 
+const KEYSTORES: [&str; 3] = ["ssl.keystore.location", "ssl.keystore.key", "ssl.key.location"];
+
 const CLIENT_AUTH: &str = "KAFKA_TLS_CLIENT_AUTH";
 const MOUNTED: &str = "KAFKA_MOUNTED_CONF_DIR";
 const PASSWORD: &str = "KAFKA_CERTIFICATE_PASSWORD";
@@ -86,6 +88,7 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
     if !is_bitnami(s) {
         return Ok(());
     }
+    bitnami_client_auth(s)?;
     if s.serves_tls() {
         bitnami_stores(s)?;
     }
@@ -95,7 +98,7 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
     } else if !s.is_set("sasl.enabled.mechanisms") {
         s.replace("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
     }
-    bitnami_client_auth(s)
+    Ok(())
 }
 
 /// Refuses required certificates on a broker without TLS, and warns of variables without effect.
@@ -177,8 +180,7 @@ fn bitnami_stores(s: &mut Settings) -> Result<(), ConfigError> {
             supply(s, LOCATION, &path.to_string_lossy(), STORE_TYPE)?;
         }
     }
-    let has_keystore =
-        ["ssl.keystore.location", "ssl.keystore.key", "ssl.key.location"].iter().any(|name| s.is_set(name));
+    let has_keystore = KEYSTORES.iter().any(|name| s.is_set(name));
     match bitnami_file(s, &format!("certs/kafka.keystore.{format}")).filter(|_| !has_keystore) {
         Some(path) if format == "pem" => {
             supply(s, "ssl.key.location", &path.with_extension("key").to_string_lossy(), STORE_TYPE)?;
@@ -204,13 +206,28 @@ fn supply_client_auth(s: &mut Settings, key: &str, value: &str, variable: &str) 
     Ok(())
 }
 
+fn names_keystore(s: &Settings) -> bool {
+    let has_own = |key: &str| s.named_listeners().any(|(listener, _)| s.listener(listener).is_prefixed(key));
+    KEYSTORES.into_iter().any(|key| s.is_set(key) || has_own(key))
+}
+
+/// The image requires client certificates by default. That applies only to a node that relies on
+/// the image's keystore: one that names its own served clients without them in earlier releases.
 fn bitnami_client_auth(s: &mut Settings) -> Result<(), ConfigError> {
     const SETTING: &str = "ssl.client.auth";
     if let Some(value) = variable(s, CLIENT_AUTH)? {
         supply_client_auth(s, SETTING, value.expose(), CLIENT_AUTH)?;
     } else if !s.is_set(SETTING) && s.listener_protocols().any(|protocol| protocol == super::SecurityProtocol::Ssl) {
-        s.replace(SETTING, "required");
-        s.warn(format!("{SETTING} defaults to `required`, as in Bitnami's image; {CLIENT_AUTH}=none turns that off"));
+        if names_keystore(s) {
+            s.warn(format!(
+                "{SETTING} defaults to `none`, unlike in Bitnami's image: set {CLIENT_AUTH} to `required` or `none`"
+            ));
+        } else {
+            s.replace(SETTING, "required");
+            s.warn(format!(
+                "{SETTING} defaults to `required`, as in Bitnami's image; {CLIENT_AUTH}=none turns that off"
+            ));
+        }
     }
     for (name, value) in s.variables.clone() {
         if let Some(listener) = client_auth_listener(&name) {

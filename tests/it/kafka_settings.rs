@@ -184,3 +184,20 @@ fn a_node_with_bitnamis_variables_requires_certificates_and_renews_its_own() {
     cluster.signal(0, "HUP");
     cluster.until("it serves the new certificate", || (served() != first).then_some(()));
 }
+
+#[test]
+fn a_node_that_names_its_keystore_does_not_get_bitnamis_default_of_required_certificates() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.security(&["init"], "", &[]);
+    let [keystore, truststore] = ["node.pem", "ca.pem"].map(|name| cluster.security_file(name));
+    let environment = [
+        ("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", "PLAINTEXT:SSL"),
+        ("KAFKA_CFG_SSL_KEYSTORE_LOCATION", keystore.to_str().unwrap()),
+        ("KAFKA_CFG_SSL_TRUSTSTORE_LOCATION", truststore.to_str().unwrap()),
+    ];
+    cluster.launch_in(0, &[], &environment);
+    cluster.wait_ready(0);
+    let mut client = cluster.connect_tls(cluster.nodes[0].kafka, None);
+    assert_eq!(ask_on(&mut client, 12, &MetadataRequest::default()).brokers.len(), 1);
+    assert!(fs::read_to_string(cluster.log(0)).unwrap().contains("unlike in Bitnami's image"));
+}

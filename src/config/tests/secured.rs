@@ -152,6 +152,8 @@ fn the_variables_of_apaches_image_name_stores_and_password_files() {
 fn bitnamis_variables_require_certificates_as_its_image_does() {
     for (items, listener, expected) in [
         ("node.id=1", "SSL", "required"),
+        ("listener.name.ssl.ssl.keystore.location=a.pem", "SSL", "none"),
+        ("ssl.keystore.location=a.pem; KAFKA_TLS_CLIENT_AUTH=required", "SSL", "required"),
         ("KAFKA_TLS_CLIENT_AUTH=none", "SSL", "none"),
         ("KAFKA_TLS_CLIENT_AUTH=required; ssl.client.auth=none; KAFKA_SSL_CLIENT_AUTH=none", "SSL", "required"),
         ("KAFKA_TLS_CLIENT_AUTH=required; KAFKA_CFG_SSL_CLIENT_AUTH=requested", "SSL", "requested"),
