@@ -3,7 +3,7 @@
 use super::Handlers;
 use crate::memory::Held;
 use crate::net::{ConnectionInfo, Handled, LoginKind, Reply, Session};
-use crate::security::acl::{Access, Action};
+use crate::security::acl::{Action, Decision};
 use crate::security::tunnel::{TunnelRequest, TunnelResponse};
 use bytes::Bytes;
 use rookery_raft::record::AclOperation::Alter;
@@ -23,13 +23,19 @@ pub fn handle(
     // Not a denial for the audit log: every command tries this before the HTTP port.
     let image = handlers.broker.image();
     let address = connection.peer.ip();
-    let authorizer = handlers.security.as_ref().and_then(|security| security.cluster_authorizer.current(&image));
-    let may_alter = authorizer.is_none_or(|authorizer| {
-        let access = Access::new(authorizer, session.principal.clone(), address, connection.listener.clone());
-        access.is_granted(&image.acls, Action::cluster(Alter))
-    });
-    if !may_alter || !matches!(session.login, LoginKind::Sasl | LoginKind::Certificate) {
-        return reply(TunnelResponse::error(403, "on a Kafka listener, the admin API needs Alter on the cluster"));
+    let is_admin = match handlers.authorizer() {
+        Some(authorizer) => match authorizer.decide(&image.acls, &session.principal, address, Action::cluster(Alter)) {
+            Decision::SuperUser => true,
+            // In the log-only mode, any client can create this ACL.
+            Decision::Allowed(_) => authorizer.is_enforcing(),
+            Decision::NoAclOnResource | Decision::Denied(_) | Decision::NoMatch => false,
+        },
+        None => handlers.security.as_ref().is_some_and(|security| security.http.is_super_user(&session.principal)),
+    };
+    if !is_admin || !matches!(session.login, LoginKind::Sasl | LoginKind::Certificate) {
+        let detail =
+            "on a Kafka listener, the admin API needs a super user or an enforced ACL for Alter on the cluster";
+        return reply(TunnelResponse::error(403, detail));
     }
     let Some(routes) = handlers.security.as_ref().and_then(|security| security.http.tunnel.routes()) else {
         return reply(TunnelResponse::error(503, "the admin API is off here: see http.over.kafka.enable"));

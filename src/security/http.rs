@@ -14,6 +14,7 @@
 
 use super::acl::parse_host;
 use crate::config::{ConfigError, SecurityProtocol, ServerConfig, Settings};
+use crate::principal::Principal;
 use ipnet::IpNet;
 use rookery_raft::record::LoginDemands;
 use std::net::IpAddr;
@@ -22,7 +23,7 @@ const AUTHENTICATION: &str = "http.authentication";
 pub(super) const CLIENT_AUTH: &str = "ssl.client.auth";
 pub(crate) const LOGINS_REFUSED: &str = "the HTTP port accepts no login, because the Kafka listeners require a client \
     certificate: set http.ssl.enable=true and http.ssl.client.auth=required, or waive it with \
-    http.ssl.client.auth=none. rookery commands with --bootstrap need neither";
+    http.ssl.client.auth=none. A super user's rookery commands with --bootstrap need neither";
 const CRL: &str = "ssl.crl.location";
 const PROXIES: &str = "http.trusted.proxies";
 
@@ -45,6 +46,7 @@ pub(crate) struct HttpSettings {
     requires_certificate: bool,
     pub is_tunnel_enabled: bool,
     pub tunnel: super::tunnel::Endpoint,
+    super_users: String,
     trusted_proxies: Vec<IpNet>,
 }
 
@@ -83,6 +85,7 @@ impl HttpSettings {
             requires_certificate: http.text(CLIENT_AUTH).eq_ignore_ascii_case("required"),
             is_tunnel_enabled: settings.boolean("http.over.kafka.enable")?,
             tunnel: super::tunnel::Endpoint::default(),
+            super_users: settings.text("super.users").to_owned(),
             session_timeout_ms: settings.number("http.session.timeout.ms")?,
             trusted_proxies: proxies
                 .ok_or_else(|| settings.invalid(PROXIES, "IP addresses or CIDR ranges, comma-separated"))?,
@@ -97,6 +100,11 @@ impl HttpSettings {
     /// Whether a client certificate alone names a principal.
     pub fn certificate_is_login(&self, demands: LoginDemands) -> bool {
         !(demands.sasl && self.requires_certificate)
+    }
+
+    /// Whether `super.users` names the principal. Without an authorizer, only the tunnel reads it.
+    pub fn is_super_user(&self, principal: &Principal) -> bool {
+        self.super_users.split(';').any(|name| name.trim() == principal.as_str())
     }
 
     pub fn is_trusted_proxy(&self, address: IpAddr) -> bool {

@@ -11,7 +11,8 @@
 //!
 //! # Invariants
 //!
-//! 1. Only a principal with Alter on the cluster passes, which could grant itself any ACL anyway.
+//! 1. Only a super user passes, or a principal to which an enforced ACL gives Alter on the cluster.
+//!    A lack of ACLs admits no client, because the HTTP port may be hidden from Kafka's clients.
 //!    Anonymous clients and delegation tokens never pass.
 //! 2. The request is authorized and audited as that principal, like one from the HTTP port.
 

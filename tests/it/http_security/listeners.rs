@@ -164,6 +164,20 @@ fn anonymous_clients_need_https_if_all_listeners_use_tls() {
 }
 
 #[test]
+fn only_super_users_reach_the_admin_api_on_a_listener_that_allows_everything() {
+    let guest = "ssl.keystore.location=$DIR/guest.pem";
+    for setting in ["authorizer.class.name=", "allow.everyone.if.no.acl.found=true", "authorizer.mode=log"] {
+        let node = Node::start("SSL", &[MUTUAL, setting]);
+        node.assert_commands_work(CERTIFICATE);
+        node.run(guest, "topic list").unwrap();
+        if setting.ends_with("log") {
+            node.run(guest, "acl allow CN=guest alter --cluster").unwrap();
+        }
+        assert!(node.run(guest, "events").is_err_and(|error| error.contains("403")), "{setting}");
+    }
+}
+
+#[test]
 fn the_operator_can_keep_the_admin_api_off_the_kafka_listeners() {
     let mut node = Node::start("SSL", &[MUTUAL, "http.over.kafka.enable=false"]);
     node.cluster.wait_ready(0);
