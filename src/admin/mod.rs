@@ -142,6 +142,11 @@ pub trait NodeView: Send + Sync + 'static {
     fn controller(&self) -> Option<NodeId>;
     /// What it knows when it is asked why; voters are asked how they are.
     fn scene(&self) -> BoxFuture<'_, Scene>;
+    /// The peer addresses of the other nodes that gossip considers alive.
+    #[doc(hidden)]
+    fn live_peers(&self) -> Vec<(NodeId, std::net::SocketAddr)> {
+        Vec::new()
+    }
     /// [`NodeView::cluster`] together with the nodes that do not respond.
     fn cluster_status(&self) -> BoxFuture<'_, ClusterStatus> {
         Box::pin(async { ClusterStatus { view: self.cluster().await, unreachable: Vec::new() } })

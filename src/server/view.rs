@@ -373,6 +373,12 @@ impl NodeView for View {
         self.metadata.controller()
     }
 
+    fn live_peers(&self) -> Vec<(NodeId, std::net::SocketAddr)> {
+        let Some(gossip) = self.gossip.get().map(|view| view.borrow().clone()) else { return Vec::new() };
+        let alive = gossip.members.iter().filter(|(_, member)| member.liveness == Liveness::Alive);
+        alive.map(|(id, member)| (*id, member.address)).collect()
+    }
+
     fn scene(&self) -> BoxFuture<'_, Scene> {
         async move {
             let voters = self.admin.voters().await;

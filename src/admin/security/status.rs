@@ -110,6 +110,12 @@ pub(super) async fn security_status(caller: Caller) -> Result<Json<SecurityStatu
     others.remove(&scene.node);
     if scene.image.features.is_finalized(FeatureLevel::METADATA_5) {
         let peers = caller.peers()?;
+        // Only gossip knows a controller that does not vote.
+        for (id, address) in caller.view().live_peers() {
+            if others.insert(id) {
+                peers.book().set_if_unknown(id, &address.to_string());
+            }
+        }
         let calls: Vec<_> = others
             .iter()
             .map(|id| peers.call(*id, Lane::Replication, KIND_SECURITY_STATUS, Vec::new(), TIMEOUT))

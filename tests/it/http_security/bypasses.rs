@@ -107,6 +107,19 @@ fn a_laxer_broker_guards_its_partitions_and_groups_while_another_node_enforces()
     }
 }
 
+#[test]
+fn a_controller_that_does_not_vote_is_compared_and_applies_the_settings_of_the_cluster() {
+    let mut cluster = Cluster::planned(&[Role::Both, Role::Controller]);
+    cluster.listed = 1;
+    cluster.secure();
+    cluster.launch(0);
+    cluster.launch_with(1, &[NO_AUTHORIZER]);
+    (0..2).for_each(|i| cluster.wait_ready(i));
+    let alice = Client { url: cluster.url(1, ""), ..Client::admin(&cluster, 0).create_alice() };
+    await_status(&cluster, &alice, 403);
+    cluster.until("doctor names it", || doctor(&cluster).contains("nodes [2]: not enforced").then_some(()));
+}
+
 fn record_count(admin: &Client, topic: &str) -> serde_json::Value {
     admin.get(&format!("~/topics/{topic}/partitions/0/offset"))["latest_offset"].clone()
 }
