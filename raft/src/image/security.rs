@@ -48,12 +48,6 @@ impl ScramImage {
     pub fn logouts(&self) -> &Logouts {
         &self.logouts
     }
-    /// Whether both mechanisms were set as one password, which their common salt shows.
-    #[doc(hidden)]
-    pub fn has_pair(&self, user: &str) -> bool {
-        let both = self.credential(user, ScramMechanism::Sha256).zip(self.credential(user, ScramMechanism::Sha512));
-        both.is_some_and(|(first, second)| first.salt == second.salt)
-    }
     /// A user's credential.
     pub fn credential(&self, user: &str, mechanism: ScramMechanism) -> Option<&Arc<UserScramCredential>> {
         self.credentials.get(&(user.to_owned(), mechanism))

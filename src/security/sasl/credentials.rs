@@ -9,7 +9,7 @@ use crate::security::secret::{ClusterSecret, Purpose};
 use crate::security::token::TokenIssuer;
 use aws_lc_rs::{digest, hmac};
 use parking_lot::Mutex;
-use rookery_raft::controller::security_control::DelegationToken;
+use rookery_raft::controller::security_control::{DelegationToken, has_scram_pair};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{ScramMechanism, UserScramCredential};
 use std::collections::BTreeMap;
@@ -134,7 +134,7 @@ impl Credentials {
     pub fn user_keys(&self, challenge: &UserScramCredential) -> Result<(ScramKeys, Identity), AuthError> {
         let user = &challenge.user;
         let stored = self.stored(user, challenge.mechanism).ok_or_else(|| AuthError::of(user, UNKNOWN_USER))?;
-        let is_pair = self.image.borrow().scram.has_pair(user);
+        let is_pair = has_scram_pair(&self.image.borrow(), user);
         let credential = if is_pair { CredentialId::Password } else { CredentialId::Scram(challenge.mechanism) };
         Ok((ScramKeys::of(&stored), user_identity(user, credential)))
     }

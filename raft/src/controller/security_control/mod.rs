@@ -23,7 +23,7 @@ pub use audit_anchors::AuditAnchor;
 pub use error::SecurityError;
 pub use first_admin::first_admin;
 pub use quotas::{ENTITY_CLIENT_ID, ENTITY_IP, ENTITY_USER, QuotaChange, QuotaKind};
-pub use scram::{SCRAM_ITERATIONS, ScramChange};
+pub use scram::{SCRAM_ITERATIONS, ScramChange, has_scram_pair};
 pub use tokens::{DelegationToken, NewToken};
 
 use super::{Batch, Controller, ControllerError};

@@ -9,9 +9,15 @@
 //! | a user's last credential is deleted | the user's delegation tokens |
 //!
 //! So two requests that set both mechanisms leave both, in either order and from any state.
+//!
+//! Release 2dd6ccb2 gave a pair two salts, in a form that Kafka's tools also produce. Two such
+//! credentials count as a pair unless a marker shows that they were set separately. The marker is
+//! in [`StateTable::Bootstrap`], which that release can read, and holds both salts, so it does not
+//! apply to a password that is set after a rollback.
 
 use super::{NAME_BYTES_MAX, SecurityControl, SecurityError, check_capacity};
-use crate::record::{MetadataRecord, ScramMechanism, UserScramCredential};
+use crate::image::MetadataImage;
+use crate::record::{MetadataRecord, ScramMechanism, StateTable, UserScramCredential};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -20,6 +26,7 @@ use std::ops::RangeInclusive;
 pub const SCRAM_ITERATIONS: RangeInclusive<i32> = 4096..=16_384;
 const SALT_BYTES_MAX: usize = 1024;
 const CREDENTIALS_MAX: usize = 200_000;
+const RELEASED_SALT_BYTES: usize = 25;
 
 /// A change to one credential.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -74,13 +81,18 @@ impl SecurityControl<'_> {
 
     pub(super) fn upsert_credential(&mut self, credential: &UserScramCredential) -> Result<(), SecurityError> {
         check_parameters(credential).map_err(SecurityError::UnacceptableCredential)?;
+        let is_pair = has_scram_pair(self.image, &credential.user);
         match self.image.scram.credential(&credential.user, credential.mechanism) {
             Some(stored) if **stored == *credential => return Ok(()),
-            Some(stored) if stored.salt != credential.salt && self.image.scram.has_pair(&stored.user) => {
+            Some(stored) if stored.salt != credential.salt && is_pair => {
                 self.delete_credential(&credential.user, other(credential.mechanism))?;
             }
             Some(_) => {}
             None => check_capacity("credentials", self.image.scram.len() + self.records.len(), CREDENTIALS_MAX)?,
+        }
+        let separate = self.image.scram.credential(&credential.user, other(credential.mechanism)).filter(|_| !is_pair);
+        if let Some(salts) = separate.and_then(|separate| ambiguous_salts(credential, separate)) {
+            self.records.push(StateTable::Bootstrap.put(marker_key(&credential.user), salts));
         }
         self.records.push(MetadataRecord::UserScramCredential(credential.clone()));
         Ok(())
@@ -88,9 +100,36 @@ impl SecurityControl<'_> {
 
     fn delete_credential(&mut self, user: &str, mechanism: ScramMechanism) -> Result<(), SecurityError> {
         self.image.scram.credential(user, mechanism).ok_or(SecurityError::CredentialNotFound)?;
+        if self.image.configs.table(StateTable::Bootstrap).get(&marker_key(user)).is_some() {
+            self.records.push(StateTable::Bootstrap.remove(marker_key(user)));
+        }
         self.records.push(MetadataRecord::RemoveUserScramCredential { user: user.to_owned(), mechanism });
         Ok(())
     }
+}
+
+/// Whether the user's two credentials count as one password.
+#[doc(hidden)]
+pub fn has_scram_pair(image: &MetadataImage, user: &str) -> bool {
+    let both =
+        [ScramMechanism::Sha256, ScramMechanism::Sha512].map(|mechanism| image.scram.credential(user, mechanism));
+    let [Some(first), Some(second)] = both else { return false };
+    let marker = image.configs.table(StateTable::Bootstrap).get(&marker_key(user));
+    first.salt == second.salt || ambiguous_salts(first, second).is_some_and(|salts| marker != Some(salts.as_str()))
+}
+
+/// The value of a marker, if release 2dd6ccb2 could have set these credentials as a pair.
+fn ambiguous_salts(first: &UserScramCredential, second: &UserScramCredential) -> Option<String> {
+    let mut salts = [first.salt.as_slice(), second.salt.as_slice()];
+    salts.sort_unstable();
+    let has_released_form = salts.iter().all(|salt| {
+        salt.len() == RELEASED_SALT_BYTES && salt.iter().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase())
+    });
+    (has_released_form && first.salt != second.salt).then(|| String::from_utf8_lossy(&salts.concat()).into_owned())
+}
+
+fn marker_key(user: &str) -> String {
+    format!("separate-credentials:{user}")
 }
 
 fn other(mechanism: ScramMechanism) -> ScramMechanism {

@@ -224,13 +224,14 @@ impl Cluster {
         let key = vec![salt; 32 << index];
         let credential = UserScramCredential {
             mechanism: MECHANISMS[index],
-            salt: vec![salt],
+            salt: vec![b'0' + salt; 25],
             stored_key: key.clone(),
             server_key: key,
             ..credential("alice", 4096)
         };
         assert_eq!(self.codes(AlterScram(vec![ScramChange::Upsert(credential)])), [0]);
-        MECHANISMS.map(|mechanism| self.batch.image.scram.credential("alice", mechanism).map_or(0, |of| of.salt[0]))
+        MECHANISMS
+            .map(|mechanism| self.batch.image.scram.credential("alice", mechanism).map_or(0, |of| of.salt[0] - b'0'))
     }
 }
 

@@ -3,11 +3,13 @@
 
 use super::contents::SETTINGS;
 use super::{archives, extract};
-use crate::harness::{Cluster, ask_on, free_ports};
+use crate::harness::{Cluster, ask, ask_on, free_ports};
 use crate::released::{command, try_command};
 use aws_lc_rs::hmac;
+use rookery_protocol::messages::alter_user_scram_credentials::ScramCredentialUpsertion;
 use rookery_protocol::messages::{
-    CreateDelegationTokenRequest, DescribeDelegationTokenRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+    AlterUserScramCredentialsRequest, CreateDelegationTokenRequest, DescribeDelegationTokenRequest,
+    SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use std::fs;
 use std::net::TcpStream;
@@ -105,5 +107,30 @@ fn a_stored_anchor_reveals_a_missing_audit_log() {
     for (cluster, _) in opened(|cluster| fs::remove_dir_all(cluster.data_dir(0).join("audit")).unwrap()) {
         let error = try_command(&cluster, "audit verify --http").unwrap_err();
         assert!(error.contains("tampered with"), "{error}");
+    }
+}
+
+#[test]
+fn setting_one_mechanism_ends_a_stored_password() {
+    for (cluster, _) in opened(|_| ()) {
+        for (user, first, second) in [("admin", 2, 1), (USERS[0], 1, 2)] {
+            // Returns the number of the user's credentials.
+            let set = |mechanism: i8, salt: &str| {
+                let upsertions = vec![ScramCredentialUpsertion {
+                    name: user.into(),
+                    mechanism,
+                    iterations: 4096,
+                    salt: salt.repeat(25).into(),
+                    salted_password: vec![1_u8; 32 * mechanism as usize].into(),
+                }];
+                let request = AlterUserScramCredentialsRequest { upsertions, deletions: Vec::new() };
+                assert_eq!(ask(cluster.nodes[0].kafka, 0, &request).results[0].error_code, 0);
+                let users = command(&cluster, "user list --bootstrap");
+                let listed = users.as_array().unwrap().iter().find(|listed| listed["name"] == user).unwrap();
+                listed["mechanisms"].as_object().unwrap().len()
+            };
+            assert_eq!(set(first, "a"), 1, "{user} keeps the old password");
+            assert_eq!([set(second, "b"), set(first, "c"), set(second, "d")], [2; 3], "these are set separately");
+        }
     }
 }
