@@ -35,6 +35,10 @@ impl ClientSecurity {
         matches!(self.login.as_deref(), Some(Login::Password { mechanism: Mechanism::ScramSha256, .. }))
     }
 
+    pub fn is_password_of(&self, name: &str) -> bool {
+        matches!(self.login.as_deref(), Some(Login::Password { user, .. }) if user == name)
+    }
+
     pub fn new(get: Lookup<'_>) -> Result<Self, String> {
         let (has_tls, has_sasl) = match get("security.protocol").map(|name| name.to_ascii_uppercase()).as_deref() {
             None | Some("PLAINTEXT") => (false, false),

@@ -189,6 +189,36 @@ fn deleting_or_revoking_a_user_ends_only_its_tokens() {
 }
 
 #[test]
+fn a_token_ends_with_its_renewer() {
+    let cluster = start(1, &["delegation.token.secret.key=key"]);
+    let port = cluster.nodes[0].kafka;
+    assert_eq!(alter(port, vec![upsertion("a")], &[]), [0]);
+    for (renewer, verb) in [("a", "delete"), ("bob", "revoke")] {
+        let renewers = vec![CreatableRenewers { principal_type: "User".into(), principal_name: renewer.into() }];
+        let token =
+            ask_on(&mut plain(port, "eve"), 3, &CreateDelegationTokenRequest { renewers, ..Default::default() });
+        let log_in = || scram(port, &token.token_id, &BASE64_STANDARD.encode(&token.hmac), ",tokenauth=true");
+        let holder = log_in().unwrap();
+        command(&cluster, "PLAIN", "admin", &format!("user {verb} {renewer} --yes"));
+        assert!(log_in().is_none(), "{verb}");
+        assert_closed(holder);
+    }
+}
+
+#[test]
+fn a_user_can_delete_itself() {
+    let cluster = start(1, &[]);
+    let port = cluster.nodes[0].kafka;
+    command(&cluster, "PLAIN", "admin", "acl allow a alter --cluster");
+    // The response races with the closing of the connection.
+    for mechanism in ["PLAIN", "SCRAM-SHA-256"].repeat(3) {
+        assert_eq!(alter(port, vec![upsertion("a")], &[]), [0]);
+        command(&cluster, mechanism, "a", "user delete a --yes");
+        assert!(scram(port, "a", PASSWORD, "").is_none());
+    }
+}
+
+#[test]
 fn a_delegation_token_acts_as_its_owner_until_it_expires() {
     let cluster = start(
         1,

@@ -11,6 +11,7 @@ use super::exit::WrongUsage;
 use super::http::{HttpAddress, segment};
 use super::output::{OutputArgument, table};
 use super::tries::NotThere;
+use crate::client::ClientError;
 use crate::client::users::{self, Credentials};
 use crate::config::Secret;
 use crate::text::escape;
@@ -99,21 +100,26 @@ pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> R
         UserCommand::Recover(arguments) => return recovery::run(arguments, output).await,
         UserCommand::List => return show(&all(&mut client).await?, output),
         UserCommand::Delete { name, confirm } => {
-            let credentials = existing(&mut client, &name).await?;
+            existing(&mut client, &name).await?;
             confirm.ask(
-                [format!("deleting user {name} disconnects its clients and removes its delegation tokens; its ACLs and quotas stay")],
+                [format!("deleting user {name} disconnects its clients and removes the delegation tokens that it owns, requested or may renew; its ACLs and quotas stay")],
                 "Delete the user?",
             )?;
             // The login's own mechanism goes last, because its deletion can close this connection.
-            let mut requests = users::delete(&name, &credentials);
+            let mut requests = users::delete(&name, &existing(&mut client, &name).await?);
             if cluster.properties.security.uses_scram_sha256() {
                 requests.reverse();
             }
-            alter(&mut client, requests).await?;
+            alter(&mut client, requests, cluster.properties.security.is_password_of(&name)).await?;
             return output.tell(&json!({ "name": name }));
         }
         UserCommand::Revoke { name, confirm } => {
-            confirm.ask([format!("jobs that use a delegation token of {name} lose their access")], "Revoke them?")?;
+            confirm.ask(
+                [format!(
+                    "jobs that use a delegation token that {name} owns, requested or may renew lose their access"
+                )],
+                "Revoke them?",
+            )?;
             HttpAddress::through(cluster).delete(&format!("/admin/v1/users/{}/sessions", segment(&name)))?;
             return output.tell(&json!({ "name": name }));
         }
@@ -134,8 +140,8 @@ pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> R
         requests.reverse();
     }
     let second = requests.split_off(1);
-    alter(&mut client, requests).await?;
-    let completed = alter(&mut client, second).await;
+    alter(&mut client, requests, false).await?;
+    let completed = alter(&mut client, second, false).await;
     if completed.is_ok() || new.source.generate {
         new.report(&password, output)?;
     }
@@ -150,12 +156,22 @@ async fn existing(client: &mut KafkaClient, name: &str) -> Result<Credentials> {
     Ok(all(client).await?.remove(name).ok_or_else(|| NotThere(format!("there is no user {name}")))?)
 }
 
-async fn alter(client: &mut KafkaClient, requests: Vec<AlterUserScramCredentialsRequest>) -> Result<()> {
+/// With `ends_login`, the last request deletes the command's own user. The broker may then close
+/// the connection before it responds, and the refused login of the retry confirms the deletion.
+async fn alter(
+    client: &mut KafkaClient,
+    requests: Vec<AlterUserScramCredentialsRequest>,
+    ends_login: bool,
+) -> Result<()> {
     for (index, request) in requests.iter().enumerate() {
-        let result = client.patiently(async |client| match users::altered(&client.ask_any(request).await?) {
-            // A deletion that was retried.
-            Err(error) if error.kafka() == Some(ErrorCode::ResourceNotFound) => Ok(()),
-            result => Ok(result?),
+        let ends_login = ends_login && index + 1 == requests.len();
+        let result = client.patiently(async |client| {
+            match client.ask_any(request).await.and_then(|response| users::altered(&response)) {
+                // A deletion that was retried.
+                Err(error) if error.kafka() == Some(ErrorCode::ResourceNotFound) => Ok(()),
+                Err(error) if ends_login && is_refused_login(&error) => Ok(()),
+                result => Ok(result?),
+            }
         });
         match index {
             0 => result.await?,
@@ -163,6 +179,13 @@ async fn alter(client: &mut KafkaClient, requests: Vec<AlterUserScramCredentials
         }
     }
     Ok(())
+}
+
+fn is_refused_login(error: &ClientError) -> bool {
+    match error {
+        ClientError::All(failures) => failures.iter().any(is_refused_login),
+        error => error.kafka() == Some(ErrorCode::SaslAuthenticationFailed),
+    }
 }
 
 fn show(all: &BTreeMap<String, Credentials>, output: OutputArgument) -> Result<()> {

@@ -252,9 +252,9 @@ fn a_new_password_ends_a_pair_and_two_requests_always_set_both_mechanisms() {
 }
 
 #[test]
-fn tokens_end_with_the_last_credential_of_their_owner_or_requester() {
+fn tokens_end_with_the_last_credential_of_their_owner_requester_or_renewer() {
     let tokens = |cluster: &Cluster| DelegationToken::all(&cluster.batch.image).count();
-    for (user, remaining) in [("alice", 0), ("admin", 0), ("bob", 1)] {
+    for (user, remaining) in [("alice", 0), ("admin", 0), ("bob", 0), ("eve", 1)] {
         let mut cluster = Cluster::new();
         cluster.expiry(1000, token("t", "User:bob")).unwrap();
         assert_eq!(cluster.codes(AlterScram(vec![deletion(user)])), [91]);

@@ -152,14 +152,17 @@ impl SecurityControl<'_> {
         Ok(DelegationToken { expiry_ms: self.unix_ms, ..token })
     }
 
-    /// Includes the tokens that the users requested for others, because they received the HMACs.
+    /// Includes the tokens that the users requested or may renew, because they know the HMACs.
     pub(super) fn remove_tokens_of(&mut self, users: &BTreeSet<&str>) {
         if users.is_empty() {
             return;
         }
         let is_listed = |principal: &str| principal.strip_prefix("User:").is_some_and(|user| users.contains(user));
-        let held =
-            DelegationToken::all(self.image).filter(|token| is_listed(&token.owner) || is_listed(&token.requester));
+        let held = DelegationToken::all(self.image).filter(|token| {
+            is_listed(&token.owner)
+                || is_listed(&token.requester)
+                || token.renewers.iter().any(|renewer| is_listed(renewer))
+        });
         self.records.extend(held.map(|token| TABLE.remove(token.token_id)));
     }
 
