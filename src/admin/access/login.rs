@@ -3,6 +3,7 @@
 
 use super::client::{ClientConnection, Remote};
 use super::cookie::{self, Cookies, Fingerprint};
+use super::session::LogoutQueue;
 use crate::admin::Problem;
 use crate::admin::caller::Callers;
 use crate::client::now_ms;
@@ -115,8 +116,7 @@ pub(super) async fn identify(callers: &Callers, head: &Parts, is_public: bool) -
 pub struct Authenticator {
     security: Arc<Security>,
     pub(super) cookies: Cookies,
-    /// When the last logout went to the controller. Later ones queue for the lock.
-    pub(super) last_logout: tokio::sync::Mutex<tokio::time::Instant>,
+    pub(super) logouts: Arc<LogoutQueue>,
 }
 
 impl Authenticator {
@@ -127,7 +127,7 @@ impl Authenticator {
             cookies: Cookies::new(security.secret.clone(), security.http.session_timeout_ms, move || {
                 sasl.http().logouts()
             }),
-            last_logout: tokio::time::Instant::now().into(),
+            logouts: Arc::default(),
             security: security.clone(),
         })
     }

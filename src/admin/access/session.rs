@@ -12,10 +12,14 @@ use axum::extract::Path;
 use axum::extract::rejection::PathRejection;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use futures_util::future::{BoxFuture, FutureExt, Shared};
+use parking_lot::Mutex;
 use rookery_raft::controller::security_control::SecurityCommand;
 use rookery_raft::controller::{ControllerCommand, ControllerError};
 use rookery_raft::record::AclOperation::{Alter, AlterConfigs, Create, Describe, DescribeConfigs};
 use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -131,20 +135,51 @@ enum Ending {
 async fn end_sessions(caller: &Caller, user: &str, ending: Ending) -> Result<StatusCode, Problem> {
     let issued_ms = caller.identity().cookie_issued_ms;
     let revoked = caller.authenticator().map(|authenticator| authenticator.cookies.revoke(user, issued_ms, now_ms()));
-    if let Some(authenticator) = caller.authenticator().filter(|_| ending == Ending::Logout) {
-        let mut last = authenticator.last_logout.lock().await;
-        tokio::time::sleep_until(*last + LOGOUT_INTERVAL).await;
-        *last = tokio::time::Instant::now();
-    }
-    let command = SecurityCommand::EndSessions {
-        user: user.to_owned(),
-        until_ms: revoked.unwrap_or_else(now_ms),
-        with_tokens: ending == Ending::Revocation,
+    let until_ms = revoked.unwrap_or_else(now_ms);
+    let stored = match caller.authenticator().filter(|_| ending == Ending::Logout) {
+        Some(authenticator) => authenticator.logouts.join(caller, user, until_ms),
+        None => detached(store(caller.clone(), user.to_owned(), until_ms, ending)),
     };
-    // In a task, because a browser that closes must not cancel it.
-    let controller = caller.controller()?.clone();
-    let task = tokio::spawn(async move { controller.command(ControllerCommand::Security(command), TIMEOUT).await });
-    match task.await.map_err(|_| Problem::unavailable("the node is stopping"))? {
+    stored.await
+}
+
+type Stored = Shared<BoxFuture<'static, Result<StatusCode, Problem>>>;
+
+/// Runs `work` in a task, because a browser that closes must not cancel it.
+fn detached(work: impl Future<Output = Result<StatusCode, Problem>> + Send + 'static) -> Stored {
+    let task = tokio::spawn(work);
+    async move { task.await.unwrap_or_else(|_| Err(Problem::unavailable("the node is stopping"))) }.boxed().shared()
+}
+
+/// The logouts that wait for their turn. Those of one user are merged, which bounds the queue.
+#[derive(Default)]
+pub(super) struct LogoutQueue {
+    turn: tokio::sync::Mutex<()>,
+    /// By user: the time up to which its sessions end, and the result.
+    waiting: Mutex<BTreeMap<String, (i64, Stored)>>,
+}
+
+impl LogoutQueue {
+    fn join(self: &Arc<Self>, caller: &Caller, user: &str, until_ms: i64) -> Stored {
+        let mut waiting = self.waiting.lock();
+        let start = || (until_ms, detached(self.clone().store_in_turn(caller.clone(), user.to_owned())));
+        let (latest_ms, stored) = waiting.entry(user.to_owned()).or_insert_with(start);
+        *latest_ms = until_ms.max(*latest_ms);
+        stored.clone()
+    }
+
+    async fn store_in_turn(self: Arc<Self>, caller: Caller, user: String) -> Result<StatusCode, Problem> {
+        let turn = self.turn.lock().await;
+        tokio::time::sleep(LOGOUT_INTERVAL).await;
+        drop(turn);
+        let until_ms = self.waiting.lock().remove(&user).map_or_else(now_ms, |(until_ms, _)| until_ms);
+        store(caller, user, until_ms, Ending::Logout).await
+    }
+}
+
+async fn store(caller: Caller, user: String, until_ms: i64, ending: Ending) -> Result<StatusCode, Problem> {
+    let command = SecurityCommand::EndSessions { user, until_ms, with_tokens: ending == Ending::Revocation };
+    match caller.controller()?.command(ControllerCommand::Security(command), TIMEOUT).await {
         Ok(_) => Ok(StatusCode::NO_CONTENT),
         Err(ChannelError::Refused(ControllerError::UnsupportedVersion(why))) => match ending {
             Ending::Logout if caller.view().has_caught_up() => Ok(StatusCode::NO_CONTENT),

@@ -133,3 +133,33 @@ fn logout_and_revocation_hold_on_every_node_and_after_a_restart() {
     everywhere(&cluster, &later, 401);
     everywhere(&cluster, &other_user, 200);
 }
+
+#[test]
+fn a_queued_logout_reaches_every_node_after_its_client_disconnects() {
+    let cluster = Cluster::start_secured(2);
+    let admin = Client::admin(&cluster, 0);
+    let log_in = |number: i32| {
+        admin.ok("PUT", &format!("/admin/v1/users/u{number}"), json!({ "password": PASSWORD }));
+        session(&admin.basic(&format!("u{number}"), PASSWORD))
+    };
+    let sessions: Vec<_> = (0..20).map(log_in).collect();
+    let expect_all = |node: usize, expected: u16| {
+        for session in &sessions {
+            let client = Client { url: cluster.url(node, ""), ..session.clone() };
+            cluster.until("the node applies the change", || (status(&client) == expected).then_some(()));
+        }
+    };
+    expect_all(1, 200);
+    let log_out = |session: &Client| {
+        let mut stream = cluster.connect_tls(cluster.nodes[0].http, None);
+        let cookie = &session.header.as_ref().unwrap().1;
+        let headers = format!("host: localhost\r\ncontent-type: application/json\r\ncookie: {cookie}");
+        write!(stream, "POST /admin/v1/logout HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
+        stream
+    };
+    let connections: Vec<_> = sessions.iter().map(log_out).collect();
+    cluster.until("the last logout is queued", || (status(&sessions[19]) == 401).then_some(()));
+    drop(connections);
+    expect_all(1, 401);
+    assert!(admin.get("/admin/v1/audit?principal=User:u19").to_string().contains("logout"));
+}

@@ -36,14 +36,29 @@ pub async fn record(caller: Caller, request: Request, next: Next) -> Result<Resp
         (Some(audit), Recording::Change(fields)) => run_change(audit, &caller, fields, request, next).await,
         // Not recorded as a change, because a full queue must not prevent it.
         (Some(audit), Recording::Logout) => {
+            let failure = Some("the client disconnected before the result was known".to_owned());
+            let mut entry = LogoutEntry { audit, caller: &caller, failure };
             let response = next.run(request).await;
-            let failure = (!response.status().is_success()).then(|| response.status().to_string());
-            audit.login(caller.identity().actor(), "logout", failure.as_deref());
+            entry.failure = (!response.status().is_success()).then(|| response.status().to_string());
+            drop(entry);
             Ok(response)
         }
         (None, _) | (_, Recording::NoChange | Recording::ByBroker | Recording::InHandler) => {
             Ok(next.run(request).await)
         }
+    }
+}
+
+/// Recorded when it is dropped, because a logout outlives its request.
+struct LogoutEntry<'a> {
+    audit: &'a Audit,
+    caller: &'a Caller,
+    failure: Option<String>,
+}
+
+impl Drop for LogoutEntry<'_> {
+    fn drop(&mut self) {
+        self.audit.login(self.caller.identity().actor(), "logout", self.failure.as_deref());
     }
 }
 
