@@ -2,7 +2,9 @@
 
 use crate::harness::{Cluster, Role, Stream, ask_on, expected, free_ports, refused, rookery, server_args};
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::messages::{DescribeLogDirsRequest, MetadataRequest};
+use rookery_protocol::messages::{
+    CreateDelegationTokenRequest, DescribeDelegationTokenRequest, DescribeLogDirsRequest, MetadataRequest,
+};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
@@ -118,6 +120,77 @@ fn a_revoked_certificate_loses_its_connections_and_doctor_names_it() {
     cluster.until("three log lines", || (logged(&cluster, 0, "is revoked") == 3).then_some(()));
     let doctor = cluster.rookery_as(&cluster.security_file("client.properties"), &["doctor"], "");
     assert!(String::from_utf8_lossy(&doctor.stdout).contains("CN=late"), "{doctor:?}");
+}
+
+#[test]
+fn a_locked_out_certificate_keeps_no_session_and_no_token() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.secure();
+    revoke(&cluster, &[]);
+    let [mutual] = free_ports();
+    let listeners = format!("listeners=SASL_SSL://127.0.0.1:{},SSL://127.0.0.1:{mutual}", cluster.nodes[0].kafka);
+    let crl = format!("ssl.crl.location={}", cluster.security_file("ca.crl").display());
+    cluster.launch_with(0, &flags(&[&listeners, &crl, "ssl.client.auth=required", "http.ssl.client.auth=requested"]));
+    cluster.wait_ready(0);
+    let mut http = cluster.connect_tls(cluster.nodes[0].http, Some("carol"));
+    let headers = "host: localhost\r\ncontent-type: application/json\r\nconnection: close";
+    write!(http, "POST /admin/v1/login HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
+    let response = std::io::read_to_string(http).unwrap();
+    assert!(response.contains("needs an Authorization header") && !response.contains("set-cookie"), "{response}");
+
+    let mut carol = cluster.connect_tls(mutual, Some("carol"));
+    let token = ask_on(&mut carol, 3, &CreateDelegationTokenRequest::default());
+    let mut admin = cluster.login(0, "admin", &cluster.admin_password());
+    let mut tokens = || ask_on(&mut admin, 3, &DescribeDelegationTokenRequest { owners: None }).tokens.len();
+    assert_eq!(tokens(), 1);
+    revoke(&cluster, &["carol"]);
+    cluster.signal(0, "HUP");
+    assert!(!carol.read_to_end(&mut Vec::new()).is_err_and(|error| error.kind() == ErrorKind::WouldBlock));
+    cluster.rookery(&["user", "revoke", token.principal_name.as_str(), "--yes"], "");
+    assert_eq!(tokens(), 0);
+}
+
+/// Another node plays the provider. Its HTTP status shows that the handshake has succeeded.
+#[test]
+fn a_node_reloads_the_revocation_list_and_the_ca_of_its_provider() {
+    let provider = Cluster::start_secured(1);
+    revoke(&provider, &[]);
+    let [ca, crl, oidc_ca] = ["ca.pem", "ca.crl", "oidc.pem"].map(|name| provider.security_file(name));
+    fs::copy(&ca, &oidc_ca).unwrap();
+    let url = provider.url(0, "/admin/v1/whoami");
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.secure();
+    let module = format!(
+        "listener.name.sasl_ssl.oauthbearer.sasl.jaas.config=\
+         org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required \
+         ssl.truststore.location=\"{}\" ssl.crl.location=\"{}\";",
+        ca.display(),
+        crl.display()
+    );
+    cluster.launch_with(
+        0,
+        &flags(&[
+            &module,
+            "sasl.enabled.mechanisms=PLAIN,OAUTHBEARER",
+            "sasl.oauthbearer.expected.issuer=provider",
+            "sasl.oauthbearer.expected.audience=kafka",
+            "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms=200",
+            &format!("sasl.oauthbearer.jwks.endpoint.url={url}"),
+            &format!("http.oidc.issuer={url}"),
+            &format!("http.oidc.ca.file={}", oidc_ca.display()),
+            "http.oidc.client.id=console",
+        ]),
+    );
+    cluster.wait_ready(0);
+    let expect_warning = |text: &str| {
+        cluster.until(text, || cluster.get(0, "/health/ready").filter(|health| health.to_string().contains(text)));
+    };
+    expect_warning("jwks.endpoint.url: HTTP status");
+    expect_warning("openid-configuration: HTTP status");
+    revoke(&provider, &["node"]);
+    expect_warning("is revoked");
+    fs::copy(cluster.security_file("node.pem"), &oidc_ca).unwrap();
+    expect_warning("openid-configuration: io: the certificate");
 }
 
 #[test]

@@ -18,7 +18,7 @@ pub(super) fn agent(
     scope: &Scope,
     setting: &str,
     uri: &Uri,
-    ssl: &dyn Fn(&str) -> Option<String>,
+    ssl: impl Fn(&str) -> Option<String> + Send + Sync + 'static,
 ) -> Result<Agent, ConfigError> {
     let proxy = scope.secret(PROXY).map(|url| {
         let proxy = Proxy::new(url.expose()).ok().filter(|_| url.expose().starts_with("http://"));
@@ -30,9 +30,9 @@ pub(super) fn agent(
         // A proxy could replace the keys.
         return Ok(config.proxy(None).build().into());
     }
-    let tls = ClientTls::new(ssl);
-    let tls = tls.map_err(|error| ConfigError::Conflict(format!("TLS for {}: {error}", scope.key(setting))))?;
-    Ok(tls.http_agent(config.proxy(proxy).build()))
+    // An idle connection would outlive the revocation of its certificate.
+    ClientTls::reloading_http_agent(ssl, config.proxy(proxy).max_idle_connections(0).build())
+        .map_err(|error| ConfigError::Conflict(format!("TLS for {}: {error}", scope.key(setting))))
 }
 
 /// Blocks.

@@ -42,8 +42,9 @@ impl Endpoint {
             scope.invalid(JWKS_URL, "an https, http or file URL: OAUTHBEARER accepts only signed tokens")
         })?;
         // As in Kafka, the login module's `ssl.*` options apply to this connection.
-        let ssl = |name: &str| module.options.get(name).map(|value| value.as_str().to_owned());
-        Ok(Self::Http(http::agent(scope, JWKS_URL, &uri, &ssl)?, uri))
+        let options = module.options.clone();
+        let ssl = move |name: &str| options.get(name).map(|value| value.as_str().to_owned());
+        Ok(Self::Http(http::agent(scope, JWKS_URL, &uri, ssl)?, uri))
     }
 
     /// Blocks.

@@ -64,7 +64,18 @@ impl ClientTls {
 
     /// An HTTP client with the same certificates. It always checks the host name.
     pub fn http_agent(&self, config: ureq::config::Config) -> ureq::Agent {
-        https::agent(config, self.http.clone())
+        let tls = self.http.clone();
+        https::agent(config, Box::new(move || Ok(tls.clone())))
+    }
+
+    /// Like [`Self::http_agent`], but reads the stores and revocation lists for each connection,
+    /// which fails if one of them is unusable.
+    pub fn reloading_http_agent(
+        get: impl Fn(&str) -> Option<String> + Send + Sync + 'static,
+        config: ureq::config::Config,
+    ) -> Result<ureq::Agent, String> {
+        Self::new(&get)?;
+        Ok(https::agent(config, Box::new(move || Self::new(&get).map(|tls| tls.http))))
     }
 }
 

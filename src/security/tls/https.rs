@@ -13,13 +13,21 @@ use ureq::unversioned::transport::{
 };
 use ureq::{Agent, Error};
 
-pub(super) fn agent(config: ureq::config::Config, tls: Arc<ClientConfig>) -> Agent {
+/// Called for each connection.
+type ConfigSource = Box<dyn Fn() -> Result<Arc<ClientConfig>, String> + Send + Sync>;
+
+pub(super) fn agent(config: ureq::config::Config, tls: ConfigSource) -> Agent {
     let tcp = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
     Agent::with_parts(config, tcp.chain(HttpsConnector(tls)), DefaultResolver::default())
 }
 
-#[derive(Debug)]
-struct HttpsConnector(Arc<ClientConfig>);
+struct HttpsConnector(ConfigSource);
+
+impl fmt::Debug for HttpsConnector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HttpsConnector").finish_non_exhaustive()
+    }
+}
 
 impl<In: Transport> Connector<In> for HttpsConnector {
     type Out = Either<In, HttpsTransport>;
@@ -30,7 +38,8 @@ impl<In: Transport> Connector<In> for HttpsConnector {
             other => return Ok(other.map(Either::A)),
         };
         let host = server_name(details.uri.host().unwrap_or_default())?;
-        let mut connection = ClientConnection::new(self.0.clone(), host).map_err(io::Error::other)?;
+        let config = (self.0)().map_err(io::Error::other)?;
+        let mut connection = ClientConnection::new(config, host).map_err(io::Error::other)?;
         let mut socket = TransportAdapter::new(inner.boxed(), details.current_time.clone());
         socket.set_timeout(details.timeout);
         verifier::observe_blocking(|| connection.complete_io(&mut socket))?;

@@ -94,8 +94,9 @@ impl OidcClient {
         if settings.text("http.authentication") == "none" {
             return Err(ConfigError::Conflict(format!("{ISSUER} needs http.authentication=required or optional")));
         }
-        let ssl = |name: &str| (name == "ssl.ca.location").then(|| settings.text("http.oidc.ca.file").to_owned());
-        let agent = http::agent(settings, ISSUER, &uri, &ssl)?;
+        let ca_file = settings.text("http.oidc.ca.file").to_owned();
+        let ssl = move |name: &str| (name == "ssl.ca.location").then(|| ca_file.clone());
+        let agent = http::agent(settings, ISSUER, &uri, ssl)?;
         let scopes = settings.list("http.oidc.scopes").flat_map(str::split_whitespace);
         let scopes: Vec<_> = ["openid"].into_iter().chain(scopes.filter(|scope| *scope != "openid")).collect();
         Ok(Some(Arc::new(Self {
