@@ -186,6 +186,8 @@ impl Trust {
             } else if depth + 1 == path.len() {
                 // The truststore's own entry is trusted for any purpose.
                 continue;
+            } else if exceeds_path_length(certificate, &path[..depth]) {
+                "has more CAs below it than its path length allows".to_owned()
             } else if self.is_system && certificate.is_signed_with_sha1() {
                 "is signed with SHA-1".to_owned()
             } else if (depth == 0 || purpose == Purpose::Server)
@@ -199,6 +201,15 @@ impl Trust {
         }
         Ok(())
     }
+}
+
+/// RFC 5280, section 6.1.4. AWS-LC ignores the limit of a CA that has its issuer's name, and allows
+/// one more CA above a leaf that has. `below` begins with the leaf.
+fn exceeds_path_length(certificate: &Certificate, below: &[&Certificate]) -> bool {
+    let count = below.iter().skip(1).filter(|link| !link.names_as_issuer(link)).count();
+    let Ok(parsed) = store::parse(&certificate.der) else { return count > 0 };
+    let limit = parsed.basic_constraints().ok().flatten().and_then(|found| found.value.path_len_constraint);
+    limit.is_some_and(|limit| count > limit as usize)
 }
 
 fn missing_usage(certificate: &Certificate, purpose: Purpose, is_leaf: bool) -> Option<&'static str> {

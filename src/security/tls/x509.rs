@@ -1,13 +1,23 @@
 //! Safe wrappers for the X.509 functions of AWS-LC, which `aws-lc-rs` links but does not expose.
 //!
 //! Each object is owned by one Rust value and is not modified after parsing. AWS-LC locks the
-//! caches inside an object, so threads may share it.
+//! caches inside an object, so threads may share it. A failed call leaves the thread's error queue
+//! empty, because other users of AWS-LC share that queue.
 #![allow(unsafe_code)]
 
 use aws_lc_sys as lc;
 use rustls::pki_types::{CertificateDer, IpAddr, ServerName, UnixTime};
 use std::ffi::{CStr, c_int, c_long};
 use std::ptr::null_mut;
+
+/// Returns `is_ok`, and discards the errors of a failed call.
+fn succeeded(is_ok: bool) -> bool {
+    if !is_ok {
+        // SAFETY: the queue belongs to this thread.
+        unsafe { lc::ERR_clear_error() };
+    }
+    is_ok
+}
 
 /// A pointer that is not null, and the function that frees it.
 struct Owned<T>(*mut T, unsafe extern "C" fn(*mut T));
@@ -16,7 +26,7 @@ impl<T> Owned<T> {
     /// # Safety
     /// `pointer` is null, or an object that the caller owns and that `free` releases.
     unsafe fn new(pointer: *mut T, free: unsafe extern "C" fn(*mut T)) -> Option<Self> {
-        (!pointer.is_null()).then(|| Self(pointer, free))
+        succeeded(!pointer.is_null()).then(|| Self(pointer, free))
     }
 
     /// Refuses trailing bytes.
@@ -62,7 +72,7 @@ impl Certificate {
     /// `CA:TRUE` with a key usage, if any, that includes `keyCertSign`; or a version 1 root.
     pub fn is_ca(&self) -> bool {
         // SAFETY: the object is alive.
-        unsafe { lc::X509_check_ca(self.x509.0) == 1 }
+        succeeded(unsafe { lc::X509_check_ca(self.x509.0) == 1 })
     }
 
     /// Compares only the names.
@@ -81,13 +91,13 @@ impl Certificate {
 
     pub fn is_signed_by(&self, issuer: &Self) -> bool {
         // SAFETY: both objects are alive, and the key is not null.
-        !issuer.key().is_null() && unsafe { lc::X509_verify(self.x509.0, issuer.key()) == 1 }
+        succeeded(!issuer.key().is_null() && unsafe { lc::X509_verify(self.x509.0, issuer.key()) == 1 })
     }
 
     pub fn has_strong_key(&self) -> bool {
         let key = self.key();
         // SAFETY: the key is alive and not null.
-        !key.is_null()
+        succeeded(!key.is_null())
             && matches!(
                 unsafe { (lc::EVP_PKEY_id(key), lc::EVP_PKEY_bits(key)) },
                 (lc::EVP_PKEY_RSA | lc::EVP_PKEY_RSA_PSS, 2047..=8192)
@@ -141,7 +151,7 @@ impl Crl {
 
     pub fn is_signed_by(&self, issuer: &Certificate) -> bool {
         // SAFETY: both objects are alive, and the key is not null.
-        !issuer.key().is_null() && unsafe { lc::X509_CRL_verify(self.0.0, issuer.key()) == 1 }
+        succeeded(!issuer.key().is_null() && unsafe { lc::X509_CRL_verify(self.0.0, issuer.key()) == 1 })
     }
 
     /// Compares the issuer's name and the serial number.
@@ -201,8 +211,7 @@ pub(super) fn validate<'a>(
             let flags = lc::X509_CHECK_FLAG_NEVER_CHECK_SUBJECT.unsigned_abs();
             lc::X509_VERIFY_PARAM_set_hostflags(lc::X509_STORE_CTX_get0_param(context.0), flags);
         }
-        if lc::X509_verify_cert(context.0) != 1 {
-            lc::ERR_clear_error();
+        if !succeeded(lc::X509_verify_cert(context.0) == 1) {
             let certificate = find(lc::X509_STORE_CTX_get_current_cert(context.0)).unwrap_or(leaf);
             return Err(PathError { code: lc::X509_STORE_CTX_get_error(context.0), certificate });
         }

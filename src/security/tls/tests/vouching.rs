@@ -88,6 +88,27 @@ async fn only_a_ca_vouches_for_others() {
 }
 
 #[tokio::test]
+async fn a_path_length_holds_if_a_certificate_has_the_name_of_its_issuer() {
+    let issue = |name: &str, is_ca: IsCa, signer: &Holder| {
+        Holder::with(name, Some(signer), |params| {
+            params.is_ca = is_ca;
+            params.use_authority_key_identifier_extension = true;
+        })
+    };
+    let root = Holder::new("root", CA, None);
+    for (upper_name, leaf_name) in [("upper", "alice"), ("root", "alice"), ("upper", "lower")] {
+        for limit in [0, 1] {
+            let upper = issue(upper_name, IsCa::Ca(BasicConstraints::Constrained(limit)), &root);
+            let mut leaf = issue(leaf_name, IsCa::ExplicitNoCa, &issue("lower", CA, &upper));
+            leaf.keystore += &upper.certificate;
+            let server = listener(&[(KEY, &root.keystore), (TRUSTED, &root.certificate), REQUIRED]).unwrap();
+            let (_, accepted) = present(&server, &leaf.keystore, &leaf.keystore, &rustls::version::TLS13).await;
+            assert_eq!(accepted.is_ok(), limit == 1, "{upper_name} {leaf_name}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn two_trusted_cas_may_have_one_name() {
     let [old, new, foreign] = [(); 3].map(|()| Holder::new("root", CA, None));
     let truststore = old.certificate.clone() + &new.certificate;
