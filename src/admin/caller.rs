@@ -21,7 +21,7 @@ use super::{NodeActions, NodeServices, NodeView, Problem};
 use crate::balancer::Balancer;
 use crate::broker::ControllerChannel;
 use crate::client::ClientError;
-use crate::envelope::{HTTP_LISTENER, Origin};
+use crate::envelope::Origin;
 use crate::peer::PeerPool;
 use crate::principal::Principal;
 use crate::quota::{Client, QuotaKind};
@@ -94,7 +94,7 @@ impl Caller {
 
     /// The caller, for another node to authorize.
     pub fn origin(&self) -> Origin {
-        Origin { principal: self.identity.principal.clone(), address: self.identity.remote.address }
+        self.identity.origin()
     }
 
     pub fn route(&self) -> &str {
@@ -146,7 +146,7 @@ impl Caller {
             return self.clone();
         }
         let principal = Principal::node_for(self.identity.principal.clone());
-        let origin = Origin { principal, address: self.identity.remote.address };
+        let origin = Origin { principal, ..self.origin() };
         Self { kafka: Arc::new(Kafka::new(origin, self.node.brokers.clone())), ..self.clone() }
     }
 
@@ -281,9 +281,9 @@ impl Callers {
     }
 
     pub fn caller(self: &Arc<Self>, identity: Identity, route: &str) -> Caller {
-        let origin = Origin { principal: identity.principal.clone(), address: identity.remote.address };
+        let origin = identity.origin();
         let access = self.authorizer().map(|authorizer| {
-            Arc::new(Access::new(authorizer, origin.principal.clone(), origin.address, HTTP_LISTENER.into()))
+            Arc::new(Access::new(authorizer, origin.principal.clone(), origin.address, origin.listener.clone()))
         });
         let kafka = Arc::new(Kafka::new(origin, self.brokers.clone()));
         Caller { node: self.clone(), identity, route: route.into(), access, kafka }

@@ -29,7 +29,7 @@ use rookery_protocol::codec::Segments;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// On [`crate::peer::Lane::Replication`].
@@ -43,6 +43,8 @@ pub(crate) const HTTP_LISTENER: &str = "HTTP";
 pub(crate) struct Origin {
     pub principal: Principal,
     pub address: IpAddr,
+    /// Where the client connected, for the audit log.
+    pub listener: Arc<str>,
 }
 
 /// The Kafka handlers of this node.
@@ -67,6 +69,9 @@ struct RequestHeader {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     initiator: Option<String>,
     address: IpAddr,
+    /// Absent for [`HTTP_LISTENER`]. Older versions neither send nor read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    listener: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -81,10 +86,15 @@ struct ResponseHeader {
 }
 
 impl From<&Origin> for RequestHeader {
-    fn from(Origin { principal, address }: &Origin) -> Self {
+    fn from(Origin { principal, address, listener }: &Origin) -> Self {
         let caller =
             if principal.is_node() { WirePrincipal::Node } else { WirePrincipal::User(principal.name().to_owned()) };
-        Self { caller, initiator: principal.initiator().map(|user| user.name().to_owned()), address: *address }
+        Self {
+            caller,
+            initiator: principal.initiator().map(|user| user.name().to_owned()),
+            address: *address,
+            listener: (&**listener != HTTP_LISTENER).then(|| listener.to_string()),
+        }
     }
 }
 
@@ -102,7 +112,11 @@ impl From<RequestHeader> for Origin {
             }
             WirePrincipal::User(name) => Principal::user(&name),
         };
-        Self { principal, address: header.address }
+        Self {
+            principal,
+            address: header.address,
+            listener: header.listener.as_deref().unwrap_or(HTTP_LISTENER).into(),
+        }
     }
 }
 
@@ -177,7 +191,7 @@ mod tests {
     use rookery_protocol::messages::{MetadataRequest, request_frame};
 
     fn sealed(principal: Principal) -> (Origin, Bytes) {
-        let origin = Origin { principal, address: [10, 0, 0, 1].into() };
+        let origin = Origin { principal, address: [10, 0, 0, 1].into(), listener: "SSL".into() };
         let frame = request_frame(&MetadataRequest::default(), 9, 0, None).unwrap();
         let envelope = seal(&RequestHeader::from(&origin), &frame);
         (origin, envelope.into())

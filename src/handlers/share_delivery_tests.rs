@@ -56,7 +56,11 @@ async fn start_sharing() -> (Fixture, Arc<ShareRouter>) {
 }
 
 fn client() -> crate::envelope::Origin {
-    crate::envelope::Origin { principal: crate::principal::Principal::anonymous(), address: [127, 0, 0, 1].into() }
+    crate::envelope::Origin {
+        principal: crate::principal::Principal::anonymous(),
+        address: [127, 0, 0, 1].into(),
+        listener: "HTTP".into(),
+    }
 }
 
 fn receive(topics: &[TopicId], wait: Duration) -> Receive {

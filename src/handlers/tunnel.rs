@@ -41,8 +41,9 @@ pub fn handle(
         return reply(TunnelResponse::error(503, "the admin API is off here: see http.over.kafka.enable"));
     };
     let principal = session.principal.clone();
+    let listener = connection.listener.clone();
     Handled::Later(Box::pin(async move {
         let _held = held;
-        reply(routes(principal, address, request).await)
+        reply(routes(principal, address, listener, request).await)
     }))
 }

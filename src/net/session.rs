@@ -30,6 +30,8 @@ pub struct Session {
     /// The identity on whose behalf requests run.
     pub(crate) principal: Principal,
     pub(crate) login: LoginKind,
+    /// For a request in an envelope, the listener that its client has connected to.
+    pub(crate) origin_listener: Option<Arc<str>>,
     /// The cached ACL decisions for `principal`. The dispatcher sets it, if there is an authorizer.
     pub(crate) access: Option<Arc<Access>>,
     /// Stops the reading of requests, to enforce a quota.
@@ -49,6 +51,7 @@ impl Session {
         Self {
             principal,
             login,
+            origin_listener: None,
             access: None,
             read_pause: Arc::default(),
             quotas: Arc::default(),
@@ -56,6 +59,11 @@ impl Session {
             closing: CancellationToken::new(),
             awaits_local_writes: false,
         }
+    }
+
+    /// The listener that the audit log names.
+    pub(crate) fn listener<'a>(&'a self, connection: &'a super::ConnectionInfo) -> &'a Arc<str> {
+        self.origin_listener.as_ref().unwrap_or(&connection.listener)
     }
 }
 

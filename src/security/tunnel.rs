@@ -96,8 +96,9 @@ fn frame(head: Encoder, body: &Bytes) -> Segments {
     out.into_segments()
 }
 
-/// Runs a request for a principal at an address.
-pub(crate) type Routes = dyn Fn(Principal, IpAddr, TunnelRequest) -> BoxFuture<'static, TunnelResponse> + Send + Sync;
+/// Runs a request for a principal at an address, which has connected to the named listener.
+pub(crate) type Routes =
+    dyn Fn(Principal, IpAddr, Arc<str>, TunnelRequest) -> BoxFuture<'static, TunnelResponse> + Send + Sync;
 
 /// Where the Kafka handlers find the HTTP API, for as long as it runs.
 #[derive(Default)]

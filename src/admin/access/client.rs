@@ -4,6 +4,7 @@ use crate::principal::Principal;
 use axum::http::HeaderMap;
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -14,8 +15,8 @@ pub struct ClientConnection {
     pub is_tls: bool,
     /// The principal of the client's certificate.
     pub certificate: Option<Principal>,
-    /// The principal of the Kafka connection, for a request that came through the tunnel.
-    pub(super) kafka_login: Option<Principal>,
+    /// The principal and listener of the Kafka connection, for a request through the tunnel.
+    pub(super) kafka_login: Option<(Principal, Arc<str>)>,
     /// Cancelled when the connection is no longer a pending login.
     pub admitted: CancellationToken,
     /// The last principal whose login was audited.

@@ -8,7 +8,7 @@ use crate::admin::Problem;
 use crate::admin::caller::Callers;
 use crate::client::now_ms;
 use crate::config::Secret;
-use crate::envelope::HTTP_LISTENER;
+use crate::envelope::{HTTP_LISTENER, Origin};
 use crate::principal::Principal;
 use crate::security::Security;
 use crate::security::audit::Actor;
@@ -48,6 +48,7 @@ impl LoginMethod {
 pub struct Identity {
     pub principal: Principal,
     pub remote: Remote,
+    listener: Arc<str>,
     /// False if the request passed only because its route is public.
     pub is_admitted: bool,
     pub(super) method: LoginMethod,
@@ -58,7 +59,16 @@ pub struct Identity {
 
 impl Identity {
     fn new(principal: Principal, method: LoginMethod, remote: Remote) -> Self {
-        Self { principal, remote, is_admitted: true, method, expires_ms: None, password: None, cookie_issued_ms: None }
+        Self {
+            principal,
+            remote,
+            listener: HTTP_LISTENER.into(),
+            is_admitted: true,
+            method,
+            expires_ms: None,
+            password: None,
+            cookie_issued_ms: None,
+        }
     }
 
     #[cfg(test)]
@@ -68,7 +78,11 @@ impl Identity {
     }
 
     pub fn actor(&self) -> Actor<'_> {
-        Actor { principal: self.principal.as_str(), address: self.remote.address, listener: HTTP_LISTENER }
+        Actor { principal: self.principal.as_str(), address: self.remote.address, listener: &self.listener }
+    }
+
+    pub fn origin(&self) -> Origin {
+        Origin { principal: self.principal.clone(), address: self.remote.address, listener: self.listener.clone() }
     }
 }
 
@@ -92,8 +106,11 @@ pub(super) async fn identify(callers: &Callers, head: &Parts, is_public: bool) -
     let is_trusted = |address| callers.security().is_some_and(|security| security.http.is_trusted_proxy(address));
     let remote = Remote::of(connection, &head.headers, is_trusted)
         .ok_or_else(|| Problem::bad_request("X-Forwarded-For: expected IP addresses"))?;
-    if let Some(principal) = &connection.kafka_login {
-        return Ok(Identity::new(principal.clone(), LoginMethod::Kafka, remote));
+    if let Some((principal, listener)) = &connection.kafka_login {
+        return Ok(Identity {
+            listener: listener.clone(),
+            ..Identity::new(principal.clone(), LoginMethod::Kafka, remote)
+        });
     }
     let anonymous = Identity::new(Principal::anonymous(), LoginMethod::Anonymous, remote);
     let authenticated = match callers.authenticator() {

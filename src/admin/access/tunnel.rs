@@ -18,17 +18,26 @@ const STREAM_BYTES_MAX: usize = 64 << 10;
 
 /// Offers `app` to the Kafka handlers until the result is dropped.
 pub fn open(security: &Security, app: Router) -> Arc<Routes> {
-    let routes: Arc<Routes> =
-        Arc::new(move |principal, address, request| run(app.clone(), principal, address, request).boxed());
+    let routes: Arc<Routes> = Arc::new(move |principal, address, listener, request| {
+        run(app.clone(), principal, address, listener, request).boxed()
+    });
     if security.http.is_tunnel_enabled {
         security.http.tunnel.open(&routes);
     }
     routes
 }
 
-async fn run(app: Router, principal: Principal, address: IpAddr, request: TunnelRequest) -> TunnelResponse {
-    let connection =
-        ClientConnection { kafka_login: Some(principal), ..ClientConnection::plaintext(address.to_canonical()) };
+async fn run(
+    app: Router,
+    principal: Principal,
+    address: IpAddr,
+    listener: Arc<str>,
+    request: TunnelRequest,
+) -> TunnelResponse {
+    let connection = ClientConnection {
+        kafka_login: Some((principal, listener)),
+        ..ClientConnection::plaintext(address.to_canonical())
+    };
     let (method, path) = request.target.split_once(' ').unwrap_or_default();
     let head = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, "application/json");
     let Ok(mut request) = head.extension(Arc::new(connection)).body(Body::from(request.body)) else {

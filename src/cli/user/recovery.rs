@@ -10,7 +10,7 @@ use crate::cli::operator_pool::{OPERATOR, operator_pool};
 use crate::cli::output::OutputArgument;
 use crate::client::acls::{self, Acl, Filter, RESOURCE_TYPES};
 use crate::client::{ClientConfig, ClientError, Connections, users};
-use crate::envelope::{EnvelopeSender, Origin};
+use crate::envelope::{EnvelopeSender, HTTP_LISTENER, Origin};
 use crate::principal::Principal;
 use anyhow::Result;
 use clap::Args;
@@ -82,7 +82,7 @@ async fn connect(peer: &str, secret_file: &Path) -> Result<Connections> {
         anyhow::bail!("{peer} is not a peer port, or does not have this cluster secret");
     };
     pool.book().set(node.node_id, peer, None);
-    let origin = Origin { principal: Principal::node(), address: local.ip() };
+    let origin = Origin { principal: Principal::node(), address: local.ip(), listener: HTTP_LISTENER.into() };
     let relay = EnvelopeSender::new(OPERATOR, Arc::default(), &pool).relay(origin, node.node_id, node.broker_epoch);
     let config = ClientConfig { client_id: CLIENT_ID, answer_max: REQUEST_TIMEOUT, connections_max: 1, silence: None };
     Ok(Connections::relayed(config, relay))

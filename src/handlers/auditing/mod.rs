@@ -60,6 +60,14 @@ pub(super) async fn begin(
     let items = match requests::decide(handlers, request) {
         Decision::NoChange => return Ok(None),
         Decision::Changes(items) => items,
+        Decision::OffsetChange(item) => {
+            // A node sends it as a step of an HTTP request, which has waited already.
+            if !context.session.principal.is_node() {
+                let bytes = item.resource.len() + item.detail.len();
+                Box::pin(audit.pace(context.session.principal.as_str(), bytes)).await;
+            }
+            vec![item]
+        }
         Decision::TokenChange { hmac, period_ms } => {
             let issuer = delegation_tokens::issuer(handlers, context);
             let id = match issuer {
@@ -136,7 +144,7 @@ fn actor(context: &RequestContext) -> Actor<'_> {
     Actor {
         principal: principal.initiator().unwrap_or(principal).as_str(),
         address: context.connection.peer.ip(),
-        listener: &context.connection.listener,
+        listener: context.session.listener(&context.connection),
     }
 }
 

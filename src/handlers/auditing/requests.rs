@@ -28,6 +28,8 @@ const ADMIN_LEAVE_REASON: &str = "member was removed by an admin";
 pub(super) enum Decision<'a> {
     NoChange,
     Changes(Vec<Item>),
+    /// A change that needs only rights on a group, and succeeds however often it is repeated.
+    OffsetChange(Item),
     /// The HMAC is the token's password, so the entry shows the token's id instead.
     TokenChange {
         hmac: &'a [u8],
@@ -78,13 +80,23 @@ pub(super) fn decide<'a>(handlers: &Handlers, request: &'a RequestKind) -> Decis
         RenewDelegationToken(r) => return Decision::TokenChange { hmac: &r.hmac, period_ms: r.renew_period_ms },
         ExpireDelegationToken(r) => return Decision::TokenChange { hmac: &r.hmac, period_ms: r.expiry_time_period_ms },
         DeleteGroups(r) => each(&r.groups_names, |name| Item::new("Group", name, String::new())),
-        OffsetDelete(r) => vec![offsets(&r.group_id, &r.topics, |t| {
-            format!("{} partitions=[{}]", t.name, list(&t.partitions, |p| p.partition_index.to_string()))
-        })],
-        AlterShareGroupOffsets(r) => vec![offsets(&r.group_id, &r.topics, |t| {
-            format!("{} {}", t.topic_name, list(&t.partitions, |p| format!("{}={}", p.partition_index, p.start_offset)))
-        })],
-        DeleteShareGroupOffsets(r) => vec![offsets(&r.group_id, &r.topics, |t| t.topic_name.to_string())],
+        OffsetDelete(r) => {
+            return Decision::OffsetChange(offsets(&r.group_id, &r.topics, |t| {
+                format!("{} partitions=[{}]", t.name, list(&t.partitions, |p| p.partition_index.to_string()))
+            }));
+        }
+        AlterShareGroupOffsets(r) => {
+            return Decision::OffsetChange(offsets(&r.group_id, &r.topics, |t| {
+                format!(
+                    "{} {}",
+                    t.topic_name,
+                    list(&t.partitions, |p| format!("{}={}", p.partition_index, p.start_offset))
+                )
+            }));
+        }
+        DeleteShareGroupOffsets(r) => {
+            return Decision::OffsetChange(offsets(&r.group_id, &r.topics, |t| t.topic_name.to_string()));
+        }
         WriteTxnMarkers(r) => each(&r.markers, |marker| {
             let topics = list(&marker.topics, |t| format!("{}={:?}", t.name, t.partition_indexes));
             let result = if marker.transaction_result { "commit" } else { "abort" };

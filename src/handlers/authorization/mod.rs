@@ -86,7 +86,7 @@ pub(super) fn attach(handlers: &Handlers, connection: &ConnectionInfo, session: 
         |access: &Access| *access.principal() == session.principal && Arc::ptr_eq(access.authorizer(), &authorizer);
     if !session.access.as_deref().is_some_and(is_current) {
         let principal = session.principal.clone();
-        let access = Access::new(authorizer, principal, connection.peer.ip(), connection.listener.clone());
+        let access = Access::new(authorizer, principal, connection.peer.ip(), session.listener(connection).clone());
         Arc::make_mut(session).access = Some(Arc::new(access));
     }
 }

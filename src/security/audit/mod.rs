@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `entry.rs` | the fields of an entry, and its signed line |
 //! | `queue.rs`, `change.rs` | limits what waits to be written; reserves space for a change |
+//! | `pacing.rs` | delays a principal that repeats changes |
 //! | `series.rs` | recognizes the changes that a client repeats as its routine |
 //! | `writer.rs`, `chain.rs`, `files.rs` | the thread; appending and rotation; names and readers |
 //! | `verify.rs`, `search.rs` | checks the files; lists recent entries |
@@ -28,6 +29,7 @@ mod chain;
 mod change;
 mod entry;
 mod files;
+mod pacing;
 mod queue;
 mod search;
 mod series;
@@ -44,6 +46,7 @@ pub(crate) use verify::verify_directory;
 use super::secret::ClusterSecret;
 use crate::config::{ConfigError, ServerConfig};
 use chain::ChainConfig;
+use pacing::Pacing;
 use parking_lot::{Condvar, Mutex};
 use queue::Queue;
 use rookery_raft::controller::security_control::AuditAnchor;
@@ -74,6 +77,7 @@ pub(crate) struct AuditLog {
     queue: Mutex<Queue>,
     queue_changed: Condvar,
     series: Mutex<SeriesCounts>,
+    pacing: Pacing,
     /// The last entry that this process has fsynced.
     head: watch::Sender<Option<AuditAnchor>>,
     write_error: Mutex<Option<String>>,
@@ -112,6 +116,7 @@ impl Audit {
             queue: Mutex::default(),
             queue_changed: Condvar::new(),
             series: Mutex::default(),
+            pacing: Pacing::default(),
             head: watch::Sender::new(None),
             write_error: Mutex::new(None),
             readers: Arc::new(Semaphore::new(2)),

@@ -1,7 +1,7 @@
 //! The partition leader's ACL checks, for records that no Kafka request reads.
 
 use super::{LocalBroker, RpcError};
-use crate::envelope::{HTTP_LISTENER, Origin};
+use crate::envelope::Origin;
 use crate::principal::Principal;
 use crate::security::acl::{Access, Action, Authorizer, distinct_clients};
 use crate::share::dead_letter::DeadLetters;
@@ -30,7 +30,7 @@ impl LocalBroker {
     ) -> Result<(), RpcError> {
         let image = self.broker.image();
         let Some((client, authorizer)) = client.zip(self.authorizer(&image)) else { return Ok(()) };
-        let access = Access::new(authorizer, client.principal.clone(), client.address, HTTP_LISTENER.into());
+        let access = Access::new(authorizer, client.principal.clone(), client.address, client.listener.clone());
         // The sender records what is allowed.
         let may = |action: Action<'_>| {
             access.allows_silently(&image.acls, action) || access.allows(&image.acls, action, request)

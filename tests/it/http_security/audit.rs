@@ -8,10 +8,11 @@ use rookery_protocol::messages::leave_group::MemberIdentity;
 use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use rookery_protocol::messages::{
     AddOffsetsToTxnRequest, CreateDelegationTokenRequest, DescribeGroupsRequest, ExpireDelegationTokenRequest,
-    FindCoordinatorRequest, InitProducerIdRequest, LeaveGroupRequest, OffsetCommitRequest,
+    FindCoordinatorRequest, InitProducerIdRequest, LeaveGroupRequest, OffsetCommitRequest, OffsetDeleteRequest,
 };
 use serde_json::{Value, json};
 use std::fs;
+use std::time::{Duration, Instant};
 
 /// The admin's entries of one kind, each as `OUTCOME ACTION RESOURCE DETAIL` and a line break.
 pub(super) fn entries(admin: &Client, kind: &str) -> String {
@@ -177,4 +178,45 @@ fn the_login_and_the_expiry_of_a_delegation_token_name_it() {
         let expected = format!("success {action} DelegationToken:{}", token.token_id);
         assert!(!expect(&cluster, &admin, kind, &expected).contains(&password));
     }
+}
+
+#[test]
+fn a_command_is_recorded_with_the_kafka_listener_that_carried_it() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    let output = cluster.rookery_as(&cluster.security_file("client.properties"), &["balancer", "mode", "advise"], "");
+    assert!(output.status.success(), "{output:?}");
+    expect(&cluster, &admin, "change", "balancer/mode");
+    admin.create_alice();
+    expect(&cluster, &admin, "change", "User:alice");
+    let page = admin.get("/admin/v1/audit?principal=User:admin&kind=change");
+    for entry in page["entries"].as_array().unwrap() {
+        assert_eq!(entry["listener"], if entry["resource"] == "User:alice" { "HTTP" } else { "SASL_SSL" }, "{entry}");
+    }
+    assert!(page.to_string().contains("IncrementalAlterConfigs"), "{page}");
+}
+
+#[test]
+fn repeated_offset_deletions_and_redrives_are_delayed_and_all_recorded() {
+    let cluster = secured_node(&[]);
+    cluster.rookery(&["queue", "create", "jobs", "--partitions", "1"], "");
+    cluster.rookery(&["group", "reset", "g", "jobs", "--to", "earliest"], "");
+    let admin = Client::admin(&cluster, 0);
+    let mut client = cluster.login(0, "admin", &cluster.admin_password());
+    let deletion = OffsetDeleteRequest { group_id: "g".into(), topics: Vec::new() };
+    let start = Instant::now();
+    for _ in 0..300 {
+        assert_eq!(ask_on(&mut client, 0, &deletion).error_code, 0);
+    }
+    // Each counts as ten.
+    for _ in 0..30 {
+        admin.ok("POST", "~/share-groups/jobs/redrive", json!({ "until": "0".repeat(9000) }));
+    }
+    assert!(start.elapsed() > Duration::from_millis(4800), "{:?}", start.elapsed());
+    cluster.until("every change is recorded", || {
+        let count = |group: &str, action: &str| {
+            admin.get(&format!("/admin/v1/audit?limit=1000&resource=Group:{group}")).to_string().matches(action).count()
+        };
+        (count("g", "OffsetDelete") == 300 && count("jobs", "/redrive") == 30).then_some(())
+    });
 }

@@ -76,6 +76,7 @@ async fn run_change(
     let request = Request::from_parts(head, Body::from(body));
     let Some(Subject { resource, detail }) = subject else { return Ok(next.run(request).await) };
     let resource = resource.unwrap_or_else(|| request.uri().path().to_owned());
+    audit.pace(caller.identity().principal.as_str(), resource.len() + detail.len()).await;
     let change = audit.begin_changes(caller.identity().actor(), caller.route(), [(&*resource, &*detail)]);
     finish(change.map_err(unavailable)?, fields, next.run(request).await).await
 }
