@@ -1,7 +1,7 @@
 //! Makes the binary in `FIXTURE_BINARY` write a data fixture.
 
 use super::contents::{self, BATCHES_PER_RUN, CONFIGS, LOG_START, RUNS, SETTINGS, TOPIC};
-use super::{deleted_topics, exactly_once, queues, retained_offsets, security};
+use super::{access, deleted_topics, exactly_once, queues, retained_offsets, security};
 use crate::harness::{Cluster, Role, ask, ask_on, free_ports, run};
 use crate::released::{command, fixtures, metadata_version, path_from};
 use rookery_protocol::ErrorCode;
@@ -23,7 +23,7 @@ fn generate() {
         security::write_admin_password(&cluster);
         restart_and_add_user(&mut cluster, security::USERS[0]);
         // The changes that force the snapshot would fill the audit log.
-        restart(&mut cluster, &[]);
+        restart(&mut cluster, &access::ARGUMENTS.map(str::to_owned));
     }
     command(&cluster, &format!("topic create {TOPIC} --partitions 1 --config retention.ms=-1 --bootstrap"));
     write_run(&cluster, 0);
@@ -60,6 +60,9 @@ fn restart_and_add_user(cluster: &mut Cluster, user: &str) {
     let arguments = security::arguments(cluster, port);
     restart(cluster, &arguments);
     security::write(cluster, port, user);
+    if metadata_version(cluster, 0) >= access::METADATA_VERSION {
+        access::post(cluster, "logout", user);
+    }
 }
 
 /// Launches a node under a neutral host name, because RocksDB writes that name into its tables.

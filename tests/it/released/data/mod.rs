@@ -4,6 +4,7 @@
 //! spread over RocksDB tables, a journal tail, a metadata snapshot and the metadata log after it.
 //! `generator` writes that data, and the other modules define it.
 
+mod access;
 mod contents;
 mod deleted_topics;
 mod exactly_once;

@@ -18,7 +18,7 @@ pub const METADATA_VERSION: i16 = 5;
 /// The first is stored in the metadata snapshot, the second in the log after it.
 pub const USERS: [&str; 2] = ["early", "late"];
 /// The line that [`command`] writes to standard input.
-const PASSWORD: &str = "record";
+pub const PASSWORD: &str = "record";
 const CLUSTER_SECRET: &str = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
 const TOKEN_KEY: &str = "fixture";
 
@@ -35,7 +35,7 @@ pub fn arguments(cluster: &Cluster, port: u16) -> Vec<String> {
         "sasl.enabled.mechanisms=PLAIN",
         "authorizer.class.name=standard",
         "super.users=User:ANONYMOUS",
-        "http.authentication=none",
+        "http.authentication=optional",
     ];
     settings.map(|setting| format!("--set={setting}")).into()
 }
@@ -66,7 +66,7 @@ pub fn write_balancer_state(cluster: &Cluster) {
 }
 
 /// Starts each fixture that has an audit log, after `prepare`, and returns it with its SASL port.
-fn opened(prepare: fn(&Cluster)) -> Vec<(Cluster, u16)> {
+pub fn opened(prepare: fn(&Cluster)) -> Vec<(Cluster, u16)> {
     let start = |mut cluster: Cluster| {
         prepare(&cluster);
         let [port] = free_ports();
