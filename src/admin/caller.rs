@@ -28,7 +28,7 @@ use rookery_base::quota::{Client, QuotaKind};
 use rookery_base::telemetry::{self, TelemetryError};
 use rookery_broker::ControllerChannel;
 use rookery_client::ClientError;
-use rookery_client::envelope::{HTTP_LISTENER, Origin};
+use rookery_client::envelope::Origin;
 use rookery_peer::PeerPool;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
@@ -94,7 +94,7 @@ impl Caller {
 
     /// The caller, for another node to authorize.
     pub fn origin(&self) -> Origin {
-        Origin { principal: self.identity.principal.clone(), address: self.identity.remote.address }
+        self.identity.origin()
     }
 
     pub fn route(&self) -> &str {
@@ -146,7 +146,7 @@ impl Caller {
             return self.clone();
         }
         let principal = Principal::node_for(self.identity.principal.clone());
-        let origin = Origin { principal, address: self.identity.remote.address };
+        let origin = Origin { principal, ..self.origin() };
         Self { kafka: Arc::new(Kafka::new(origin, self.node.brokers.clone())), ..self.clone() }
     }
 
@@ -281,9 +281,9 @@ impl Callers {
     }
 
     pub fn caller(self: &Arc<Self>, identity: Identity, route: &str) -> Caller {
-        let origin = Origin { principal: identity.principal.clone(), address: identity.remote.address };
+        let origin = identity.origin();
         let access = self.authorizer().map(|authorizer| {
-            Arc::new(Access::new(authorizer, origin.principal.clone(), origin.address, HTTP_LISTENER.into()))
+            Arc::new(Access::new(authorizer, origin.principal.clone(), origin.address, origin.listener.clone()))
         });
         let kafka = Arc::new(Kafka::new(origin, self.brokers.clone()));
         Caller { node: self.clone(), identity, route: route.into(), access, kafka }

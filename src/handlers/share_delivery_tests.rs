@@ -60,6 +60,7 @@ fn client() -> rookery_client::envelope::Origin {
     rookery_client::envelope::Origin {
         principal: rookery_base::principal::Principal::anonymous(),
         address: [127, 0, 0, 1].into(),
+        listener: "HTTP".into(),
     }
 }
 

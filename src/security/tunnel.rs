@@ -11,7 +11,8 @@
 //!
 //! # Invariants
 //!
-//! 1. Only a principal with Alter on the cluster passes, which could grant itself any ACL anyway.
+//! 1. Only a super user passes, or a principal to which an enforced ACL gives Alter on the cluster.
+//!    A lack of ACLs admits no client, because the HTTP port may be hidden from Kafka's clients.
 //!    Anonymous clients and delegation tokens never pass.
 //! 2. The request is authorized and audited as that principal, like one from the HTTP port.
 
@@ -96,8 +97,9 @@ fn frame(head: Encoder, body: &Bytes) -> Segments {
     out.into_segments()
 }
 
-/// Runs a request for a principal at an address.
-pub type Routes = dyn Fn(Principal, IpAddr, TunnelRequest) -> BoxFuture<'static, TunnelResponse> + Send + Sync;
+/// Runs a request for a principal at an address, which has connected to the named listener.
+pub type Routes =
+    dyn Fn(Principal, IpAddr, Arc<str>, TunnelRequest) -> BoxFuture<'static, TunnelResponse> + Send + Sync;
 
 /// Where the Kafka handlers find the HTTP API, for as long as it runs.
 #[derive(Default)]

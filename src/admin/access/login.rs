@@ -3,6 +3,7 @@
 
 use super::client::{ClientConnection, Remote};
 use super::cookie::{self, Cookies, Fingerprint};
+use super::session::LogoutQueue;
 use crate::Problem;
 use crate::caller::Callers;
 use axum::http::request::Parts;
@@ -11,7 +12,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rookery_base::config::Secret;
 use rookery_base::principal::Principal;
-use rookery_client::envelope::HTTP_LISTENER;
+use rookery_client::envelope::{HTTP_LISTENER, Origin};
 use rookery_client::now_ms;
 use rookery_security::Security;
 use rookery_security::audit::Actor;
@@ -47,6 +48,7 @@ impl LoginMethod {
 pub struct Identity {
     pub principal: Principal,
     pub remote: Remote,
+    listener: Arc<str>,
     /// False if the request passed only because its route is public.
     pub is_admitted: bool,
     pub(super) method: LoginMethod,
@@ -57,7 +59,16 @@ pub struct Identity {
 
 impl Identity {
     fn new(principal: Principal, method: LoginMethod, remote: Remote) -> Self {
-        Self { principal, remote, is_admitted: true, method, expires_ms: None, password: None, cookie_issued_ms: None }
+        Self {
+            principal,
+            remote,
+            listener: HTTP_LISTENER.into(),
+            is_admitted: true,
+            method,
+            expires_ms: None,
+            password: None,
+            cookie_issued_ms: None,
+        }
     }
 
     #[cfg(test)]
@@ -67,7 +78,11 @@ impl Identity {
     }
 
     pub fn actor(&self) -> Actor<'_> {
-        Actor { principal: self.principal.as_str(), address: self.remote.address, listener: HTTP_LISTENER }
+        Actor { principal: self.principal.as_str(), address: self.remote.address, listener: &self.listener }
+    }
+
+    pub fn origin(&self) -> Origin {
+        Origin { principal: self.principal.clone(), address: self.remote.address, listener: self.listener.clone() }
     }
 }
 
@@ -91,8 +106,11 @@ pub(super) async fn identify(callers: &Callers, head: &Parts, is_public: bool) -
     let is_trusted = |address| callers.security().is_some_and(|security| security.http.is_trusted_proxy(address));
     let remote = Remote::of(connection, &head.headers, is_trusted)
         .ok_or_else(|| Problem::bad_request("X-Forwarded-For: expected IP addresses"))?;
-    if let Some(principal) = &connection.kafka_login {
-        return Ok(Identity::new(principal.clone(), LoginMethod::Kafka, remote));
+    if let Some((principal, listener)) = &connection.kafka_login {
+        return Ok(Identity {
+            listener: listener.clone(),
+            ..Identity::new(principal.clone(), LoginMethod::Kafka, remote)
+        });
     }
     let anonymous = Identity::new(Principal::anonymous(), LoginMethod::Anonymous, remote);
     let authenticated = match callers.authenticator() {
@@ -115,8 +133,7 @@ pub(super) async fn identify(callers: &Callers, head: &Parts, is_public: bool) -
 pub struct Authenticator {
     security: Arc<Security>,
     pub(super) cookies: Cookies,
-    /// When the last logout went to the controller. Later ones queue for the lock.
-    pub(super) last_logout: tokio::sync::Mutex<tokio::time::Instant>,
+    pub(super) logouts: Arc<LogoutQueue>,
 }
 
 impl Authenticator {
@@ -127,7 +144,7 @@ impl Authenticator {
             cookies: Cookies::new(security.secret.clone(), security.http.session_timeout_ms, move || {
                 sasl.http().logouts()
             }),
-            last_logout: tokio::time::Instant::now().into(),
+            logouts: Arc::default(),
             security: security.clone(),
         })
     }
@@ -150,7 +167,7 @@ impl Authenticator {
 
     /// Fails if no credential may be accepted from this client.
     pub(super) fn check_transport(&self, remote: Remote) -> Result<(), Problem> {
-        if self.security.http.refuses_logins {
+        if self.security.http.refuses_logins(self.security.sasl.http().demands()) {
             return Err(Problem::new(StatusCode::FORBIDDEN, LOGINS_REFUSED));
         }
         if !remote.is_confidential() {
@@ -168,9 +185,10 @@ impl Authenticator {
         headers: &HeaderMap,
     ) -> Result<Option<Identity>, Problem> {
         let settings = &self.security.http;
+        let demands = self.security.sasl.http().demands();
         // A proxy's certificate says nothing about its clients.
         let certificate =
-            connection.certificate.as_ref().filter(|_| settings.certificate_is_login && !remote.is_proxied);
+            connection.certificate.as_ref().filter(|_| settings.certificate_is_login(demands) && !remote.is_proxied);
         let credentials = (headers.get(header::AUTHORIZATION), cookie::find(headers), certificate);
         let admits_anonymous = settings.authentication == HttpAuthentication::Optional
             && (remote.is_confidential() || !settings.anonymous_needs_https);

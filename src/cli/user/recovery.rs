@@ -12,7 +12,7 @@ use anyhow::Result;
 use clap::Args;
 use rookery_base::principal::Principal;
 use rookery_client::acls::{self, Acl, Filter, RESOURCE_TYPES};
-use rookery_client::envelope::{EnvelopeSender, Origin};
+use rookery_client::envelope::{EnvelopeSender, HTTP_LISTENER, Origin};
 use rookery_client::{ClientConfig, ClientError, Connections, users};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::security_control::CLUSTER_RESOURCE_NAME;
@@ -82,7 +82,7 @@ async fn connect(peer: &str, secret_file: &Path) -> Result<Connections> {
         anyhow::bail!("{peer} is not a peer port, or does not have this cluster secret");
     };
     pool.book().set(node.node_id, peer, None);
-    let origin = Origin { principal: Principal::node(), address: local.ip() };
+    let origin = Origin { principal: Principal::node(), address: local.ip(), listener: HTTP_LISTENER.into() };
     let relay = EnvelopeSender::new(OPERATOR, Arc::default(), &pool).relay(origin, node.node_id, node.broker_epoch);
     let config = ClientConfig { client_id: CLIENT_ID, answer_max: REQUEST_TIMEOUT, connections_max: 1, silence: None };
     Ok(Connections::relayed(config, relay))

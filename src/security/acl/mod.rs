@@ -28,7 +28,7 @@ mod tests;
 
 pub use access::Access;
 pub use cluster::ClusterAuthorizer;
-pub use policy::{Action, Decision, parse_host};
+pub use policy::{Action, Decision, distinct_clients, parse_host};
 
 use super::audit::Audit;
 use denials::Denials;

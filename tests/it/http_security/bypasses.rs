@@ -2,10 +2,12 @@
 
 use super::{Client, PASSWORD, record, secured_node};
 use crate::harness::{Cluster, Role, ask_on};
-use rookery_protocol::messages::InitProducerIdRequest;
+use rookery_protocol::ErrorCode;
+use rookery_protocol::messages::{FetchRequest, HeartbeatRequest, fetch};
 use serde_json::json;
 
 const RECEIVE: &str = "~/share-groups/jobs/receive";
+const ALICE_READS: &str = "User:alice may read it but not topic `jobs`";
 const NO_AUTHORIZER: &str = "--set=authorizer.class.name=";
 const LAXER_SETTINGS: [&str; 3] = [NO_AUTHORIZER, "--set=authorizer.mode=log", "--set=super.users=User:alice"];
 
@@ -73,10 +75,80 @@ fn a_laxer_broker_makes_no_change_that_the_controller_would_deny() {
         cluster.rookery(&create, "");
         admin.grant(&["READ:TOPIC:t"]);
         assert!(doctor(&cluster).contains("they differ: nodes"), "{setting}");
-        let mut alice = cluster.login(1, "alice", PASSWORD);
-        let idempotent = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-        cluster.until("its own producers work", || (ask_on(&mut alice, 1, &idempotent).error_code == 0).then_some(()));
     }
+}
+
+#[test]
+fn a_laxer_broker_guards_its_partitions_and_groups_while_another_node_enforces() {
+    let partitions = vec![fetch::FetchPartition { partition_max_bytes: 1000, ..Default::default() }];
+    let topics = vec![fetch::FetchTopic { topic: "t".into(), partitions, ..Default::default() }];
+    let read = FetchRequest { topics, ..Default::default() };
+    let heartbeat = HeartbeatRequest { group_id: "g".into(), ..Default::default() };
+    for setting in LAXER_SETTINGS {
+        let mut cluster = mixed_cluster(1, setting);
+        Client::admin(&cluster, 1).create_alice();
+        cluster.rookery(&["topic", "create", "t", "--replication-factor", "1"], "");
+        // One connection lasts while the controller stops enforcing and starts again.
+        let mut alice = cluster.login(1, "alice", PASSWORD);
+        let mut expect = |cluster: &Cluster, error: ErrorCode| {
+            cluster.until(&format!("{setting}: a fetch gets {error:?}"), || {
+                (ask_on(&mut alice, 11, &read).responses[0].partitions[0].error_code == error.code()).then_some(())
+            });
+            let is_denied = ask_on(&mut alice, 3, &heartbeat).error_code == ErrorCode::GroupAuthorizationFailed.code();
+            assert_eq!(is_denied, error != ErrorCode::None, "{setting}");
+        };
+        expect(&cluster, ErrorCode::TopicAuthorizationFailed);
+        cluster.terminate(0);
+        cluster.launch_with(0, &[setting]);
+        expect(&cluster, ErrorCode::None);
+        cluster.terminate(0);
+        cluster.launch(0);
+        expect(&cluster, ErrorCode::TopicAuthorizationFailed);
+    }
+}
+
+#[test]
+fn a_controller_that_does_not_vote_is_compared_and_applies_the_settings_of_the_cluster() {
+    let mut cluster = Cluster::planned(&[Role::Both, Role::Controller]);
+    cluster.listed = 1;
+    cluster.secure();
+    cluster.launch(0);
+    cluster.launch_with(1, &[NO_AUTHORIZER]);
+    (0..2).for_each(|i| cluster.wait_ready(i));
+    let alice = Client { url: cluster.url(1, ""), ..Client::admin(&cluster, 0).create_alice() };
+    await_status(&cluster, &alice, 403);
+    cluster.until("doctor names it", || doctor(&cluster).contains("nodes [2]: not enforced").then_some(()));
+}
+
+fn record_count(admin: &Client, topic: &str) -> serde_json::Value {
+    admin.get(&format!("~/topics/{topic}/partitions/0/offset"))["latest_offset"].clone()
+}
+
+fn reject(admin: &Client) {
+    admin.ok("POST", "~/topics/jobs/records", record("private"));
+    let receipt = admin.ok("POST", RECEIVE, json!({ "wait_ms": 20_000 }))["records"][0]["receipt"].clone();
+    let rejection = json!({ "acknowledgements": [{ "receipt": receipt, "action": "reject" }] });
+    admin.ok("POST", "~/share-groups/jobs/acknowledge", rejection);
+}
+
+fn await_refusal(cluster: &Cluster, reason: &str) {
+    cluster.until(reason, || cluster.get(0, "/admin/v1/why/groups/jobs")?.to_string().contains(reason).then_some(()));
+}
+
+#[test]
+fn turning_copying_on_does_not_approve_the_topic_of_another_user() {
+    let cluster = secured_node(&[]);
+    cluster.rookery(&["queue", "create", "jobs", "--partitions", "1"], "");
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    admin.grant(&["ALL:GROUP:jobs", "ALL:TOPIC:dlq.jobs"]);
+    let config = |name: &str| format!("~/groups/jobs/configs/errors.deadletterqueue.{name}");
+    alice.ok("PUT", &config("topic.name"), json!({ "value": "dlq.jobs" }));
+    alice.ok("PUT", &config("copy.record.enable"), json!({ "value": "false" }));
+    admin.ok("PUT", &config("copy.record.enable"), json!({ "value": "true" }));
+    reject(&admin);
+    await_refusal(&cluster, ALICE_READS);
+    assert_eq!(record_count(&admin, "dlq.jobs"), 0);
 }
 
 #[test]
@@ -89,28 +161,17 @@ fn dead_letters_are_copied_only_for_a_principal_that_may_read_them() {
     let enable = json!([{ "name": "errors.deadletterqueue.group.enable", "value": "true" }]);
     alice.ok("POST", "~/topics", json!({ "topic_name": "dlq.own", "partitions_count": 1, "configs": enable }));
     let config = |name: &str| format!("~/groups/jobs/configs/errors.deadletterqueue.{name}");
-    let count = |topic: &str| admin.get(&format!("~/topics/{topic}/partitions/0/offset"))["latest_offset"].clone();
-    let reject = || {
-        admin.ok("POST", "~/topics/jobs/records", record("private"));
-        let receipt = admin.ok("POST", RECEIVE, json!({ "wait_ms": 20_000 }))["records"][0]["receipt"].clone();
-        let rejection = json!({ "acknowledgements": [{ "receipt": receipt, "action": "reject" }] });
-        admin.ok("POST", "~/share-groups/jobs/acknowledge", rejection);
-    };
-    let await_refusal = |cluster: &Cluster| {
-        cluster.until("the copy is refused", || {
-            let why = admin.send("GET", "/admin/v1/why/groups/jobs", "").text;
-            why.contains("User:alice configured it and lacks Read on topic `jobs`").then_some(())
-        });
-    };
+    let count = |topic: &str| record_count(&admin, topic);
+    let lacks_read = "User:alice configured it and lacks Read on topic `jobs`";
 
     alice.ok("PUT", &config("topic.name"), json!({ "value": "dlq.own" }));
     // A change of another config approves nothing.
     cluster.rookery(&["queue", "configure", "jobs", "--max-deliveries", "3"], "");
-    reject();
-    await_refusal(&cluster);
+    reject(&admin);
+    await_refusal(&cluster, lacks_read);
     cluster.kill(0);
     cluster.launch_all();
-    await_refusal(&cluster);
+    await_refusal(&cluster, lacks_read);
     admin.ok("PUT", &config("topic.name"), json!({ "value": "dlq.jobs" }));
     cluster.until("the waiting dead letter is written", || (count("dlq.jobs") == 1).then_some(()));
     assert_eq!(count("dlq.own"), 0);
@@ -119,26 +180,47 @@ fn dead_letters_are_copied_only_for_a_principal_that_may_read_them() {
 
     admin.ok("PUT", &config("copy.record.enable"), json!({ "value": "false" }));
     alice.ok("DELETE", &config("copy.record.enable"), "");
-    reject();
-    await_refusal(&cluster);
+    reject(&admin);
+    await_refusal(&cluster, ALICE_READS);
+    admin.grant(&["ALL:GROUP:jobs", "ALL:TOPIC:dlq.jobs"]);
+    alice.ok("PUT", &config("topic.name"), json!({ "value": "dlq.jobs" }));
     admin.grant(&["READ:TOPIC:jobs"]);
-    cluster.until("the owner also needs Write", || {
-        admin.get("/admin/v1/why/groups/jobs").to_string().contains("lacks Write").then_some(())
-    });
+    await_refusal(&cluster, "lacks Write");
     admin.ok("PUT", &config("topic.name"), json!({ "value": "dlq.jobs" }));
     cluster.until("setting the same topic approves it", || (count("dlq.jobs") == 2).then_some(()));
 }
 
 #[test]
-fn doctor_lists_a_dead_letter_topic_from_before_enforcement_until_it_is_set_again() {
+fn a_dead_letter_topic_from_before_enforcement_gets_only_what_its_readers_may_read() {
     let mut cluster = secured_node(&["authorizer.mode=log"]);
     cluster.rookery(&["queue", "create", "jobs", "--partitions", "1"], "");
     cluster.terminate(0);
     cluster.launch_all();
+    let admin = Client::admin(&cluster, 0);
+    admin.grant(&["READ:TOPIC:dlq.jobs", "READ:TOPIC:jobs"]);
+    reject(&admin);
+    cluster.until("the dead letter is written", || (record_count(&admin, "dlq.jobs") == 1).then_some(()));
+
+    admin.grant(&["READ:TOPIC:dlq.jobs"]);
+    reject(&admin);
+    await_refusal(&cluster, ALICE_READS);
+    let allow_everyone = |topic: &str, host: &str| {
+        let acl = json!({
+            "principal": "User:*", "host": host, "permission": "ALLOW", "operation": "READ",
+            "resource_type": "TOPIC", "resource_name": topic, "pattern_type": "LITERAL",
+        });
+        admin.ok("POST", "~/acls", acl);
+    };
+    allow_everyone("jobs", "192.0.2.0/25");
+    allow_everyone("dlq.jobs", "192.0.2.0/24");
+    await_refusal(&cluster, "User:* may read it");
+    assert_eq!(record_count(&admin, "dlq.jobs"), 1);
+
     let report = doctor(&cluster);
-    assert!(report.contains("without an ACL check for jobs"), "{report}");
+    assert!(report.contains("no owner for jobs"), "{report}");
     cluster.rookery(&["queue", "configure", "jobs", "--dead-letter-topic", "dlq.jobs"], "");
-    assert!(!doctor(&cluster).contains("without an ACL check"));
+    assert!(!doctor(&cluster).contains("no owner for"));
+    cluster.until("an owner approves the readers", || (record_count(&admin, "dlq.jobs") == 2).then_some(()));
 }
 
 #[test]
