@@ -1,4 +1,4 @@
-//! The runtime that openraft runs on in every build, so that tests and releases have the same types.
+//! The runtime of openraft in every build, so that tests and releases have the same types.
 
 #[cfg(any(test, feature = "testing"))]
 use super::seeded_runtime::{lateness, next_seed};
