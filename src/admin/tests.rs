@@ -122,7 +122,7 @@ async fn a_node_that_is_not_ready_says_why() {
 }
 
 #[tokio::test]
-async fn a_client_that_accepts_only_json_could_not_read_errors() {
+async fn a_client_that_accepts_only_json_can_read_errors() {
     let answer = ask(&[], &get_of("/nothing").replace("host:", "accept: application/json\r\nhost:")).await;
     assert!(answer.contains("content-type: application/json\r\n") && answer.contains("no such resource"), "{answer}");
 }

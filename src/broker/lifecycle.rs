@@ -466,7 +466,7 @@ mod tests {
 
     /// The broker may have lost its leaderships in entries that it has not received.
     #[test]
-    fn a_leader_that_heard_no_metadata_any_more_was_confirmed_by_its_heartbeats() {
+    fn heartbeats_do_not_confirm_a_leader_that_receives_no_metadata() {
         let (mut confirmations, began) = (Confirmations::new(Duration::from_secs(3)), Instant::now());
         let at = |n: u64| began + Duration::from_millis(100 * n);
         confirmations.answered(at(1), MetadataOffset(7));

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_could_speak_for_another_broker() {
+    async fn a_node_cannot_act_for_another_broker() {
         let (id, epoch) = (NodeId(2), BrokerEpoch(1));
         let requests = [
             ControllerRequest::BrokerHeartbeat(BrokerHeartbeatRequest {

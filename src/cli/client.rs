@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_just_created_was_given_up_where_a_node_had_not_heard_of_it() {
+    fn a_new_topic_is_retried_on_a_node_that_does_not_know_it_yet() {
         let unknown = MetadataResponseTopic {
             error_code: ErrorCode::UnknownTopicOrPartition.code(),
             name: Some("t".into()),

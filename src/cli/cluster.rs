@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_without_a_vote_was_not_shown() {
+    fn a_voter_without_a_vote_is_shown() {
         let view = quorum(&["votes", "votes", "no vote"], Some(true));
         let said = summary(&view);
         assert!(said.contains("2 of 3: 1 2; majority available"), "{said}");
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_without_majority_still_named_its_controller() {
+    fn a_quorum_without_a_majority_shows_no_controller() {
         let said = summary(&quorum(&["unreachable", "votes", "no vote"], Some(false)));
         assert!(said.contains("controller   1, as last known"), "{said}");
         assert!(said.contains("1 of 3: 2; NO MAJORITY"), "{said}");
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_in_trouble_scrolled_its_summary_away() {
+    fn many_problems_do_not_scroll_the_summary_away() {
         let partition = |partition| PartitionTrouble {
             topic: "t".into(),
             partition,

@@ -338,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_without_scheme_was_not_taken() {
+    fn an_address_without_a_scheme_is_accepted() {
         let base_url =
             |text| checked_url(text).map(|url| HttpAddress::new(&url, &ClientSecurity::default()).to_string());
         assert_eq!(base_url("n1:8090").unwrap(), "http://n1:8090");

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_were_not_told_what_half_of_the_commands_had_done() {
+    fn every_command_has_json_output() {
         let is_for_people =
             |command: &&clap::Command| ["server", "completions", "man-pages", "help"].contains(&command.get_name());
         let mut rookery = Arguments::command();

@@ -211,7 +211,7 @@ mod tests {
 
     /// A few kilobytes of them had become hundreds of megabytes.
     #[test]
-    fn records_without_key_and_value_took_no_room() {
+    fn records_without_key_and_value_count_towards_the_size() {
         let empty: [&[u8]; 10_000] = [&[]; 10_000];
         let batch = batch(0, &empty);
         let some = unpack(batch.clone(), 0, 100, 1 << 20).unwrap();

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn every_partition_that_was_loaded_was_a_line() {
+    fn partitions_that_load_together_are_logged_in_one_line() {
         let lines = Lines::default();
         let writer = lines.clone();
         let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();

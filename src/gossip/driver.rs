@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_whose_first_seeds_have_all_moved_never_found_the_others() {
+    async fn a_node_finds_the_others_after_all_its_seeds_have_moved() {
         let cluster_id = ClusterId::random();
         // No node is at the address that was known at the start; this one has tried it.
         let gone = UdpSocket::bind("127.0.0.1:0").await.expect("binds");

@@ -357,7 +357,7 @@ async fn who_asks_the_wrong_broker_is_told_the_right_one() {
 }
 
 #[tokio::test]
-async fn topics_asked_for_by_id_with_an_empty_name_were_invalid() {
+async fn a_topic_can_be_requested_by_id_with_an_empty_name() {
     let by_id = |id: TopicId| wire::metadata::MetadataRequestTopic { name: Some("".into()), topic_id: id.0 };
     let request = MetadataRequest { topics: Some(vec![by_id(TOPIC), by_id(OTHER_TOPIC)]), ..Default::default() };
     let answer = Fixture::start().ask(12, &request).await.expect("an answer");
@@ -417,7 +417,7 @@ async fn null_and_empty_are_as_in_kafka() {
 
 /// Its records are in the log; the frame they came in would fill the budget, and nobody else's requests would be read.
 #[tokio::test]
-async fn a_produce_that_waited_for_the_high_watermark_held_its_frame() {
+async fn a_produce_releases_its_frame_while_it_waits_for_the_high_watermark() {
     let id = TopicId(Uuid::from_u128(9));
     let mut more = vec![registration(OTHER, 2), MetadataRecord::UnfenceBroker { id: OTHER, epoch: BrokerEpoch(2) }];
     more.extend(topic("waits", id, ME));

@@ -120,7 +120,7 @@ mod tests {
     use tokio::time::sleep;
 
     #[tokio::test(start_paused = true)]
-    async fn a_thousand_connections_had_a_request_each_under_way() {
+    async fn requests_in_flight_are_bounded_across_all_connections() {
         let backlog = Backlog::new(100);
         let mut admitted = Vec::new();
         for _ in 0..21 {
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn others_were_served_one_at_a_time_beside_what_nearly_filled_it_for_ever() {
+    async fn a_stuck_large_request_does_not_serialize_the_others() {
         let backlog = Backlog::new(100);
         let _stuck = backlog.admit(195).await;
         let mut last = backlog.admit(10).await;

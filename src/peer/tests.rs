@@ -239,7 +239,7 @@ async fn the_wrong_cluster_node_or_directory_is_refused_with_its_reason() {
 
 /// Its settings say where it is by now, and the metadata where it was: nobody listens there, or another node.
 #[tokio::test]
-async fn a_node_that_had_moved_was_looked_for_in_its_old_place() {
+async fn a_moved_node_is_reached_at_its_new_address() {
     let pair = pair(PeerConfig::default());
     let here: Arc<str> = pair.server.local_addr().to_string().into();
     let (other, _events) = server(loopback(), &identity(3, Some(pair.cluster)), &pair.service, PeerConfig::default());
@@ -410,7 +410,7 @@ fn with_reader(reader: &Arc<Reader>) -> (PeerServer, PeerPool) {
 }
 
 #[tokio::test]
-async fn large_answers_that_were_asked_for_at_once_were_all_in_memory() {
+async fn concurrent_large_responses_use_bounded_memory() {
     let reader = Arc::new(Reader::default());
     let (_server, pool) = with_reader(&reader);
     let mut calls =
@@ -567,7 +567,7 @@ async fn a_probe_tells_silence_refusal_and_rejection_apart() {
 }
 
 #[tokio::test]
-async fn votes_and_probes_waited_behind_a_thousand_clients() {
+async fn votes_and_probes_do_not_wait_behind_clients() {
     use tokio::runtime::{Builder, Handle};
     // Nothing runs there until it is driven.
     let data = Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -47,7 +47,7 @@ mod tests {
     use rookery_raft::ids::NodeId;
 
     #[test]
-    fn kafkas_name_of_an_error_was_never_told() {
+    fn an_error_includes_its_kafka_name() {
         let name = |error: QuorumChangeError| problem(&error).kafka_error;
         assert_eq!(name(QuorumChangeError::NoVoter(NodeId(9))), Some("VOTER_NOT_FOUND"));
         assert_eq!(name(QuorumChangeError::NoController("none is known".into())), Some("NOT_CONTROLLER"));

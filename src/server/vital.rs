@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_vital_task_that_panicked_or_ended_left_the_node_half_alive() {
+    async fn a_node_stops_when_a_vital_task_panics_or_ends() {
         let vital = Vital::new();
         let panics = tokio::spawn(vital.task("the panicking one", async { panic!("planted") }));
         assert!(panics.await.unwrap_err().is_panic(), "nothing is swallowed");

@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
 #[test]
-fn a_name_that_does_not_resolve_was_tried_for_half_a_minute_in_silence() {
+fn a_name_that_does_not_resolve_is_reported_promptly() {
     let commands: [&[&str]; 5] = [
         &["consume", "t"],
         &["produce", "t"],
@@ -27,7 +27,7 @@ fn a_name_that_does_not_resolve_was_tried_for_half_a_minute_in_silence() {
 }
 
 #[test]
-fn whoever_waits_for_a_cluster_that_does_not_answer_was_not_told() {
+fn waiting_for_an_unresponsive_cluster_is_reported() {
     let [port] = free_ports();
     let address = format!("127.0.0.1:{port}");
     for command in ["consume", "produce"] {
@@ -147,7 +147,7 @@ fn a_program_is_told_what_a_change_has_done() {
 }
 
 #[test]
-fn records_with_a_key_went_to_the_partitions_in_turn() {
+fn records_with_a_key_are_partitioned_by_it() {
     let cluster = Cluster::start(1);
     cluster.rookery(&["topic", "create", "t", "--partitions", "6"], "");
     for line in ["k=1\nalone\n", "k=2\n"] {
@@ -175,7 +175,7 @@ fn an_address_that_cannot_be_one_is_wrong_usage() {
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_was_an_error() {
+fn a_closed_stdout_is_not_an_error() {
     let cluster = Cluster::start(1);
     let bootstrap = cluster.bootstrap();
     cluster.rookery(&["topic", "create", "t"], "");
@@ -216,7 +216,7 @@ fn a_reader_that_has_seen_enough_was_an_error() {
 }
 
 #[test]
-fn the_log_had_numbers_as_text_and_warned_of_the_command_lines_variables() {
+fn the_log_has_typed_numbers_and_no_warning_about_cli_variables() {
     let mut cluster = Cluster::planned(&[Role::Both]);
     let names = ["ROOKERY_BOOTSTRAP", "ROOKERY_HTTP", "ROOKERY_SERVICE_HOST"];
     cluster.launch_in(0, &["--set", "log.format=json"], &names.map(|name| (name, "http://127.0.0.1:1")));

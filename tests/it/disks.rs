@@ -43,7 +43,7 @@ fn a_disk_that_fills_up_gives_its_leaderships_away_and_takes_them_back_when_ther
 }
 
 #[test]
-fn retention_gave_no_space_back_on_a_follower_that_was_full() {
+fn retention_frees_space_on_a_full_follower() {
     fills_up_until(&["config", "set", "topic", "big", "retention.ms=1"]);
 }
 
@@ -146,7 +146,7 @@ fn a_store_that_met_the_end_of_the_disk_is_opened_again_in_the_process_when_ther
 }
 
 #[test]
-fn a_node_on_a_disk_full_to_the_last_byte_did_not_start() {
+fn a_node_starts_on_a_disk_that_is_full_to_the_last_byte() {
     let Some(disk) = SmallDisk::new(256) else { return };
     let mut cluster = Cluster::planned(&[Role::Both]);
     disk.place(&cluster.data_dir(0));
@@ -176,7 +176,7 @@ fn a_node_on_a_disk_full_to_the_last_byte_did_not_start() {
 }
 
 #[test]
-fn a_node_that_had_no_room_to_start_ended_instead_of_waiting_for_it() {
+fn a_node_without_space_to_start_waits_for_it() {
     let Some(disk) = SmallDisk::new(256) else { return };
     let mut cluster = Cluster::planned(&[Role::Both]);
     disk.place(&cluster.data_dir(0));
@@ -199,7 +199,7 @@ fn a_node_that_had_no_room_to_start_ended_instead_of_waiting_for_it() {
 }
 
 #[test]
-fn a_store_that_met_the_end_of_the_disk_waited_for_space_that_only_it_could_give_back() {
+fn a_store_on_a_full_disk_releases_its_reserve_and_serves() {
     let Some(disk) = SmallDisk::new(256) else { return };
     let mut cluster = Cluster::planned(&[Role::Both]);
     disk.place(&cluster.data_dir(0));

@@ -195,7 +195,7 @@ mod without_gossip;
 
 /// The binary has the same library as this test. Dev-dependencies had put the simulations' runtime into both.
 #[test]
-fn the_binary_that_is_tested_had_another_runtime_than_the_one_that_ships() {
+fn the_tested_binary_has_the_production_runtime() {
     use rookery_raft::quorum::{MetadataQuorum, TokioRuntime};
     use std::any::{TypeId, type_name};
     let runtime = type_name::<TokioRuntime>();

@@ -253,7 +253,7 @@ fn offsets_of(groups: usize, partitions: Option<Vec<i32>>) -> OffsetFetchRequest
 }
 
 #[test]
-fn large_answers_that_were_not_read_were_counted_nowhere() {
+fn unread_large_responses_count_against_the_budget() {
     let (cluster, port) = node_with_much_to_tell();
     let deaf: Vec<TcpStream> = (0..60).map(|_| unread(port, 8, &offsets_of(1, None), 3)).collect();
     let most = most_within(&cluster, Duration::from_secs(3));
@@ -267,7 +267,7 @@ fn large_answers_that_were_not_read_were_counted_nowhere() {
 }
 
 #[test]
-fn what_was_made_of_requests_was_many_times_their_size() {
+fn decoded_requests_use_bounded_memory() {
     let (cluster, port) = node_with_much_to_tell();
     cluster.leader("t", &(PARTITIONS - 1).to_string());
     let wanted = |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() };
@@ -293,7 +293,7 @@ fn what_was_made_of_requests_was_many_times_their_size() {
 }
 
 #[test]
-fn what_was_named_many_times_was_answered_as_often() {
+fn a_repeated_name_gets_one_response_entry() {
     let (_cluster, port) = node_with_much_to_tell();
     let named = |times| MetadataRequest {
         topics: Some(vec![MetadataRequestTopic { name: Some("t".into()), ..Default::default() }; times]),

@@ -117,7 +117,7 @@ fn another_node_says_why_a_partition_has_no_leader_when_its_only_replica_was_kil
 }
 
 #[test]
-fn a_node_that_did_not_coordinate_a_group_said_that_all_was_well() {
+fn every_node_explains_a_group_as_its_coordinator_does() {
     let cluster = Cluster::start(3);
     assert_eq!(get(&cluster, 0, "/admin/v1/why/groups/g").0, 404, "no group has ever been");
     cluster.rookery(&["topic", "create", "t"], "");
@@ -139,7 +139,7 @@ fn value(metrics: &str, series: &str) -> Option<f64> {
 }
 
 #[test]
-fn the_lag_of_a_group_was_known_only_where_its_coordinator_had_a_replica() {
+fn group_lag_is_known_without_a_replica_on_the_coordinator() {
     let cluster = Cluster::start(3);
     let topics = ["a", "b", "c"];
     for topic in topics {

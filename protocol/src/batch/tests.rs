@@ -320,7 +320,7 @@ fn another_codec_changes_nothing_else() {
 }
 
 #[test]
-fn a_record_of_nothing_but_headers_took_thirty_times_its_size() {
+fn a_record_with_only_headers_needs_bounded_memory() {
     let mut builder = RecordBatchBuilder::new();
     builder.push(0, None, None, &vec![("", None); 20_000]);
     let batch = builder.build().unwrap();

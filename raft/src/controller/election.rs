@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclean_election_took_a_replica_that_had_only_begun_to_copy() {
+    fn an_unclean_election_avoids_a_replica_that_has_only_begun_to_copy() {
         let (replicas, adding, none) = (list(&[2, 1]), list(&[2]), list(&[]));
         let candidates = Candidates {
             replicas: &replicas,

@@ -590,7 +590,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_lapsed_again_and_again_hid_a_dead_broker() {
+    fn a_dead_broker_is_detected_although_the_lease_keeps_lapsing() {
         let mut w = watcher(3);
         assert_eq!(fences(&run(&mut w, 20, 1000, 3, &[])), []);
         let mut found = Vec::new();
@@ -647,7 +647,7 @@ mod tests {
 
     /// The voters have already timed out on it, so the new controller pings it at once.
     #[test]
-    fn a_controller_that_hung_was_suspected_only_after_three_more_intervals() {
+    fn a_deposed_controller_is_probed_at_once() {
         let (id, epoch) = (NodeId(2), BrokerEpoch(2));
         let mut w = watcher(3);
         assert_eq!(w.on_evidence(Evidence::WasDeposed { id }, ms(0)), [Verdict::Ping { id, epoch }]);
@@ -662,7 +662,7 @@ mod tests {
     /// The pings sent during the election count, so the new controller does not wait another 400
     /// ms.
     #[test]
-    fn a_controller_that_hung_was_asked_anew_after_the_election() {
+    fn a_new_controller_continues_its_probes_of_the_hung_predecessor() {
         let (id, epoch) = (NodeId(2), BrokerEpoch(2));
         let asked = |from: u64, to: u64, epoch: BrokerEpoch| {
             let mut voter = LeaderWatch::new(FailureWatcherConfig::default(), ms(0));
@@ -718,7 +718,7 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_without_a_majority_proposed_the_same_fence_at_every_tick() {
+    fn a_controller_without_a_majority_does_not_repeat_a_fence_at_every_tick() {
         let mut w = watcher(3);
         let (id, epoch) = (NodeId(2), BrokerEpoch(2));
         w.on_evidence(Evidence::ConnectionClosed { id, incarnation: incarnation(2) }, ms(5));
@@ -914,7 +914,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_hung_twice_waited_for_its_session_the_second_time() {
+    fn a_broker_that_hangs_twice_is_detected_early_both_times() {
         let mut w = fenced_once(3000);
         run(&mut w, 3200, 3600, 3, &[2]);
         down(&mut w, 3600);

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_message_told_with_a_clock_a_little_off_acquitted_the_leader_at_every_tick() {
+    fn clock_jitter_does_not_make_an_old_leader_message_count_as_new() {
         let mut watch = LeaderWatch::new(FailureWatcherConfig::default(), ms(0));
         let off = |at: u64| Duration::from_micros(at * 7 % 13);
         let pinged = (0..600).step_by(20).filter(|at| {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_stood_still_took_its_own_silence_for_the_leaders() {
+    fn a_paused_voter_does_not_blame_the_leader_for_the_silence() {
         let mut watch = LeaderWatch::new(FailureWatcherConfig::default(), ms(0));
         silence(&mut watch, 0, 300, 0);
         assert_eq!(silence(&mut watch, 5000, 5200, 0), []);

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_that_flaps_filled_the_log() {
+    fn a_flapping_network_does_not_fill_the_log() {
         let mut observations = Observations::default();
         let mut written = Vec::new();
         for at in (0..60_000).step_by(20) {

@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclean_election_took_a_wiped_disk_although_a_stale_replica_was_there() {
+    fn an_unclean_election_prefers_a_stale_replica_to_a_wiped_disk() {
         // Broker 3 left the ISR long ago; the disks of 1 and 2 are wiped.
         let none = old(&[], &[1, 2], -1);
         let first = after(&none, builder(&none).wiped(NodeId(1)), &[]);
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_replica_was_forgotten_when_a_disk_was_wiped_after_another_log_was_lost() {
+    fn a_stale_replica_is_remembered_after_a_lost_log_and_a_wiped_disk() {
         // Broker 2 is stale, 3 loses its log's tail, then 1 is wiped. 3 is down during the
         // election.
         let two = old(&[1, 3], &[], 1);
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclean_election_took_an_empty_disk_although_the_replica_that_moved_there_had_copied_nearly_all() {
+    fn an_unclean_election_prefers_a_partial_copy_to_an_empty_disk() {
         let mut moving = old(&[1], &[], 1);
         moving.replicas = list(&[2, 1]);
         moving.directories = [DirectoryId::NONE; 2].into_iter().collect();

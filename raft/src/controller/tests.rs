@@ -407,7 +407,7 @@ fn a_replica_that_gave_its_log_up_is_lost_and_its_partition_gets_a_new_epoch() {
 
 /// Such a leader would report the loss again and be re-elected, bumping the leader epoch in a loop.
 #[test]
-fn an_unclean_election_took_a_replica_that_had_given_its_log_up() {
+fn an_unclean_election_skips_a_replica_with_a_failed_log() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
     let tell = |cluster: &mut Cluster, lost: Vec<_>, renewed: Vec<_>| {
@@ -443,7 +443,7 @@ fn an_unclean_election_took_a_replica_that_had_given_its_log_up() {
 #[should_panic(expected = "the failed log was elected")]
 fn an_electable_failed_log_is_caught() {
     let _planted = crate::planted::plant(crate::planted::Mistake::GivenUpCanLead);
-    an_unclean_election_took_a_replica_that_had_given_its_log_up();
+    an_unclean_election_skips_a_replica_with_a_failed_log();
 }
 
 #[test]
@@ -524,7 +524,7 @@ fn sessions_expire_but_not_by_a_fail_over_or_the_controllers_own_pause() {
 }
 
 #[test]
-fn heartbeats_that_a_controller_refused_while_it_stood_by_were_missed_by_its_sessions() {
+fn sessions_do_not_age_while_the_controller_has_no_lease() {
     let mut cluster = Cluster::with_brokers(3);
     let (mut fenced, mut turns) = (Vec::new(), 0);
     while fenced.is_empty() && turns < 100 {
@@ -578,7 +578,7 @@ fn a_disk_that_hangs_loses_its_leaderships() {
 }
 
 #[test]
-fn a_stall_that_nobody_could_relieve_was_forgotten() {
+fn a_stalled_broker_leaves_the_isr_once_the_others_recover() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
     let stall = |beat: &mut BrokerHeartbeatRequest| beat.oldest_unfinished_commit = Duration::from_millis(1001);
@@ -592,7 +592,7 @@ fn a_stall_that_nobody_could_relieve_was_forgotten() {
 }
 
 #[test]
-fn disks_that_all_waited_for_the_same_machine_moved_leaderships_about() {
+fn a_stall_of_all_disks_moves_no_leadership() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
     let waits = |ms| move |beat: &mut BrokerHeartbeatRequest| beat.oldest_unfinished_commit = Duration::from_millis(ms);
@@ -628,7 +628,7 @@ fn a_broker_short_of_space_leads_only_where_nobody_else_can_and_follows_on() {
 }
 
 #[test]
-fn new_topics_were_placed_without_a_look_at_the_disks() {
+fn new_topics_are_placed_according_to_disk_space() {
     let mut cluster = Cluster::with_brokers(4);
     let space = |space| move |beat: &mut BrokerHeartbeatRequest| beat.disk_space = space;
     cluster.beat(1, space(DiskSpace::Low)).expect("heartbeat");
@@ -675,7 +675,7 @@ fn a_full_disk_leaves_the_isr_only_where_commits_go_on_without_it() {
 
 /// Retention and DeleteRecords run on leaders, so without one no space would ever be freed.
 #[test]
-fn when_all_disks_were_full_a_restart_left_partitions_without_a_leader() {
+fn partitions_get_a_leader_after_a_restart_although_all_disks_are_full() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
     let full = |beat: &mut BrokerHeartbeatRequest| beat.disk_space = DiskSpace::Reserve;
@@ -688,7 +688,7 @@ fn when_all_disks_were_full_a_restart_left_partitions_without_a_leader() {
 }
 
 #[test]
-fn a_full_member_of_the_isr_kept_others_out() {
+fn a_full_isr_member_does_not_keep_others_out() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
     cluster.alter_isr(id, &[1, 2]).expect("broker 3 lags");

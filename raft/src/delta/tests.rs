@@ -84,7 +84,7 @@ fn a_topic_made_again_in_the_batch_that_deletes_it_is_the_new_one() {
 /// A broker that came back into the ISRs of a large topic kept the controller from its heartbeats
 /// for a second.
 #[test]
-fn a_change_of_one_partition_copied_the_list_of_all_of_its_topic() {
+fn a_partition_change_does_not_copy_the_partition_list_of_its_topic() {
     let before = image_of(&topic(1, "t", 1000));
     let mut delta = MetadataDelta::new(before.clone());
     let change = PartitionChange::new(topic_id(1), 0, PartitionEpoch(1));

@@ -445,7 +445,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_voter_whose_controller_panicked_stayed_in_office() {
+    async fn a_voter_resigns_when_its_controller_panics() {
         let (leadership, seen) = watch::channel(Leadership { active: true, ..Leadership::default() });
         let panics = async { panic!("planted") };
         supervise("controller", panics, leadership.clone()).await;

@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_behind_the_last_index_overflowed() {
+    fn an_entry_after_the_last_index_does_not_overflow() {
         for index in [0, u64::MAX] {
             let refused = check_entries(Some(id(1, u64::MAX)), &[blank(1, index)]).expect_err("refused");
             assert!(refused.to_string().contains("exceeds the maximum log index"), "{refused}");

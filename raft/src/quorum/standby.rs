@@ -238,14 +238,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_observer_that_panicked_was_taken_for_caught_up() {
+    async fn a_panicked_observer_does_not_count_as_caught_up() {
         let (standby, _sources) = joined(Arc::new(Silent { deadly: true, waiting: watch::Sender::new(0) }));
         let outcome = standby.run::<TokioRuntime>(CancellationToken::new()).await;
         assert_eq!(outcome, Err("the observer's task has ended".to_owned()));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_standby_that_was_stopped_left_its_observer_running() {
+    async fn stopping_a_standby_stops_its_observer() {
         let silent = Arc::new(Silent { deadly: false, waiting: watch::Sender::new(0) });
         let (standby, _sources) = joined(silent.clone());
         let stop = CancellationToken::new();

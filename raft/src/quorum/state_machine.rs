@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_builder_that_outlived_its_run_replaced_the_snapshot_of_the_next() {
+    async fn a_builder_from_an_earlier_run_does_not_replace_the_snapshot() {
         let store = MemorySnapshots::default();
         let open = || {
             Snapshots::open(Arc::new(store.clone()), StorageExecution::Thread, DiskFailure::default()).expect("opens")

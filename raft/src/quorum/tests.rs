@@ -643,7 +643,7 @@ fn a_wiped_voter_is_nobody_until_it_is_taken_in_by_its_new_name() {
 }
 
 #[test]
-fn a_wiped_voter_whose_leader_died_while_taking_it_in_was_left_alone_for_ever() {
+fn a_wiped_voter_rejoins_although_the_leader_dies_while_adding_it() {
     simulate(|| async {
         let mut cluster = Cluster::formed(5).await;
         cluster.write(1).await;
@@ -774,7 +774,7 @@ fn a_quorum_grows_and_shrinks_to_other_nodes_altogether() {
 }
 
 #[test]
-fn a_voter_that_was_removed_while_it_was_down_took_itself_for_one() {
+fn a_voter_that_is_removed_while_down_learns_of_its_removal() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         cluster.write(1).await;
@@ -827,7 +827,7 @@ fn a_change_of_voters_that_would_leave_no_majority_is_refused() {
 }
 
 #[test]
-fn the_wiped_founder_of_a_cluster_founded_another_one() {
+fn a_wiped_founder_does_not_form_another_cluster() {
     simulate(|| async {
         let mut cluster = Cluster::formed_of(1, 3).await;
         cluster.write(1).await;
@@ -853,7 +853,7 @@ fn the_wiped_founder_of_a_cluster_founded_another_one() {
 }
 
 #[test]
-fn a_new_voter_that_wrote_nothing_stopped_the_quorum() {
+fn a_new_voter_that_cannot_write_does_not_stop_the_quorum() {
     simulate(|| async {
         let cluster = Cluster::formed_of(1, 2).await;
         cluster.write(1).await;
@@ -876,7 +876,7 @@ fn a_new_voter_that_wrote_nothing_stopped_the_quorum() {
 }
 
 #[test]
-fn a_change_of_voters_whose_leader_died_stayed_half_done() {
+fn the_next_leader_completes_an_interrupted_voter_change() {
     let mut half_done = 0;
     for delay in 0..24 {
         let was_half_done = Mutex::new(false);
@@ -921,7 +921,7 @@ fn a_change_of_voters_whose_leader_died_stayed_half_done() {
 }
 
 #[test]
-fn two_voters_that_were_added_at_once_put_each_other_out() {
+fn concurrent_voter_additions_do_not_undo_each_other() {
     simulate(|| async {
         let cluster = Cluster::formed_of(3, 5).await;
         for i in 4..=5 {
@@ -937,7 +937,7 @@ fn two_voters_that_were_added_at_once_put_each_other_out() {
 }
 
 #[test]
-fn a_voter_that_had_moved_kept_its_old_address() {
+fn a_moved_voter_gets_its_new_address() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         let active = cluster.active().await;
@@ -957,7 +957,7 @@ fn a_voter_that_had_moved_kept_its_old_address() {
 }
 
 #[test]
-fn a_broker_that_knew_only_voters_of_old_did_not_find_the_cluster() {
+fn a_broker_that_knows_only_former_voters_finds_the_cluster() {
     simulate(|| async {
         let cluster = Cluster::formed_of(1, 2).await;
         cluster.start(2).await;
@@ -1046,7 +1046,7 @@ fn an_observer_follows_through_snapshots_and_failures_and_keeps_to_its_cluster()
 
 /// The isolated voter still responds, but has no new entries.
 #[test]
-fn an_observer_stayed_with_a_voter_that_was_cut_off_from_the_others() {
+fn an_observer_leaves_an_isolated_voter() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         cluster.write(1).await;
@@ -1089,7 +1089,7 @@ fn a_leader_hands_over_before_it_leaves() {
 }
 
 #[test]
-fn a_leader_that_had_handed_over_took_its_office_again_until_its_lease_ended() {
+fn a_leader_stays_inactive_after_a_leadership_transfer() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         cluster.write(1).await;
@@ -1144,7 +1144,7 @@ fn a_leader_without_a_controller_hands_over_and_the_next_one_decides() {
 }
 
 #[test]
-fn each_time_a_voter_stood_in_the_place_of_a_dead_leader_it_kept_a_task_for_ever() {
+fn replacing_a_dead_leader_leaks_no_task() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         cluster.write(1).await;
@@ -1254,7 +1254,7 @@ impl tracing::Subscriber for Warnings {
 }
 
 #[test]
-fn an_isolated_leader_took_its_office_again_and_again() {
+fn an_isolated_leader_does_not_become_active_again() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         cluster.write(1).await;
@@ -1281,7 +1281,7 @@ fn an_isolated_leader_took_its_office_again_and_again() {
 }
 
 #[test]
-fn a_request_that_came_after_the_lease_had_run_out_waited_for_the_batch_before_it() {
+fn a_request_behind_a_stuck_batch_fails_when_the_lease_expires() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         cluster.write(1).await;
@@ -1328,7 +1328,7 @@ fn a_response_without_a_lease_is_caught() {
 }
 
 #[test]
-fn a_voter_without_a_majority_still_named_the_last_controller() {
+fn a_voter_without_a_majority_names_no_controller() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         cluster.write(1).await;
@@ -1343,7 +1343,7 @@ fn a_voter_without_a_majority_still_named_the_last_controller() {
 }
 
 #[test]
-fn a_damaged_snapshot_was_opened_again_and_again() {
+fn reopening_with_a_damaged_snapshot_fails() {
     simulate(|| async {
         let cluster = Cluster::formed_with(1, |config| config.snapshot_after = 5).await;
         for value in 0..20 {
@@ -1364,7 +1364,7 @@ fn a_damaged_snapshot_was_opened_again_and_again() {
 
 /// If heartbeats timed out after one interval, there would be neither a lease nor an election.
 #[test]
-fn a_majority_that_answered_later_than_a_heartbeat_interval_gave_no_lease() {
+fn a_majority_slower_than_the_heartbeat_interval_still_grants_the_lease() {
     for one_way in [25, 60] {
         simulate(|| async {
             let cluster = Cluster::formed(3).await;
@@ -1377,7 +1377,7 @@ fn a_majority_that_answered_later_than_a_heartbeat_interval_gave_no_lease() {
 }
 
 #[test]
-fn after_power_loss_of_all_and_the_loss_of_one_a_slow_majority_had_no_controller() {
+fn a_slow_majority_elects_a_controller_after_a_power_loss() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         cluster.write(1).await;
@@ -1430,7 +1430,7 @@ fn a_majority_that_is_back_has_a_controller_within_a_bounded_time() {
 
 /// A restarted voter must not elect another leader while the lease that it granted still runs.
 #[test]
-fn a_voter_that_started_anew_elected_another_while_the_leader_held_its_lease() {
+fn a_restarted_voter_elects_no_other_leader_during_the_lease() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         cluster.write(1).await;
@@ -1456,7 +1456,7 @@ fn a_voter_that_started_anew_elected_another_while_the_leader_held_its_lease() {
 
 /// If each lapse between two responses reset the sessions, a dead broker would never be fenced.
 #[test]
-fn a_lease_that_lapsed_in_every_turn_took_the_office_and_hid_a_dead_broker() {
+fn a_controller_with_a_lapsing_lease_still_detects_a_dead_broker() {
     for (one_way, one_is_away) in [((80, 120), false), ((115, 120), false), ((0, 100), true)] {
         simulate(|| async {
             let cluster = Cluster::formed(3).await;
@@ -1496,7 +1496,7 @@ fn a_lease_that_lapsed_in_every_turn_took_the_office_and_hid_a_dead_broker() {
 
 /// Network jitter, late tasks, and both. Each runs for `ROOKERY_SIM_CALM_SECONDS` (default 60).
 #[test]
-fn jitter_and_a_busy_machine_changed_the_controller() {
+fn jitter_and_a_busy_machine_do_not_change_the_controller() {
     let seconds = std::env::var("ROOKERY_SIM_CALM_SECONDS").ok().and_then(|s| s.parse().ok()).unwrap_or(60);
     for (one_way, late) in [((0, 100), 0), ((0, 1), 100), ((0, 50), 50)] {
         simulate(|| async {
@@ -1514,7 +1514,7 @@ fn jitter_and_a_busy_machine_changed_the_controller() {
 /// Each leader stalls for a second soon after its election. Without backoff, each stall ends a
 /// term.
 #[test]
-fn leaders_that_stall_were_replaced_without_end() {
+fn stalling_leaders_do_not_cause_endless_elections() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         let mut terms = BTreeSet::new();
@@ -1537,7 +1537,7 @@ fn leaders_that_stall_were_replaced_without_end() {
 }
 
 #[test]
-fn a_voter_that_had_lost_synced_entries_got_nothing_more_of_that_leader() {
+fn a_voter_that_lost_synced_entries_catches_up_from_the_same_leader() {
     simulate(|| async {
         let cluster = Cluster::formed(3).await;
         cluster.write(1).await;
@@ -1623,7 +1623,7 @@ fn a_node_whose_disk_fails_steps_aside_and_comes_back_in_the_same_process() {
 }
 
 #[test]
-fn a_snapshot_that_found_the_disk_full_was_no_failure_of_the_disk() {
+fn a_full_disk_during_a_snapshot_is_a_disk_failure() {
     simulate(|| async {
         let cluster = Cluster::formed_with(1, |config| config.snapshot_after = 5).await;
         cluster.machines[&NodeId(1)].snapshots.refuse(Some(std::io::ErrorKind::StorageFull));
@@ -1746,7 +1746,7 @@ impl OnThreads {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_leader_whose_disk_hung_kept_the_office() {
+async fn a_leader_resigns_when_its_disk_hangs() {
     let cluster = OnThreads::start().await;
     let old = cluster.write(1, None).await;
     let id = old.status().me.node_id;
@@ -1772,7 +1772,7 @@ async fn a_leader_whose_disk_hung_kept_the_office() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_follower_whose_disk_hung_did_not_learn_who_leads_by_now() {
+async fn a_follower_with_a_hung_disk_learns_of_the_new_leader() {
     let cluster = OnThreads::start().await;
     let active = cluster.write(1, None).await.status().me.node_id;
     cluster.within("all agree", || cluster.all().iter().all(|v| value_of(&v.image()) == Some(1))).await;
@@ -1798,7 +1798,7 @@ async fn a_follower_whose_disk_hung_did_not_learn_who_leads_by_now() {
 }
 
 #[test]
-fn a_node_that_could_not_keep_its_formation_waited_for_ever() {
+fn a_node_that_cannot_store_its_formation_fails_with_the_cause() {
     simulate(|| async {
         let cluster = Cluster::new(3);
         let full = |batch: &[LogWrite], _| {

@@ -294,7 +294,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_assignments_of_confluents_go_client_were_refused() {
+    fn assignments_from_confluents_go_client_are_accepted() {
         let [by_number, listed] =
             [json!({ "1": [3, 2] }), json!([{ "partition_id": 1, "broker_ids": [3, 2] }])].map(|replicas| {
                 let asked = serde_json::from_value(json!({ "topic_name": "t", "replicas_assignments": replicas }));

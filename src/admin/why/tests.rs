@@ -303,7 +303,7 @@ fn what_is_well_says_so_and_what_is_unknown_is_not_found() {
 }
 
 #[test]
-fn the_last_node_said_that_dead_brokers_serve() {
+fn the_last_node_does_not_report_dead_brokers_as_serving() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[2, 1, 3]);
     let mut scene = scenario.scene(&[]);
@@ -315,7 +315,7 @@ fn the_last_node_said_that_dead_brokers_serve() {
 }
 
 #[test]
-fn a_move_to_a_dead_broker_looked_well() {
+fn a_reassignment_to_a_dead_broker_is_reported() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[1]);
     let partitions = vec![PartitionReassignment {
@@ -331,7 +331,7 @@ fn a_move_to_a_dead_broker_looked_well() {
 }
 
 #[test]
-fn a_voter_that_was_wiped_looked_well() {
+fn a_wiped_voter_is_reported() {
     let mut scene = Scenario::with_brokers(3).scene(&[]);
     scene.voters.insert(NodeId(3), VoterState::NoVote);
     let why = broker(&scene, NodeId(3)).unwrap();
@@ -339,7 +339,7 @@ fn a_voter_that_was_wiped_looked_well() {
 }
 
 #[test]
-fn an_unclean_election_was_forgotten_as_soon_as_its_leader_served() {
+fn an_unclean_election_is_still_reported_once_its_leader_serves() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[1, 2, 3]);
     (1..=3).for_each(|id| scenario.kill(id));

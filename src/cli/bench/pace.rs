@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_that_was_held_back_was_woken_for_every_record() {
+    fn a_producer_that_is_behind_does_not_wake_for_every_record() {
         let (schedule, second) = (Schedule::new(0, 1000.0), 1_000_000_000);
         assert_eq!(next_beat(schedule, 1001, second), second + 1_000_000, "in time: for the next record");
         assert_eq!(next_beat(schedule, 0, second), second + 10_000_000, "a second behind");

@@ -119,7 +119,7 @@ async fn a_coordinator_comes_and_goes_with_the_leadership() {
 }
 
 #[tokio::test]
-async fn a_replica_that_was_made_late_was_led_without_a_coordinator() {
+async fn a_replica_that_is_created_late_gets_a_coordinator() {
     let mut f = Fixture::start();
     f.store.set_queued_bytes_max(0);
     f.tell(&alone(OFFSETS, TOPIC));
@@ -130,7 +130,7 @@ async fn a_replica_that_was_made_late_was_led_without_a_coordinator() {
 }
 
 #[tokio::test]
-async fn a_term_that_began_while_the_store_was_closed_was_led_without_a_coordinator() {
+async fn a_leader_epoch_that_begins_while_the_store_is_closed_gets_a_coordinator() {
     let mut f = Fixture::start();
     f.tell(&alone(OFFSETS, TOPIC));
     f.until(Ok(-1)).await;
@@ -147,7 +147,7 @@ async fn a_term_that_began_while_the_store_was_closed_was_led_without_a_coordina
 }
 
 #[tokio::test]
-async fn a_leader_without_confirmation_for_a_while_lost_its_coordinator_for_the_whole_term() {
+async fn a_leader_has_a_coordinator_again_once_its_lease_is_renewed() {
     let mut f = Fixture::start();
     let mut records = alone_of_two(OFFSETS, TOPIC);
     records.push(MetadataRecord::Config {
@@ -168,7 +168,7 @@ async fn a_leader_without_confirmation_for_a_while_lost_its_coordinator_for_the_
 }
 
 #[tokio::test]
-async fn a_topic_made_anew_had_the_coordinators_of_the_old_one() {
+async fn a_recreated_topic_gets_new_coordinators() {
     let mut f = Fixture::start();
     f.tell(&alone(OFFSETS, TOPIC));
     f.until(Ok(-1)).await;
@@ -180,7 +180,7 @@ async fn a_topic_made_anew_had_the_coordinators_of_the_old_one() {
 }
 
 #[tokio::test]
-async fn groups_were_hashed_by_the_setting_and_not_by_the_partitions_that_the_topic_has() {
+async fn groups_are_hashed_by_the_actual_partition_count() {
     let mut f = Fixture::start();
     // "g" hashes to 103: partition 3 of 50, and 1 of 3.
     let mut records = alone(OFFSETS, TOPIC);

@@ -342,7 +342,7 @@ fn a_full_group_turns_newcomers_away() {
 }
 
 #[test]
-fn each_shard_whose_log_stood_still_kept_as_many_records_as_all_may() {
+fn stalled_shards_share_one_limit_on_records() {
     let limits = LoopLimits { memory: Pool::new("test", 100_000), ..LoopLimits::default() };
     let [mut stalled, mut other] = [1, 2].map(|seed| Bench::with(GroupConfig::default(), limits.clone(), seed));
     let large = || GroupRequest::CommitOffsets(commit(&"g".repeat(30_000), -1, "", "orders", 1));

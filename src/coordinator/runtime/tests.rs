@@ -113,7 +113,7 @@ async fn who_waits_for_the_high_watermark_is_told_when_the_leadership_ends() {
 
 /// Its high watermark is what it last heard of, and an offset above that was acknowledged: it would have gone back.
 #[tokio::test]
-async fn a_new_coordinator_told_an_older_offset_than_the_one_before_had_acknowledged() {
+async fn a_new_coordinator_never_returns_an_offset_older_than_an_acknowledged_one() {
     let (log, runtime) = runtime(|_| {});
     log.lead(0, LeaderEpoch(1));
     runtime.elected(&log, 0, LeaderEpoch(1));
@@ -136,7 +136,7 @@ async fn a_new_coordinator_told_an_older_offset_than_the_one_before_had_acknowle
 
 /// Another one is elected where this node cannot hear of it, and what it acknowledges is not known here.
 #[tokio::test]
-async fn a_coordinator_that_nobody_confirms_told_what_it_knew() {
+async fn a_coordinator_without_a_lease_serves_no_reads() {
     let (log, runtime) = runtime(|_| {});
     log.lead(0, LeaderEpoch(1));
     runtime.elected(&log, 0, LeaderEpoch(1));
@@ -185,7 +185,7 @@ async fn heartbeat(runtime: &Runtime, member: &MemberId) -> Result<GroupResponse
 
 /// It refused their heartbeats and went on counting their silence.
 #[tokio::test(start_paused = true)]
-async fn a_coordinator_that_nobody_confirmed_expelled_its_members() {
+async fn a_coordinator_without_a_lease_expels_no_members() {
     let (log, runtime) = runtime(|_| {});
     log.lead(0, LeaderEpoch(1));
     runtime.elected(&log, 0, LeaderEpoch(1));
@@ -219,7 +219,7 @@ async fn a_write_is_given_up_in_time_while_nobody_confirms_the_coordinator() {
 }
 
 #[tokio::test]
-async fn a_coordinator_that_panicked_was_gone_for_the_whole_term() {
+async fn a_coordinator_restarts_after_a_panic() {
     let log = Arc::new(MemoryLog::new());
     let (groups, panicked) = (Arc::new(GroupConfig::default()), AtomicBool::new(false));
     let factory = move |_| {

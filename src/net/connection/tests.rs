@@ -146,7 +146,7 @@ async fn the_handler_is_notified_once_however_a_connection_ends() {
 }
 
 #[tokio::test]
-async fn producers_were_read_on_however_much_waited_for_its_answer() {
+async fn a_connection_is_not_read_while_its_backlog_is_full() {
     let f = start().await;
     let until_handled = async |count: usize| {
         while f.echo.order.lock().len() < count {
@@ -273,7 +273,7 @@ async fn begin_large(f: &Fixture) -> TcpStream {
 }
 
 #[tokio::test]
-async fn large_frames_that_trickled_in_kept_small_requests_of_others_from_being_answered() {
+async fn slow_large_frames_do_not_block_small_requests_of_other_clients() {
     let f = start().await;
     let mut clients = Vec::new();
     for _ in 0..4 {
@@ -377,7 +377,7 @@ async fn a_frame_that_finds_no_room_ends_its_connection() {
 }
 
 #[tokio::test]
-async fn a_connection_whose_answer_the_writer_had_taken_was_closed_as_idle() {
+async fn a_connection_is_not_idle_while_its_response_is_being_written() {
     let idle_max = Duration::from_millis(100);
     let f = start_with(idle_max).await;
     let mut client = TcpStream::connect(f.address).await.unwrap();

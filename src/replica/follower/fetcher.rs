@@ -712,7 +712,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_during_an_answer_without_records_was_forgotten() {
+    fn a_commit_during_a_response_without_records_is_reported() {
         let mut fetcher = fetcher();
         fetcher.next_request(ms(0));
         fetcher.on_response(answer(vec![records(A)]), ms(1));
@@ -758,7 +758,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_was_not_called_back_because_one_of_a_lost_session_had_been() {
+    fn a_call_back_in_a_lost_session_does_not_suppress_the_next_one() {
         let mut fetcher = fetcher();
         for now in [ms(0), ms(1000)] {
             fetcher.next_request(now).expect("it opens a session");
@@ -806,7 +806,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_could_take_nothing_was_asked_for_every_20_ms() {
+    fn a_log_that_keeps_failing_is_retried_with_exponential_backoff() {
         let mut fetcher = fetcher();
         fetcher.next_request(ms(0));
         let (mut now, mut pauses) = (ms(1), Vec::new());

@@ -637,7 +637,7 @@ mod tests {
     /// Otherwise a check just after an append to an idle partition finds every follower lagging,
     /// and with thousands of partitions ISRs shrink and expand constantly.
     #[test]
-    fn followers_of_an_idle_partition_lagged_at_the_next_record() {
+    fn followers_of_an_idle_partition_do_not_lag_at_the_next_append() {
         let mut leader = leader(&[1, 2, 3], 2);
         [2, 3].into_iter().for_each(|id| leader.follower_fetched(NodeId(id), 5, 5, 5, at(1)));
         for seconds in (2..60).step_by(2) {
@@ -650,7 +650,7 @@ mod tests {
     /// When producers do not wait for acknowledgements, the log has always grown by the time a
     /// follower reports its synced offset.
     #[test]
-    fn a_follower_under_steady_load_never_had_everything() {
+    fn a_follower_under_steady_load_stays_in_the_isr() {
         let mut leader = leader(&[1, 2, 3], 2);
         for step in 1..100 {
             let (synced, wanted, end) = (10 * (step - 2), 10 * (step - 1), 10 * step);
@@ -664,7 +664,7 @@ mod tests {
     /// With two of three replicas stopped, the high watermark stops too. Having reached it must not
     /// be enough to rejoin, or the ISR would shrink and expand repeatedly.
     #[test]
-    fn followers_that_hang_joined_again_as_soon_as_they_had_left() {
+    fn hung_followers_do_not_rejoin_the_isr() {
         let mut leader = leader(&[1, 2, 3], 2);
         [2, 3].into_iter().for_each(|id| leader.follower_fetched(NodeId(id), 5, 5, 5, at(1)));
         let hw = HighWatermark::within(5, 0, 6);
@@ -677,7 +677,7 @@ mod tests {
 
     /// The controller may reject the proposal, so the waiting records may still be committed.
     #[test]
-    fn a_shrink_that_was_only_proposed_failed_the_produces_that_waited() {
+    fn a_proposed_shrink_does_not_fail_waiting_produces() {
         let mut leader = leader(&[1, 2], 2);
         leader.propose_shrink(200, at(20)).expect("2 lags");
         assert!(leader.is_under_min_isr(), "nothing more is taken");
@@ -688,7 +688,7 @@ mod tests {
 
     /// The report cannot wait for a follower to join, because a sole replica has none.
     #[test]
-    fn a_leader_elected_uncleanly_never_said_that_it_had_recovered() {
+    fn an_uncleanly_elected_leader_reports_its_recovery_at_once() {
         let unclean = PartitionState { recovering: true, ..state(&[1], 1) };
         let mut leader = LeaderState::new(ME, &unclean, &brokers(), 0, at(0), LAG);
         let mut hw = HighWatermark::default();
@@ -704,7 +704,7 @@ mod tests {
     /// The member's disk hangs or is full. Waiting `replica.lag.time.max.ms` for it would defeat
     /// its removal.
     #[test]
-    fn a_member_that_the_controller_took_out_held_the_high_watermark() {
+    fn a_member_that_the_controller_removed_does_not_hold_the_high_watermark() {
         let mut leader = leader(&[1, 2, 3], 2);
         let mut hw = HighWatermark::default();
         leader.follower_fetched(NodeId(3), 0, 0, 0, at(1));
@@ -716,7 +716,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proposal_tried_again_vouched_for_a_later_life_of_its_member() {
+    fn a_retried_proposal_keeps_the_broker_epoch_that_caught_up() {
         let mut leader = leader(&[1, 2], 2);
         leader.follower_fetched(NodeId(3), 0, 0, 0, at(1));
         let first = leader.propose_expand(HighWatermark::default(), 0, at(1)).expect("3 is caught up");

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_search_by_time_ended_at_the_batch_that_the_log_start_lies_in() {
+    async fn a_search_by_time_continues_past_the_batch_with_the_log_start() {
         let (store, _log, manager) = five_records();
         manager.partition(P).expect("a replica").delete_records(2).unwrap();
         store.commit();

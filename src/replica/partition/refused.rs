@@ -326,7 +326,7 @@ mod tests {
 
     /// The leadership ends while two batches wait. The first is on disk, and the second is lost.
     #[test]
-    fn a_batch_lost_with_the_tail_left_what_follows_it_to_be_judged_by_its_sequence() {
+    fn a_batch_lost_with_the_tail_blocks_its_successors() {
         let (refused, log) = (RefusedProducers::default(), log());
         append(&log, 0);
         refused.note(batch(1, 0, 0), &WHY);
@@ -338,7 +338,7 @@ mod tests {
     /// The second batch is rejected while the first waits. The first then fails, but stays in the
     /// log.
     #[test]
-    fn the_end_of_an_earlier_wait_made_a_refused_batch_forgotten() {
+    fn a_refused_batch_is_remembered_when_an_earlier_one_fails_later() {
         let (refused, log) = (RefusedProducers::default(), log());
         append(&log, 0);
         refused.note(batch(1, 0, 1), &WHY);
@@ -350,7 +350,7 @@ mod tests {
     /// The first of three batches is rejected, and the second with it. The first is then
     /// replicated.
     #[test]
-    fn a_batch_that_shared_a_refusal_was_forgotten_with_it() {
+    fn a_batch_that_shares_a_refusal_is_remembered_too() {
         let (refused, log) = (RefusedProducers::default(), log());
         refused.note(batch(1, 0, 0), &WHY);
         assert_eq!(refused.refusal_before(batch(1, 0, 1), || log.clone()), Some(WHY));
@@ -361,7 +361,7 @@ mod tests {
 
     /// Another leader accepts the rejected batch, and this replica leads again.
     #[test]
-    fn a_refused_batch_that_came_by_replication_held_up_what_follows_it() {
+    fn a_refused_batch_that_arrives_by_replication_unblocks_its_successors() {
         let (refused, log) = (RefusedProducers::default(), log());
         refused.note(batch(1, 0, 0), &WHY);
         assert_eq!(refused.refusal_before(batch(1, 0, 1), || log.clone()), Some(WHY));

@@ -328,7 +328,7 @@ async fn an_incremental_fetch_leaves_out_only_what_its_client_knows() {
 }
 
 #[tokio::test]
-async fn a_full_answer_went_on_to_read_a_batch_of_every_partition() {
+async fn a_full_response_reads_no_further_partitions() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);

@@ -80,7 +80,7 @@ async fn a_smaller_fetch_gets_no_more_than_it_asks_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fetch_waited_for_records_that_the_log_had_since_fewer_were_read_ahead() {
+async fn a_short_read_ahead_does_not_make_a_fetch_wait() {
     let behind = Behind::read_ahead().await;
     behind.store.set_reads_left(None);
     let begin = tokio::time::Instant::now();

@@ -268,7 +268,7 @@ fn isr(n: i32, leader: NodeId, isr: &[NodeId]) -> MetadataRecord {
 }
 
 #[tokio::test]
-async fn a_log_that_cannot_be_opened_counted_as_in_sync_and_was_never_copied_anew() {
+async fn a_log_that_cannot_be_opened_is_reported_and_copied_again() {
     let mut pair = Pair::new();
     let store = pair.follower.store.clone();
     // The offset delta of a batch that an open replays: its header is beyond recovery.
@@ -308,7 +308,7 @@ async fn a_log_that_cannot_be_opened_counted_as_in_sync_and_was_never_copied_ane
 }
 
 #[tokio::test]
-async fn a_log_with_a_key_that_cannot_be_read_stayed_an_error_for_ever() {
+async fn a_log_with_an_unreadable_key_is_replaced() {
     let mut pair = Pair::new();
     pair.follower.store.corrupt_key(LocalPartitionId(0), LogClass::Hours256, 1);
     assert_eq!(pair.follower.scrub().await, 0, "no batch is known to be damaged");
@@ -330,7 +330,7 @@ async fn a_log_with_a_key_that_cannot_be_read_stayed_an_error_for_ever() {
 }
 
 #[tokio::test]
-async fn the_only_copy_was_given_up_because_another_replica_had_begun_to_copy_it() {
+async fn the_only_complete_copy_is_never_marked_failed() {
     let mut pair = Pair::new();
     let (isr, adding) = (Some([ME].into_iter().collect()), Some([OTHER].into_iter().collect()));
     pair.tell(&[MetadataRecord::PartitionChange(PartitionChange { isr, adding, ..change(1) })]);
@@ -349,7 +349,7 @@ fn lost(n: i32, leader: NodeId, of: NodeId) -> MetadataRecord {
 }
 
 #[tokio::test]
-async fn the_controller_was_never_told_that_a_lost_replica_had_begun_another_log() {
+async fn the_new_log_of_a_lost_replica_is_reported_to_the_controller() {
     let mut pair = Pair::new();
     pair.follower.partition().give_up("as told");
     pair.tell(&[lost(1, NodeId::NONE, OTHER)]);
@@ -396,7 +396,7 @@ async fn a_leader_whose_uncommitted_batch_is_damaged_gives_its_log_up_after_a_wh
 
 /// A truncation's reads fail while the store stays online.
 #[tokio::test]
-async fn a_replica_whose_truncation_could_not_read_was_offline_until_a_restart() {
+async fn a_replica_recovers_from_read_errors_in_a_truncation_without_a_restart() {
     let mut pair = Pair::new();
     let store = pair.follower.store.clone();
     pair.tell(&[isr(1, ME, &[ME, OTHER])]);

@@ -14,7 +14,7 @@ use rookery_storage::{AppendOrigin, LogClass, LogStore};
 const THIRD_TOPIC: TopicId = TopicId(uuid::Uuid::from_u128(9));
 
 #[tokio::test]
-async fn a_log_whose_topic_was_deleted_while_the_node_was_down_stayed_on_its_disk() {
+async fn the_log_of_a_topic_deleted_during_downtime_is_removed() {
     let (store, mut log) = (store(), Log::new());
     let first_life = start(&store);
     log.register(&first_life, 1);
@@ -32,7 +32,7 @@ async fn a_log_whose_topic_was_deleted_while_the_node_was_down_stayed_on_its_dis
 }
 
 #[tokio::test]
-async fn a_log_of_a_replica_that_was_moved_away_while_the_node_was_down_stayed_on_its_disk() {
+async fn the_log_of_a_replica_reassigned_during_downtime_is_removed() {
     let (store, mut log) = (store(), Log::new());
     let first_life = start(&store);
     log.register(&first_life, 1);
@@ -87,7 +87,7 @@ async fn an_image_that_is_behind_deletes_nothing() {
 
 /// A client with newer metadata pipelines batches. The replica is created between the first two.
 #[tokio::test]
-async fn a_producers_second_batch_was_taken_before_its_first_that_came_too_early() {
+async fn a_batch_refused_before_its_replica_exists_is_not_overtaken() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
@@ -127,7 +127,7 @@ async fn a_producers_second_batch_was_taken_before_its_first_that_came_too_early
 
 /// It must not wait for its timeout, since a new produce would be rejected at once.
 #[tokio::test]
-async fn a_produce_that_waited_when_min_insync_replicas_rose_was_left_behind() {
+async fn raising_min_insync_replicas_fails_waiting_produces() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
@@ -151,7 +151,7 @@ async fn a_produce_that_waited_when_min_insync_replicas_rose_was_left_behind() {
 }
 
 #[tokio::test]
-async fn a_deletion_that_the_store_refused_was_left_to_the_next_start() {
+async fn a_deletion_that_the_store_refuses_is_retried() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
@@ -233,7 +233,7 @@ async fn a_store_that_failed_and_reopened_leads_in_the_next_term_only() {
 
 /// The only write that fails belongs to a deleted replica, so no partition reports it.
 #[tokio::test]
-async fn a_store_that_failed_under_a_replica_that_had_left_was_never_opened_again() {
+async fn a_store_failure_under_a_deleted_replica_is_detected() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
@@ -250,7 +250,7 @@ async fn a_store_that_failed_under_a_replica_that_had_left_was_never_opened_agai
 }
 
 #[tokio::test]
-async fn a_topic_both_compacted_and_deleted_kept_its_records_for_ever() {
+async fn retention_applies_to_a_topic_with_both_cleanup_policies() {
     for (policy, log_start) in [("compact", 0), ("delete", 1), ("compact,delete", 1), ("delete,compact", 1)] {
         let (store, mut log, clock) = (store(), Log::new(), Arc::new(TestClock::default()));
         let manager = start_with_clock(&store, clock.clone());
@@ -292,7 +292,7 @@ async fn retention_never_deletes_committed_offsets() {
 
 /// A leader that was paused or briefly cut off rejects produces until its lease is renewed.
 #[tokio::test]
-async fn a_producer_heard_of_a_gap_behind_a_batch_that_was_refused_for_a_moment() {
+async fn a_transient_refusal_causes_no_sequence_error_for_the_next_batch() {
     let (store, mut log, clock) = (store(), Log::new(), Arc::new(TestClock::default()));
     let manager = start_with_clock(&store, clock.clone());
     log.register(&manager, 1);
@@ -368,7 +368,7 @@ async fn the_last_room_is_for_the_clusters_own_topics() {
 }
 
 #[tokio::test]
-async fn a_store_that_was_not_reopened_whole_counted_as_online() {
+async fn a_partly_reopened_store_stays_offline() {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
@@ -394,17 +394,17 @@ async fn a_store_that_was_not_reopened_whole_counted_as_online() {
 
 /// In order of ids, a catching-up partition would starve the in-sync ones after it.
 #[tokio::test]
-async fn copies_came_before_what_producers_wait_for() {
+async fn in_sync_partitions_are_served_before_those_catching_up() {
     assert_eq!(two_answers(1, 1 << 20), [vec![Q], vec![P]]);
 }
 
 #[tokio::test]
-async fn a_copy_with_batches_above_its_portion_waited_until_nobody_produced() {
+async fn a_catching_up_partition_with_large_batches_is_not_starved() {
     assert_eq!(two_answers(1 << 20, 1), [vec![Q, P], vec![]]);
 }
 
 #[tokio::test]
-async fn each_further_broker_added_its_fetches_to_the_memory_budget() {
+async fn all_follower_brokers_share_one_memory_budget() {
     assert_eq!(two_answers_among(2, 1 << 20, 1 << 20), [vec![Q, P], vec![]]);
     // 64 MiB for 1,000 responses: two batches of 50 kB do not fit into one.
     assert_eq!(two_answers_among(501, 1 << 20, 1 << 20), [vec![Q], vec![P]]);
@@ -430,7 +430,7 @@ fn two_answers_among(brokers: i32, max_bytes: u32, of_partition: u32) -> [Vec<To
 }
 
 #[tokio::test]
-async fn a_full_answer_to_a_follower_went_on_to_read_a_batch_of_every_partition() {
+async fn a_full_response_to_a_follower_reads_no_further_partitions() {
     for (first, goes_on) in [(6000, false), (10, true)] {
         let (store, mut log) = (store(), Log::new());
         let manager = start(&store);

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// A replica outside the ISR knows that a record is committed, but has not synced it. If consumers
 /// could read it after the election, a crash would lose a record that they have seen.
 #[test]
-fn a_leader_elected_uncleanly_showed_what_it_had_not_on_disk() {
+fn an_uncleanly_elected_leader_exposes_only_synced_records() {
     let (leader, me) = (NodeId(1), NodeId(2));
     let node = Lone::new(me);
     let entry = Controller::new(&[leader, me]).now().clone();
@@ -33,7 +33,7 @@ fn a_leader_elected_uncleanly_showed_what_it_had_not_on_disk() {
 
 /// The successor acknowledges a batch, and the client, with stale metadata, sends the next here.
 #[test]
-fn a_deposed_leader_called_a_gap_what_its_successor_had_taken() {
+fn a_leader_reports_a_sequence_gap_only_after_a_confirmation() {
     let (me, other) = (NodeId(1), NodeId(2));
     let node = Lone::new(me);
     let entry = Controller::new(&[me, other]).now().clone();
@@ -51,7 +51,7 @@ fn a_deposed_leader_called_a_gap_what_its_successor_had_taken() {
 
 /// A leader is paused and deposed. When it resumes, the fetches in its sockets are old.
 #[test]
-fn a_fetch_that_had_waited_for_a_stopped_leader_confirmed_it() {
+fn a_fetch_that_waited_for_a_paused_leader_does_not_confirm_it() {
     let mut leader = Leader::new();
     leader.append(0);
     let third = |leader: &Leader| leader.node.try_append(batch(7, 2, 3)).map(drop);

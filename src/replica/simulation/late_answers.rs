@@ -19,7 +19,7 @@ fn record(offset: i64, epoch: LeaderEpoch) -> Bytes {
 /// A broker re-registers while a truncation waits for a thread. The next stream truncates and
 /// refills the log, and the leader counts it. The late call would remove acknowledged records.
 #[test]
-fn a_truncation_of_an_ended_stream_cut_what_the_next_one_had_synced() {
+fn a_late_truncation_keeps_what_the_next_stream_has_synced() {
     let (leader, me) = (NodeId(1), NodeId(2));
     let node = Lone::new(me);
     let entry = Controller::new(&[leader, me]).now().clone();

@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_a_minute_of_records_was_deleted_in_five_seconds_while_commits_waited() {
+    fn deletions_are_paced_over_the_available_time() {
         assert_eq!(pieces_a_second(&[(64, 20); 20], RATE as f64), 64.0);
         assert_eq!(
             pieces_a_second(&[(64, 1), (64, 20)], RATE as f64),

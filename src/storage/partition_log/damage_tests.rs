@@ -74,7 +74,7 @@ impl Rig {
 }
 
 #[test]
-fn a_damaged_batch_ended_reads_that_began_before_it_with_nothing() {
+fn a_read_returns_the_batches_before_a_damaged_one() {
     let rig = rig();
     let read = rig.log.read(0, i64::MAX, EVERYTHING).unwrap();
     assert_eq!((read.batches, read.next_offset), (rig.batches[..1].to_vec(), 1));
@@ -102,7 +102,7 @@ fn a_scrub_reads_everything_that_is_synced_and_notes_what_is_damaged() {
 /// At startup, the scrub can check a log before it has a replica. Later scrubs do not report that
 /// damage again.
 #[test]
-fn damage_found_before_anybody_listened_was_never_told() {
+fn damage_found_before_a_listener_is_set_is_reported() {
     #[derive(Default)]
     struct Told(AtomicBool);
     impl LogListener for Told {

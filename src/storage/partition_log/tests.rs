@@ -226,7 +226,7 @@ fn an_append_in_flight_does_not_raise_the_synced_end_over_a_truncation() {
 
 /// A delayed truncation must be refused if the log end has changed since it was decided.
 #[test]
-fn a_late_truncation_cut_what_had_been_appended_and_synced_since() {
+fn a_late_truncation_keeps_records_appended_since() {
     let rig = rig();
     let follow = |epoch: i32, base_offset| {
         let batch = TestBatch { base_offset, leader_epoch: epoch, ..TestBatch::default() }.build();
@@ -251,7 +251,7 @@ fn a_late_truncation_cut_what_had_been_appended_and_synced_since() {
 /// The store stays online and is not reopened. If the log failed, its replica could not fetch, lead
 /// or be deleted until a restart.
 #[test]
-fn a_read_error_in_the_middle_of_a_truncation_failed_the_log_for_ever() {
+fn a_read_error_during_a_truncation_does_not_fail_the_log() {
     let rig = rig_with(0);
     for sequence in 0..4 {
         rig.append(&TestBatch { producer: Some((9, 0, sequence)), ..TestBatch::default() }).unwrap();
@@ -381,7 +381,7 @@ fn an_emptied_log_keeps_its_end_over_a_reopen() {
 
 /// The replica leads without appending, and then fetches more records of the previous epoch.
 #[test]
-fn the_epoch_of_a_term_without_records_damaged_what_came_in_its_place() {
+fn a_leader_epoch_without_records_does_not_invalidate_later_batches() {
     let rig = rig();
     rig.timed(1, 100);
     rig.log.assign_leader_epoch(LeaderEpoch(4)).unwrap();

@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_java_producer_had_more_than_five_batches_under_way_when_the_leader_changed() {
+    fn a_producer_may_have_more_than_five_batches_in_flight_across_a_leader_change() {
         // The old leader appended two batches and became unreachable before it responded. The new
         // leader appended five more.
         let mut state = ProducerState::default();

@@ -110,7 +110,7 @@ fn read_all(log: &PartitionLog, written: &[Bytes]) -> Result<usize, StorageError
 }
 
 #[test]
-fn a_flipped_bit_of_a_table_changed_or_hid_batches_or_took_the_directory_offline() {
+fn a_flipped_bit_in_a_table_is_detected_and_spares_the_other_logs() {
     let image = Image::new();
     let (mut sound, mut mendable, mut unreadable) = (0, 0, 0);
     let step = image.bytes() / 60;
@@ -136,7 +136,7 @@ fn a_flipped_bit_of_a_table_changed_or_hid_batches_or_took_the_directory_offline
 }
 
 #[test]
-fn a_table_that_compaction_could_not_read_took_the_directory_offline_for_ever() {
+fn a_table_that_compaction_cannot_read_leaves_the_directory_online() {
     let image = Image::new();
     let Damaged { temp, store, directory, log } = image.flipped(image.bytes() / 2);
     // The deleted batches are in the damaged table, so the compaction is the first to read it.

@@ -392,7 +392,7 @@ mod tests {
     /// `sync.mark` lags by up to its interval, and a WAL with an unreadable tail looks like a
     /// shorter one.
     #[test]
-    fn a_log_reopened_without_what_this_process_had_synced_voted_twice() {
+    fn a_log_that_lost_synced_writes_refuses_to_reopen() {
         let temp = tempfile::tempdir().unwrap();
         let mut directory = DataDirectory::open(temp.path(), rookery_raft::ids::NodeId(1)).unwrap();
         let mut log = QuorumLog::open(&mut directory, NO_MARK).unwrap();

@@ -358,7 +358,7 @@ fn the_last_handle_may_go_away_on_the_commit_thread() {
 }
 
 #[test]
-fn a_commit_thread_that_panicked_left_a_store_that_nobody_knew_of() {
+fn a_panic_of_the_commit_thread_fails_the_store() {
     struct Panics;
     impl WriteCompletion for Panics {
         fn complete(&self, _: u64, _: &Result<(), StorageError>) {

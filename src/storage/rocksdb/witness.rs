@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_went_over_a_hole_before_the_last_file() {
+    fn recovery_stops_at_a_hole_before_the_last_file() {
         for is_synced in [true, false] {
             let with = |damage: fn(PathBuf, Vec<u8>) -> std::io::Result<()>| {
                 let crash = Crash::new(if is_synced { |commit| commit - 1 } else { |_| 1 });
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_half_deleted_cost_the_synced_ones_behind_it() {
+    fn a_half_deleted_file_does_not_lose_later_synced_commits() {
         let crash = Crash::new(|commit| if commit == 5 { 4 } else { 1 });
         fs::write(crash.after.0.path().join(crash.first), crash.short).unwrap();
         assert_eq!(crash.after.recovered(), (5, false));
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_write_kept_the_open_from_ever_ending() {
+    fn a_store_opens_after_a_torn_write() {
         let Crash { during: disk, first, .. } = Crash::new(|commit| commit - 1);
         tear(&disk.0.path().join(first));
         tear(&disk.newest());
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_start_forgot_that_the_mark_was_gone() {
+    fn a_second_start_remembers_that_the_mark_is_missing() {
         let disk = Crash::new(|commit| commit - 1).after;
         fs::remove_file(disk.0.path().join("sync.mark")).unwrap();
         assert_eq!([disk.recovered(), disk.recovered()], [(5, true); 2]);

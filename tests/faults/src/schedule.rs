@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_campaign_named_a_group_that_was_not_there() {
+    fn the_campaign_names_only_existing_groups() {
         let line = include_str!("../campaign").lines().find_map(|l| l.strip_prefix("groups=${GROUPS_OF_FAULTS:-"));
         let words: Vec<String> = line.unwrap().trim_end_matches('}').split([' ', ',']).map(str::to_owned).collect();
         let all = catalogue();

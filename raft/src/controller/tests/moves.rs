@@ -31,7 +31,7 @@ fn the_old_replicas_stay_until_the_new_ones_are_in_sync() {
 
 /// The replica starts empty, while its earlier fetch requests could still be in flight.
 #[test]
-fn a_replica_that_went_and_came_back_was_believed_what_it_had_said_before() {
+fn removing_a_replica_starts_a_new_leader_epoch() {
     let (mut cluster, id) = cluster();
     cluster.move_to(id, Some(&[1, 2])).expect("all of the target are in sync");
     let without = cluster.partition(id);
@@ -46,7 +46,7 @@ fn a_replica_that_went_and_came_back_was_believed_what_it_had_said_before() {
 #[should_panic(expected = "the old position still counts")]
 fn a_removal_without_a_new_leader_epoch_is_caught() {
     let _planted = crate::planted::plant(crate::planted::Mistake::RemovedReplicaIsBelieved);
-    a_replica_that_went_and_came_back_was_believed_what_it_had_said_before();
+    removing_a_replica_starts_a_new_leader_epoch();
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn impossible_targets_are_refused() {
 }
 
 #[test]
-fn a_cancelled_move_dropped_the_only_copy_and_a_stale_replica_was_elected() {
+fn cancelling_a_reassignment_never_drops_the_only_copy() {
     let mut cluster = Cluster::with_brokers(4);
     let id = cluster.create_on("t", &[1, 2]);
     let topic = || ConfigResource::topic("t");
@@ -119,7 +119,7 @@ fn a_cancelled_move_dropped_the_only_copy_and_a_stale_replica_was_elected() {
 }
 
 #[test]
-fn a_move_ended_with_a_leader_that_had_no_room_for_records() {
+fn a_reassignment_does_not_end_with_a_leader_whose_disk_is_full() {
     let mut cluster = Cluster::with_brokers(2);
     let id = cluster.create_on("t", &[1]);
     cluster.move_to(id, Some(&[2])).expect("begun");

@@ -183,7 +183,7 @@ fn a_rack_that_leaves_is_done_without_and_gets_its_replicas_again_when_it_is_bac
 }
 
 #[test]
-fn a_replica_moved_into_the_rack_of_another_whose_broker_was_only_away() {
+fn a_moved_replica_avoids_the_rack_of_a_replica_that_is_only_down() {
     let mut cluster = in_three_racks(6);
     cluster.create_on("t", &[1, 2, 3]);
     // Broker 5 is empty, but shares a rack with broker 2.

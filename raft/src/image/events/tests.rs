@@ -60,7 +60,7 @@ fn records_without_provenance_and_of_other_entries_make_no_event() {
 }
 
 #[test]
-fn a_secret_was_told() {
+fn config_events_hide_secrets() {
     let long = "x".repeat(TEXT_BYTES_MAX) + "é";
     let records =
         [MetadataRecord::Provenance(provenance(1)), set("ssl.keystore.password", "hunter2"), set("note", &long)];

@@ -43,7 +43,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     #[test]
-    fn a_log_that_was_deleted_whole_held_up_every_sync() {
+    fn a_deleted_log_is_freed_in_pieces() {
         let temp = tempfile::tempdir().unwrap();
         let buffers = WriteBufferManager::new_write_buffer_manager(64 << 20, false);
         let db = DB::open(&options::database(temp.path(), &buffers), temp.path()).unwrap();

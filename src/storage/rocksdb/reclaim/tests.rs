@@ -80,7 +80,7 @@ impl Shared {
 }
 
 #[test]
-fn a_deleted_log_kept_its_space_as_long_as_another_lived_beside_it() {
+fn a_deleted_log_frees_its_space_beside_a_live_one() {
     let shared = Shared::new();
     shared.relocate();
     shared.assert_all_is_kept();
@@ -260,7 +260,7 @@ pub(super) fn with_pass<T>(store: &RocksDbStore, step: impl FnOnce(&mut Pass<'_>
 }
 
 #[test]
-fn a_walk_kept_its_processor_from_the_first_key_to_the_last() {
+fn a_walk_pauses_up_to_a_limit() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
     let db = store.with_engine(|engine| Ok(engine.index.current()?.clone())).unwrap();

@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_that_never_got_through_to_one_partition_again_passed() {
+    fn a_producer_that_never_reaches_one_partition_again_is_an_anomaly() {
         let healed =
             || Story::default().written(1, 0).by("faults", Op::Phase { name: Phase::Settle }).send(2).unknown(2);
         let elsewhere = healed().by("producer", Op::Send { p: 1, v: 3 }).by("producer", Op::Ack { v: 3, p: 1, o: 0 });
