@@ -173,7 +173,7 @@ async fn create_acls(
 fn accepted<T>(scope: &Scope, body: Result<JsonBody<T>, Problem>) -> Result<T, Problem> {
     let Err(mut disabled) = scope.caller.authorizer() else { return Ok(body?.0) };
     if let Err(invalid) = body {
-        disabled.detail = format!("{}; {}", disabled.detail, Problem::from(invalid).detail);
+        disabled.detail = format!("{}; {}", disabled.detail, invalid.detail);
         disabled.message.clone_from(&disabled.detail);
     }
     Err(disabled)
