@@ -28,7 +28,8 @@ pub fn finalize(arguments: &FinalizeArguments, address: &HttpAddress, output: Ou
         abridged(status.topics_to_compact.iter().map(|topic| format!("topic {topic}"))).into_iter().for_each(say);
     }
     if status.state == UpgradeState::Ready {
-        let differences = address.get::<SecurityStatus>("/admin/v1/security")?.authorizer_differences();
+        let security = address.get::<SecurityStatus>("/admin/v1/security")?;
+        let differences = security.authorizer_differences();
         if !differences.is_empty() {
             say("Finalizing applies the strictest authorizer settings to all clients, and they differ:");
             differences.into_iter().for_each(say);

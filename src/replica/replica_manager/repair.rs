@@ -20,7 +20,7 @@
 //! epoch**, know the requester as a replica with that **broker epoch**, and have the batch below
 //! its own high watermark. The requester checks the response under the role lock, in the same
 //! leader epoch, against its own high watermark and its log
-//! ([`PartitionLog::repair`](rookery_storage::PartitionLog::repair)). The batch is thus committed on
+//! ([`rookery_storage::PartitionLog::repair`]). The batch is thus committed on
 //! both sides, so no truncation or leader change can have put different records at its offsets.
 //!
 //! Replicas of a compacted log can hold different versions of a batch. Both messages carry the

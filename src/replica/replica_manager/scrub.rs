@@ -8,7 +8,7 @@
 //!
 //! It reads at most `log.scrub.io.max.bytes.per.second`, and pauses while commits are slow or the
 //! disk is short of space. It only records damage
-//! ([`PartitionLog::scrub`](rookery_storage::PartitionLog::scrub)); [`super::repair`] acts on it. It
+//! ([`rookery_storage::PartitionLog::scrub`]); [`super::repair`] acts on it. It
 //! saves its position periodically, so that a pass completes even on a node that restarts often.
 //! That file is only a hint: without it, the pass starts over.
 //!
