@@ -9,22 +9,18 @@ use rookery_protocol::error::ErrorCode;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// From the wire.
 pub fn shared(text: &SmolStr) -> Arc<str> {
     text.as_str().into()
 }
 
-/// From the wire, where it may be missing.
 pub fn shared_option(text: Option<&SmolStr>) -> Option<Arc<str>> {
     text.map(shared)
 }
 
-/// To the wire.
 pub fn text(text: &Arc<str>) -> SmolStr {
     SmolStr::new(text)
 }
 
-/// To the wire, where it may be missing.
 pub fn text_option(option: Option<&Arc<str>>) -> Option<SmolStr> {
     option.map(text)
 }

@@ -38,7 +38,6 @@ const CROWDED_WAIT_MS: i32 = 100;
 /// So many entries a request may have with any budget.
 const ENTRIES_LEAST: usize = 1 << 14;
 
-/// Of one node.
 pub struct Memory {
     produces: Pool,
     fetches: Pool,

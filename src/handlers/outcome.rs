@@ -4,7 +4,6 @@ use futures_util::future::BoxFuture;
 use rookery_protocol::codec::Segments;
 use rookery_protocol::messages::{Response, ResponseKind};
 
-/// The result of running a handler.
 #[allow(clippy::large_enum_variant, reason = "a box would add an allocation to every response")]
 pub enum Outcome {
     Done(Completion),

@@ -83,7 +83,6 @@ struct AddressResponse {
     confirmed: Option<Vec<String>>,
 }
 
-/// Serves [`ADDRESSES`].
 pub fn service(addresses: Arc<Addresses>, admission: Arc<VoterAdmission>) -> PeerServices {
     ADDRESSES.serve((addresses, admission), |(addresses, admission), from, request| async move {
         let AddressRequest { address } = request?;

@@ -52,7 +52,6 @@ pub struct BrokerParts {
     pub rng: StdRng,
 }
 
-/// The running broker role.
 pub struct BrokerRole {
     pub replicas: Arc<ReplicaManager>,
     pub groups: Arc<GroupCoordinator<ReplicaLog>>,

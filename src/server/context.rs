@@ -104,7 +104,6 @@ impl NodeContext {
         }
     }
 
-    /// This node's id in the metadata quorum.
     pub fn quorum_id(&self) -> QuorumNodeId {
         QuorumNodeId { node_id: self.config.node_id, directory_id: self.identity.current().directory_id }
     }
@@ -118,7 +117,6 @@ impl NodeContext {
         }
     }
 
-    /// A channel to the active controller.
     pub fn controller_channel(&self) -> ControllerChannel {
         ControllerChannel::new(self.config.node_id, Arc::new(self.metadata.clone()), self.pool.clone())
     }

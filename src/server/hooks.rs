@@ -42,7 +42,6 @@ struct Losses {
 }
 
 impl DirectoryReports {
-    /// Of this store.
     pub fn new(store: Arc<dyn LogStore>, replicas: Arc<ReplicaManager>) -> Self {
         let logs = replicas.directory();
         let (looked_at, in_doubt) = (logs.generation(), logs.in_doubt());

@@ -24,7 +24,6 @@ const ENDING_MAX: Duration = Duration::from_secs(10);
 /// The voters of the metadata may be starting as well.
 const STARTING_MAX: Duration = Duration::from_secs(5);
 
-/// What is checked, and whom to ask.
 pub struct IdentityCheck {
     pub me: NodeId,
     pub incarnation: IncarnationId,

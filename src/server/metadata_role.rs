@@ -41,7 +41,6 @@ pub struct VoterParts {
     pub connections: broadcast::Receiver<PeerEvent>,
 }
 
-/// The running metadata role.
 pub struct MetadataRole {
     metadata: MetadataCell,
     /// The gossip addresses of the other nodes.

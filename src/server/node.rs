@@ -26,7 +26,6 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-/// A running node.
 pub struct Node {
     context: NodeContext,
     disk: Disk,

@@ -21,7 +21,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Between two attempts to change a file in the data directory.
 const WRITE_RETRY: Duration = Duration::from_secs(10);
-/// Between two attempts to rejoin.
 const REJOIN_RETRY: Duration = Duration::from_secs(1);
 /// The first attempts to rejoin normally fail, because the node is still starting.
 const REJOIN_QUIET: Duration = Duration::from_secs(5);

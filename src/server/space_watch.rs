@@ -39,7 +39,6 @@ const PROBE_BYTES_MIN: u64 = 128 << 20;
 /// Between two attempts to make the reserve that could not be made.
 const MAKE_AGAIN: Duration = Duration::from_secs(10);
 
-/// Measures.
 pub struct SpaceWatch {
     path: PathBuf,
     watermarks: Watermarks,
@@ -76,7 +75,6 @@ impl SpaceWatch {
         self.store.get_or_init(|| store);
     }
 
-    /// The reserve.
     pub fn reserve(&self) -> &DiskReserve {
         &self.reserve
     }

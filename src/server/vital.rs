@@ -25,7 +25,6 @@ pub struct Vital {
 }
 
 impl Vital {
-    /// Watches nothing yet.
     pub fn new() -> Self {
         Self { first_end: Arc::new(watch::Sender::new(None)), stopping: CancellationToken::new() }
     }

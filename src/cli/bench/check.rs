@@ -19,12 +19,9 @@ pub enum Depth {
 /// Records of a batch unpack to at most so many bytes.
 const PLAIN_BYTES_MAX: usize = 256 << 20;
 
-/// What was found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Records.
     pub records: u64,
-    /// Record batches.
     pub batches: u64,
     /// Their bytes as they came, headers included.
     pub batch_bytes: u64,
@@ -41,7 +38,6 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Add another one.
     pub fn merge(&mut self, other: &Tally) {
         self.records += other.records;
         self.batches += other.batches;
@@ -62,12 +58,10 @@ pub struct PartitionCheck {
 }
 
 impl PartitionCheck {
-    /// Begins at `offset`.
     pub fn new(offset: i64) -> Self {
         Self { next_offset: offset, next_numbers: Vec::new() }
     }
 
-    /// The offset that is read next.
     pub fn next_offset(&self) -> i64 {
         self.next_offset
     }

@@ -35,7 +35,6 @@ use tokio_util::sync::CancellationToken;
 
 /// The first that has fetch sessions.
 const SESSIONS_FROM: i16 = 7;
-/// Between a failure and the next try.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A connection that lasted so long worked, even if nothing came.
 const STEADY_MIN: Duration = Duration::from_secs(1);
@@ -43,12 +42,10 @@ const STEADY_MIN: Duration = Duration::from_secs(1);
 /// Offset behind the last record of each partition, once it is known.
 pub type Ends = Option<Arc<BTreeMap<i32, i64>>>;
 
-/// How to read.
 #[derive(Clone, Debug)]
 pub struct ConsumerSettings {
     /// For the client id, TLS and SASL.
     pub client: Arc<ClientProperties>,
-    /// What.
     pub topic: SmolStr,
     /// To each broker.
     pub connections: usize,
@@ -60,7 +57,6 @@ pub struct ConsumerSettings {
     pub min_bytes: i32,
     /// but not longer than this.
     pub max_wait: Duration,
-    /// How far to look into batches.
     pub depth: Depth,
     /// Bytes of a record that are the user's, where that is known without looking.
     pub record_bytes: Option<u64>,
@@ -72,10 +68,8 @@ pub struct ConsumerSettings {
     pub patience: Duration,
 }
 
-/// What a reader has read.
 #[derive(Default)]
 pub struct Consumed {
-    /// All of it.
     pub tally: Tally,
     /// What went wrong, how often.
     pub errors: BTreeMap<String, u64>,
@@ -84,7 +78,6 @@ pub struct Consumed {
 }
 
 impl Consumed {
-    /// Add what another reader has read.
     pub fn merge(&mut self, other: Consumed) {
         self.tally.merge(&other.tally);
         for (error, count) in other.errors {
@@ -94,7 +87,6 @@ impl Consumed {
     }
 }
 
-/// A partition, and where it is read.
 struct Position {
     partition: i32,
     check: PartitionCheck,
@@ -125,18 +117,13 @@ impl Position {
     }
 }
 
-/// A reader.
 #[derive(Clone)]
 pub struct Consumer {
-    /// How.
     pub settings: ConsumerSettings,
-    /// The run's.
     pub clock: Clock,
     /// Who takes down what arrives.
     pub recorder: Arc<Mutex<Recorder>>,
-    /// When to end.
     pub ends: watch::Receiver<Ends>,
-    /// End now.
     pub stop: CancellationToken,
 }
 

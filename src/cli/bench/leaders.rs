@@ -17,7 +17,6 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 pub struct Leaders {
     /// Partition and leader, of those that have one.
     pub of: Vec<(i32, i32)>,
-    /// Where brokers are.
     pub addresses: BTreeMap<i32, String>,
 }
 
@@ -31,7 +30,6 @@ pub struct Lookup {
 }
 
 impl Lookup {
-    /// Of a topic.
     pub fn new(topic: &str, cluster: &ClusterAddress) -> Self {
         Self {
             topic: topic.to_owned(),

@@ -19,43 +19,32 @@ const STEPS_PER_SECOND: u64 = 4;
 /// Of the bar.
 const WIDTH: u64 = 1000;
 
-/// How far a run is.
 #[derive(Clone, Copy, Debug)]
 pub enum Goal {
-    /// So many records.
     Records(u64),
-    /// So long.
     Time(Duration),
     /// Nobody knows.
     Open,
 }
 
-/// What is watched.
 pub struct Monitor {
-    /// The run's.
     pub clock: Clock,
     /// The end of the warm-up.
     pub measured_from: Nanos,
-    /// What is shown.
     pub shown: Arc<Mutex<Recorder>>,
     /// What else is taken down.
     pub other: Option<Arc<Mutex<Recorder>>>,
-    /// Where it goes.
     pub goal: Goal,
-    /// The brokers' processes.
     pub broker_pids: Vec<u32>,
-    /// Whether to be silent.
     pub quiet: bool,
 }
 
-/// What a run cost.
 #[derive(Default)]
 pub struct Cost {
     /// This process, since the end of the warm-up.
     pub client_cpu_s: f64,
     /// This process now.
     pub client: Usage,
-    /// The brokers.
     pub brokers: Option<BrokersUsage>,
 }
 

@@ -26,7 +26,6 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Begins now.
     pub fn start() -> Self {
         Self { began: Instant::now(), began_unix: nanos(clock::unix_time()) }
     }

@@ -25,12 +25,9 @@ use super::payload::SealedBatch;
 use rookery_protocol::ErrorCode;
 use std::collections::VecDeque;
 
-/// After a failure, before the next try.
 pub const RETRY_PAUSE: Nanos = 50_000_000;
 
-/// What became of a batch.
 pub enum Outcome {
-    /// It is there.
     Acknowledged(SealedBatch),
     /// It waits to be sent again.
     Again,
@@ -42,15 +39,12 @@ pub enum Outcome {
 pub struct Numbered {
     /// Batches of a partition count from 0.
     pub ordinal: u64,
-    /// It.
     pub batch: SealedBatch,
     /// It came back.
     again: bool,
 }
 
-/// One partition.
 pub struct Partition {
-    /// Its number.
     pub index: i32,
     /// Offset behind the last acknowledged batch, as far as the broker tells.
     pub end_offset: i64,
@@ -67,7 +61,6 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// Nothing was sent yet.
     pub fn new(index: i32, in_flight_max: usize) -> Self {
         Self {
             index,

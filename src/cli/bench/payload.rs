@@ -26,7 +26,6 @@ pub struct Stamp {
     pub due: Nanos,
     /// Which record of its producer it is; the producer's number is in the upper 16 bits.
     pub number: u64,
-    /// Which run it is of.
     pub run: u64,
 }
 
@@ -41,7 +40,6 @@ impl Stamp {
         u64::from(producer) << COUNTER_BITS | counter
     }
 
-    /// Which producer it is of.
     pub fn producer(&self) -> usize {
         (self.number >> COUNTER_BITS) as usize
     }
@@ -68,7 +66,6 @@ pub struct Shape {
     pub key_bytes: usize,
     /// Bytes of a full batch with its header, before compression. A larger record makes a batch of its own.
     pub batch_bytes: usize,
-    /// The codec.
     pub codec: Compression,
     /// Which part of a value is the same in every record, from 0 to 1: what a codec can save.
     pub compressibility: f64,
@@ -118,7 +115,6 @@ pub struct ProducerIdentity {
     pub id: Option<(i64, i16)>,
     /// Its number in this run.
     pub number: u16,
-    /// The run.
     pub run: u64,
 }
 
@@ -134,9 +130,7 @@ pub struct Mold {
 /// Records that share the time at which they were due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// That time.
     pub due: Nanos,
-    /// How many they are.
     pub count: u32,
 }
 
@@ -158,7 +152,6 @@ impl OpenBatch {
         self.runs.first().map(|run| run.due)
     }
 
-    /// Whether it has no record.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -170,7 +163,6 @@ pub struct SealedBatch {
     pub bytes: Bytes,
     /// When its records were due, in order.
     pub runs: Vec<Run>,
-    /// How many records.
     pub count: u32,
     /// Sequence of its last record, [`NO_SEQUENCE`] if it has none.
     pub last_sequence: i32,
@@ -179,7 +171,6 @@ pub struct SealedBatch {
 }
 
 impl Mold {
-    /// For one producer.
     pub fn new(shape: Shape, producer: ProducerIdentity) -> Result<Self> {
         if shape.value_bytes < STAMP_BYTES {
             bail!("--record-bytes {}: must be at least {STAMP_BYTES} bytes", shape.value_bytes);

@@ -18,7 +18,6 @@ pub struct Usage {
     pub anonymous_bytes: u64,
 }
 
-/// Of this process.
 pub fn own() -> Result<Usage> {
     usage(std::process::id())
 }
@@ -54,7 +53,6 @@ pub struct Brokers {
     anonymous_bytes_max: u64,
 }
 
-/// What they used.
 #[derive(Clone, Debug, Serialize)]
 pub struct BrokersUsage {
     /// Processes.

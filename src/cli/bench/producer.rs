@@ -43,17 +43,14 @@ use tokio_util::sync::CancellationToken;
 
 /// How often time-outs, pauses and the end are looked at.
 const HOUSEKEEPING: Duration = Duration::from_millis(10);
-/// Between two lookups of leaders.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(50);
 /// Events that wait; those who bring them wait then.
 const EVENTS_MAX: usize = 1024;
 
-/// How to produce.
 #[derive(Clone, Debug)]
 pub struct ProducerSettings {
     /// For the client id, TLS and SASL.
     pub client: Arc<ClientProperties>,
-    /// Where to.
     pub topic: SmolStr,
     /// How many it has: all of them are written to.
     pub partitions: usize,
@@ -91,7 +88,6 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Whether the time is over.
     fn is_past(&self, now: Nanos) -> bool {
         self.until.is_some_and(|until| now >= until)
     }
@@ -113,7 +109,6 @@ impl Plan {
     }
 }
 
-/// What became of it all.
 #[derive(Default)]
 pub struct Produced {
     /// Records that were acknowledged, warm-up included.
@@ -135,7 +130,6 @@ pub struct Produced {
 }
 
 impl Produced {
-    /// Add what another producer has done.
     pub fn merge(&mut self, other: Produced) {
         self.acknowledged += other.acknowledged;
         self.unacknowledged += other.unacknowledged;
@@ -156,7 +150,6 @@ impl Produced {
     }
 }
 
-/// What the producer reacts to.
 enum Event {
     Leaders(Leaders),
     Link { link: usize, generation: u64, what: LinkEvent },
@@ -207,7 +200,6 @@ struct Route {
     listed: Option<usize>,
 }
 
-/// A producer.
 pub struct Producer {
     settings: ProducerSettings,
     clock: Clock,
@@ -716,7 +708,6 @@ fn error_name(code: i16) -> &'static str {
     ErrorCode::from_code(code).map_or("unknown error", ErrorCode::name)
 }
 
-/// What a connection's task has to say.
 struct LinkEvents {
     link: usize,
     generation: u64,

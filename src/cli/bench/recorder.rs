@@ -14,11 +14,9 @@ const DIGITS: u8 = 3;
 /// Points of a latency curve for each halving of what lies above.
 const CURVE_STEPS: u32 = 4;
 
-/// Latencies.
 pub struct Latencies(Histogram<u64>);
 
 impl Latencies {
-    /// None yet.
     pub fn new() -> Self {
         let bounds = Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS);
         Self(bounds.expect("the bounds are constant and right"))
@@ -30,12 +28,10 @@ impl Latencies {
         self.0.saturating_record_n(micros, count);
     }
 
-    /// Add all of another one.
     pub fn merge(&mut self, other: &Latencies) {
         self.0.add(&other.0).expect("all histograms have the same bounds");
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -44,7 +40,6 @@ impl Latencies {
         milliseconds(self.0.value_at_quantile(quantile))
     }
 
-    /// As numbers.
     pub fn summary(&self) -> LatencySummary {
         let point = |q: f64, value: u64| [q * 100.0, milliseconds(value)];
         LatencySummary {
@@ -65,7 +60,6 @@ impl Latencies {
 pub struct LatencySummary {
     /// Of how many records.
     pub count: u64,
-    /// The mean.
     pub mean: f64,
     /// Half of them were not above this, and so on.
     pub p50: f64,
@@ -73,7 +67,6 @@ pub struct LatencySummary {
     pub p99: f64,
     #[serde(rename = "p99.9")]
     pub p99_9: f64,
-    /// The worst.
     pub max: f64,
     /// Per cent of the records, and what their latency was not above; denser towards the worst.
     pub curve: Vec<[f64; 2]>,
@@ -109,7 +102,6 @@ pub struct Recorder {
     pub bytes: u64,
     /// When the last of it came.
     pub last: Nanos,
-    /// Second by second.
     pub seconds: Vec<Second>,
 }
 

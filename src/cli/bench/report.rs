@@ -23,12 +23,10 @@ pub struct Throughput {
     pub bytes: u64,
     pub records_per_s: f64,
     pub mb_per_s: f64,
-    /// Second by second.
     pub seconds: Vec<Second>,
 }
 
 impl Throughput {
-    /// As far as it was taken down.
     pub fn of(recorder: &Recorder) -> Self {
         let elapsed = recorder.elapsed();
         let rate = |amount: f64| if elapsed > 0.0 { round(amount / elapsed) } else { 0.0 };
@@ -43,7 +41,6 @@ impl Throughput {
     }
 }
 
-/// The writing side.
 #[derive(Serialize)]
 pub struct ProducedReport {
     #[serde(flatten)]
@@ -79,7 +76,6 @@ impl ProducedReport {
     }
 }
 
-/// The reading side.
 #[derive(Serialize)]
 pub struct ConsumedReport {
     #[serde(flatten)]
@@ -158,7 +154,6 @@ pub struct LoadReport {
 }
 
 impl LoadReport {
-    /// As asked for.
     pub fn of(load: &LoadArguments) -> Result<Self> {
         Ok(Self {
             record_bytes: load.record_bytes,
@@ -177,7 +172,6 @@ impl LoadReport {
     }
 }
 
-/// Everything.
 #[derive(Serialize)]
 pub struct Report {
     pub command: &'static str,
@@ -199,7 +193,6 @@ pub struct Report {
 }
 
 impl ClientReport {
-    /// For so many bytes.
     pub fn of(cost: &Cost, bytes: u64) -> Self {
         Self {
             cpu_s: round(cost.client_cpu_s),
