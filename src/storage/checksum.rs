@@ -13,7 +13,6 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 /// Bytes at the start of a record batch that its CRC does not cover. The CRC is the last four.
 pub const BATCH_PREFIX: usize = 21;
 
-/// One bit of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bit {
     /// The index of its byte.

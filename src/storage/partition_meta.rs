@@ -22,7 +22,6 @@ pub struct Extent {
     pub class: LogClass,
 }
 
-/// The stored metadata of one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionMeta {
     pub partition: TopicIdPartition,

@@ -31,7 +31,6 @@ pub struct TimeIndexEntry {
     pub end_position: u64,
 }
 
-/// Bytes of an encoded entry, without its key.
 const ENCODED: usize = 33;
 const FORMAT: u8 = 1;
 

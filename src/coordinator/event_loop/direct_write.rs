@@ -12,7 +12,6 @@ use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::LeaderEpoch;
 use tokio::sync::oneshot;
 
-/// Why a direct append did not succeed.
 #[derive(Debug)]
 pub(crate) enum DirectAppendError {
     /// Nothing was written.

@@ -28,7 +28,6 @@ impl GroupShard {
         self.account.set(self.usage());
     }
 
-    /// Whether OffsetCommit may create the group.
     pub(super) fn admit_simple_group(&self, group_id: &GroupId) -> bool {
         self.account.budget().admit(Growth::New, GroupTable::empty_group_bytes(group_id), group_id)
     }

@@ -39,7 +39,6 @@ pub(super) enum GroupRef<'a> {
     Stored(&'a ClassicGroup),
 }
 
-/// Groups by id.
 #[derive(Debug, Default)]
 pub(super) struct GroupTable {
     slots: BTreeMap<GroupId, Slot>,

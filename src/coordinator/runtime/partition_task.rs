@@ -41,7 +41,6 @@ const REQUESTS_PER_TURN: usize = 256;
 /// The append that is under way; never ready if there is none.
 type Append = Fuse<BoxFuture<'static, Result<Appended, AppendError>>>;
 
-/// What follows one step of a rewrite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RewriteStep {
     /// The next step starts as soon as the log start has moved, or after the interval.

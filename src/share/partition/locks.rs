@@ -30,7 +30,6 @@ impl Lock {
     }
 }
 
-/// Locks by offset.
 #[derive(Debug, Default)]
 pub(super) struct Locks {
     table: BTreeMap<i64, Lock>,

@@ -80,7 +80,6 @@ impl Record {
     }
 }
 
-/// Records by offset.
 #[derive(Debug, Default)]
 pub(super) struct Records {
     table: BTreeMap<i64, Record>,

@@ -155,7 +155,6 @@ pub struct DeadLetter {
     pub reason: Option<String>,
 }
 
-/// Why a record cannot be redriven.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReviveError {
     /// It is below the log start.

@@ -35,7 +35,6 @@ use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-/// The size of the write buffer.
 const BUFFER: usize = 2 << 20;
 /// The largest synced write that counts as small.
 const SMALL: usize = 3 * BLOCK;
@@ -120,7 +119,6 @@ impl Appender {
         *self = Self { buffer: self.buffer.take(), ..next };
     }
 
-    /// Bytes of the file.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -136,7 +134,6 @@ impl Appender {
         if durability == Durability::Fsync && self.has_unsynced_writes { self.sync() } else { Ok(()) }
     }
 
-    /// Syncs all appended bytes.
     pub fn sync(&mut self) -> io::Result<()> {
         self.cached.sync_data()?;
         self.has_unsynced_writes = false;

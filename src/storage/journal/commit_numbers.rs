@@ -13,7 +13,6 @@ pub struct CommitNumbers {
 }
 
 impl CommitNumbers {
-    /// The value under `COMMIT`.
     pub fn encode(self) -> [u8; COMMIT_VALUE] {
         let mut value = [0; COMMIT_VALUE];
         value[..8].copy_from_slice(&self.commit.to_be_bytes());
@@ -21,7 +20,6 @@ impl CommitNumbers {
         value
     }
 
-    /// From the value under `COMMIT`.
     pub fn decode(value: &[u8]) -> Option<Self> {
         let value: &[u8; COMMIT_VALUE] = value.try_into().ok()?;
         let (commit, synced) = value.split_at(8);

@@ -104,7 +104,6 @@ impl Journal {
         Ok(())
     }
 
-    /// Syncs all appended records.
     pub fn sync(&mut self) -> io::Result<()> {
         self.file.sync()?;
         self.padding += self.file.skip_to_next_sector();
@@ -116,7 +115,6 @@ impl Journal {
         std::mem::take(&mut self.padding)
     }
 
-    /// Whether the active segment should be rolled.
     pub fn is_full(&self) -> bool {
         self.file.len() > SEGMENT_BYTES
     }

@@ -68,7 +68,6 @@ impl Position {
         value
     }
 
-    /// From the value in the index.
     pub fn decode(mut value: &[u8]) -> Option<Self> {
         (value.len() == Self::BYTES).then(|| Self {
             segment: SegmentId(value.get_u32()),

@@ -22,7 +22,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// A segment file in a directory listing.
 #[derive(Clone, Copy, Debug)]
 pub struct Segment {
     pub id: SegmentId,
@@ -43,7 +42,6 @@ pub struct Segments {
     reading: RwLock<()>,
     doorkeeper: Doorkeeper,
     trash: Trash,
-    /// The segments that were reported as missing.
     missing: Mutex<BTreeSet<SegmentId>>,
 }
 

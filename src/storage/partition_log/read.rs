@@ -89,7 +89,6 @@ pub(super) struct DiskPass {
     pub truncations: u64,
 }
 
-/// A batch as it came from disk.
 pub(super) struct DiskBatch {
     /// Its key.
     pub last_offset: i64,

@@ -124,7 +124,6 @@ impl PartitionLog {
         })
     }
 
-    /// Entries of the time index.
     pub(super) fn index_entries(
         &self,
         last_offsets: Range<i64>,

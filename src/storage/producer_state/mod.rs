@@ -238,7 +238,6 @@ impl ProducerState {
         self.transactions.last_markers.get(&producer_id).map_or(NO_COORDINATOR_EPOCH, |marker| marker.coordinator_epoch)
     }
 
-    /// Whether any transaction or marker is remembered.
     pub(super) fn has_transactions(&self) -> bool {
         !self.transactions.is_empty()
     }

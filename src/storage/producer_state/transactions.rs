@@ -26,7 +26,6 @@ pub(super) struct OngoingTransaction {
     pub started_ms: i64,
 }
 
-/// A producer's newest marker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct LastMarker {
     pub offset: i64,

@@ -35,7 +35,6 @@ use std::time::{Duration, Instant};
 
 /// The most bytes in one commit, unless a single write is larger.
 pub const GROUP_BYTES: usize = 4 << 20;
-/// The most writes in one commit.
 pub const GROUP_WRITES: usize = 256;
 /// Slower commits are logged at `debug` level, with their disk time.
 const SLOW: Duration = Duration::from_millis(10);
@@ -100,7 +99,6 @@ pub struct CommitQueue {
 }
 
 impl CommitQueue {
-    /// An empty queue that holds at most `bytes_max`.
     pub fn new(bytes_max: usize) -> Self {
         let queued_bytes = metrics::gauge!("rookery_storage_queued_bytes");
         Self { state: Mutex::default(), wake: Condvar::new(), done: Condvar::new(), bytes_max, queued_bytes }
@@ -262,7 +260,6 @@ impl CommitQueue {
     }
 }
 
-/// The thread's own state.
 pub struct CommitThread {
     pub writer: Writer,
     pub queue: Arc<CommitQueue>,

@@ -13,7 +13,6 @@ pub fn time_index(db: &Database) -> Arc<BoundColumnFamily<'_>> {
     db.cf_handle(keys::TIME).expect("opened with the database")
 }
 
-/// The column family of a class.
 pub fn class_family(db: &Database, class: LogClass) -> Arc<BoundColumnFamily<'_>> {
     db.cf_handle(class.column_family()).expect("opened with the database")
 }

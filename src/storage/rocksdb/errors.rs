@@ -8,7 +8,6 @@ use ::rocksdb::ErrorKind;
 /// How ENOSPC and EDQUOT read in glibc and musl. RocksDB has no code for the second.
 const NO_SPACE: [&str; 3] = ["No space left", "Disk quota exceeded", "Quota exceeded"];
 
-/// Converts a RocksDB error.
 pub fn store_error(error: rocksdb::Error) -> StorageError {
     let text = error.to_string();
     match error.kind() {
@@ -20,7 +19,6 @@ pub fn store_error(error: rocksdb::Error) -> StorageError {
     }
 }
 
-/// Converts an error of the data directory.
 pub fn directory_error(error: DirectoryError) -> StorageError {
     match error {
         DirectoryError::Io { path, source } => match io_error(source) {

@@ -92,12 +92,10 @@ impl Index {
         pending.failure.clone().map_or(Ok(()), Err)
     }
 
-    /// The column family of a retention class.
     pub fn class_id(&self, class: LogClass) -> FamilyId {
         self.classes.iter().find(|(known, _)| *known == class).expect("every class is listed").1
     }
 
-    /// The column family of the time index.
     pub fn time_id(&self) -> FamilyId {
         self.time
     }

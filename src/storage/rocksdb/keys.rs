@@ -18,7 +18,6 @@ use super::super::log_store::LocalPartitionId;
 use rookery_raft::history::{Stamp, TermId};
 use rookery_raft::ids::MetadataOffset;
 
-/// The column family of the time index.
 pub const TIME: &str = "time";
 /// The column family of metadata, producer snapshots and aborted transactions.
 pub const DEFAULT: &str = "default";
@@ -26,13 +25,9 @@ pub const DEFAULT: &str = "default";
 pub const COMMIT: &[u8] = b"c";
 /// The key of the place where replay begins.
 pub const JOURNAL_END: &[u8] = b"j";
-/// The key of the metadata stamp.
 pub const STAMP: &[u8] = b"m";
-/// The key of the next unused partition id.
 pub const NEXT_PARTITION: &[u8] = b"n";
-/// First byte of the keys of partition metadata.
 pub const META_PREFIX: u8 = b'p';
-/// First byte of the keys of aborted transactions.
 pub const ABORTED_PREFIX: u8 = b'a';
 const SNAPSHOT_PREFIX: u8 = b's';
 
@@ -51,20 +46,17 @@ pub fn offset_of(partition: LocalPartitionId, key: &[u8]) -> Option<i64> {
     (*id == partition.0.to_be_bytes()).then(|| i64::try_from(offset).ok()).flatten()
 }
 
-/// The key of a partition's metadata.
 pub fn meta_key(partition: LocalPartitionId) -> [u8; 5] {
     let mut key = [META_PREFIX; 5];
     key[1..].copy_from_slice(&partition.0.to_be_bytes());
     key
 }
 
-/// The partition of a key made by [`meta_key`].
 pub fn partition_of_meta(key: &[u8]) -> Option<LocalPartitionId> {
     let id = key.strip_prefix(&[META_PREFIX])?;
     Some(LocalPartitionId(u32::from_be_bytes(id.try_into().ok()?)))
 }
 
-/// The key of a producer snapshot.
 pub fn snapshot_key(partition: LocalPartitionId, offset: i64) -> [u8; 13] {
     let mut key = [SNAPSHOT_PREFIX; 13];
     key[1..].copy_from_slice(&offset_key(partition, offset));
@@ -88,12 +80,10 @@ pub fn offset_of_aborted(partition: LocalPartitionId, key: &[u8]) -> Option<i64>
     offset_of(partition, key.strip_prefix(&[ABORTED_PREFIX])?)
 }
 
-/// The value of [`STAMP`].
 pub fn encode_stamp(stamp: Stamp) -> Vec<u8> {
     [stamp.term_id.0.to_be_bytes(), stamp.offset.0.to_be_bytes()].concat()
 }
 
-/// The inverse of [`encode_stamp`].
 pub fn decode_stamp(value: &[u8]) -> Option<Stamp> {
     let (term_id, offset) = value.split_first_chunk()?;
     let offset = MetadataOffset(i64::from_be_bytes(offset.try_into().ok()?));

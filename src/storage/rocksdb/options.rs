@@ -59,7 +59,6 @@ pub fn block_cache() -> Cache {
     Cache::new_lru_cache(2 * MIB)
 }
 
-/// Options of a column family of that index.
 pub fn index_family(cache: &Cache) -> Options {
     let mut options = column_family(cache);
     // Never reached, so RocksDB starts no flush by itself.

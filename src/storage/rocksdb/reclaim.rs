@@ -74,7 +74,6 @@ const REST_PER_WALK: u32 = 10;
 
 /// Column families with a damaged table, which no compaction can read.
 pub trait DamagedTables {
-    /// Whether `family` has a damaged table.
     fn contains(&self, family: &str) -> bool;
     /// Records that a read of `family` failed with the corruption message `what`.
     fn note(&self, family: &str, what: &str);
@@ -136,7 +135,6 @@ impl Reclaimer {
         }
     }
 
-    /// Whether another pass is wanted.
     pub fn is_due(&self, pressure: SpacePressure) -> bool {
         let due = self.due.lock();
         due.at.is_some_and(|at| at <= Instant::now())

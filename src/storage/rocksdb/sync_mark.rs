@@ -22,7 +22,6 @@ const SLOT_DISTANCE: u64 = 4096;
 const SLOT_BYTES: usize = 28;
 const MAGIC: [u8; 8] = *b"rookmrk1";
 
-/// The content of the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mark {
     /// There is no file: the directory is new, or the file was removed.
@@ -126,7 +125,6 @@ struct Noted {
     closing: bool,
 }
 
-/// The thread that writes the file.
 pub struct SyncMarkWriter {
     noted: Arc<(Mutex<Noted>, Condvar)>,
     thread: JoinHandle<()>,
@@ -166,7 +164,6 @@ impl SyncMarkWriter {
 pub struct SyncMarkHandle(Arc<(Mutex<Noted>, Condvar)>);
 
 impl SyncMarkHandle {
-    /// Records that `commit` is synced.
     pub fn synced(&self, commit: u64) {
         self.0.0.lock().synced = commit;
     }

@@ -82,7 +82,6 @@ pub(super) fn new_member_id(random: &mut impl RngExt) -> MemberId {
     uuid::Builder::from_random_bytes(random.random()).into_uuid().to_string().into()
 }
 
-/// A heartbeat that the group has accepted.
 pub(super) struct Accepted {
     /// The member that it updates or replaces; `None` for a new one.
     old: Option<MemberId>,

@@ -66,7 +66,6 @@ use std::hash::Hasher;
 
 /// The epoch of a new group. Members have it until the first assignment, so it cannot be 0.
 pub(super) const FIRST_EPOCH: i32 = 1;
-/// The epoch with which a member leaves.
 pub(super) const LEAVE_EPOCH: i32 = -1;
 
 /// The type of a modern group.
@@ -154,7 +153,6 @@ pub(super) trait ModernGroup: Any + Debug + Send + Sync {
     /// Whether a member subscribes to `topic`. Its offsets then neither expire nor can be deleted.
     fn uses_topic(&self, topic: &str) -> bool;
 
-    /// Whether this member uses the classic protocol.
     fn has_classic_member(&self, _member_id: &str) -> bool {
         false
     }
@@ -171,7 +169,6 @@ pub(super) trait ModernGroup: Any + Debug + Send + Sync {
     /// Starts all timers again, after a load or after the leader's lease was renewed.
     fn restart_timers(&mut self, cx: &mut GroupContext<'_>);
 
-    /// Handles a deadline that has passed.
     fn timer(&mut self, cx: &mut GroupContext<'_>, timer: GroupTimer);
 
     /// Writes a tombstone for each live record and cancels all timers. The shard then drops it.

@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 /// Bounds the dirty pages that a node's sync on the same disk may have to wait for.
 const SYNC_BYTES: u64 = 8 << 20;
 
-/// The size and checksum of a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileSum {
     pub bytes: u64,

@@ -64,7 +64,6 @@ impl Drop for Scope {
     }
 }
 
-/// How a caller's commit went wrong.
 pub(super) enum Failure {
     /// The writes are not completed yet.
     Error(StorageError, Vec<QueuedWrite>),

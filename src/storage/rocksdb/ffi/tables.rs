@@ -31,7 +31,6 @@ pub struct Scope<'a> {
     pub includes_deleted: bool,
 }
 
-/// A key and its value.
 pub type Entry<'a> = (&'a [u8], &'a [u8]);
 
 /// A forward iterator that verifies checksums and does not fill the block cache.
