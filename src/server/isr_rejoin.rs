@@ -81,9 +81,9 @@ mod tests {
         scenario.create("t", &[1, 2, 3]);
         [3, 2, 1].into_iter().for_each(|id| scenario.kill(id));
         let rejoin = IsrRejoin::default();
+        (1..=3).for_each(|id| scenario.register(id, DirectoryState::Online));
         for (id, pending) in [(NodeId(3), 0), (NodeId(2), 0), (NodeId(1), 1)] {
             // Unfenced without an election, as when the controller waits for log reports.
-            scenario.register(id.0, DirectoryState::Online);
             let epoch = scenario.epochs[&id];
             scenario.replay(&[MetadataRecord::UnfenceBroker { id, epoch }]);
             assert_eq!(rejoin.pending(NodeId(3), &scenario.image), pending, "after broker {id}");
