@@ -9,7 +9,7 @@
 //! | reserve | becomes | when |
 //! |---|---|---|
 //! | held | released | a store fails on a full disk ([`DiskReserve::release`]); or at startup there is too little space to open the stores, or to create a missing reserve |
-//! | released | held | creating it leaves at least the soft watermark and the reserve's own size free ([`DiskReserve::make`]) |
+//! | released | held | creating it leaves free at least the soft watermark or the reserve's size, whichever is larger ([`DiskReserve::make`]) |
 //!
 //! **The reserve always counts as used space.** Its unallocated part ([`DiskReserve::owed`]) is
 //! subtracted from the free space, so neither releasing nor recreating it changes the headroom.
@@ -37,7 +37,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 const FILE: &str = "reserve";
 /// Bytes per write on file systems without a working `fallocate`.
 const PIECE: usize = 1 << 20;
-/// Besides the replayed bytes, opening the stores may write the reserve's size divided by this.
+/// Besides the replayed bytes, opening the stores may write `1 / OPENING_PART` of the reserve.
 const OPENING_PART: u64 = 4;
 
 /// The reserve of one data directory.

@@ -29,8 +29,8 @@ pub struct ControllerConfig {
     pub leader_rebalance: bool,
     /// `leader.imbalance.check.interval.seconds`: the time between leader rebalances.
     pub leader_rebalance_interval: Duration,
-    /// `leader.imbalance.per.broker.percentage`: a broker gets leadership back when it does not
-    /// lead more than this percentage of the partitions that prefer it.
+    /// `leader.imbalance.per.broker.percentage`: a broker gets leadership back when the share of
+    /// its preferred partitions that it does not lead exceeds this percentage.
     pub leader_imbalance_percent: u8,
     /// The most partitions that change their leader in one rebalance.
     pub leader_rebalance_partitions_max: u32,

@@ -29,7 +29,8 @@ pub enum Election {
 /// How well a replica could lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Suitability {
-    /// It cannot lead: its broker is inactive, its directory is unusable, or its disk is stalled.
+    /// It cannot lead: its broker is inactive, its directory is unusable, or its disk is stalled
+    /// and it is not already the leader.
     Unable,
     /// Only if no other replica can lead. It cannot append now, but it serves reads, and retention
     /// needs a leader to free space.

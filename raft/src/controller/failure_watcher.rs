@@ -60,8 +60,8 @@
 //!   target whatever its cause.
 //! - Gossip reports the same incarnation as down (`witnessed`). Gossip has its own network paths
 //!   (datagrams, and indirect probes through other nodes) and its own guard against a slow
-//!   observer, and a live node refutes it. So a controller that lags, or is cut off from one
-//!   broker, does not repeat its error within ten seconds.
+//!   observer, and withdraws a report that the node refutes. So a controller that lags, or is cut
+//!   off from one broker, does not repeat its error within ten seconds.
 //!
 //! Such a broker is silent for at least 1.7 s each time, so it is fenced at most five times in ten
 //! seconds. A new broker epoch or a new controller resets the guard.

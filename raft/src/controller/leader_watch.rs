@@ -1,9 +1,9 @@
 //! Lets a voter suspect the quorum leader before the election, which shortens a failover.
 //!
-//! The voters are the first to notice a controller that hangs or is cut off. They wait for a lease
-//! and an election timeout. The new controller never had a heartbeat from its predecessor, and
-//! would then wait again, for three pings. So every voter starts pinging as soon as the leader's
-//! messages stop, and the winner continues its suspicion
+//! The voters are the first to notice a controller that hangs or is cut off. They elect a successor
+//! only after its lease and roughly one election timeout. The new controller never had a
+//! heartbeat from its predecessor, and would then wait again, for three pings. So every voter
+//! starts pinging as soon as the leader's messages stop, and the winner continues its suspicion
 //! ([`FailureWatcher::take_over`]).
 //!
 //! | from | to | when |

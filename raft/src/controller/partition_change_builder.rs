@@ -7,16 +7,16 @@
 //!   ISR, commits continue without them, and the ELR is empty. So |ISR| + |ELR| ≥ min ISR stays
 //!   true, unless replicas lose data or an election is unclean. The rule uses only the min ISR
 //!   *after* the change, so a config change clears exactly the ELRs that it invalidates.
-//! - **Replicas that lost data** (wiped directory, `log_lost`, discarded log) leave both sets.
+//! - **Replicas that lost data** (wiped directory, `log_lost`, failed log) leave both sets.
 //!   `last_known_elr` ranks the candidates of an unclean election. First come replicas that lost
 //!   only the log's tail; then, once a disk was wiped, the other assigned replicas; last the wiped
 //!   ones, in the order of wiping. An empty disk must not beat a replica that merely lags.
-//! - **A replica that discarded its log** has the directory [`DirectoryId::LOST`], and cannot be
-//!   elected, until it reports a new log. Otherwise it would be elected, fail to lead, report the
-//!   loss and be elected again, in a loop.
+//! - **A replica whose log is marked failed** has the directory [`DirectoryId::LOST`], and cannot
+//!   be elected, until it reports a new log. Otherwise it would be elected, fail to lead, report
+//!   the loss and be elected again, in a loop.
 //! - **The leader epoch** increases when the leader changes or is lost, when the same leader must
 //!   reset its state, and when a replica is removed. An ISR change alone bumps only the partition
-//!   epoch.
+//!   epoch, which is enough for replicas to notice it.
 //! - **Reassignments (KIP-455).** Any change that leaves the target in sync also completes the
 //!   reassignment ([`super::assignment`]).
 
@@ -158,8 +158,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
         self.leave_isr(replica)
     }
-    /// Records that a replica has discarded its damaged log. The leader could still use its old
-    /// fetch position for the ISR or the high watermark, so this bumps the leader epoch.
+    /// Records that a replica has marked its damaged log as failed. The leader could still use its
+    /// old fetch position for the ISR or the high watermark, so this bumps the leader epoch.
     #[must_use]
     pub fn given_up(self, replica: NodeId) -> Self {
         if planted!(GivenUpCanLead) {

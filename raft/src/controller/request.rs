@@ -257,7 +257,9 @@ pub struct UpdateDirectoriesRequest {
     /// need new epochs.
     #[serde(default)]
     pub reopened: Vec<DirectoryId>,
-    /// Replicas whose damaged logs were discarded. Their earlier fetch positions no longer count.
+    /// Replicas whose damaged logs are marked failed. Their earlier fetch positions no longer
+    /// count. The broker keeps such a log until another replica leads, because it may be the last
+    /// copy.
     #[serde(default)]
     pub lost: Vec<TopicIdPartition>,
     /// Lost replicas that have started an empty log, and may follow and lead again.

@@ -17,7 +17,8 @@
 //!
 //! 1. Only this voter's own pre-vote requests are delayed. Its votes and the lease are unaffected,
 //!    so safety does not depend on this module.
-//! 2. There is no backoff for a leader that is known to be dead. Only a broker's death is known.
+//! 2. There is no backoff for a leader that is known to be dead. A voter learns that only if the
+//!    leader's node is also a broker.
 //! 3. A leader that can send but not receive is still replaced. It probes for one lease between its
 //!    silences (`lease`), and resent entries can extend a probe at both ends. So the silence counts
 //!    from the last time that the leader was heard continuously for more than three leases.

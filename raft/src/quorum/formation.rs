@@ -36,9 +36,9 @@
 //! Every listed voter stores the set before the first entry is written. A second cluster needs all
 //! of them to accept another set, which is possible only if **all** were wiped.
 //!
-//! Even then the cluster may live on, in voters that were added later. So an empty coordinator
-//! first waits briefly. An existing leader sends heartbeats to each voter's old directory id, and a
-//! node that receives one becomes `Joined`.
+//! Even if all were wiped, the first cluster may still run on voters that were added later. So an
+//! empty coordinator first waits briefly. An existing leader sends heartbeats to each voter's old
+//! directory id, and a node that receives one becomes `Joined`.
 //!
 //! If a voter is wiped during formation, the set can never be completed. The node reports that, and
 //! the operator erases the directories, which hold no data yet. Repeating `initialize` after a

@@ -19,7 +19,8 @@
 //! controller serve requests, and only a majority's response restores it.
 //! [`Leadership::in_office`](super::Leadership::in_office) is true while holding or waiting, and
 //! preserves the controller's soft state. That affects only when a broker is declared dead, and the
-//! waiting time does not count as a broker's silence. A resignation is logged once, as is its end.
+//! waiting time does not count as a broker's silence. The node logs once when it resigns, and once
+//! when it regains the lease or stops leading.
 //!
 //! # Why the controller does not resign when the lease lapses
 //!

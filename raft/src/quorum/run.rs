@@ -48,9 +48,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// A disk counts as hung when one operation takes this long, and the node starts observing. That is
-/// before its partition leaderships move, so it learns of the move at once. If the disk is merely
-/// slow, the cost is a few fetches from another voter.
+/// A disk counts as hung when one operation takes this long, and the node starts fetching metadata
+/// as an observer. It is shorter than the stall that moves partition leaderships, so the node
+/// learns of that move at once. If the disk is merely slow, the cost is a few fetches from another
+/// voter.
 pub(super) const HANGS: Duration = Duration::from_millis(500);
 /// The interval between checks of a disk that has a pending operation.
 const DISK_CHECK: Duration = Duration::from_millis(50);

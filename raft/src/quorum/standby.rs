@@ -26,11 +26,11 @@
 //!
 //! # When a node does not campaign
 //!
-//! A removed node's log lists it as a voter forever, so it would request votes forever. It stops
-//! while an image that reaches at least to the end of its log shows it as removed, because that
-//! image supersedes every membership in the log. A longer log may hold an entry that adds the node
-//! again and is not known to be committed. No other live node may have it, so the node must
-//! campaign.
+//! A removed node's log lists it as a voter forever, so it would request votes forever. So it does
+//! not campaign while its image shows it as removed and is at or beyond its log end: that image
+//! supersedes every membership in the log. A log that extends past the image may hold an entry that
+//! adds the node again and is not known to be committed. This might be the only live node with that
+//! entry, so it must campaign.
 
 use super::divergence::Divergence;
 use super::formation::Standing;

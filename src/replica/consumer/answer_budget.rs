@@ -31,9 +31,9 @@ pub const LEAST: usize = 1 << 20;
 pub const SMALL: usize = 64 << 10;
 /// The largest batch in the medium pool. The default `max.message.bytes` is just above 1 MiB.
 const MEDIUM_BATCH_MAX: usize = LEAST + (1 << 10);
-/// One response may take the free bytes divided by this.
+/// One response may take `1 / SHARE` of the free bytes.
 const SHARE: usize = 16;
-/// Read-ahead gets nothing if more than the budget divided by this would be in use.
+/// Read-ahead gets nothing if more than `1 / SPARED` of the budget would be in use.
 const SPARED: usize = 4;
 
 /// Whether a response with `bytes` of its limit `room` should end at a batch that does not fit.

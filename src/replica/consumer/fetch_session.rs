@@ -110,7 +110,7 @@ struct Cached {
     fetch: ConsumerFetch,
     /// The high watermark, last stable offset and log start that the client knows.
     told: Option<[i64; 3]>,
-    /// Whether it belongs in the queue. After this is cleared, `clear_queue` removes its slot.
+    /// Whether the next fetch reads it. Once false, its slot stays queued until `clear_queue` runs.
     queued: bool,
     /// Whether the last response had records of this partition.
     served: bool,

@@ -10,9 +10,9 @@
 //! The controller may commit a proposal long before the leader sees it in the metadata, or never.
 //! The leader must be safe in both cases: the high watermark waits for the **maximal** ISR (the
 //! union of the committed and the proposed ISR), and `min.insync.replicas` is compared with the
-//! **minimal** ISR (their intersection). The replicas that must have a record therefore always
-//! include all that the controller can elect from the ISR (KIP-497; Vanlightly's "replication
-//! quorum superset property").
+//! **minimal** ISR (their intersection). So a record is committed only once it is on every replica
+//! that the controller could elect from the ISR (KIP-497; Vanlightly's "replication quorum superset
+//! property").
 
 use rookery_base::planted::planted;
 use rookery_raft::ids::{BrokerEpoch, NodeId};

@@ -364,7 +364,8 @@ impl LeaderState {
     /// of them have reported one.
     ///
     /// Kafka waits for all live replicas (`lowWatermarkIfLeader`), forever if one cannot replicate.
-    /// Here such a replica is skipped, because it learns the log start before it rejoins the ISR.
+    /// Here a replica outside the maximal ISR is skipped unless the partition is below min ISR,
+    /// because it learns the log start before it rejoins.
     pub fn low_watermark(&self, own_log_start: i64) -> i64 {
         // Below min ISR, a replica outside the ISR can have all committed records and be elected.
         let may_lead = |id: &NodeId| self.isr.in_maximal(*id) || self.is_committed_under_min_isr();

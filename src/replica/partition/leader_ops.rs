@@ -102,7 +102,8 @@ pub struct Deletion {
 }
 
 impl Deletion {
-    /// The current low watermark, or -1 until every live replica has reported its log start.
+    /// The current low watermark, or -1 until every live, electable replica has reported its log
+    /// start.
     pub fn low_watermark(&self) -> i64 {
         *self.low_watermark.borrow()
     }
@@ -112,8 +113,8 @@ impl Deletion {
         self.low_watermark() < self.before
     }
 
-    /// Waits until the deletion is durable on the leader and all live replicas, and returns the low
-    /// watermark. The caller enforces the timeout.
+    /// Waits until the deletion is durable on the leader and all live, electable replicas, and
+    /// returns the low watermark. The caller enforces the timeout.
     pub async fn done(mut self) -> Result<i64, ReplicaError> {
         self.written.await.unwrap_or(Err(StorageError::Deleted))?;
         let reached = self.low_watermark.wait_for(|low| *low >= self.before).await;

@@ -450,7 +450,7 @@ impl Partition {
         if is_only_candidate && self.context.image.load().cluster.history().is_recovering() {
             replication.high_watermark.advance(offsets.synced_end);
         }
-        // Produces that wait from this broker's previous leader epoch keep waiting: the log was not
+        // If this broker was already the leader, its waiting produces keep waiting: the log was not
         // truncated in between, so it still has their records.
         replication.leading = Some(term);
         Ok(Applied::BecameLeader)

@@ -104,7 +104,8 @@ impl Partition {
         let epoch_start = self.with_leader(|term| term.epoch_start_offset());
         let epoch_start = epoch_start.ok_or(ReplicaError::NotLeaderOrFollower)?;
         let found = find(log.as_ref(), Committed { high_watermark: self.high_watermark(), epoch_start })?;
-        // If the role changed meanwhile, the result may be a follower's, and lower than before.
+        // If the role changed meanwhile, the result may be a follower's, and lower than an offset
+        // that clients have already seen.
         match self.role() {
             (Role::Leader, epoch) if epoch == leader_epoch => Ok(found),
             _ => Err(ReplicaError::NotLeaderOrFollower),

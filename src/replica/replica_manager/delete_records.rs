@@ -1,5 +1,5 @@
-//! DeleteRecords: each leader advances its log start, and responds once every live replica has done
-//! the same.
+//! DeleteRecords: each leader advances its log start, and responds once every live replica that
+//! could be elected has done the same.
 //!
 //! Kafka keeps such requests in a purgatory (`DelayedDeleteRecords`). Here each partition has a
 //! future that watches the low watermark during the leader epoch. Because a client is waiting, the
@@ -21,9 +21,9 @@ use tokio::time::{Instant, timeout_at};
 /// The result of DeleteRecords for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordsDeleted {
-    /// No live replica has records below this offset; -1 if unknown.
+    /// No live, electable replica has records below this offset; -1 if unknown.
     pub low_watermark: i64,
-    /// Set unless all live replicas have deleted the records.
+    /// Set unless all live, electable replicas have deleted the records.
     pub error: Option<ReplicaError>,
 }
 

@@ -54,8 +54,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const RATE_MIN: f64 = (16 << 20) as f64;
 /// The most bytes that one truncation removes.
 const PIECE_MAX: u64 = 16 * PIECE;
-/// Space is low if less than this is free. The deletion thread adds the size of the trash. It is
-/// four times the default watermark at which the broker refuses records.
+/// Space is low below this many free bytes: four times the default watermark at which the broker
+/// refuses records. The deletion thread stops pausing earlier, at this plus the bytes in the trash.
 const FREE_MIN: u64 = 4 << 30;
 
 /// Whether a file has another name, under which its content must not change.

@@ -68,7 +68,8 @@ impl PartitionLog {
         let mut state = self.state.lock();
         if state.held_from.take().is_some() {
             let meta = self.meta(&state);
-            // If the store refuses this, the next checkpoint writes it.
+            // If the store refuses this, the hold stays on disk until the next metadata write. The
+            // checkpoint of an idle log writes nothing, so a restart can restore the hold.
             let _refused = self.sync_meta(&mut state, &meta);
         }
     }

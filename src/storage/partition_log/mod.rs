@@ -15,7 +15,7 @@
 //! | state | becomes | when |
 //! |---|---|---|
 //! | online | failed | a commit fails, the store closes, loading finds unrecoverable damage, or the replica calls `give_up` |
-//! | online | deleted | the directory deletes the log |
+//! | online, or failed by damage | deleted | the directory deletes the log |
 //!
 //! A log never returns to online. Reopening the store and loading the directory creates a new
 //! `PartitionLog`.
@@ -33,7 +33,7 @@
 //!    and computes its new values first, and applies them after the store has accepted the write.
 //!    So only a store failure, damage or deletion fails a log.
 //! 5. A leader epoch is stored in the same write as its first batch, and removed in the same write
-//!    as the truncation of that batch.
+//!    that truncates that batch.
 //! 6. Under [`Durability::Os`], the synced end includes writes in the page cache. The partition's
 //!    metadata durably records that mode from before the first such append until the last is
 //!    synced. So at startup the broker knows which logs a machine crash may have shortened

@@ -101,7 +101,8 @@ impl PartitionLog {
     }
 
     /// Loads a log, reading a bounded number of its last batches. Damage to those can fail only
-    /// this log. Damaged metadata is an error, because it leaves the log's partition unknown.
+    /// this log. Damaged metadata is an error, because it leaves the log's partition unknown. So is
+    /// a failed lookup of the last batch's key.
     pub(in super::super) fn load(
         store: Arc<dyn LogStore>,
         stored: &StoredPartition,

@@ -330,8 +330,8 @@ impl LogStore for RocksDbStore {
             match read(Blocks::Checked) {
                 Err(StorageError::Corrupt(what)) => {
                     self.note_damaged_table(db, class.column_family(), &what);
-                    // A repair needs this lookup to replace a damaged batch in that block. If a key
-                    // is damaged, reading the batches detects it.
+                    // A repair needs this lookup to replace a damaged batch in that block. The
+                    // result is unverified: a damaged key can make it too high or too low.
                     read(Blocks::Unchecked)
                 }
                 read => read,

@@ -28,8 +28,8 @@ pub struct Witnessed {
 }
 
 impl Witnessed {
-    /// The number that new commits continue from. It covers every commit known to be synced, so no
-    /// new commit can pass for a lost one.
+    /// The number that new commits continue from. It is at least that of every commit known to be
+    /// synced, so no new commit reuses the number of a lost one and hides the loss.
     pub fn last_commit(&self) -> u64 {
         self.recovered.max(self.mark.commit())
     }

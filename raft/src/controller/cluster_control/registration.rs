@@ -147,7 +147,7 @@ impl ClusterControl {
         Ok(ControllerResponse::Done)
     }
 
-    /// Marks replicas whose damaged logs the broker has discarded, even outside the ISR and ELR.
+    /// Marks the replicas with failed logs as lost, even outside the ISR and ELR.
     fn lose_replicas(&self, image: &MetadataImage, broker: NodeId, lost: &[TopicIdPartition]) -> Vec<MetadataRecord> {
         self.change_listed(image, broker, lost, |_, builder| Some(builder.given_up(broker)))
     }
