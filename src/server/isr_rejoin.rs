@@ -6,19 +6,28 @@
 //! 2. Reassignment targets do not count: the restart took no redundancy from their partitions.
 //! 3. A leaderless partition counts only if it is about to elect: all its replicas are online, and
 //!    one is a clean candidate. Otherwise it may need an operator, or a node that is started only
-//!    after this one has passed the check.
+//!    after this one has passed the check. It counts for at most [`ELECTION_WAIT`], because the
+//!    metadata does not show a candidate whose disk is stalled or whose log has failed.
 //! 4. Once the check has passed, only the partitions skipped under 3 can fail it, each until it has
 //!    rejoined. Later ISR shrinks must not take the nodes of a busy cluster out of service.
 
 use parking_lot::Mutex;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
+use std::sync::OnceLock;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Twice the time for which the controller waits for the log report of a running replica.
+const ELECTION_WAIT: Duration = Duration::from_secs(120);
 
 /// The state of the check for one run of a node.
 #[derive(Default)]
 pub struct IsrRejoin {
     /// The leaderless partitions that the last passed check skipped; `None` until a check passes.
     skipped: Mutex<Option<Vec<TopicIdPartition>>>,
+    /// When the check first waited for an election.
+    waiting_since: OnceLock<Instant>,
 }
 
 impl IsrRejoin {
@@ -32,7 +41,9 @@ impl IsrRejoin {
             .chain(remaining)
             .filter(|(_, p)| p.replicas.contains(&node) && !p.isr.contains(&node) && !p.adding.contains(&node))
             .collect();
-        let pending = outside.iter().filter(|(_, p)| p.has_leader() || is_about_to_elect(image, p)).count();
+        let may_wait = || self.waiting_since.get_or_init(Instant::now).elapsed() < ELECTION_WAIT;
+        let pending =
+            outside.iter().filter(|(_, p)| p.has_leader() || (is_about_to_elect(image, p) && may_wait())).count();
         if pending == 0 {
             *skipped = Some(outside.into_iter().map(|(id, _)| id).collect());
         }
@@ -75,8 +86,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn waits_for_an_election_that_needs_no_other_node_and_no_operator() {
+    #[tokio::test(start_paused = true)]
+    async fn waits_for_an_election_that_needs_no_other_node_and_no_operator() {
         let mut scenario = Scenario::with_brokers(3);
         scenario.create("t", &[1, 2, 3]);
         [3, 2, 1].into_iter().for_each(|id| scenario.kill(id));
@@ -88,6 +99,9 @@ mod tests {
             scenario.replay(&[MetadataRecord::UnfenceBroker { id, epoch }]);
             assert_eq!(rejoin.pending(NodeId(3), &scenario.image), pending, "after broker {id}");
         }
+        tokio::time::advance(ELECTION_WAIT).await;
+        assert_eq!(rejoin.pending(NodeId(3), &scenario.image), 0, "the election is overdue");
+        let rejoin = IsrRejoin::default();
         let (id, partition) = scenario.image.topics.partitions().next().unwrap();
         assert!(!partition.has_leader());
         let mut change = PartitionChange::new(id.topic_id, 0, partition.partition_epoch.next());
