@@ -6,11 +6,15 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+/// Whether this process has created a `MemoryStore`, as the unit tests of other crates do.
+#[cfg(any(test, feature = "testing"))]
+pub(super) static HAS_MEMORY_STORE: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
+
 /// Entries that a log keeps in memory, besides those that are not synced yet. Unit tests keep few,
 /// so that they reach the store.
 pub(super) fn cached_entries() -> usize {
     #[cfg(any(test, feature = "testing"))]
-    if cfg!(test) || super::inline::is_on() {
+    if cfg!(test) || HAS_MEMORY_STORE.load(std::sync::atomic::Ordering::Relaxed) {
         return 2;
     }
     64

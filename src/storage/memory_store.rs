@@ -91,6 +91,8 @@ pub struct MemoryStore {
 impl MemoryStore {
     /// An empty disk.
     pub fn new(directory_id: DirectoryId, cluster_id: ClusterId, clock: MonotonicClock) -> Arc<Self> {
+        #[cfg(any(test, feature = "testing"))]
+        super::aborted_index::HAS_MEMORY_STORE.store(true, std::sync::atomic::Ordering::Relaxed);
         let inner = Inner {
             generation: StoreGeneration(1),
             health: StoreHealth::Online,

@@ -39,8 +39,9 @@ impl LogState {
 /// Caches the whole index of a log that is being opened if it is small, and else nothing. An error
 /// is left to the first reader that needs the index. **Blocks.**
 pub(super) fn load_aborted(store: &dyn LogStore, id: LocalPartitionId, offsets: Range<i64>) -> AbortedCache {
-    match store.aborted_transactions(id, offsets.clone(), cached_entries()) {
-        Ok(entries) if entries.len() < cached_entries() => AbortedCache::new(0, entries),
+    let limit = cached_entries();
+    match store.aborted_transactions(id, offsets.clone(), limit) {
+        Ok(entries) if entries.len() < limit => AbortedCache::new(0, entries),
         _ => AbortedCache::new(offsets.end, Vec::new()),
     }
 }
@@ -131,9 +132,10 @@ impl PartitionLog {
         }
         let mut found = Vec::new();
         while !on_disk.is_empty() {
-            let page = self.noted(self.store.aborted_transactions(self.id, on_disk.clone(), cached_entries()))?;
+            let limit = cached_entries();
+            let page = self.noted(self.store.aborted_transactions(self.id, on_disk.clone(), limit))?;
             found.extend(page.iter().copied().filter(is_wanted));
-            match page.get(cached_entries() - 1) {
+            match page.get(limit - 1) {
                 Some(last) if last.last_stable_offset < offsets.end => on_disk.start = last.marker_offset + 1,
                 _ => break,
             }
