@@ -80,6 +80,7 @@ impl<'a> Waiter<'a> {
 }
 
 impl Drop for Waiter<'_> {
+    #[inline]
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -131,6 +132,7 @@ impl Pool {
     }
 
     /// Nothing yet.
+    #[inline]
     pub fn nothing(&self) -> Held {
         Held { pool: self.clone(), bytes: 0, listed_in: None }
     }
@@ -148,11 +150,13 @@ impl Pool {
     }
 
     /// Never waits, nor goes before one who does.
+    #[inline]
     pub fn try_take(&self, bytes: usize) -> Option<Held> {
         let mut held = self.nothing();
         held.try_grow_to(bytes).then_some(held)
     }
 
+    #[inline]
     fn counted(&self, bytes: usize) -> usize {
         if bytes <= self.0.uncounted { 0 } else { bytes.min(self.0.total).min(u32::MAX as usize) }
     }
@@ -175,6 +179,7 @@ impl Held {
     }
 
     /// Whether it [covers](Self::covers) so many afterwards; else it is as it was. Never waits, nor goes before one who does.
+    #[inline]
     pub fn try_grow_to(&mut self, bytes: usize) -> bool {
         let missing = self.pool.counted(bytes).saturating_sub(self.bytes);
         if missing > 0 {
@@ -205,6 +210,7 @@ impl Held {
     }
 
     /// Gives back all that it does not need for so many bytes.
+    #[inline]
     pub fn keep(&mut self, bytes: usize) {
         let spare = self.bytes.saturating_sub(self.pool.counted(bytes));
         if spare > 0 {
@@ -232,6 +238,7 @@ impl Held {
 }
 
 impl Drop for Held {
+    #[inline]
     fn drop(&mut self) {
         self.keep(0);
     }

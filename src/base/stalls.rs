@@ -184,6 +184,7 @@ impl Stalls {
     }
 
     /// Ends a stall that was reported with [`Self::failed`]. Cheap enough to call on each success.
+    #[inline]
     pub fn clear(&self, work: Work) {
         if self.0.in_use[work.kind as usize].load(Ordering::Relaxed) {
             self.table().entries[work.kind as usize].remove(&(work, UNGUARDED));
@@ -285,6 +286,7 @@ impl StallGuard {
     }
 
     /// Ends the stall. Takes no lock unless there was a failure.
+    #[inline]
     pub fn succeeded(&mut self) {
         if self.since.take().is_some() {
             self.stalls.table().entries[self.key.0.kind as usize].remove(&self.key);

@@ -161,6 +161,7 @@ impl Wake for Task {
 }
 
 /// Returns the previous head. A thread that is exiting has none.
+#[inline]
 fn set_head(head: Option<Head>) -> Option<Head> {
     HEAD.try_with(|current| current.replace(head)).ok().flatten()
 }

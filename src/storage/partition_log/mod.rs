@@ -268,10 +268,12 @@ impl LogState {
         self.failed.clone().map_or(Ok(()), Err)
     }
 
+    #[inline]
     fn offsets(&self) -> LogOffsets {
         LogOffsets { log_start: self.log_start, log_end: self.log_end, synced_end: self.synced_end }
     }
 
+    #[inline]
     fn end(&self) -> OffsetAndEpoch {
         // Not the latest epoch: if that has no records, other replicas may not know it.
         let epoch = self.epochs.epoch_of(self.log_end - 1).unwrap_or(LeaderEpoch::NONE);
@@ -317,16 +319,19 @@ impl PartitionLog {
     }
 
     /// A consistent snapshot of the log start offset, log end offset and synced end.
+    #[inline]
     pub fn offsets(&self) -> LogOffsets {
         self.state.lock().offsets()
     }
 
     /// The log end offset, and the leader epoch of the last record.
+    #[inline]
     pub fn end(&self) -> OffsetAndEpoch {
         self.state.lock().end()
     }
 
     /// Reads [`offsets`](Self::offsets) and [`end`](Self::end) atomically.
+    #[inline]
     pub fn position(&self) -> (LogOffsets, OffsetAndEpoch) {
         let state = self.state.lock();
         (state.offsets(), state.end())
