@@ -73,7 +73,7 @@ mod switch {
         LogLostCounts,
         /// A replica that may have lost acknowledged, unsynced records stays eligible.
         UnsyncedCounts,
-        /// A replica that has discarded its damaged log can be elected.
+        /// A replica whose damaged log is marked failed can be elected.
         GivenUpCanLead,
         /// A replica on a wiped directory stays eligible.
         WipedDirectoryCounts,

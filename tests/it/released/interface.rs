@@ -196,7 +196,7 @@ impl Interface {
     /// from the generated page, which the tests of `telemetry::catalogue` compare with the code.
     fn add_metrics(&mut self, source: &Path) {
         // Releases up to 2dd6ccb2 have the page at the second path.
-        let paths = ["docs/reference/metrics.md", "docs/reference/metrics.md"];
+        let paths = ["docs/reference/metrics.md", "docs/metrics.md"];
         let page = paths.iter().find_map(|path| fs::read_to_string(source.join(path)).ok()).unwrap();
         for row in page.lines().filter(|line| line.starts_with("| `rookery_")) {
             let cells: Vec<&str> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
