@@ -116,7 +116,7 @@ impl ConfigControl<'_> {
     }
 
     /// A client owns a group's dead letters once it sets their topic. If another principal turns
-    /// copying on, neither has approved both configs, so there is no owner.
+    /// copying on, neither has approved both configs, so the owner is suspended.
     fn new_owner(
         &self,
         image: &MetadataImage,
@@ -132,10 +132,13 @@ impl ConfigControl<'_> {
         let sets_topic = names_topic || topic != present.get(DeadLetterOwner::TOPIC_CONFIG);
         let current = image.cluster.dead_letter_owner(&resource.name);
         let is_owner = self.client.zip(current).is_some_and(|(client, owner)| client.principal == owner.principal);
-        let disowns = copies(wanted) && !copies(present) && !is_owner;
-        let owner = self.client.filter(|_| sets_topic && topic.is_some_and(|topic| !topic.trim().is_empty()));
-        (resource.kind == ConfigResourceType::Group && (sets_topic || disowns) && current != owner)
-            .then(|| InternalRecord::DeadLetterOwner { group: resource.name.clone(), owner: owner.cloned() })
+        let suspends = copies(wanted) && !copies(present) && !is_owner;
+        let owner = match sets_topic {
+            true => self.client.filter(|_| topic.is_some_and(|topic| !topic.trim().is_empty())).cloned(),
+            false => current.map(DeadLetterOwner::suspended),
+        };
+        (resource.kind == ConfigResourceType::Group && (sets_topic || suspends) && current != owner.as_ref())
+            .then(|| InternalRecord::DeadLetterOwner { group: resource.name.clone(), owner })
     }
 }
 

@@ -90,7 +90,7 @@ impl AuthorizerSettings {
 pub struct DeadLetterOwner {
     /// `User:NAME`.
     pub principal: String,
-    /// Its IP address.
+    /// Its IP address; empty while the owner is suspended.
     pub host: String,
 }
 
@@ -102,6 +102,15 @@ impl DeadLetterOwner {
 
     pub fn new(principal: String, host: String) -> Self {
         Self { principal, host }
+    }
+
+    pub(crate) fn suspended(&self) -> Self {
+        Self::new(self.principal.clone(), String::new())
+    }
+
+    /// Whether dead letters wait until a client sets their topic again.
+    pub fn is_suspended(&self) -> bool {
+        self.host.is_empty()
     }
 
     pub(crate) fn encode(&self, out: &mut Encoder) {

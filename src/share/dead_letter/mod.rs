@@ -79,7 +79,7 @@ impl ShareRouter {
         let source = local.replicas.partition(letters.source).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let source_topic =
             local.broker.image().topics.by_id(letters.source.topic_id).ok_or(ErrorCode::UnknownTopicId)?.name.clone();
-        local.authorize_dead_letters(&letters, &source_topic)?;
+        local.authorize_dead_letters(&letters, &source_topic).await?;
         let topic = DeadLetterTopic::prepare(&local.broker, &letters.topic, &source_topic).await?;
         let partition = topic.partition_for(letters.source.partition);
 

@@ -48,7 +48,7 @@ impl LocalBroker {
 
     /// Checks that the group's [`DeadLetterOwner`] could copy the records itself. Without an owner,
     /// checks the readers of the dead-letter topic.
-    pub(crate) fn authorize_dead_letters(&self, letters: &DeadLetters, source: &str) -> Result<(), RpcError> {
+    pub(crate) async fn authorize_dead_letters(&self, letters: &DeadLetters, source: &str) -> Result<(), RpcError> {
         let image = self.broker.image();
         let Some(authorizer) = self.authorizer(&image).filter(|authorizer| authorizer.is_enforcing()) else {
             return Ok(());
@@ -62,8 +62,19 @@ impl LocalBroker {
             return Err(RpcError::new(ErrorCode::InvalidConfig, "the group's dead-letter configs have just changed"));
         }
         let Some(owner) = image.cluster.dead_letter_owner(&letters.group) else {
-            return check_readers(&authorizer, &image, letters, source);
+            // This takes one decision per user and address range that the ACLs name.
+            let (image, letters, source) = (image.clone(), letters.clone(), source.to_owned());
+            let checked = rookery_storage::blocking(move || check_readers(&authorizer, &image, &letters, &source));
+            return checked.await.ok_or(ErrorCode::NotLeaderOrFollower)?;
         };
+        if owner.is_suspended() {
+            let message = format!(
+                "{} configured it, and another user turned copying on; set {} again",
+                owner.principal,
+                DeadLetterOwner::TOPIC_CONFIG
+            );
+            return Err(RpcError::new(ErrorCode::TopicAuthorizationFailed, message));
+        }
         let client = Principal::parse(&owner.principal).zip(owner.host.parse::<IpAddr>().ok());
         for (operation, topic) in [(Read, source), (Write, &*letters.topic)] {
             let is_allowed = client.as_ref().is_some_and(|(principal, host)| {

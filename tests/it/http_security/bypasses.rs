@@ -147,7 +147,7 @@ fn turning_copying_on_does_not_approve_the_topic_of_another_user() {
     alice.ok("PUT", &config("copy.record.enable"), json!({ "value": "false" }));
     admin.ok("PUT", &config("copy.record.enable"), json!({ "value": "true" }));
     reject(&admin);
-    await_refusal(&cluster, ALICE_READS);
+    await_refusal(&cluster, "another user turned copying on");
     assert_eq!(record_count(&admin, "dlq.jobs"), 0);
 }
 
@@ -181,7 +181,7 @@ fn dead_letters_are_copied_only_for_a_principal_that_may_read_them() {
     admin.ok("PUT", &config("copy.record.enable"), json!({ "value": "false" }));
     alice.ok("DELETE", &config("copy.record.enable"), "");
     reject(&admin);
-    await_refusal(&cluster, ALICE_READS);
+    await_refusal(&cluster, "another user turned copying on");
     admin.grant(&["ALL:GROUP:jobs", "ALL:TOPIC:dlq.jobs"]);
     alice.ok("PUT", &config("topic.name"), json!({ "value": "dlq.jobs" }));
     admin.grant(&["READ:TOPIC:jobs"]);

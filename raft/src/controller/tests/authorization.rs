@@ -27,7 +27,11 @@ fn replace(batch: &mut Batch, principal: Option<&str>, configs: &[(&str, &str)])
     let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let request = AlterConfigsRequest { resources: vec![(group, configs)], validate_only: false };
     ConfigControl { cluster: &controller.cluster, client: client.as_ref() }.replace(batch, &request);
-    batch.image().cluster.dead_letter_owner("g").map(|owner| owner.principal.clone())
+    batch
+        .image()
+        .cluster
+        .dead_letter_owner("g")
+        .map(|owner| if owner.is_suspended() { "suspended".to_owned() } else { owner.principal.clone() })
 }
 
 #[test]
@@ -39,7 +43,7 @@ fn only_a_new_topic_or_enabling_copies_changes_the_owner() {
         (Some("b"), vec![(TOPIC, "dlq.b"), (COPY, "invalid")], Some("a")),
         (Some("a"), vec![(TOPIC, "dlq.a")], Some("a")),
         (Some("a"), vec![(TOPIC, "dlq.a"), (COPY, "false")], Some("a")),
-        (Some("b"), vec![(TOPIC, "dlq.a")], None),
+        (Some("b"), vec![(TOPIC, "dlq.a")], Some("suspended")),
         (Some("b"), vec![(TOPIC, "dlq.b")], Some("b")),
         (None, vec![(TOPIC, "dlq.c")], None),
         (Some("a"), vec![(TOPIC, "dlq.a")], Some("a")),
