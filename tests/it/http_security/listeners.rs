@@ -181,7 +181,9 @@ fn only_super_users_reach_the_admin_api_on_a_listener_that_allows_everything() {
 fn the_operator_can_keep_the_admin_api_off_the_kafka_listeners() {
     let mut node = Node::start("SSL", &[MUTUAL, "http.over.kafka.enable=false"]);
     node.cluster.wait_ready(0);
-    assert!(node.run(CERTIFICATE, "group list").unwrap_err().contains("403"));
+    node.cluster.until("the node serves", || node.run(CERTIFICATE, "topic list").ok());
+    let error = node.run(CERTIFICATE, "group list").unwrap_err();
+    assert!(error.contains("403"), "{error}");
 }
 
 /// Alice's client for a controller-only node, whose broker then restarts with `settings`.
