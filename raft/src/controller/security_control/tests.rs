@@ -57,7 +57,7 @@ fn credential(user: &str, iterations: i32) -> UserScramCredential {
     UserScramCredential {
         user: user.to_owned(),
         mechanism: ScramMechanism::Sha256,
-        salt: vec![1],
+        salt: vec![b'1'],
         stored_key: vec![2; 32],
         server_key: vec![3; 32],
         iterations,
