@@ -10,7 +10,7 @@
 //!    same stamp are therefore equal up to it.
 //! 2. **Only decisions advance the stamp.** Raft writes a new leader's blank entry before that
 //!    leader's term id, so the entry must not count for the previous id.
-//! 3. **The history is bounded.** It keeps the last [`TERMS_MAX`] terms, and takes older stamps on
+//! 3. **The history is bounded.** It keeps the last `TERMS_MAX` terms, and takes older stamps on
 //!    trust. That constant is part of the format.
 
 use crate::ids::{DirectoryId, MetadataOffset, NodeId};

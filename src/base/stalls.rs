@@ -7,11 +7,11 @@
 //! | the work | report with | ends |
 //! |---|---|---|
 //! | has a task that retries it | [`Stalls::guard`], [`StallGuard::failed`] | on [`StallGuard::succeeded`], or when the guard is dropped |
-//! | is repeated by a client or a peer | [`Stalls::failed`] | on [`Stalls::clear`], or [`EXPIRES_AFTER`] after the last failure |
-//! | is repeated, and fails by a timeout | [`Stalls::timed_out`] | likewise, after [`TIMEOUT_EXPIRES_AFTER`] |
+//! | is repeated by a client or a peer | [`Stalls::failed`] | on [`Stalls::clear`], or `EXPIRES_AFTER` after the last failure |
+//! | is repeated, and fails by a timeout | [`Stalls::timed_out`] | likewise, after `TIMEOUT_EXPIRES_AFTER` |
 //!
 //! Each node has one table. `PeerPool::stalls`, `PeerEvents::stalls` and `Admission::stalls` all
-//! return it. It holds at most [`ENTRIES_MAX`] entries of each [`Kind`], and [`TEXT_MAX`] bytes of
+//! return it. It holds at most `ENTRIES_MAX` entries of each [`Kind`], and `TEXT_MAX` bytes of
 //! each text. Its lock is taken last, and never held during a call.
 
 use parking_lot::{Mutex, MutexGuard};
@@ -178,7 +178,7 @@ impl Stalls {
         self.record((work, UNGUARDED), Instant::now(), Some(EXPIRES_AFTER), cause.to_string());
     }
 
-    /// Like [`Self::failed`], for work whose attempts can take longer than [`EXPIRES_AFTER`].
+    /// Like [`Self::failed`], for work whose attempts can take longer than `EXPIRES_AFTER`.
     pub fn timed_out(&self, work: Work, cause: impl Display) {
         self.record((work, UNGUARDED), Instant::now(), Some(TIMEOUT_EXPIRES_AFTER), cause.to_string());
     }

@@ -40,7 +40,7 @@
 //!    shutdown, in the server and in the cluster simulation. Spawn `grow_internal_topic` if the
 //!    topic should gain replicas as brokers join; then also add it to `COORDINATOR_TOPICS` in
 //!    `raft/src/image/mod.rs`, so that an operator's reassignment suspends its growth.
-//! 5. **Requests.** Give the coordinator to [`Handlers`](crate::handlers::Handlers) and add its
+//! 5. **Requests.** Give the coordinator to `Handlers` and add its
 //!    APIs. Add its key type to `handlers/find_coordinator.rs`, and create the topic there on first
 //!    use with `Broker::ensure_internal_topic`. If an older broker cannot read what it writes,
 //!    require a finalized feature level first.

@@ -26,6 +26,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
+/// A running node.
 pub struct Node {
     context: NodeContext,
     disk: Disk,

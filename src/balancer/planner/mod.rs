@@ -1,6 +1,6 @@
 //! Plans reassignments from the metadata image and the reported load.
 //!
-//! [`plan`] is a pure function: it reads no clock and changes nothing. The balancer and dry runs
+//! `plan` is a pure function: it reads no clock and changes nothing. The balancer and dry runs
 //! both use it. Its time is O(n log n) in the number of replicas.
 //!
 //! | file | job |

@@ -2,8 +2,8 @@
 //!
 //! | failure | detected by | reaction |
 //! |---|---|---|
-//! | this broker is cut off from the cluster | [`isolation`] | it sends its clients away |
-//! | a follower is cut off from this leader | [`followers`] | it proposes a smaller ISR |
+//! | this broker is cut off from the cluster | `isolation` | it sends its clients away |
+//! | a follower is cut off from this leader | `followers` | it proposes a smaller ISR |
 //!
 //! Both detectors are pure. [`LinkMonitor`] ticks them and sends their probes ([`probe`]).
 //!

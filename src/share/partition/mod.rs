@@ -1,4 +1,4 @@
-//! [`SharePartition`]: the delivery state of one partition for one share group (KIP-932).
+//! `SharePartition`: the delivery state of one partition for one share group (KIP-932).
 //!
 //! It has no clock and does no I/O. The caller supplies the time and the log's batches, stores the
 //! writes that it emits, and discards it if a write fails or its outcome is unknown.

@@ -13,7 +13,7 @@
 //!
 //! # Invariants
 //!
-//! 1. Each class of [`Traffic`] has its own connections, in-flight limit and memory, and no call
+//! 1. Each class of `Traffic` has its own connections, in-flight limit and memory, and no call
 //!    waits for another of its class. Long polls and records thus never delay a state write.
 //! 2. A call is abandoned as soon as the metadata shows that its target has moved. It is repeated
 //!    only if a duplicate is harmless.

@@ -1,6 +1,6 @@
 //! The content of a saved tail.
 //!
-//! A file is [`MAGIC`], a frame with the [`TailHeader`] as JSON, one frame per batch in Kafka's
+//! A file is `MAGIC`, a frame with the [`TailHeader`] as JSON, one frame per batch in Kafka's
 //! wire format, and a frame with [`END`]. A frame is the length of its payload, the payload's
 //! CRC-32C (both big-endian `u32`) and the payload. A batch that was damaged in the log is saved as
 //! it was read, so a reader must check each batch too.

@@ -1,6 +1,6 @@
 //! Saved tails: the records that a follower removed from the end of a log, one file per truncation.
 //!
-//! The files are in `saved-tails/` in the data directory. [`format`] describes their content.
+//! The files are in `saved-tails/` in the data directory. [`mod@format`] describes their content.
 //!
 //! | file | becomes | when |
 //! |---|---|---|

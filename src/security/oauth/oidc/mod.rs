@@ -12,8 +12,8 @@
 //!    expires a code, and accepts it only once and only with a registered redirect URI.
 //! 2. A code logs in only with the attempt that requested it. No URL contains the attempt.
 //! 3. The browser never receives a token or the client secret.
-//! 4. At most [`EXCHANGES_MAX`] token requests run at once, and one address causes at most one
-//!    failed request per [`FAILURE_INTERVAL`]. Both hold even if clients disconnect.
+//! 4. At most `EXCHANGES_MAX` token requests run at once, and one address causes at most one
+//!    failed request per `FAILURE_INTERVAL`. Both hold even if clients disconnect.
 
 #[cfg(test)]
 mod tests;
