@@ -409,6 +409,7 @@ fn describe_unknown(name: &str) -> Option<String> {
 #[cfg(any(test, feature = "testing"))]
 impl Settings {
     /// The defaults, with `pairs` set as flags.
+    #[doc(hidden)]
     pub fn of(pairs: &[(&str, &str)]) -> Self {
         let mut settings = Self::default();
         for (name, value) in pairs {
