@@ -1,4 +1,5 @@
-//! Passes the requests of [`rookery_client::envelope`] to the Kafka handlers, each in a session of its own.
+//! Passes the requests of [`rookery_client::envelope`] to the Kafka handlers, each in a session of
+//! its own.
 
 use crate::handlers::Handlers;
 use crate::net::{ConnectionInfo, Handled, LoginKind, Reply, RequestBudget, RequestHandler, Session};

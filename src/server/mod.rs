@@ -1,7 +1,7 @@
 //! Wires the other modules into a node, and starts and stops them in order.
 //!
-//! In: a [`ServerConfig`](rookery_base::config::ServerConfig) and a stop signal. Out: a running node, or a
-//! [`StartError`]. This module handles no request itself.
+//! In: a [`ServerConfig`](rookery_base::config::ServerConfig) and a stop signal. Out: a running
+//! node, or a [`StartError`]. This module handles no request itself.
 //!
 //! | file | job | also run by the cluster simulation |
 //! |---|---|---|
@@ -60,9 +60,9 @@
 //!
 //! # Shutdown
 //!
-//! The node hands over its partition leaderships ([`rookery_broker::Lifecycle`]), then the quorum's.
-//! It then stops coordinators, listeners, replicas, the store, gossip, the metadata log, peer
-//! connections and the HTTP API, in that order.
+//! The node hands over its partition leaderships ([`rookery_broker::Lifecycle`]), then the
+//! quorum's. It then stops coordinators, listeners, replicas, the store, gossip, the metadata log,
+//! peer connections and the HTTP API, in that order.
 
 mod addresses;
 mod broker_role;

@@ -5,8 +5,8 @@
 //! ([`Room::met_the_end`]): the reserve is given free, and the space measured at once.
 //!
 //! The reserve is released by whoever needs it and made by this task alone, once there is room for it (see
-//! [`disk_reserve`](rookery_storage::disk_reserve)). `gauge` is held over a measurement and its publication, so that an older one never
-//! replaces a newer.
+//! [`disk_reserve`](rookery_storage::disk_reserve)). `gauge` is held over a measurement and its
+//! publication, so that an older one never replaces a newer.
 
 use super::room::Room;
 use futures_util::FutureExt;

@@ -1,5 +1,5 @@
-//! Gathers the [stalls](rookery_base::stalls) of several nodes, and puts them into words for health, `why`
-//! and the list of reassignments.
+//! Gathers the [stalls](rookery_base::stalls) of several nodes, and puts them into words for
+//! health, `why` and the list of reassignments.
 //!
 //! Nodes are queried directly, so this works without a quorum.
 
