@@ -2,8 +2,8 @@
 
 use std::io::Write;
 
-/// Set by CI, where every test must run.
-const NO_SKIP: &str = "ROOKERY_TEST_NO_SKIP";
+/// Set by CI. Nodes inherit it, and would warn about an unknown `ROOKERY_` variable.
+const NO_SKIP: &str = "TEST_NO_SKIP";
 
 /// Reports that the current test lacks `requirement`, or fails it if [`NO_SKIP`] is set. The caller
 /// then returns. Rust's test harness cannot skip at run time, so it counts the test as passed.
