@@ -1,7 +1,8 @@
 //! The public names that live in internal crates. Programs depend on these paths.
 //!
 //! Each name is listed, because the crates also export items that only other crates may use. Inside
-//! a module or type that is listed here, such an item is `#[doc(hidden)]`.
+//! a module or type that is listed here, such an item is `#[doc(hidden)]` where it is defined:
+//! across crates, rustdoc ignores the attribute on a `use`.
 
 pub use rookery_base::{config, memory, principal, state_budget, telemetry, text};
 

@@ -95,6 +95,7 @@ impl Settings {
 
 /// The settings as one listener or mechanism sees them. Every name must have a definition.
 #[derive(Clone)]
+#[doc(hidden)]
 pub struct Scope<'a> {
     pub(super) settings: &'a Settings,
     /// The most specific one is last.

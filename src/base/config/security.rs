@@ -22,6 +22,7 @@ const CONDITIONAL: &[&str] = &[
 /// How a node protects its peer connections and gossip (`peer.security`). Nodes in adjacent modes
 /// work together, so a running cluster can move one step per rolling restart, in either direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(hidden)]
 pub enum PeerMode {
     /// There is no cluster secret.
     Off,

@@ -117,6 +117,7 @@ fn replacing<S: 'static>(
 ///
 /// A handle that is first used before the recorder is installed never records. The server installs
 /// the recorder before it starts a node.
+#[doc(hidden)]
 #[macro_export]
 macro_rules! cached {
     ($kind:ident, $register:expr) => {{

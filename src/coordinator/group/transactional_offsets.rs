@@ -40,6 +40,7 @@ use std::sync::Arc;
 
 /// A TxnOffsetCommit.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct TransactionalCommit {
     pub producer_id: i64,
     pub producer_epoch: i16,

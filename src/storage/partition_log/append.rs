@@ -46,6 +46,7 @@ pub struct AppendInfo {
 }
 
 /// The batches that a leader appends.
+#[doc(hidden)]
 pub enum LeaderRecords {
     /// One or more batches, whose CRCs the log checks.
     Unchecked(Bytes),

@@ -87,6 +87,7 @@ impl PartitionLog {
 }
 
 #[derive(Debug, thiserror::Error)]
+#[doc(hidden)]
 pub enum TailCopyError {
     #[error("cannot read the log: {0}")]
     Log(#[from] StorageError),
@@ -95,6 +96,7 @@ pub enum TailCopyError {
 }
 
 /// Copies the end of a log to a saved tail. It holds no lock and no open file between its steps.
+#[doc(hidden)]
 pub struct TailCopy {
     log: Arc<PartitionLog>,
     files: SavedTails,

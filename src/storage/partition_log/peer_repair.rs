@@ -20,6 +20,7 @@ use rookery_raft::ids::LeaderEpoch;
 use std::sync::Arc;
 
 /// Another replica's version of a committed batch.
+#[doc(hidden)]
 pub struct PeerBatch {
     /// `None` if compaction has removed it.
     pub batch: Option<Bytes>,
@@ -29,6 +30,7 @@ pub struct PeerBatch {
 
 /// The result of a repair with an intact copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
 pub enum Repaired {
     Queued,
     /// The copy could revive or lose records. It may fit after either replica has caught up.

@@ -67,6 +67,7 @@ struct Resolution {
 }
 
 /// Fails with INVALID_REGULAR_EXPRESSION. ListTransactions uses the same syntax and limits.
+#[doc(hidden)]
 pub fn compile(pattern: &str) -> Result<Regex, GroupError> {
     let invalid = |why: String| {
         let message = format!("SubscribedTopicRegex is not a valid regular expression: {why}.");

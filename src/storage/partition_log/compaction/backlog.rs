@@ -12,6 +12,7 @@ const GRACE_MS: i64 = 1000;
 
 /// The settings for cleaning one log.
 #[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
 pub struct CleanerPolicy {
     /// `min.cleanable.dirty.ratio`.
     pub min_dirty_ratio: f64,
@@ -33,6 +34,7 @@ pub struct CleanerPolicy {
 
 /// What this replica knows to be decided.
 #[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
 pub struct CleanerBounds {
     pub high_watermark: i64,
     pub last_stable_offset: i64,
@@ -40,6 +42,7 @@ pub struct CleanerBounds {
 
 /// The work that a log has for the cleaner.
 #[derive(Clone, Copy, Debug, Default)]
+#[doc(hidden)]
 pub struct CleanerBacklog {
     /// Whether the policy calls for a pass.
     pub is_due: bool,

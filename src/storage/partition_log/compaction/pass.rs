@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 /// Why a step failed. It has changed nothing in the log.
 #[derive(Debug, thiserror::Error)]
+#[doc(hidden)]
 pub enum CleanerError {
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -38,6 +39,7 @@ impl CleanerError {
 
 /// What one step did.
 #[derive(Clone, Copy, Debug, Default)]
+#[doc(hidden)]
 pub struct CleanerStep {
     /// The pass is complete and on disk.
     pub is_done: bool,
@@ -55,6 +57,7 @@ pub(super) enum Phase {
 }
 
 /// A pass in progress. Dropping it cancels it, and keeps what its steps have removed.
+#[doc(hidden)]
 pub struct CleanerPass {
     pub(super) log: Arc<PartitionLog>,
     pub(super) filter: Filter,
