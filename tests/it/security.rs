@@ -90,8 +90,8 @@ fn revoke(cluster: &Cluster, names: &[&str]) {
     fs::write(cluster.security_file("ca.crl"), list.signed_by(&ca.unwrap()).unwrap().der()).unwrap();
 }
 
-#[test]
-fn a_revoked_certificate_loses_its_connections_and_doctor_names_it() {
+/// Also returns the port of the listener that requires a certificate.
+fn node_with_revocation_list() -> (Cluster, u16) {
     let mut cluster = Cluster::planned(&[Role::Both]);
     cluster.secure();
     revoke(&cluster, &[]);
@@ -100,6 +100,12 @@ fn a_revoked_certificate_loses_its_connections_and_doctor_names_it() {
     let crl = format!("ssl.crl.location={}", cluster.security_file("ca.crl").display());
     cluster.launch_with(0, &flags(&[&listeners, &crl, "ssl.client.auth=required", "http.ssl.client.auth=requested"]));
     cluster.wait_ready(0);
+    (cluster, mutual)
+}
+
+#[test]
+fn a_revoked_certificate_loses_its_connections_and_doctor_names_it() {
+    let (cluster, mutual) = node_with_revocation_list();
     let [mut kept, mut revoked] = ["kept", "revoked"].map(|name| cluster.connect_tls(mutual, Some(name)));
     for client in [&mut kept, &mut revoked] {
         ask_on(client, 12, &MetadataRequest::default());
@@ -124,14 +130,7 @@ fn a_revoked_certificate_loses_its_connections_and_doctor_names_it() {
 
 #[test]
 fn a_locked_out_certificate_keeps_no_session_and_no_token() {
-    let mut cluster = Cluster::planned(&[Role::Both]);
-    cluster.secure();
-    revoke(&cluster, &[]);
-    let [mutual] = free_ports();
-    let listeners = format!("listeners=SASL_SSL://127.0.0.1:{},SSL://127.0.0.1:{mutual}", cluster.nodes[0].kafka);
-    let crl = format!("ssl.crl.location={}", cluster.security_file("ca.crl").display());
-    cluster.launch_with(0, &flags(&[&listeners, &crl, "ssl.client.auth=required", "http.ssl.client.auth=requested"]));
-    cluster.wait_ready(0);
+    let (cluster, mutual) = node_with_revocation_list();
     let mut http = cluster.connect_tls(cluster.nodes[0].http, Some("carol"));
     let headers = "host: localhost\r\ncontent-type: application/json\r\nconnection: close";
     write!(http, "POST /admin/v1/login HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
