@@ -134,7 +134,7 @@ mod tests {
             broker_epoch: BrokerEpoch(1),
         };
         let service = ControllerService::new(Arc::new(Willing));
-        let answer = service.call(from, KIND_CONTROLLER, message::to_bytes(request)).await.expect("always an answer");
+        let answer = service.call(from, KIND_CONTROLLER, message::to_bytes(request)).await.expect("a response");
         message::decode::<(MetadataOffset, _)>(&answer[0]).expect("readable").1
     }
 

@@ -27,7 +27,7 @@ const MEMBER_ID_COPIES: usize = 3;
 /// Memory of a protocol or a subscribed topic, apart from its strings.
 const LIST_ENTRY_BYTES: usize = 96;
 
-/// The state of a classic group; the transitions are listed in [the room's page](crate::group).
+/// The state of a classic group; the transitions are listed in [the module doc](crate::group).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupState {
     /// No members.
