@@ -13,15 +13,26 @@
 //! | a quarter of the limit more | [`Growth::Member`] is refused |
 //!
 //! The two reserves keep existing clients working while a faulty one holds usage at the limit. If
-//! more than the limit was loaded, they begin at the loaded size.
+//! more than the limit was loaded, or the limit was lowered, they begin at the usage of that time.
+//!
+//! The table applies to an application that alone holds the whole limit. For any other, each
+//! threshold is higher by an eighth of the limit minus what that application holds. So the heaviest
+//! is refused first, and one that grows until it is refused leaves a ninth of its margin free.
 //!
 //! # Invariants
-//! - Usage is the sum of the live accounts.
-//! - `loaded_bytes` never exceeds usage, and only a load raises it.
+//! - Usage is the sum of the live accounts, plus the memory that tracks very many holders.
+//! - A holder's bytes are the sum of what the live accounts attribute to it.
+//! - `loaded_bytes` never exceeds usage, and only a load or a new limit raises it.
 //!
 //! Admission reserves nothing, so concurrent requests can each exceed a threshold by their own
 //! size. The one lock is a leaf.
 
+mod holders;
+
+#[doc(hidden)]
+pub use holders::Holder;
+
+use holders::{Holdings, Ranking};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,6 +41,10 @@ const WARN_FROM_PERCENT: usize = 80;
 const WARN_UNTIL_PERCENT: usize = 75;
 /// Minimum time between two log lines about refusals.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// The holders that a warning names.
+const NAMED_HOLDERS: usize = 3;
+/// Tracking the first few hundred holders is part of the node's own memory.
+const UNCOUNTED_TRACKING_BYTES: usize = 64 << 10;
 
 /// The kinds of state. Each has its own limit, so that one cannot crowd out the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,7 +128,6 @@ pub struct StateBudget(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     kind: StateKind,
-    limit: usize,
     totals: Mutex<Totals>,
 }
 
@@ -122,22 +136,35 @@ impl std::panic::RefUnwindSafe for Shared {}
 
 #[derive(Debug, Default)]
 struct Totals {
-    usage: StateUsage,
-    /// The lowest usage since the last load.
+    limit: usize,
+    /// The sum of the accounts.
+    reported: StateUsage,
+    holders: Ranking,
+    /// The memory of `holders` and of the accounts' holdings.
+    tracking_bytes: usize,
+    /// The lowest usage since the last load or change of the limit.
     loaded_bytes: usize,
     is_near_limit: bool,
     refusal_logged_at: Option<Instant>,
 }
 
 impl Totals {
-    /// The usage up to which `growth` is admitted.
-    fn threshold(&self, limit: usize, growth: Growth) -> usize {
-        let reserves_from = self.loaded_bytes.max(limit);
-        match growth {
-            Growth::New => limit,
-            Growth::Existing => reserves_from.saturating_add(limit / 8),
-            Growth::Member => reserves_from.saturating_add(limit / 4),
-        }
+    fn usage(&self) -> StateUsage {
+        let bytes = self.reported.bytes + self.tracking_bytes.saturating_sub(UNCOUNTED_TRACKING_BYTES);
+        StateUsage { bytes, ..self.reported }
+    }
+
+    /// The bytes that may be added. Without a holder, the lowest thresholds apply.
+    fn headroom(&self, holder: Option<&Holder>, growth: Growth) -> usize {
+        let margin = holder.map_or(0, |holder| self.limit.saturating_sub(self.holders.of(holder)) / 8);
+        let reserves_from = self.loaded_bytes.max(self.limit).saturating_add(margin);
+        let threshold = match growth {
+            Growth::New if margin == 0 => self.limit,
+            Growth::New => reserves_from,
+            Growth::Existing => reserves_from.saturating_add(self.limit / 8),
+            Growth::Member => reserves_from.saturating_add(self.limit / 4),
+        };
+        threshold.saturating_sub(self.usage().bytes)
     }
 }
 
@@ -146,12 +173,15 @@ impl Totals {
 pub struct StateAccount {
     budget: StateBudget,
     usage: StateUsage,
+    /// The holder of all of `usage`, if there is only one.
+    sole_holder: Option<Holder>,
+    holdings: Holdings,
 }
 
 impl StateBudget {
     /// An unused budget of `limit` bytes.
     pub fn new(kind: StateKind, limit: usize) -> Self {
-        Self(Arc::new(Shared { kind, limit, totals: Mutex::default() }))
+        Self(Arc::new(Shared { kind, totals: Mutex::new(Totals { limit, ..Totals::default() }) }))
     }
 
     /// A budget that counts and never refuses.
@@ -161,35 +191,79 @@ impl StateBudget {
 
     /// Opens an empty account.
     pub fn account(&self) -> StateAccount {
-        StateAccount { budget: self.clone(), usage: StateUsage::default() }
+        StateAccount {
+            budget: self.clone(),
+            usage: StateUsage::default(),
+            sole_holder: None,
+            holdings: Holdings::default(),
+        }
+    }
+
+    /// Opens an empty account whose whole usage belongs to `holder`.
+    #[doc(hidden)]
+    pub fn account_of(&self, holder: Holder) -> StateAccount {
+        let mut account = self.account();
+        account.sole_holder = Some(holder);
+        account
     }
 
     /// The sum of all accounts.
     pub fn usage(&self) -> StateUsage {
-        self.0.totals.lock().usage
+        self.0.totals.lock().usage()
+    }
+
+    /// What this budget limits.
+    #[doc(hidden)]
+    pub fn kind(&self) -> StateKind {
+        self.0.kind
+    }
+
+    /// The current limit, in bytes.
+    #[doc(hidden)]
+    pub fn limit(&self) -> usize {
+        self.0.totals.lock().limit
+    }
+
+    /// Changes the limit. State above it is treated like loaded state: the reserves stay free.
+    #[doc(hidden)]
+    pub fn set_limit(&self, limit: usize) {
+        if limit != self.limit() {
+            self.update(true, |totals| totals.limit = limit);
+        }
+    }
+
+    /// The bytes that all accounts attribute to `holder`.
+    #[doc(hidden)]
+    pub fn held_by(&self, holder: &Holder) -> usize {
+        self.0.totals.lock().holders.of(holder)
+    }
+
+    /// The `count` largest holders and their bytes, the largest first.
+    #[doc(hidden)]
+    pub fn heaviest(&self, count: usize) -> Vec<(Holder, usize)> {
+        self.0.totals.lock().holders.heaviest(count)
     }
 
     /// Whether a request may add `bytes`; always true for 0. A refusal is counted, and logged with
     /// `subject`, the group or producer id.
     pub fn admit(&self, growth: Growth, bytes: usize, subject: &dyn std::fmt::Display) -> bool {
-        if bytes == 0 {
-            return true;
-        }
-        let Shared { kind, limit, totals } = &*self.0;
-        let mut totals = totals.lock();
-        let threshold = totals.threshold(*limit, growth);
-        let usage = totals.usage;
-        if usage.bytes.saturating_add(bytes) <= threshold {
-            return true;
-        }
-        let logs = totals.refusal_logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL);
-        if logs {
+        bytes == 0 || bytes <= self.headroom(growth) || self.refuse(growth, subject)
+    }
+
+    /// Like [`admit`](Self::admit), with higher thresholds the less `holder` holds.
+    #[doc(hidden)]
+    pub fn admit_for(&self, holder: &Holder, growth: Growth, bytes: usize, subject: &dyn std::fmt::Display) -> bool {
+        bytes == 0 || bytes <= self.headroom_for(holder, growth) || self.refuse(growth, subject)
+    }
+
+    /// Counts and logs a refusal, and returns false.
+    fn refuse(&self, growth: Growth, subject: &dyn std::fmt::Display) -> bool {
+        metrics::counter!("rookery_memory_state_refused_total", "kind" => self.0.kind.label()).increment(1);
+        let mut totals = self.0.totals.lock();
+        if totals.refusal_logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
             totals.refusal_logged_at = Some(Instant::now());
-        }
-        drop(totals);
-        metrics::counter!("rookery_memory_state_refused_total", "kind" => kind.label()).increment(1);
-        if logs {
-            tracing::warn!(id = %subject, ?growth, "request refused: {}", self.describe(usage));
+            drop(totals);
+            tracing::warn!(id = %subject, ?growth, "request refused: {}", self.describe());
         }
         false
     }
@@ -197,21 +271,26 @@ impl StateBudget {
     /// The bytes that [`admit`](Self::admit) would accept now.
     #[doc(hidden)]
     pub fn headroom(&self, growth: Growth) -> usize {
-        let totals = self.0.totals.lock();
-        totals.threshold(self.0.limit, growth).saturating_sub(totals.usage.bytes)
+        self.0.totals.lock().headroom(None, growth)
+    }
+
+    /// The bytes that [`admit_for`](Self::admit_for) would accept now.
+    #[doc(hidden)]
+    pub fn headroom_for(&self, holder: &Holder, growth: Growth) -> usize {
+        self.0.totals.lock().headroom(Some(holder), growth)
     }
 
     /// A message for the health check while usage is near or above the limit.
     pub fn warning(&self) -> Option<String> {
-        let totals = self.0.totals.lock();
-        totals.is_near_limit.then(|| self.describe(totals.usage))
+        let is_near_limit = self.0.totals.lock().is_near_limit;
+        is_near_limit.then(|| self.describe())
     }
 
     /// Sets the gauges.
     pub fn export(&self) {
         let (kind, usage) = (self.0.kind, self.usage());
         metrics::gauge!("rookery_memory_state_bytes", "kind" => kind.label()).set(usage.bytes as f64);
-        metrics::gauge!("rookery_memory_state_limit_bytes", "kind" => kind.label()).set(self.0.limit as f64);
+        metrics::gauge!("rookery_memory_state_limit_bytes", "kind" => kind.label()).set(self.limit() as f64);
         // The series must exist before the first refusal, or `increase` misses that one.
         metrics::counter!("rookery_memory_state_refused_total", "kind" => kind.label()).increment(0);
         match kind {
@@ -227,40 +306,42 @@ impl StateBudget {
         }
     }
 
-    fn describe(&self, usage: StateUsage) -> String {
-        let Shared { kind, limit, .. } = &*self.0;
+    fn describe(&self) -> String {
+        let (kind, limit, usage) = (self.0.kind, self.limit(), self.usage());
         let held = match kind {
             StateKind::Groups => format!("{} groups with {} offsets", usage.entries, usage.offsets),
             StateKind::Producers => format!("{} producer ids (counted per partition)", usage.entries),
             StateKind::Transactions => format!("{} transactional ids", usage.entries),
             StateKind::SharePartitions => format!("the records of {} share-partitions", usage.entries),
         };
-        let percent = usage.bytes.saturating_mul(100) / (*limit).max(1);
-        format!(
-            "{held} use {percent}% of {} ({limit}), the limit for new {}: {}, or raise the limit \
-             (its default grows with memory.budget)",
+        let percent = |bytes: usize| bytes.saturating_mul(100) / limit.max(1);
+        let mut text = format!(
+            "{held} use {}% of {} ({limit}), the limit for new {}: {}, or raise the limit, which needs no restart",
+            percent(usage.bytes),
             kind.setting(),
             kind.label(),
             kind.remedy(),
-        )
+        );
+        for (rank, (holder, bytes)) in self.heaviest(NAMED_HOLDERS).into_iter().enumerate() {
+            let before = if rank == 0 { "; most is held by" } else { "," };
+            text += &format!("{before} {:?} ({}%)", holder.to_string(), percent(bytes));
+        }
+        text
     }
 
-    fn replace(&self, old: StateUsage, new: StateUsage, is_load: bool) {
+    /// Applies `change`, and logs if usage crosses the warning level.
+    fn update(&self, frees_reserves: bool, change: impl FnOnce(&mut Totals)) {
         let mut totals = self.0.totals.lock();
-        let usage = StateUsage {
-            bytes: totals.usage.bytes - old.bytes + new.bytes,
-            entries: totals.usage.entries - old.entries + new.entries,
-            offsets: totals.usage.offsets - old.offsets + new.offsets,
-        };
-        totals.usage = usage;
-        totals.loaded_bytes = if is_load { usage.bytes } else { totals.loaded_bytes.min(usage.bytes) };
+        change(&mut totals);
+        let bytes = totals.usage().bytes;
+        totals.loaded_bytes = if frees_reserves { bytes } else { totals.loaded_bytes.min(bytes) };
         let was_near_limit = totals.is_near_limit;
         let percent = if was_near_limit { WARN_UNTIL_PERCENT } else { WARN_FROM_PERCENT };
-        let is_near_limit = usage.bytes >= self.0.limit / 100 * percent;
+        let is_near_limit = bytes >= totals.limit / 100 * percent;
         totals.is_near_limit = is_near_limit;
         drop(totals);
         match (was_near_limit, is_near_limit) {
-            (false, true) => tracing::warn!("{}", self.describe(usage)),
+            (false, true) => tracing::warn!("{}", self.describe()),
             (true, false) => tracing::info!("usage is below {percent}% of {} again", self.0.kind.setting()),
             _ => {}
         }
@@ -288,16 +369,48 @@ impl StateAccount {
         self.report(usage, true);
     }
 
-    fn report(&mut self, usage: StateUsage, is_load: bool) {
-        if usage != self.usage {
-            self.budget.replace(std::mem::replace(&mut self.usage, usage), usage, is_load);
+    /// Records that some state of `holder` has changed from `old_bytes` to `new_bytes`. The owner
+    /// still reports the sum with [`set`](Self::set).
+    #[doc(hidden)]
+    pub fn attribute(&mut self, holder: &Holder, old_bytes: usize, new_bytes: usize) {
+        if old_bytes != new_bytes {
+            let (before, after) = self.holdings.replace(holder, old_bytes, new_bytes);
+            self.report_holder(holder, before, after);
         }
+    }
+
+    fn report_holder(&self, holder: &Holder, before: usize, after: usize) {
+        let tracking = |bytes: usize| if bytes == 0 { 0 } else { holder.tracking_bytes() };
+        self.budget.update(false, |totals| {
+            totals.holders.replace(holder, before, after);
+            totals.tracking_bytes = totals.tracking_bytes - tracking(before) + tracking(after);
+        });
+    }
+
+    fn report(&mut self, new: StateUsage, is_load: bool) {
+        let old = std::mem::replace(&mut self.usage, new);
+        if new == old {
+            return;
+        }
+        self.budget.update(is_load, |totals| {
+            totals.reported = StateUsage {
+                bytes: totals.reported.bytes - old.bytes + new.bytes,
+                entries: totals.reported.entries - old.entries + new.entries,
+                offsets: totals.reported.offsets - old.offsets + new.offsets,
+            };
+            if let Some(holder) = &self.sole_holder {
+                totals.holders.replace(holder, old.bytes, new.bytes);
+            }
+        });
     }
 }
 
 impl Drop for StateAccount {
     fn drop(&mut self) {
         self.set(StateUsage::default());
+        while let Some((holder, bytes)) = self.holdings.pop() {
+            self.report_holder(&holder, bytes, 0);
+        }
     }
 }
 
@@ -324,56 +437,4 @@ pub const fn map_entry_bytes<K, V>() -> usize {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn bytes(bytes: usize) -> StateUsage {
-        StateUsage { bytes, entries: 1, offsets: 2 }
-    }
-
-    fn admitted(budget: &StateBudget, bytes: usize) -> [bool; 3] {
-        [Growth::New, Growth::Existing, Growth::Member].map(|growth| budget.admit(growth, bytes, &"g"))
-    }
-
-    #[test]
-    fn new_state_is_refused_first_and_members_last() {
-        let budget = StateBudget::new(StateKind::Groups, 8000);
-        let (mut first, mut second) = (budget.account(), budget.account());
-        first.set(bytes(7000));
-        second.set(bytes(900));
-        assert_eq!(budget.usage(), StateUsage { bytes: 7900, entries: 2, offsets: 4 });
-        assert_eq!(admitted(&budget, 100), [true, true, true]);
-        assert_eq!(admitted(&budget, 101), [false, true, true]);
-        assert_eq!(admitted(&budget, 1101), [false, false, true]);
-        assert_eq!(admitted(&budget, 2101), [false, false, false]);
-        second.set(bytes(50_000));
-        assert_eq!(admitted(&budget, 0), [true, true, true]);
-        drop(second);
-        assert_eq!(budget.usage(), bytes(7000));
-    }
-
-    #[test]
-    fn the_reserves_begin_above_loaded_state_and_follow_it_down() {
-        let budget = StateBudget::new(StateKind::Groups, 8000);
-        let mut account = budget.account();
-        account.set_loaded(bytes(20_000));
-        assert_eq!(admitted(&budget, 1000), [false, true, true]);
-        account.set(bytes(12_000));
-        account.set(bytes(13_000));
-        assert_eq!(admitted(&budget, 1), [false, false, true]);
-    }
-
-    #[test]
-    fn the_warning_comes_before_the_limit_names_the_setting_and_does_not_flap() {
-        let budget = StateBudget::new(StateKind::Producers, 1000);
-        let mut account = budget.account();
-        let warns = [799, 800, 750, 749, 799].map(|used| {
-            account.set(bytes(used));
-            budget.warning().is_some()
-        });
-        assert_eq!(warns, [false, true, true, false, false]);
-        account.set(bytes(900));
-        let warning = budget.warning().unwrap();
-        assert!(warning.contains("90% of producer.state.max.bytes (1000)"), "{warning}");
-    }
-}
+mod tests;
