@@ -19,6 +19,7 @@ use super::outcome::{Completion, Outcome};
 use super::produce_config::ProduceConfig;
 use super::produce_verification::{Unverified, Verifications};
 use super::record_validation::{RecordRules, RecordValidator};
+use crate::net::count_errors;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use rookery_base::telemetry::cached;
@@ -33,7 +34,7 @@ use rookery_protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData, PartitionProduceResponse,
     TopicProduceResponse,
 };
-use rookery_protocol::messages::{ProduceRequest, ProduceResponse};
+use rookery_protocol::messages::{ApiKey, ProduceRequest, ProduceResponse};
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::TopicImage;
@@ -325,7 +326,9 @@ async fn append(
 
 /// With acks=0 the client hears nothing, unless something went wrong: then the connection closes, and it looks again.
 fn without_answer(error_codes: impl Iterator<Item = i16>) -> Completion {
-    match error_codes.min() {
+    let errors: BTreeSet<i16> = error_codes.collect();
+    count_errors(ApiKey::Produce as i16, &errors);
+    match errors.first().copied() {
         None => Completion::NoResponse,
         Some(code) => {
             let name = ErrorCode::from_code(code).map_or("an error", ErrorCode::name);

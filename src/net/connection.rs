@@ -7,7 +7,7 @@ use super::budget::{FRAME_STEP_BYTES, RequestBudget, TINY_BYTES};
 use super::login::Login;
 use super::oversized::{self, FrameStream};
 use super::pace::{Pace, TooSlow};
-use super::request_clock::{RequestClock, waited_for_room};
+use super::request_clock::{RequestClock, count_errors, waited_for_room};
 use super::{ConnectionInfo, Handled, ReadPause, Reply, RequestHandler, Session, refusal};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::{Either, OptionFuture, poll_immediate};
@@ -437,6 +437,7 @@ pub(super) async fn write_response(
             Handled::Close(reason) => return Err(Ended::Refused(reason)),
             Handled::Reply(Reply { frame, held }) => {
                 cached!(Counter, metrics::counter!("rookery_net_response_bytes_total")).increment(frame.len() as u64);
+                count_errors(clock.api, frame.error_codes());
                 let (turn, mut outgoing) = (Instant::now(), Outgoing::from(frame));
                 while outgoing.has_remaining() {
                     write_step(output, &mut outgoing, Pace::begin(idle_max)).await?;

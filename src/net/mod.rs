@@ -68,6 +68,7 @@ pub use budget::RequestBudget;
 pub use listener::{BoundListener, ListenerError, NetConfig, listen};
 pub(crate) use read_pause::ReadPause;
 pub(crate) use refusal::refuse;
+pub(crate) use request_clock::count_errors;
 pub(crate) use session::LoginKind;
 pub use session::Session;
 

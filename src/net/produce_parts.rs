@@ -24,7 +24,7 @@
 
 use super::connection::{Client, ConnectionLimits, Ended};
 use super::oversized::FrameStream;
-use super::{Handled, Reply, RequestBudget, RequestHandler, Session, refusal};
+use super::{Handled, Reply, RequestBudget, RequestHandler, Session, count_errors, refusal};
 use bytes::Buf;
 use rookery_base::memory::Held;
 use rookery_protocol::batch::RECORD_ERRORS_MAX;
@@ -37,7 +37,7 @@ use rookery_protocol::messages::produce::{
 use rookery_protocol::messages::{
     ApiKey, ProduceRequest, ProduceResponse, RequestHeader, request_frame, response_frame,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::io::AsyncBufRead;
 use tokio::task::{JoinError, JoinSet};
@@ -175,8 +175,10 @@ impl<'a, 'c> PartWriter<'a, 'c> {
             self.report("the request has more partitions than fit into memory, so only the first are written");
         }
         if self.request.acks == 0 {
-            let has_failed =
-                !is_complete || self.results.topics.values().flatten().any(|result| result.error_code != 0);
+            let codes = self.results.topics.values().flatten().map(|result| result.error_code);
+            let errors: BTreeSet<i16> = codes.filter(|code| *code != 0).collect();
+            count_errors(self.header.api_key, &errors);
+            let has_failed = !is_complete || !errors.is_empty();
             let failure = || Handled::Close("a produce request with acks=0 failed".to_owned());
             return Ok(if has_failed { failure() } else { Handled::NoReply });
         }

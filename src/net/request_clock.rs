@@ -1,6 +1,7 @@
-//! How many requests come, of which kind, and how long they take at each stage that this room sees.
+//! Request metrics by API: the time of each stage, and the errors.
 
 use metrics::Histogram;
+use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ApiKey;
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, OnceLock};
@@ -20,9 +21,18 @@ pub fn waited_for_room(waited: Duration) {
     QUEUE.record(waited.as_secs_f64());
 }
 
+/// Counts one request with these distinct error codes.
+pub fn count_errors<'a>(api: i16, codes: impl IntoIterator<Item = &'a i16>) {
+    for code in codes {
+        let api = ApiKey::try_from(api).map_or("unknown", ApiKey::name);
+        let error = ErrorCode::from_code(*code).unwrap_or(ErrorCode::UnknownServerError).name();
+        metrics::counter!("rookery_net_request_errors_total", "api" => api, "error" => error).increment(1);
+    }
+}
+
 /// Runs from a whole request until its answer is ready.
 pub struct RequestClock {
-    api: i16,
+    pub api: i16,
     began: Instant,
 }
 

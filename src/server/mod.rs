@@ -103,6 +103,7 @@ mod log_repair;
 mod metadata_stalls;
 mod node;
 mod node_metrics;
+mod process_metrics;
 mod quorum_keeper;
 mod quorum_membership;
 mod security_tasks;

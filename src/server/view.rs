@@ -7,6 +7,7 @@ use super::disk::Disk;
 use super::isr_rejoin::IsrRejoin;
 use super::metadata_stalls::exclusion;
 use super::node_metrics;
+use super::process_metrics;
 use super::quorum_membership::waiting_to_rejoin;
 use super::room::Room;
 use futures_util::FutureExt;
@@ -288,7 +289,9 @@ impl NodeView for View {
     fn metrics(&self, of_partitions: bool) -> BoxFuture<'_, String> {
         async move {
             node_metrics::measure(self);
+            process_metrics::measure();
             let mut text = rookery_base::telemetry::render_metrics(&self.prometheus);
+            text += &process_metrics::render_cpu_time();
             if of_partitions {
                 node_metrics::of_partitions(self, &mut text).await;
             }

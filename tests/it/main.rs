@@ -119,6 +119,7 @@ mod manual;
 mod manual_links;
 #[cfg(feature = "rocksdb")]
 mod memory;
+mod metrics;
 #[cfg(feature = "rocksdb")]
 mod no_quorum;
 #[cfg(feature = "rocksdb")]

@@ -20,6 +20,7 @@ pub struct Encoder {
     buffer: BytesMut,
     cuts: Vec<(usize, Bytes)>,
     cut_bytes: usize,
+    error_codes: Vec<i16>,
 }
 
 impl Encoder {
@@ -111,6 +112,14 @@ impl Encoder {
         }
     }
 
+    /// Records the value of an error field for [`Segments::error_codes`].
+    #[inline]
+    pub(crate) fn note_error(&mut self, code: i16) {
+        if code != 0 && !self.error_codes.contains(&code) {
+            self.error_codes.push(code);
+        }
+    }
+
     /// A length prefix of two bytes; None is null.
     pub(super) fn length16(&mut self, length: Option<usize>) -> Result<(), EncodeError> {
         let value = length.map_or(Ok(-1), i16::try_from);
@@ -168,8 +177,9 @@ impl Encoder {
     pub fn into_segments(self) -> Segments {
         let length = self.len();
         let buffer = self.buffer.freeze();
+        let error_codes = self.error_codes.into_boxed_slice();
         if self.cuts.is_empty() {
-            return Segments { parts: vec![buffer], length };
+            return Segments { parts: vec![buffer], length, error_codes };
         }
         let mut parts = Vec::with_capacity(2 * self.cuts.len() + 1);
         let mut start = 0;
@@ -183,7 +193,7 @@ impl Encoder {
         if buffer.len() > start {
             parts.push(buffer.slice(start..));
         }
-        Segments { parts, length }
+        Segments { parts, length, error_codes }
     }
 
     /// What was written, as one piece; copies if there were large `Bytes`.
@@ -197,6 +207,7 @@ impl Encoder {
 pub struct Segments {
     parts: Vec<Bytes>,
     length: usize,
+    error_codes: Box<[i16]>,
 }
 
 impl Segments {
@@ -213,6 +224,12 @@ impl Segments {
     /// The pieces in the order in which they are written.
     pub fn parts(&self) -> &[Bytes] {
         &self.parts
+    }
+
+    /// The distinct error codes in the message, at any depth, without 0.
+    #[doc(hidden)]
+    pub fn error_codes(&self) -> &[i16] {
+        &self.error_codes
     }
 
     /// One piece; copies if there are several.

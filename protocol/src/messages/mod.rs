@@ -148,6 +148,16 @@ mod tests {
     }
 
     #[test]
+    fn a_frame_lists_each_error_code_once() {
+        for (error_code, of_partitions, expected) in [(0, [0; 4], &[][..]), (70, [6, 0, 1, 6], &[70, 6, 1])] {
+            let partitions = of_partitions.map(|error_code| PartitionData { error_code, ..Default::default() });
+            let topic = FetchableTopicResponse { partitions: partitions.to_vec(), ..Default::default() };
+            let response = FetchResponse { error_code, responses: vec![topic], ..Default::default() };
+            assert_eq!(response_frame(&response.into(), 12, 1).expect("fits").error_codes(), expected);
+        }
+    }
+
+    #[test]
     fn fetched_batches_travel_as_the_pieces_they_are() {
         let batches = [Bytes::from(vec![1; 4096]), Bytes::from(vec![2; 2048])];
         let records: Records = batches.iter().cloned().collect();

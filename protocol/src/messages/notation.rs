@@ -107,6 +107,20 @@ macro_rules! if_present {
     }};
 }
 
+/// Passes a field to the encoder's list of errors if its name says that it holds an error code.
+macro_rules! note_error {
+    (error_code, $value:expr, $out:ident) => {
+        $out.note_error($value)
+    };
+    (partition_error_code, $value:expr, $out:ident) => {
+        $out.note_error($value)
+    };
+    (acknowledge_error_code, $value:expr, $out:ident) => {
+        $out.note_error($value)
+    };
+    ($other:ident, $value:expr, $out:ident) => {};
+}
+
 /// The declaration of a field, as its documentation.
 macro_rules! declared {
     ($name:expr, $type:ty [$($spec:tt)*] $($default:expr)?) => {
@@ -196,6 +210,7 @@ macro_rules! structure {
                         }
                     }
                 );)*
+                $(note_error!($field, self.$field, out);)*
                 let mut tags = 0u32;
                 $(
                     let default: $ttype = default_of!($($tdefault)?);

@@ -2,6 +2,7 @@
 //! `docs/reference/metrics.md`, and limits what the dashboard and the alerts may query.
 //!
 //! Names are `rookery_ROOM_WHAT_UNIT`, with Prometheus' base units; counters end in `_total`.
+//! The `process_` metrics keep their standard names.
 
 use Kind::{Counter, Gauge, Histogram};
 
@@ -47,6 +48,13 @@ const fn metric(name: &'static str, kind: Kind, labels: &'static str, help: &'st
 /// Sorted by name.
 #[rustfmt::skip]
 pub const METRICS: &[Metric] = &[
+    metric("process_cpu_seconds_total", Counter, "", "user and system CPU time"),
+    metric("process_max_fds", Gauge, "", "limit on open file descriptors"),
+    metric("process_open_fds", Gauge, "", "open file descriptors, including connections"),
+    metric("process_resident_memory_bytes", Gauge, "", "resident memory"),
+    metric("process_start_time_seconds", Gauge, "", "Unix time at which the node started"),
+    metric("process_threads", Gauge, "", "threads of the process"),
+    metric("process_virtual_memory_bytes", Gauge, "", "virtual memory"),
     metric("rookery_acl_denials_total", Counter, "mode", "operations that the ACLs denied (`enforce`) or would have denied (`log`)"),
     metric("rookery_admin_connections", Gauge, "", "open connections to the HTTP API"),
     metric("rookery_admin_logins_failed_total", Counter, "", "HTTP requests with an invalid password, bearer token or session cookie"),
@@ -72,6 +80,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_broker_isolated", Gauge, "", "1 while this broker is cut off from the cluster and sends its clients to other brokers"),
     metric("rookery_broker_isolations_total", Counter, "", "times that this broker found itself isolated"),
     metric("rookery_broker_unreachable_followers", Gauge, "", "unfenced brokers that follow this broker and neither fetch nor respond to it"),
+    metric("rookery_build_info", Gauge, "version", "always 1; the label is the version of the binary"),
     metric("rookery_cleaner_dirty_bytes", Gauge, "", "bytes in compacted logs that have not been cleaned yet"),
     metric("rookery_cleaner_held_back_partitions", Gauge, "", "led partitions whose expired tombstones stay because another replica is down or does not clean"),
     metric("rookery_cleaner_last_pass_seconds", Gauge, "", "duration of the last completed compaction pass"),
@@ -83,7 +92,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_cleaner_replica_restarts_total", Counter, "", "compacted logs that were emptied because they could not be completed from the leader's"),
     metric("rookery_cleaner_uncleanable_partitions", Gauge, "", "logs whose last compaction pass failed"),
     metric("rookery_cleaner_written_bytes_total", Counter, "", "bytes written by the cleaner"),
-    metric("rookery_cluster_brokers", Gauge, "state", "registered brokers, in service or fenced; reported by the active controller"),
+    metric("rookery_cluster_brokers", Gauge, "state", "registered brokers: `in service`, `fenced`, or `retired` (stopped after a drain); reported by the active controller"),
     metric("rookery_cluster_events_total", Counter, "kind", "events that this controller wrote to the event log"),
     metric("rookery_cluster_partitions", Gauge, "", "partitions of all topics; reported by the active controller"),
     metric("rookery_cluster_partitions_moving", Gauge, "", "partitions being reassigned; reported by the active controller"),
@@ -126,6 +135,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_net_connections_refused_total", Counter, "", "client connections rejected at the per-address limit (max.connections.per.ip)"),
     metric("rookery_net_queue_seconds", Histogram, "", "time that a request waited for memory before it was read (queued.max.request.bytes)"),
     metric("rookery_net_request_bytes_total", Counter, "", "request bytes received from clients"),
+    metric("rookery_net_request_errors_total", Counter, "api,error", "requests on the Kafka listeners that failed with this error code, as a whole or for any of their partitions or other entries"),
     metric("rookery_net_request_seconds", Histogram, "api", "time from receiving a complete request until its response is ready, including a fetch's wait for records"),
     metric("rookery_net_requests_too_large_total", Counter, "api", "requests and batches refused as too large for memory.budget or socket.request.max.bytes"),
     metric("rookery_net_response_bytes_total", Counter, "", "response bytes sent to clients"),
@@ -232,7 +242,8 @@ pub fn describe() {
             Counter => {
                 metrics::describe_counter!(*name, *help);
                 // One that first appears with its first event has not grown since.
-                if labels.is_empty() {
+                // The server renders the fractional CPU time without the recorder.
+                if labels.is_empty() && *name != "process_cpu_seconds_total" {
                     metrics::counter!(*name).increment(0);
                 }
             }
@@ -281,7 +292,7 @@ any node returns it at `GET /v3/clusters/{cluster_id}/consumer-groups/{group}/la
             let base = ["_bucket", "_sum", "_count"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name);
             base.to_owned()
         };
-        text.match_indices("rookery_").map(|(at, _)| part(at)).collect()
+        text.match_indices("rookery_").chain(text.match_indices("process_")).map(|(at, _)| part(at)).collect()
     }
 
     fn sources(folder: &Path, text: &mut String) {
@@ -321,8 +332,10 @@ any node returns it at `GET /v3/clusters/{cluster_id}/consumer-groups/{group}/la
         let known: BTreeSet<String> = METRICS.iter().chain(ON_REQUEST).map(|metric| metric.name.to_owned()).collect();
         let mut code = String::new();
         sources(&root().join("src"), &mut code);
-        let is_name =
-            |text: &&str| text.starts_with("rookery_") && text.bytes().all(|b| b == b'_' || b.is_ascii_lowercase());
+        let is_name = |text: &&str| {
+            known.contains(*text)
+                || (text.starts_with("rookery_") && text.bytes().all(|b| b == b'_' || b.is_ascii_lowercase()))
+        };
         let mut counted: BTreeSet<String> = code.split('"').filter(is_name).map(str::to_owned).collect();
         assert!(counted.remove("rookery_raft"), "the name of a crate and its logger, not of a metric");
         assert_eq!(counted, known, "the code and the tables");

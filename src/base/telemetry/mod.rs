@@ -150,6 +150,7 @@ pub fn init_server_metrics() -> Result<PrometheusHandle, TelemetryError> {
     let handle = recorder.exporter.handle();
     metrics::set_global_recorder(recorder).map_err(|e| TelemetryError::Twice(e.to_string()))?;
     catalogue::describe();
+    metrics::gauge!("process_start_time_seconds").set(crate::clock::unix_time().as_secs_f64());
     Ok(handle)
 }
 
