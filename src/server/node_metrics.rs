@@ -37,6 +37,7 @@ pub fn measure(view: &View) {
     }
     metrics::gauge!("rookery_quorum_is_controller").set(f64::from(u8::from(is_controller)));
     let (mut all, mut offline, mut moving, mut fenced, mut serving) = (0u32, 0u32, 0u32, 0u32, 0u32);
+    let mut retired = 0u32;
     // Others tell nothing, so that sums are right.
     if is_controller {
         for (_, partition) in image.topics.partitions() {
@@ -45,7 +46,11 @@ pub fn measure(view: &View) {
             moving += u32::from(partition.is_reassigning());
         }
         for broker in image.cluster.brokers() {
-            *if broker.fenced { &mut fenced } else { &mut serving } += 1;
+            match broker.fenced {
+                true if image.is_drained(broker.id()) => retired += 1,
+                true => fenced += 1,
+                false => serving += 1,
+            }
         }
     }
     metrics::gauge!("rookery_cluster_partitions").set(f64::from(all));
@@ -53,6 +58,7 @@ pub fn measure(view: &View) {
     metrics::gauge!("rookery_cluster_partitions_moving").set(f64::from(moving));
     metrics::gauge!("rookery_cluster_brokers", "state" => "fenced").set(f64::from(fenced));
     metrics::gauge!("rookery_cluster_brokers", "state" => "in service").set(f64::from(serving));
+    metrics::gauge!("rookery_cluster_brokers", "state" => "retired").set(f64::from(retired));
 }
 
 /// How far the other voters are behind, which only the leader knows. A gauge stays as it was set last: so everybody else tells 0 of them, and the leader of

@@ -87,6 +87,49 @@ fn brokers_come_and_go_under_load() {
     assert_eq!(cluster.consume("t"), expected(2000));
 }
 
+/// The steps of `docs/start/install.md` for the Helm chart, also with `broker remove` forgotten.
+#[test]
+fn scaling_down_and_up_again_leaves_a_healthy_cluster() {
+    let mut cluster = Cluster::planned(&[Role::Both, Role::Both, Role::Both, Role::Broker]);
+    cluster.launch_all();
+    cluster.rookery(&["topic", "create", "t", "--partitions", "4"], "");
+    cluster.produce("t", 0..100);
+    let wait_healthy = |cluster: &Cluster, brokers: &str| {
+        cluster.until(brokers, || {
+            let health = cluster.get(0, "/admin/v1/health")?;
+            let is_shown = health["checks"].as_array()?.iter().any(|check| check["found"] == brokers);
+            (health["status"] == "healthy" && is_shown).then_some(())
+        });
+    };
+    for (removes, keeps_volume) in [(true, true), (true, false), (false, true), (false, false)] {
+        cluster.admin_well(&["broker", "drain", "4"]);
+        assert!(cluster.terminate(3).success());
+        wait_healthy(&cluster, "3 of 3 in service; drained and down: 4 (`rookery broker remove 4`)");
+        cluster.until("the broker counts as retired", || {
+            let page = cluster.metrics(cluster.controller(0)?);
+            (page.contains(r#"brokers{state="retired"} 1"#) && page.contains(r#"brokers{state="fenced"} 0"#))
+                .then_some(())
+        });
+        if removes {
+            cluster.until("it is removed", || cluster.admin(&["broker", "remove", "4"]).0.then_some(()));
+            wait_healthy(&cluster, "3 of 3 in service");
+        }
+        if !keeps_volume {
+            cluster.wipe(3);
+        }
+        cluster.launch(3);
+        cluster.wait_ready(3);
+        if !removes {
+            wait_healthy(&cluster, "4 of 4 in service; drained and running: 4 (`rookery broker restore 4`)");
+            cluster.admin_well(&["broker", "restore", "4"]);
+        }
+        wait_healthy(&cluster, "4 of 4 in service");
+        cluster.admin_well(&["reassign", "balance"]);
+        assert_eq!(cluster.replicas(), [(1, 3), (2, 3), (3, 3), (4, 3)]);
+    }
+    assert_eq!(cluster.consume("t"), expected(100));
+}
+
 /// A partition that does not arrive, and then all of a topic, to the fourth broker.
 fn moved_by_hand(cluster: &Cluster) {
     let (is_done, said) = cluster.admin(&["reassign", "move", "large:0", "--to", "1,9"]);

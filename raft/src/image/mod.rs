@@ -145,6 +145,12 @@ impl MetadataImage {
         directories.is_some_and(|directories| !directories.trim().is_empty())
     }
 
+    /// Whether the broker is cordoned and has no replicas, so that no partition needs it.
+    #[doc(hidden)]
+    pub fn is_drained(&self, broker: NodeId) -> bool {
+        self.is_cordoned(broker) && self.topics.hosted_by(&[broker]).is_empty()
+    }
+
     /// How many replicas must be in sync for a partition of `replicas` replicas before anything
     /// commits: min(`min.insync.replicas`, replicas), so that a one-node cluster works without
     /// configuration.

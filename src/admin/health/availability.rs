@@ -55,17 +55,27 @@ pub fn voters(scene: &Scene, lagging: &[NodeId]) -> HealthCheck {
     HealthCheck::new("voters", status, found.join("; ")).with_repair(repairs.join("; "))
 }
 
+/// A drained broker may stop, as in a scale-down. [`voters`] reports it if it also has a vote.
 pub fn brokers(scene: &Scene) -> HealthCheck {
     let all: Vec<NodeId> = scene.image.cluster.brokers().map(|broker| broker.id()).collect();
     if all.is_empty() {
         return HealthCheck::new("brokers", Unavailable, "no broker is registered");
     }
-    let failed: Vec<NodeId> = all.iter().copied().filter(|id| !broker_troubles(scene, *id).is_empty()).collect();
+    let (up, down): (Vec<NodeId>, Vec<NodeId>) = all.iter().partition(|id| broker_troubles(scene, **id).is_empty());
+    let serving = up.len();
+    let is_drained = |id: &NodeId| scene.image.is_drained(*id);
+    let (retired, failed): (Vec<_>, Vec<_>) = down.into_iter().partition(|id| serving > 0 && is_drained(id));
     let Some(first) = failed.first() else {
-        return HealthCheck::new("brokers", Healthy, format!("{0} of {0} in service", all.len()));
+        let mut found = format!("{serving} of {serving} in service");
+        let idle: Vec<NodeId> = up.into_iter().filter(is_drained).collect();
+        for (ids, state, command) in [(idle, "running", "restore"), (retired, "down", "remove")] {
+            if let Some(first) = ids.first() {
+                found += &format!("; drained and {state}: {} (`rookery broker {command} {first}`)", list(&ids));
+            }
+        }
+        return HealthCheck::new("brokers", Healthy, found);
     };
-    let serving = all.len() - failed.len();
-    let found = format!("{serving} of {} in service; down or impaired: {}", all.len(), list(&failed));
+    let found = format!("{serving} of {} in service; down or impaired: {}", serving + failed.len(), list(&failed));
     HealthCheck::new("brokers", if serving == 0 { Unavailable } else { Degraded }, found)
         .with_repair(format!("`rookery why broker {first}` shows the cause"))
 }

@@ -6,7 +6,7 @@ use rookery_broker::VoterState;
 use rookery_gossip::Liveness;
 use rookery_raft::controller::{ControllerRequest, CreateTopicsRequest, EnsureInternalTopicRequest, NewTopic};
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::{Cause, Finding, MetadataRecord, Observation, Provenance};
+use rookery_raft::record::{Cause, ConfigResource, Finding, MetadataRecord, Observation, Provenance};
 use rookery_testing::scenario::Scenario;
 use std::collections::BTreeMap;
 
@@ -37,6 +37,24 @@ fn health_worsens_with_each_lost_broker() {
         assert_eq!(health(&scene).status, status);
         assert_eq!(check(&scene, "partitions").found, found);
         assert!(repair(&scene, "brokers").starts_with(&format!("`rookery why broker {id}`")));
+    }
+}
+
+#[test]
+fn a_broker_may_stop_only_if_it_is_cordoned_and_has_no_replicas() {
+    for (is_cordoned, replica, status) in [(true, 3, Healthy), (true, 4, Degraded), (false, 3, Degraded)] {
+        let mut scenario = Scenario::with_brokers(4);
+        scenario.create("t", &[1, 2, replica]);
+        if is_cordoned {
+            let resource = ConfigResource::broker(NodeId(4));
+            scenario.replay(&[MetadataRecord::Config {
+                resource,
+                name: "cordoned.log.dirs".into(),
+                value: Some("*".into()),
+            }]);
+        }
+        scenario.kill(4);
+        assert_eq!(check(&scenario.scene(&[]), "brokers").status, status);
     }
 }
 

@@ -66,6 +66,9 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
     let (waiting_for, what_to_do) = match () {
         () if healthy => (None, None),
         () if is_undecidable.is_some() => (Some("the metadata quorum".to_owned()), scene.quorum_to_mend()),
+        () if broker.fenced && scene.image.is_drained(id) && !scene.voters.contains_key(&id) => {
+            (None, Some(format!("broker {id} is drained: `rookery broker remove {id}` unregisters it")))
+        }
         () if broker.fenced && !has_just_registered(scene, id) => (
             Some(format!("broker {id} to register again, or to send heartbeats")),
             Some(format!(
