@@ -21,6 +21,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -154,7 +155,7 @@ fn detached(work: impl Future<Output = Result<StatusCode, Problem>> + Send + 'st
 /// The logouts that wait for their turn. Those of one user are merged, which bounds the queue.
 #[derive(Default)]
 pub(super) struct LogoutQueue {
-    turn: tokio::sync::Mutex<()>,
+    last_turn: Mutex<Option<Instant>>,
     /// By user: the time up to which its sessions end, and the result.
     waiting: Mutex<BTreeMap<String, (i64, Stored)>>,
 }
@@ -168,10 +169,15 @@ impl LogoutQueue {
         stored.clone()
     }
 
+    fn reserve_turn(&self, now: Instant) -> Instant {
+        let mut last = self.last_turn.lock();
+        let turn = last.map_or(now, |last| last.max(now)) + LOGOUT_INTERVAL;
+        *last = Some(turn);
+        turn
+    }
+
     async fn store_in_turn(self: Arc<Self>, caller: Caller, user: String) -> Result<StatusCode, Problem> {
-        let turn = self.turn.lock().await;
-        tokio::time::sleep(LOGOUT_INTERVAL).await;
-        drop(turn);
+        sleep_until(self.reserve_turn(Instant::now())).await;
         let until_ms = self.waiting.lock().remove(&user).map_or_else(now_ms, |(until_ms, _)| until_ms);
         store(caller, user, until_ms, Ending::Logout).await
     }
@@ -186,5 +192,18 @@ async fn store(caller: Caller, user: String, until_ms: i64, ending: Ending) -> R
             _ => Err(Problem::conflict(why)),
         },
         Err(error) => Err(Problem::unavailable(format!("the sessions may have ended only on this node: {error}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logouts_are_one_interval_apart_also_after_idle_time() {
+        let queue = LogoutQueue::default();
+        let start = Instant::now();
+        let turn = |arrival_ms| (queue.reserve_turn(start + Duration::from_millis(arrival_ms)) - start).as_millis();
+        assert_eq!([0, 0, 60, 1000, 1000].map(turn), [50, 100, 150, 1050, 1100]);
     }
 }
