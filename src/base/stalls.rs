@@ -14,6 +14,7 @@
 //! return it. It holds at most `ENTRIES_MAX` entries of each [`Kind`], and `TEXT_MAX` bytes of
 //! each text. Its lock is taken last, and never held during a call.
 
+use crate::state_budget::StateBudget;
 use parking_lot::{Mutex, MutexGuard};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use serde::{Deserialize, Serialize};
@@ -160,6 +161,7 @@ struct Table {
     entries: [BTreeMap<(Work, u64), Entry>; Kind::ALL.len()],
     swept: Option<Instant>,
     saved_tails: Vec<SavedTailNote>,
+    budgets: Vec<StateBudget>,
 }
 
 #[derive(Debug)]
@@ -231,6 +233,17 @@ impl Stalls {
 
     pub fn saved_tails(&self) -> Vec<SavedTailNote> {
         self.table().saved_tails.clone()
+    }
+
+    /// Sets the budgets whose warnings this node reports together with its stalls.
+    pub fn watch_budgets(&self, budgets: &[StateBudget]) {
+        self.table().budgets = budgets.to_vec();
+    }
+
+    /// One sentence for each watched budget that is near its limit.
+    pub fn memory_warnings(&self) -> Vec<String> {
+        let budgets = self.table().budgets.clone();
+        budgets.iter().filter_map(StateBudget::warning).collect()
     }
 
     /// Brings the gauge up to date.

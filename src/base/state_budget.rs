@@ -156,7 +156,7 @@ impl Totals {
 
     /// The bytes that may be added. Without a holder, the lowest thresholds apply.
     fn headroom(&self, holder: Option<&Holder>, growth: Growth) -> usize {
-        let margin = holder.map_or(0, |holder| self.limit.saturating_sub(self.holders.of(holder)) / 8);
+        let margin = holder.map_or(0, |holder| margin(self.limit, self.holders.of(holder)));
         let reserves_from = self.loaded_bytes.max(self.limit).saturating_add(margin);
         let threshold = match growth {
             Growth::New if margin == 0 => self.limit,
@@ -412,6 +412,12 @@ impl Drop for StateAccount {
             self.report_holder(&holder, bytes, 0);
         }
     }
+}
+
+/// How far the usage of a shared `limit` may exceed it for an application that holds `held` of it.
+#[doc(hidden)]
+pub const fn margin(limit: usize, held: usize) -> usize {
+    limit.saturating_sub(held) / 8
 }
 
 /// The memory that glibc's allocator uses for an allocation of `bytes`.

@@ -10,6 +10,10 @@ pub fn of_config(name: &str) -> Option<&'static str> {
         "log.cleaner.threads" | "log.cleaner.dedupe.buffer.size" | "log.cleaner.io.buffer.size" => {
             "all_threads_together_fit_the_memory_whatever_is_configured"
         }
+        "group.state.max.bytes"
+        | "producer.state.max.bytes"
+        | "share.state.max.bytes"
+        | "transaction.state.max.bytes" => "limits_change_without_a_restart_and_any_node_names_the_holder",
         "authorizer.class.name" => "every_version_of_every_api_is_authorized_as_in_kafka",
         "balancer.mode" => "only_mode_full_evens_out_load_and_mode_off_has_no_timer",
         "balancer.enable" => "a_topic_that_opts_out_is_not_repaired",

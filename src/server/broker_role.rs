@@ -10,6 +10,7 @@ use super::hooks::{DirectoryReports, Hooks};
 use super::pulse::while_it_beats;
 use super::room::Room;
 use super::settings;
+use super::state_limits::StateLimits;
 use super::store_keeper::StoreKeeper;
 use super::tasks::{CLOSE_MAX, TaskGroup};
 use crate::handlers::Handlers;
@@ -123,7 +124,10 @@ impl BrokerRole {
             metadata.note_store(node.identity.current().incarnation, wiring.store.identity().directory_id, stamp);
         }
         node.replica_lane.open(replicas.clone());
-        node.publishers.begin(vec![replicas.clone(), group_elections, transaction_elections, bounds]);
+        let state_budgets = [group_budget, producer_budget, transaction_budget, share_budget];
+        node.pool.stalls().watch_budgets(&state_budgets);
+        let limits = Arc::new(StateLimits { configs: config.broker_configs.clone(), budgets: state_budgets.clone() });
+        node.publishers.begin(vec![limits, replicas.clone(), group_elections, transaction_elections, bounds]);
 
         tasks.spawn_vital(
             "the replica manager",
@@ -147,7 +151,7 @@ impl BrokerRole {
             handlers: Arc::new(handlers),
             admission,
             state,
-            state_budgets: [group_budget, producer_budget, transaction_budget, share_budget],
+            state_budgets,
             registration: wiring.registration,
             lifecycle: wiring.lifecycle,
             coordinators: wiring.coordinators,

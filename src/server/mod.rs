@@ -79,6 +79,7 @@ mod pulse;
 mod recovery_guard;
 mod room;
 pub(crate) mod settings;
+mod state_limits;
 mod store_keeper;
 mod tasks;
 mod vital;

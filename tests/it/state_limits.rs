@@ -53,6 +53,35 @@ fn commit(cluster: &Cluster, group: &str) -> &'static str {
 }
 
 #[test]
+fn limits_change_without_a_restart_and_any_node_names_the_holder() {
+    let mut cluster = Cluster::planned(&[Role::Both, Role::Broker]);
+    cluster.launch_with(0, &["--set", "memory.budget=128MiB", "--set", "offsets.topic.num.partitions=1"]);
+    cluster.wait_ready(0);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
+    ask(cluster.nodes[0].kafka, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
+    assert!((0..70).all(|number| commit(&cluster, &format!("leak-{}", group(number))) == "NONE"));
+    cluster.launch(1);
+    cluster.wait_ready(1);
+    let limit = |kind| format!("rookery_memory_state_limit_bytes{{kind=\"{kind}\"}}");
+    wait_for_metric(&cluster, 0, &limit("transactions"), 8 << 20);
+    for (prefix, kind) in
+        [("group", "groups"), ("producer", "producers"), ("transaction", "transactions"), ("share", "share-partitions")]
+    {
+        cluster.rookery(&["config", "set", "broker", "all", &format!("{prefix}.state.max.bytes=64KiB")], "");
+        wait_for_metric(&cluster, 0, &limit(kind), 64 << 10);
+    }
+    let health = || cluster.get(1, "/admin/v1/health").unwrap_or_default().to_string();
+    cluster.until("the other node names the holder", || health().contains("leak-*").then_some(()));
+    assert_ne!(commit(&cluster, "leak-1"), "NONE");
+    assert_eq!(commit(&cluster, "another"), "NONE");
+
+    cluster.rookery(&["config", "set", "broker", "1", "group.state.max.bytes=1MiB"], "");
+    wait_for_metric(&cluster, 0, &limit("groups"), 1 << 20);
+    assert_eq!(commit(&cluster, "leak-1"), "NONE");
+    assert!(!health().contains("leak-*"));
+}
+
+#[test]
 fn groups_are_limited_after_a_warning_and_load_above_the_limit() {
     const SETTING: &str = "group.state.max.bytes";
     let mut cluster = Cluster::planned(&[Role::Both]);

@@ -145,7 +145,9 @@ impl ConfigControl<'_> {
 /// Refuses a config that a node of an earlier release would not know.
 pub(super) fn check_finalized(image: &MetadataImage, name: &str) -> Result<(), ControllerError> {
     let gates = [("rookery.share.", FeatureLevel::METADATA_4), (config_def::BALANCER_PREFIX, FeatureLevel::METADATA_5)];
-    if gates.into_iter().any(|(prefix, level)| name.starts_with(prefix) && !image.features.is_finalized(level)) {
+    let limits = config_def::state_limits::CONFIGS.iter().map(|def| (def.name, FeatureLevel::METADATA_7));
+    let mut gates = gates.into_iter().chain(limits);
+    if gates.any(|(prefix, level)| name.starts_with(prefix) && !image.features.is_finalized(level)) {
         return Err(ControllerError::InvalidConfig(format!(
             "{name} is not available yet: upgrade all nodes, then run `rookery cluster finalize-upgrade`"
         )));

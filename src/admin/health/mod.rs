@@ -9,6 +9,7 @@ mod availability;
 mod balancer;
 pub(super) mod compaction;
 mod divergence;
+mod memory;
 pub(super) mod queues;
 mod recovery;
 mod stalls;
@@ -73,10 +74,11 @@ async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
         false => HealthCheck::new("partitions", HealthStatus::Degraded, "state unknown until this node has caught up"),
     };
     let divergence = divergence::check(&stalled);
+    let memory = memory::check(&stalled, scene.node);
     let health = assess(&scene, node, partitions, &caller.view().lagging_voters())
         .with(transactions::check(&blocking))
         .with(stalls::check(&stalled.without_held()));
-    Json(divergence.into_iter().chain(queues).chain(balancer).fold(health, ClusterHealth::with))
+    Json(divergence.into_iter().chain(memory).chain(queues).chain(balancer).fold(health, ClusterHealth::with))
 }
 
 /// The first [`NAMED_MAX`] items and the number of the others.

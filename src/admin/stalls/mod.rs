@@ -33,6 +33,8 @@ pub(super) struct ClusterStalls {
     /// The number of stalls that did not fit into the responses.
     omitted: usize,
     saved_tails: Vec<(NodeId, SavedTailNote)>,
+    /// The state limits that nodes are near, and who holds the memory.
+    pub memory_warnings: Vec<(NodeId, String)>,
     /// The nodes that did not respond, or run an older version.
     pub unchecked: Vec<NodeId>,
 }
@@ -116,6 +118,7 @@ impl ClusterStalls {
                 continue;
             };
             stalls.saved_tails.extend(response.saved_tails.into_iter().map(|tail| (node, tail)));
+            stalls.memory_warnings.extend(response.memory_warnings.into_iter().map(|text| (node, text)));
             stalls.omitted += usize::from(response.omitted);
             stalls.reports.extend(response.reports.into_iter().map(|report| (node, report)));
         }

@@ -11,6 +11,7 @@ const STALLS: Rpc<Request, Response> = Rpc::repeatable(Lane::Replication, kind::
 const TIMEOUT: Duration = Duration::from_secs(2);
 const REPORTS_MAX: usize = 200;
 const SAVED_TAILS_MAX: usize = 10;
+const MEMORY_WARNINGS_MAX: usize = 10;
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Request {
@@ -27,6 +28,9 @@ pub(super) struct Response {
     /// At most [`SAVED_TAILS_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub saved_tails: Vec<SavedTailNote>,
+    /// At most [`MEMORY_WARNINGS_MAX`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub memory_warnings: Vec<String>,
 }
 
 /// A [`Stall`] between nodes.
@@ -61,7 +65,8 @@ pub(super) fn serve(stalls: &Stalls, request: Request) -> Response {
     let mut saved_tails = stalls.saved_tails();
     saved_tails.retain(|tail| request.partition.is_none_or(|wanted| wanted == tail.partition));
     saved_tails.truncate(SAVED_TAILS_MAX);
-    Response { reports, saved_tails, omitted: u16::try_from(wanted.count()).unwrap_or(u16::MAX) }
+    let memory_warnings = stalls.memory_warnings();
+    Response { reports, saved_tails, memory_warnings, omitted: u16::try_from(wanted.count()).unwrap_or(u16::MAX) }
 }
 
 /// `None` if the node does not respond, or runs a version without this request.
@@ -69,6 +74,7 @@ pub(super) async fn read(peers: &PeerPool, node: NodeId, request: Request) -> Op
     let mut response = STALLS.call(peers, node, &request, TIMEOUT).await.ok()?;
     response.reports.truncate(REPORTS_MAX);
     response.saved_tails.truncate(SAVED_TAILS_MAX);
+    response.memory_warnings.truncate(MEMORY_WARNINGS_MAX);
     Some(response)
 }
 

@@ -197,34 +197,6 @@ pub const OWN: &[ConfigDef] = &[
         "size of the cache of recently written batches, in bytes (the default is a share of `memory.budget`)",
     ),
     ConfigDef::setting(
-        "group.state.max.bytes",
-        Long(1 << 16, 1 << 45),
-        "425022805",
-        "memory for the groups, members and offsets that this broker coordinates, in bytes or with a unit; beyond it \
-         new groups are refused (by default a third of `memory.budget` beyond its first 64 MiB)",
-    ),
-    ConfigDef::setting(
-        "producer.state.max.bytes",
-        Long(1 << 16, 1 << 45),
-        "425022805",
-        "memory for the idempotent producers of this broker's replicas, in bytes or with a unit; beyond it new \
-         producer ids are refused (by default a third of `memory.budget` beyond its first 64 MiB)",
-    ),
-    ConfigDef::setting(
-        "transaction.state.max.bytes",
-        Long(1 << 16, 1 << 45),
-        "159383552",
-        "memory for the transactional ids that this broker coordinates, in bytes or with a unit; beyond it new ids \
-         are refused (by default an eighth of `memory.budget` beyond its first 64 MiB)",
-    ),
-    ConfigDef::setting(
-        "share.state.max.bytes",
-        Long(1 << 16, 1 << 45),
-        "159383552",
-        "memory for the locked and waiting records of share groups on this broker, in bytes or with a unit; beyond it \
-         further records stay in the log (by default an eighth of `memory.budget` beyond its first 64 MiB)",
-    ),
-    ConfigDef::setting(
         "log.dirs.free.bytes.soft",
         Long(0, 1 << 50),
         "1073741824",

@@ -28,7 +28,7 @@ const OWN_CONNECTIONS: usize = (16 << 20) / CONNECTION;
 /// Unless more are asked for: each takes a file descriptor, too.
 const CONNECTIONS_MAX: usize = 10_000;
 const NAME: &str = "memory.budget";
-const STATE_KINDS: [StateKind; 4] =
+pub(super) const STATE_KINDS: [StateKind; 4] =
     [StateKind::Groups, StateKind::Producers, StateKind::Transactions, StateKind::SharePartitions];
 /// The smallest limit for a kind of state, as in the settings' definitions.
 const STATE_LEAST: u64 = 64 << 10;

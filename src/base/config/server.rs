@@ -262,8 +262,9 @@ fn topic_defaults(s: &Settings) -> Result<BTreeMap<&'static str, String>, Config
 
 /// The settings that can also be changed while the cluster runs and were really set.
 fn dynamic_settings(s: &Settings) -> Result<Vec<(&'static str, String)>, ConfigError> {
-    // Its default is this node's own.
-    let mut set = vec![("max.connections", s.text("max.connections").to_owned())];
+    // The defaults of these depend on this node's memory.
+    let scaled = super::memory::STATE_KINDS.into_iter().map(|kind| kind.setting()).chain(["max.connections"]);
+    let mut set: Vec<_> = scaled.map(|name| (name, s.text(name).to_owned())).collect();
     for (name, value, source) in s.iter() {
         let Some(def) = definitions::find(name).filter(|def| def.is_dynamic && *source != Source::Default) else {
             continue;

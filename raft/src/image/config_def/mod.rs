@@ -5,7 +5,7 @@
 //! |---|---|
 //! | [`TOPIC_CONFIGS`] (`topic`) | topics, with the broker configs that are their defaults |
 //! | `balancer` | the balancer |
-//! | `broker` | brokers |
+//! | `broker`, `state_limits` | brokers |
 //! | [`GROUP_CONFIGS`], [`CLIENT_METRICS_CONFIGS`] (`group`) | groups and client metrics subscriptions |
 //!
 //! It determines which settings a node and the controller accept, what DescribeConfigs returns, and
@@ -17,6 +17,7 @@ mod balancer;
 mod broker;
 mod group;
 mod kind;
+pub(crate) mod state_limits;
 mod topic;
 pub mod units;
 
@@ -134,11 +135,13 @@ impl ConfigDef {
     }
 }
 
+const BROKER_TABLES: [&[ConfigDef]; 3] = [broker::CONFIGS, balancer::CONFIGS, state_limits::CONFIGS];
+
 /// Every broker config by name, the defaults of topic configs among them.
 static BROKER_CONFIGS: LazyLock<BTreeMap<&'static str, ConfigDef>> = LazyLock::new(|| {
     let topics_defaults = TOPIC_CONFIGS.iter().filter(|def| !def.broker_name.is_empty());
     let topics_defaults = topics_defaults.map(|def| ConfigDef { name: def.broker_name, broker_name: "", ..*def });
-    broker::CONFIGS.iter().chain(balancer::CONFIGS).copied().chain(topics_defaults).map(|def| (def.name, def)).collect()
+    BROKER_TABLES.into_iter().flatten().copied().chain(topics_defaults).map(|def| (def.name, def)).collect()
 });
 
 /// Every broker config, in the order of names.
@@ -249,11 +252,11 @@ mod tests {
 
     #[test]
     fn the_tables_are_sorted_and_their_defaults_are_valid() {
-        for table in [TOPIC_CONFIGS, broker::CONFIGS, balancer::CONFIGS, GROUP_CONFIGS, CLIENT_METRICS_CONFIGS] {
+        for table in BROKER_TABLES.into_iter().chain([TOPIC_CONFIGS, GROUP_CONFIGS, CLIENT_METRICS_CONFIGS]) {
             assert!(table.is_sorted_by(|a, b| a.name < b.name));
         }
         let of_topics = TOPIC_CONFIGS.iter().filter(|def| !def.broker_name.is_empty()).count();
-        assert_eq!(BROKER_CONFIGS.len(), broker::CONFIGS.len() + balancer::CONFIGS.len() + of_topics, "no name twice");
+        assert_eq!(BROKER_CONFIGS.len(), BROKER_TABLES.concat().len() + of_topics, "no name twice");
         for def in TOPIC_CONFIGS.iter().chain(broker_configs()).chain(GROUP_CONFIGS).chain(CLIENT_METRICS_CONFIGS) {
             let checked = if def.default.is_empty() { Ok(()) } else { def.kind.check(def.default) };
             assert_eq!(checked, Ok(()), "{}", def.name);
