@@ -13,12 +13,14 @@
 //! 1. The end of a session releases the member's records. That happens under the cache's lock, so
 //!    it never releases the records of the member's next session.
 //! 2. A session has at most one waiting fetch. The next fetch, or the session's end, interrupts it.
-//! 3. Sessions are bounded in number and in bytes. None is evicted for another.
+//! 3. Sessions are bounded in number and in bytes. None is evicted for another. A group that holds
+//!    less than a whole limit has a [`margin`] above it, so the heaviest group is refused first.
 //! 4. Only the principal that opened a session can use, replace or close it.
 
 use parking_lot::Mutex;
-use rookery_base::memory::{Held, Pool};
+use rookery_base::memory;
 use rookery_base::principal::Principal;
+use rookery_base::state_budget::{Holder, margin};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
@@ -63,7 +65,7 @@ type Release = Box<dyn Fn(&SessionKey, bool) + Send + Sync>;
 pub struct ShareSessions {
     table: Mutex<SessionTable>,
     sessions_max: usize,
-    memory: Pool,
+    bytes_max: usize,
     release: Release,
 }
 
@@ -71,6 +73,14 @@ pub struct ShareSessions {
 struct SessionTable {
     sessions: BTreeMap<SessionKey, ShareSession>,
     by_connection: BTreeSet<(u64, SessionKey)>,
+    bytes: usize,
+    by_holder: BTreeMap<Holder, SessionUsage>,
+}
+
+#[derive(Default)]
+struct SessionUsage {
+    sessions: usize,
+    bytes: usize,
 }
 
 struct ShareSession {
@@ -80,12 +90,13 @@ struct ShareSession {
     partitions: Arc<[TopicIdPartition]>,
     /// Interrupts the latest fetch when dropped.
     fetch: Option<DropGuard>,
-    memory: Held,
+    holder: Holder,
+    bytes: usize,
 }
 
 impl ShareSessions {
     pub fn new(sessions_max: usize, memory_bytes: usize, release: Release) -> Self {
-        Self { table: Mutex::default(), sessions_max, memory: Pool::new("share_groups", memory_bytes), release }
+        Self { table: Mutex::default(), sessions_max, bytes_max: memory_bytes, release }
     }
 
     /// Admits a ShareFetch request. A session that outgrows the memory ends.
@@ -98,10 +109,12 @@ impl ShareSessions {
                 self.end(&mut table, key, false);
             }
             table.remove(key);
-            if table.sessions.len() >= self.sessions_max {
+            let holder = Holder::of_id(&key.group);
+            let held = table.by_holder.get(&holder).map_or(0, |usage| usage.sessions);
+            if table.sessions.len() >= self.sessions_max.saturating_add(margin(self.sessions_max, held)) {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
-            table.insert(key, update, self.memory.nothing());
+            table.insert(key, update, holder);
         }
         let session = table.advance(key, update.epoch)?;
         if update.epoch == FINAL_EPOCH {
@@ -109,15 +122,23 @@ impl ShareSessions {
         }
         session.edit_partitions(update);
         let bytes = SESSION_BYTES + key.group.len() + session.partitions.len() * PARTITION_BYTES;
+        let interrupted = CancellationToken::new();
+        session.fetch.replace(interrupted.clone().drop_guard());
+        let fetch = SessionFetch { partitions: session.partitions.clone(), interrupted };
+        let old_bytes = std::mem::replace(&mut session.bytes, bytes);
+        if bytes == old_bytes {
+            return Ok(fetch);
+        }
+        let holder = session.holder.clone();
+        let held = table.resize(holder, old_bytes, bytes);
+        let is_full = table.bytes > self.bytes_max.saturating_add(margin(self.bytes_max, held));
         // One session must leave memory for the others.
-        if bytes > self.memory.total() / 2 || !session.memory.try_grow_to(bytes) {
+        if bytes > self.bytes_max / 2 || bytes > old_bytes && is_full {
+            memory::was_spent("share_groups");
             self.end(&mut table, key, false);
             return Err(ErrorCode::ShareSessionLimitReached);
         }
-        session.memory.keep(bytes);
-        let interrupted = CancellationToken::new();
-        session.fetch.replace(interrupted.clone().drop_guard());
-        Ok(SessionFetch { partitions: session.partitions.clone(), interrupted })
+        Ok(fetch)
     }
 
     /// Admits a ShareAcknowledge request.
@@ -152,7 +173,8 @@ impl ShareSessions {
 }
 
 impl SessionTable {
-    fn insert(&mut self, key: &SessionKey, update: &SessionUpdate<'_>, memory: Held) {
+    fn insert(&mut self, key: &SessionKey, update: &SessionUpdate<'_>, holder: Holder) {
+        self.by_holder.entry(holder.clone()).or_default().sessions += 1;
         let connection = update.connection;
         let session = ShareSession {
             owner: update.principal.clone(),
@@ -160,7 +182,8 @@ impl SessionTable {
             next_epoch: INITIAL_EPOCH,
             partitions: Arc::default(),
             fetch: None,
-            memory,
+            holder,
+            bytes: 0,
         };
         self.sessions.insert(key.clone(), session);
         self.by_connection.insert((connection, key.clone()));
@@ -170,8 +193,22 @@ impl SessionTable {
     fn remove(&mut self, key: &SessionKey) {
         if let Some(session) = self.sessions.remove(key) {
             self.by_connection.remove(&(session.connection, key.clone()));
+            self.resize(session.holder.clone(), session.bytes, 0);
+            let usage = self.by_holder.entry(session.holder.clone()).or_default();
+            usage.sessions -= 1;
+            if usage.sessions == 0 {
+                self.by_holder.remove(&session.holder);
+            }
             self.report();
         }
+    }
+
+    /// Counts the new size of a session, and returns the bytes of all sessions of its holder.
+    fn resize(&mut self, holder: Holder, old_bytes: usize, new_bytes: usize) -> usize {
+        self.bytes = self.bytes - old_bytes + new_bytes;
+        let usage = self.by_holder.entry(holder).or_default();
+        usage.bytes = usage.bytes - old_bytes + new_bytes;
+        usage.bytes
     }
 
     fn check_owner(&self, key: &SessionKey, principal: &Principal) -> Result<(), ErrorCode> {

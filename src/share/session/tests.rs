@@ -74,7 +74,8 @@ fn a_closed_connection_ends_only_the_sessions_that_it_still_has() {
     sessions.close(&key("b"));
     sessions.connection_closed(2);
     assert_eq!(*released.lock(), [(key("b"), false), (key("a"), false), (key("b"), true)]);
-    assert_eq!(sessions.memory.in_use(), 0);
+    let table = sessions.table.lock();
+    assert_eq!((table.bytes, table.by_holder.len()), (0, 0));
 }
 
 #[test]
@@ -103,4 +104,15 @@ fn another_principal_cannot_use_replace_or_close_a_session() {
     assert_eq!(sessions.begin_acknowledge(&key("a"), &other, 1), Err(ShareSessionNotFound));
     assert!(released.lock().is_empty());
     sessions.begin_fetch(&key("a"), &update(1, 1)).unwrap();
+}
+
+#[test]
+fn a_group_that_fills_either_limit_leaves_a_session_to_another_group() {
+    for (sessions_max, bytes_max) in [(16, 1 << 20), (1000, 16 * (SESSION_BYTES + 1))] {
+        let sessions = ShareSessions::new(sessions_max, bytes_max, Box::new(|_, _| {}));
+        let opens = |key: SessionKey| sessions.begin_fetch(&key, &update(1, 0)).is_ok();
+        assert_eq!((0..99).filter(|member| opens(key(&member.to_string()))).count(), 16);
+        assert!(opens(SessionKey { group: "other".into(), member: "a".into() }));
+        assert!(sessions.begin_fetch(&key("0"), &update(1, 1)).is_ok());
+    }
 }
