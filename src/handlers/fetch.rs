@@ -56,7 +56,8 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
         forgotten.extend(of.partitions.iter().map(|p| NamedPartition { topic: topic.clone(), partition: *p }));
     }
     let sessions = &handlers.fetch_sessions;
-    let client = SessionClient { principal: &context.session.principal, uses_topic_ids: by_id };
+    let client_id = context.client_id.as_deref().unwrap_or_default();
+    let client = SessionClient { principal: &context.session.principal, client_id, uses_topic_ids: by_id };
     let begun = sessions.cache.lock().begin_as(client, turn, asked, &forgotten, sessions.began.elapsed(), rand::random);
     let mut fetch = match begun {
         Ok(fetch) => fetch,

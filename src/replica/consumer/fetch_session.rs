@@ -13,9 +13,8 @@
 //! A session names its topics either by name or by id (KIP-516), as the request that opened it did.
 //! A client that switches must open a new one, because a response has only one of the two fields.
 //!
-//! A new session needs a free slot, or evicts one that was unused for `idle_min`, or else one with
-//! fewer partitions. This resembles Kafka's rule, without privileged sessions: followers have their
-//! own, in [`crate::leader::replica_session`].
+//! `table.rs` decides which session a new one evicts. Unlike in Kafka, none is privileged:
+//! followers have their own, in [`crate::leader::replica_session`].
 //!
 //! # Which partitions a fetch reads
 //!
@@ -42,8 +41,10 @@
 //! # Bounds
 //!
 //! The cache's memory limits the total number of partitions in all sessions. A session that grows
-//! beyond the limit is closed. A new one that does not fit, even after idle sessions are evicted,
-//! is not opened, and its client fetches without a session.
+//! beyond the limit is closed. A new one that does not fit, even after evictions, is not opened,
+//! and its client fetches without a session.
+
+mod table;
 
 use super::readers::{News, Seen, Watch};
 use crate::error::ReplicaError;
@@ -52,11 +53,13 @@ use crate::partition::consumer_read::IsolationLevel;
 use parking_lot::Mutex;
 use rookery_base::planted::planted;
 use rookery_base::principal::Principal;
+use rookery_base::state_budget::Holder;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::image::AclsRevision;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
+use table::{SessionTable, Slot};
 use tokio::time::Instant;
 
 /// The epoch of a fetch that wants no session, or closes one.
@@ -355,34 +358,21 @@ impl FetchContext {
 pub struct SessionClient<'a> {
     /// It can neither use nor close the session of another principal.
     pub principal: &'a Principal,
+    pub client_id: &'a str,
     pub uses_topic_ids: bool,
-}
-
-#[derive(Debug)]
-struct Slot {
-    owner: Principal,
-    uses_topic_ids: bool,
-    epoch: i32,
-    last_used: Duration,
-    /// Partitions in it.
-    size: usize,
-    session: Arc<Session>,
 }
 
 /// The consumers' sessions of one broker.
 #[derive(Debug)]
 pub struct FetchSessionCache {
-    sessions: BTreeMap<i32, Slot>,
-    slots: usize,
-    partitions_max: usize,
-    idle_min: Duration,
+    sessions: SessionTable,
 }
 
 impl FetchSessionCache {
     /// Creates a cache of at most `slots` sessions (`max.incremental.fetch.session.cache.slots`)
-    /// and `bytes` of memory. Only a larger session can evict one that was used within `idle_min`.
+    /// and `bytes` of memory. Any new session can evict one that was unused for `idle_min`.
     pub fn new(slots: usize, bytes: usize, idle_min: Duration) -> Self {
-        Self { sessions: BTreeMap::new(), slots, partitions_max: bytes / PARTITION_BYTES, idle_min }
+        Self { sessions: SessionTable::new(slots, bytes / PARTITION_BYTES, idle_min) }
     }
 
     /// How many sessions are open.
@@ -392,7 +382,7 @@ impl FetchSessionCache {
 
     /// Whether none is open.
     pub fn is_empty(&self) -> bool {
-        self.sessions.is_empty()
+        self.len() == 0
     }
 
     /// Opens, resumes or closes a request's session. Calls `fresh_id` until an id is unused.
@@ -404,7 +394,7 @@ impl FetchSessionCache {
         now: Duration,
         fresh_id: impl FnMut() -> i32,
     ) -> Result<FetchContext, ReplicaError> {
-        let client = SessionClient { principal: &Principal::anonymous(), uses_topic_ids: false };
+        let client = SessionClient { principal: &Principal::anonymous(), client_id: "", uses_topic_ids: false };
         self.begin_as(client, turn, fetches, forgotten, now, fresh_id).map_err(|error| match error {
             ErrorCode::InvalidFetchSessionEpoch => ReplicaError::InvalidFetchSessionEpoch,
             _ => ReplicaError::FetchSessionNotFound,
@@ -422,21 +412,23 @@ impl FetchSessionCache {
         now: Duration,
         fresh_id: impl FnMut() -> i32,
     ) -> Result<FetchContext, ErrorCode> {
-        let SessionClient { principal: owner, uses_topic_ids } = client;
+        let SessionClient { principal: owner, client_id, uses_topic_ids } = client;
         if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
-            if self.sessions.get(&session_id).is_some_and(|slot| slot.owner == *owner) {
-                self.sessions.remove(&session_id);
+            if self.sessions.get_mut(session_id).is_some_and(|slot| slot.owner == *owner) {
+                self.sessions.remove(session_id);
             }
-            let id = if epoch == INITIAL_EPOCH { self.room_for(fetches.len(), now, fresh_id) } else { None };
+            let holder = (epoch == INITIAL_EPOCH).then(|| Holder::of_id(&format!("{owner} {client_id}")));
+            let id = holder.as_ref().and_then(|holder| self.sessions.allocate(holder, fetches.len(), now, fresh_id));
             let session = Arc::<Session>::default();
             let (context, size) = session.turn((id.unwrap_or(0), false), fetches, &[]);
-            if let Some(id) = id {
-                let slot = Slot { owner: owner.clone(), uses_topic_ids, epoch: 1, last_used: now, size, session };
+            if let Some((id, holder)) = id.zip(holder) {
+                let slot =
+                    Slot { owner: owner.clone(), holder, uses_topic_ids, epoch: 1, last_used: now, size, session };
                 self.sessions.insert(id, slot);
             }
             return Ok(context);
         }
-        let slot = self.sessions.get_mut(&session_id).filter(|slot| slot.owner == *owner);
+        let slot = self.sessions.get_mut(session_id).filter(|slot| slot.owner == *owner);
         let slot = slot.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if slot.epoch != epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
@@ -447,52 +439,15 @@ impl FetchSessionCache {
         slot.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         slot.last_used = now;
         let (mut context, size) = slot.session.turn((session_id, true), fetches, forgotten);
-        let has_grown = size > std::mem::replace(&mut slot.size, size);
         if size == 0 {
             // The session is empty. Session id 0 informs the client that it is closed.
-            self.sessions.remove(&session_id);
+            self.sessions.remove(session_id);
             (context.session_id, context.incremental) = (0, false);
-        } else if has_grown && self.partitions() > self.partitions_max {
-            self.sessions.remove(&session_id);
+        } else if size != slot.size && !self.sessions.resize(session_id, size) {
+            self.sessions.remove(session_id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         Ok(context)
-    }
-
-    /// The number of partitions in all sessions.
-    fn partitions(&self) -> usize {
-        self.sessions.values().map(|slot| slot.size).sum()
-    }
-
-    /// Frees capacity for a session of `size` partitions and returns its id, if it may be opened.
-    fn room_for(&mut self, size: usize, now: Duration, mut fresh_id: impl FnMut() -> i32) -> Option<i32> {
-        if size == 0 || !self.make_room(size, now) {
-            return None;
-        }
-        // With a thousand sessions, a random id collides once in two million draws.
-        (0..64).map(|_| fresh_id() & i32::MAX).find(|id| *id > 0 && !self.sessions.contains_key(id))
-    }
-
-    fn make_room(&mut self, size: usize, now: Duration) -> bool {
-        let idle_min = self.idle_min;
-        let idle = |slot: &Slot| now.saturating_sub(slot.last_used) > idle_min;
-        while self.partitions() + size > self.partitions_max {
-            let oldest = self.sessions.iter().min_by_key(|(_, slot)| slot.last_used);
-            let Some(id) = oldest.filter(|(_, slot)| idle(slot)).map(|(id, _)| *id) else { return false };
-            self.sessions.remove(&id);
-        }
-        if self.sessions.len() < self.slots {
-            return true;
-        }
-        let oldest = self.sessions.iter().min_by_key(|(_, slot)| slot.last_used);
-        let victim = match oldest {
-            Some((id, slot)) if idle(slot) => Some(*id),
-            _ => {
-                let smallest = self.sessions.iter().min_by_key(|(_, slot)| slot.size);
-                smallest.filter(|(_, slot)| slot.size < size).map(|(id, _)| *id)
-            }
-        };
-        victim.is_some_and(|id| self.sessions.remove(&id).is_some())
     }
 }
 
@@ -667,6 +622,24 @@ mod tests {
         let emptied = next(&mut cache, (6, 1), &[], &["a"]).expect("in turn");
         assert_eq!((emptied.session_id, cache.is_empty()), (0, true));
         assert!(emptied.asked(false).is_none(), "nothing to wait for");
+    }
+
+    #[test]
+    fn a_client_that_fills_the_cache_yields_to_another_and_cannot_evict_it() {
+        for (slots, size) in [(10, 5), (1000, PARTITIONS_MAX as i32 / 10)] {
+            let mut cache = cache(slots);
+            let principal = Principal::anonymous();
+            let mut opens = |client_id: &str, id: i32, size: i32| {
+                let client = SessionClient { principal: &principal, client_id, uses_topic_ids: false };
+                let fetches = (0..size).map(|partition| (NamedPartition { partition, ..named("a") }, fetch(0)));
+                let opened = cache.begin_as(client, (0, INITIAL_EPOCH), fetches.collect(), &[], Duration::ZERO, || id);
+                opened.unwrap().is_kept()
+            };
+            assert!((1..=10).all(|id| opens(&format!("leak-{id}"), id, size)));
+            assert!(opens("other", 77, 1));
+            assert!(!opens("leak-11", 11, size));
+            assert!(next(&mut cache, (77, 1), &[], &[]).is_ok());
+        }
     }
 
     #[test]

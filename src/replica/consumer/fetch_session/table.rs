@@ -1,0 +1,126 @@
+//! The open fetch sessions, and which of them a new session evicts when the cache is full.
+//!
+//! A *holder* is a principal with a family of client ids. The victim is the first of these:
+//!
+//! 1. the least recently used session, if it was unused for `idle_min`;
+//! 2. the least recently used session of the heaviest holder, if that has over twice what the new
+//!    session's holder would have, so that two holders do not evict each other in turn;
+//! 3. if only a slot is missing, the smallest session of the same holder, if it is smaller.
+//!
+//! Invariant: `by_holder` and `partitions` are the sums over `sessions`.
+
+use super::Session;
+use rookery_base::principal::Principal;
+use rookery_base::state_budget::Holder;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+#[derive(Debug)]
+pub(super) struct Slot {
+    pub owner: Principal,
+    pub holder: Holder,
+    pub uses_topic_ids: bool,
+    pub epoch: i32,
+    pub last_used: Duration,
+    /// The number of partitions. Only [`SessionTable::resize`] changes it.
+    pub size: usize,
+    pub session: Arc<Session>,
+}
+
+#[derive(Debug, Default)]
+struct HolderUsage {
+    sessions: usize,
+    partitions: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct SessionTable {
+    sessions: BTreeMap<i32, Slot>,
+    by_holder: BTreeMap<Holder, HolderUsage>,
+    partitions: usize,
+    slots: usize,
+    partitions_max: usize,
+    idle_min: Duration,
+}
+
+impl SessionTable {
+    pub fn new(slots: usize, partitions_max: usize, idle_min: Duration) -> Self {
+        Self { slots, partitions_max, idle_min, ..Self::default() }
+    }
+
+    pub fn len(&self) -> usize {
+        self.sessions.len()
+    }
+
+    pub fn get_mut(&mut self, id: i32) -> Option<&mut Slot> {
+        self.sessions.get_mut(&id)
+    }
+
+    /// `id` must be unused.
+    pub fn insert(&mut self, id: i32, slot: Slot) {
+        let usage = self.by_holder.entry(slot.holder.clone()).or_default();
+        usage.sessions += 1;
+        usage.partitions += slot.size;
+        self.partitions += slot.size;
+        self.sessions.insert(id, slot);
+    }
+
+    pub fn remove(&mut self, id: i32) -> Option<Slot> {
+        let slot = self.sessions.remove(&id)?;
+        self.partitions -= slot.size;
+        let usage = self.by_holder.get_mut(&slot.holder)?;
+        usage.sessions -= 1;
+        usage.partitions -= slot.size;
+        if usage.sessions == 0 {
+            self.by_holder.remove(&slot.holder);
+        }
+        Some(slot)
+    }
+
+    /// Records a session's new size, and returns whether all sessions still fit.
+    pub fn resize(&mut self, id: i32, size: usize) -> bool {
+        if let Some(slot) = self.remove(id) {
+            self.insert(id, Slot { size, ..slot });
+        }
+        self.partitions <= self.partitions_max
+    }
+
+    /// Frees capacity for a session of `size` partitions and returns its id, if it may be opened.
+    pub fn allocate(
+        &mut self,
+        holder: &Holder,
+        size: usize,
+        now: Duration,
+        mut fresh_id: impl FnMut() -> i32,
+    ) -> Option<i32> {
+        if size == 0 {
+            return None;
+        }
+        while self.partitions + size > self.partitions_max || self.len() >= self.slots {
+            self.remove(self.victim(holder, size, now)?);
+        }
+        // With a thousand sessions, a random id collides once in two million draws.
+        (0..64).map(|_| fresh_id() & i32::MAX).find(|id| *id > 0 && !self.sessions.contains_key(id))
+    }
+
+    fn victim(&self, holder: &Holder, size: usize, now: Duration) -> Option<i32> {
+        let (id, oldest) = self.sessions.iter().min_by_key(|(_, slot)| slot.last_used)?;
+        if now.saturating_sub(oldest.last_used) > self.idle_min {
+            return Some(*id);
+        }
+        let lacks_memory = self.partitions + size > self.partitions_max;
+        let weight = |usage: &HolderUsage| if lacks_memory { usage.partitions } else { usage.sessions };
+        let own = self.by_holder.get(holder).map_or(0, weight) + weight(&HolderUsage { sessions: 1, partitions: size });
+        let (heaviest, usage) = self.by_holder.iter().max_by_key(|(_, usage)| weight(usage))?;
+        let victim = if weight(usage) > 2 * own {
+            self.sessions.iter().filter(|(_, slot)| slot.holder == *heaviest).min_by_key(|(_, slot)| slot.last_used)
+        } else if lacks_memory {
+            None
+        } else {
+            let smaller = self.sessions.iter().filter(|(_, slot)| slot.size < size && slot.holder == *holder);
+            smaller.min_by_key(|(_, slot)| slot.size)
+        };
+        victim.map(|(id, _)| *id)
+    }
+}
