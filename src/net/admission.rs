@@ -11,6 +11,11 @@
 //! Connections that have not authenticated cannot use up these bounds. At `max.connections.per.ip`
 //! a new connection evicts the oldest login of its address. At `max.connections` it evicts the
 //! oldest login of the address with the most, once that has had [`LOGIN_GRACE`].
+//!
+//! Nor can an address that leaks connections. The node is *crowded* when it has been full for
+//! [`CROWDED_AFTER`] and one address has [`CROWD_MIN`] connections or more. It then accepts again.
+//! A client whose address has under half as many replaces the newest connection of that address.
+//! Any other is closed, so that it does not block the backlog.
 
 use super::login::LOGIN_TIME_MAX;
 use parking_lot::Mutex;
@@ -22,10 +27,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 const PENDING_LOGINS_MAX: usize = 2048;
 /// Keeps clients that compete for the last connection from evicting each other forever.
 const LOGIN_GRACE: Duration = Duration::from_millis(500);
+/// Lets a burst of connections wait in the backlog.
+const CROWDED_AFTER: Duration = Duration::from_secs(5);
+const CROWD_MIN: usize = 16;
 
 /// The bounds; the default is none.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,11 +66,38 @@ impl ConnectionBounds {
 pub struct Admission {
     bounds: watch::Sender<ConnectionBounds>,
     open: watch::Sender<usize>,
-    by_address: Mutex<BTreeMap<IpAddr, usize>>,
+    clients: Mutex<Clients>,
     /// When the next connection is due.
     pace: Mutex<Instant>,
     logins: Arc<PendingLogins>,
     stalls: Stalls,
+}
+
+#[derive(Debug, Default)]
+struct Clients {
+    /// The tokens that close each address's connections, in order of arrival.
+    by_address: BTreeMap<IpAddr, BTreeMap<u64, CancellationToken>>,
+    last_id: u64,
+    /// Reset only when a sixteenth of the connections is free, so that turnover hides no leak.
+    full_since: Option<Instant>,
+}
+
+impl Clients {
+    /// The address with the most connections, their number, and when the node becomes crowded.
+    fn crowd(&self) -> Option<(IpAddr, usize, Instant)> {
+        let from = self.full_since? + CROWDED_AFTER;
+        let (address, connections) = self.by_address.iter().max_by_key(|(_, connections)| connections.len())?;
+        (connections.len() >= CROWD_MIN).then_some((*address, connections.len(), from))
+    }
+}
+
+/// Why a new connection is closed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ConnectionRefusal {
+    #[error("the address has reached max.connections.per.ip")]
+    AddressFull,
+    #[error("the node has reached max.connections, and the address holds {0} connections")]
+    NodeFull(usize),
 }
 
 impl Admission {
@@ -75,7 +111,7 @@ impl Admission {
         Arc::new(Self {
             bounds: watch::Sender::new(bounds),
             open: watch::Sender::new(0),
-            by_address: Mutex::default(),
+            clients: Mutex::default(),
             pace: Mutex::new(Instant::now()),
             logins: PendingLogins::new(PENDING_LOGINS_MAX, LOGIN_TIME_MAX),
             stalls,
@@ -113,11 +149,18 @@ impl Admission {
         loop {
             let count = *open.borrow_and_update();
             let max = bounds.borrow_and_update().connections;
-            if count < max {
-                return;
-            }
-            // Above the bound, an evicted connection has yet to close.
-            let evictable = self.logins.next_victim_began().filter(|_| count == max).map(|began| began + LOGIN_GRACE);
+            let crowded = {
+                let mut clients = self.clients.lock();
+                if count < max {
+                    clients.full_since = clients.full_since.filter(|_| count >= max - max / 16);
+                    return;
+                }
+                clients.full_since.get_or_insert_with(Instant::now);
+                clients.crowd().map(|(_, _, from)| from)
+            };
+            // Above the bound, an evicted login has yet to close.
+            let login = self.logins.next_victim_began().filter(|_| count == max).map(|began| began + LOGIN_GRACE);
+            let evictable = login.into_iter().chain(crowded.filter(|_| count - max < CROWD_MIN)).min();
             if evictable.is_some_and(|at| at <= Instant::now()) {
                 return;
             }
@@ -148,43 +191,57 @@ impl Admission {
 /// A connection that counts, until this is dropped.
 pub struct Place {
     admission: Arc<Admission>,
-    address: Option<IpAddr>,
+    /// Its key in [`Clients::by_address`].
+    address: Option<(IpAddr, u64)>,
 }
 
 impl Place {
     /// Whether a client at this address may have it.
     pub fn take(&mut self, address: IpAddr) -> bool {
+        self.take_closable(address, CancellationToken::new()).is_ok()
+    }
+
+    /// The same. `close` is cancelled if the connection must make way for another.
+    pub(super) fn take_closable(&mut self, address: IpAddr, close: CancellationToken) -> Result<(), ConnectionRefusal> {
         // An IPv4 client of an IPv6 socket is the same client.
         let address = address.to_canonical();
         let max = self.admission.bounds.borrow().of(address);
         let open = *self.admission.open.borrow();
         let is_node_full = open > self.admission.bounds.borrow().connections;
-        let mut by_address = self.admission.by_address.lock();
-        let count = by_address.entry(address).or_default();
+        let clients = &mut *self.admission.clients.lock();
+        let count = clients.by_address.get(&address).map_or(0, BTreeMap::len);
         let logins = &self.admission.logins;
-        if *count < max {
-            if is_node_full {
-                logins.evict(None);
+        if count >= max {
+            if max == 0 || !logins.evict(Some(address)) {
+                return Err(ConnectionRefusal::AddressFull);
             }
-        } else if max == 0 || !logins.evict(Some(address)) {
-            if *count == 0 {
-                by_address.remove(&address);
+        } else if is_node_full {
+            let crowd = clients.crowd().filter(|(_, _, from)| *from <= Instant::now());
+            let has_stalled_login = logins.next_victim_began().is_some_and(|began| began.elapsed() >= LOGIN_GRACE);
+            match crowd.filter(|_| !has_stalled_login) {
+                Some((_, most, _)) if 2 * count >= most => return Err(ConnectionRefusal::NodeFull(count)),
+                Some((busiest, _, _)) => {
+                    if let Some((_, newest)) = clients.by_address.get_mut(&busiest).and_then(BTreeMap::pop_last) {
+                        newest.cancel();
+                    }
+                }
+                None => _ = logins.evict(None),
             }
-            return false;
         }
-        *count += 1;
-        self.address = Some(address);
-        true
+        clients.last_id += 1;
+        clients.by_address.entry(address).or_default().insert(clients.last_id, close);
+        self.address = Some((address, clients.last_id));
+        Ok(())
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        if let Some(address) = self.address {
-            let mut by_address = self.admission.by_address.lock();
-            if let Some(count) = by_address.get_mut(&address) {
-                *count -= 1;
-                if *count == 0 {
+        if let Some((address, id)) = self.address {
+            let by_address = &mut self.admission.clients.lock().by_address;
+            if let Some(connections) = by_address.get_mut(&address) {
+                connections.remove(&id);
+                if connections.is_empty() {
                     by_address.remove(&address);
                 }
             }
@@ -239,6 +296,27 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn an_address_that_holds_every_connection_makes_way_for_another() {
+        let admission = Admission::new(ConnectionBounds { connections: 20, ..Default::default() });
+        let connect = async |host: u8| {
+            tokio::time::timeout(2 * CROWDED_AFTER, admission.room()).await.expect("the client waits for ever");
+            let (mut place, close) = (admission.place(), CancellationToken::new());
+            place.take_closable([10, 0, 0, host].into(), close.clone()).map(|()| (place, close))
+        };
+        let mut leaked = Vec::new();
+        for _ in 0..20 {
+            leaked.push(connect(1).await.unwrap());
+        }
+        let began = Instant::now();
+        assert_eq!(connect(1).await.err(), Some(ConnectionRefusal::NodeFull(20)));
+        let other = connect(2).await.unwrap();
+        assert!(leaked.pop().unwrap().1.is_cancelled());
+        assert_eq!(connect(1).await.err(), Some(ConnectionRefusal::NodeFull(19)));
+        assert!(leaked.iter().chain([&other]).all(|(_, close)| !close.is_cancelled()));
+        assert_eq!(began.elapsed(), CROWDED_AFTER);
+    }
+
     #[tokio::test]
     async fn an_address_has_its_share() {
         let [plain, other]: [IpAddr; 2] = ["10.0.0.1", "10.0.0.2"].map(|a| a.parse().unwrap());
@@ -249,7 +327,7 @@ mod tests {
         assert!(!admission.place().take(plain) && !admission.place().take(other));
         drop(first);
         assert!(admission.place().take(plain));
-        assert_eq!((*admission.open.borrow(), admission.by_address.lock().len()), (0, 0));
+        assert_eq!((*admission.open.borrow(), admission.clients.lock().by_address.len()), (0, 0));
     }
 
     #[tokio::test(start_paused = true)]

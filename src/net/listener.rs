@@ -186,11 +186,12 @@ async fn accept_all(
         // A dual-stack socket reports an IPv4 client as ::ffff:a.b.c.d.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let mut place = config.admission.place();
-        if !place.take(peer.ip()) {
-            tracing::debug!(%peer, "connection refused: the address has reached max.connections.per.ip");
+        let stop = stop.child_token();
+        if let Err(refusal) = place.take_closable(peer.ip(), stop.clone()) {
+            tracing::debug!(%peer, "connection refused: {refusal}");
             metrics::counter!("rookery_net_connections_refused_total").increment(1);
             let work = Work::new(Kind::Client, format!("accept connections from {}", peer.ip()));
-            config.admission.stalls().failed(work, "the address has reached max.connections.per.ip");
+            config.admission.stalls().failed(work, refusal);
             continue;
         }
         if let Err(error) = prepare(&stream) {
@@ -199,7 +200,7 @@ async fn accept_all(
         }
         let info =
             Arc::new(ConnectionInfo { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), peer, listener: name.clone() });
-        let (handler, budget, limits, stop) = (handler.clone(), config.budget.clone(), limits.clone(), stop.clone());
+        let (handler, budget, limits) = (handler.clone(), config.budget.clone(), limits.clone());
         let security = security.clone();
         let login = security.as_ref().filter(|security| secured::is_secured(security, &name));
         let login = login.map(|security| secured::login(security, &name, config.admission.begin_login(peer.ip())));

@@ -132,7 +132,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_memory_state_limit_bytes", Gauge, "kind", "the limits group.state.max.bytes, producer.state.max.bytes, transaction.state.max.bytes and share.state.max.bytes"),
     metric("rookery_memory_state_refused_total", Counter, "kind", "new groups, members, offsets, producer ids and transactional ids rejected at their memory limit"),
     metric("rookery_net_connections", Gauge, "", "open client connections"),
-    metric("rookery_net_connections_refused_total", Counter, "", "client connections rejected at the per-address limit (max.connections.per.ip)"),
+    metric("rookery_net_connections_refused_total", Counter, "", "client connections rejected because their address holds too many (max.connections.per.ip, or max.connections)"),
     metric("rookery_net_queue_seconds", Histogram, "", "time that a request waited for memory before it was read (queued.max.request.bytes)"),
     metric("rookery_net_request_bytes_total", Counter, "", "request bytes received from clients"),
     metric("rookery_net_request_errors_total", Counter, "api,error", "requests on the Kafka listeners that failed with this error code, as a whole or for any of their partitions or other entries"),
