@@ -44,6 +44,7 @@ impl Image {
         let directory = logs(&store);
         let log = directory.get_or_create(hit, LogClass::Hours1).unwrap();
         append(&log, BATCHES, 100);
+        log.checkpoint(BATCHES as i64).unwrap();
         append(&directory.get_or_create(other, LogClass::Hours256).unwrap(), 10, 100);
         let written = log.read(0, i64::MAX, ReadLimit { max_bytes: usize::MAX, at_least_one: true }).unwrap().batches;
         assert_eq!(written.len(), BATCHES);
@@ -133,6 +134,35 @@ fn a_flipped_bit_in_a_table_is_detected_and_spares_the_other_logs() {
     }
     println!("{sound} without effect, {mendable} mendable, {unreadable} unreadable");
     assert!(mendable > 20 && unreadable > 0, "{mendable} {unreadable}");
+}
+
+#[test]
+fn damage_near_the_last_key_never_moves_the_end_of_a_log_that_stays_online() {
+    let image = Image::new();
+    let temp = image.temp.path();
+    let intact = fs::read(temp.join(&image.table)).unwrap();
+    let last = &image.written[BATCHES - 1];
+    let value = intact.windows(last.len()).rposition(|bytes| bytes == &last[..]).unwrap();
+    let store = open(temp);
+    let table = File::options().write(true).open(temp.join(&image.table)).unwrap();
+    let mut offline = 0;
+    // The last entry's lengths, key and value, and the restart points of its block.
+    for at in value - 16..value + last.len() + 12 {
+        for bit in 0..8 {
+            table.write_all_at(&[intact[at] ^ (1 << bit)], at as u64).unwrap();
+            let directory = logs(&store);
+            assert_eq!(directory.get(&image.other).unwrap().failure(), None);
+            let log = directory.get(&image.hit).unwrap();
+            if log.failure().is_some() {
+                assert!(!(value..value + last.len()).contains(&at), "one damaged batch has failed the log");
+                offline += 1;
+            } else {
+                assert_eq!(log.offsets().log_end, BATCHES as i64, "bit {bit} of byte {at}, value at {value}");
+            }
+        }
+        table.write_all_at(&[intact[at]], at as u64).unwrap();
+    }
+    assert!(offline > 0);
 }
 
 #[test]
