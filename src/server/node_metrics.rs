@@ -12,7 +12,7 @@ use rookery_coordinator::group::{ListGroupsFilter, OffsetFetchRequest};
 use rookery_raft::ids::{NodeId, QuorumNodeId};
 use rookery_raft::quorum::QuorumStatus;
 use rookery_replica::Role;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
 
 /// Gauges of the state budgets and the quorum, and on the active controller of the cluster.
@@ -23,6 +23,10 @@ pub fn measure(view: &View) {
     }
     view.stalls.export_metrics();
     let image = view.metadata.image();
+    let brokers = image.cluster.brokers().filter(|broker| !(broker.fenced && image.is_drained(broker.id())));
+    let voters = image.cluster.voters().iter().map(|voter| voter.id.node_id);
+    let nodes: BTreeSet<NodeId> = brokers.map(|broker| broker.id()).chain(voters).collect();
+    metrics::gauge!("rookery_cluster_nodes").set(nodes.len() as f64);
     let mut is_controller = false;
     metrics::gauge!("rookery_quorum_applied_offset").set(image.offset.0 as f64);
     if let Some(LocalMetadata::Voter { quorum, .. }) = view.metadata.get() {

@@ -110,6 +110,7 @@ fn scaling_down_and_up_again_leaves_a_healthy_cluster() {
             (page.contains(r#"brokers{state="retired"} 1"#) && page.contains(r#"brokers{state="fenced"} 0"#))
                 .then_some(())
         });
+        cluster.until("it is not expected", || cluster.metrics(0).contains("rookery_cluster_nodes 3\n").then_some(()));
         if removes {
             cluster.until("it is removed", || cluster.admin(&["broker", "remove", "4"]).0.then_some(()));
             wait_healthy(&cluster, "3 of 3 in service");

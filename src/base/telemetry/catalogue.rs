@@ -94,6 +94,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_cleaner_written_bytes_total", Counter, "", "bytes written by the cleaner"),
     metric("rookery_cluster_brokers", Gauge, "state", "registered brokers: `in service`, `fenced`, or `retired` (stopped after a drain); reported by the active controller"),
     metric("rookery_cluster_events_total", Counter, "kind", "events that this controller wrote to the event log"),
+    metric("rookery_cluster_nodes", Gauge, "", "voters and registered brokers that should be running, as this node knows them"),
     metric("rookery_cluster_partitions", Gauge, "", "partitions of all topics; reported by the active controller"),
     metric("rookery_cluster_partitions_moving", Gauge, "", "partitions being reassigned; reported by the active controller"),
     metric("rookery_cluster_partitions_offline", Gauge, "", "partitions without a leader; reported by the active controller"),
