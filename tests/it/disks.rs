@@ -47,6 +47,20 @@ fn retention_frees_space_on_a_full_follower() {
     fills_up_until(&["config", "set", "topic", "big", "retention.ms=1"]);
 }
 
+#[test]
+fn growing_a_full_volume_makes_the_cluster_healthy_without_a_restart() {
+    let Some(disk) = SmallDisk::growable(192) else { return };
+    let mut cluster = Cluster::planned(&[Role::Both; 3]);
+    disk.place(&cluster.data_dir(0));
+    cluster.launch_all();
+    cluster.rookery(&["topic", "create", "big", "--partitions", "3"], "");
+    disk.ballast(64);
+    let written = fill(&cluster, "big", 0, || says(&cluster, 0, "full"));
+    disk.grow(768);
+    cluster.until("it is healthy", || cluster.admin(&["health", "--cluster", "--fail-on", "at-risk"]).0.then_some(()));
+    assert_eq!(cluster.consume("big"), lines(0..written));
+}
+
 /// One disk of three fills up with the topic `big`, and an operator makes room by this command.
 fn fills_up_until(makes_room: &[&str]) {
     let Some(disk) = SmallDisk::new(192) else { return };

@@ -64,6 +64,23 @@ impl SmallDisk {
         Some(disk)
     }
 
+    /// A tmpfs, which can [grow](Self::grow) while it is mounted.
+    pub fn growable(mebibytes: u32) -> Option<SmallDisk> {
+        let disk = SmallDisk { dir: tempfile::tempdir().unwrap() };
+        std::fs::create_dir(disk.mount()).unwrap();
+        let options = ["-t", "tmpfs", "-o", &format!("size={mebibytes}M"), "tmpfs"];
+        if !Command::new("mount").args(options).arg(disk.mount()).output().unwrap().status.success() {
+            skip("root, to mount a file system");
+            return None;
+        }
+        std::fs::create_dir(disk.data()).unwrap();
+        Some(disk)
+    }
+
+    pub fn grow(&self, mebibytes: u32) {
+        run(Command::new("mount").args(["-o", &format!("remount,size={mebibytes}M")]).arg(self.mount()));
+    }
+
     pub fn set_quota(&self, mebibytes: u32) {
         run(Command::new("btrfs").args(["qgroup", "limit", &format!("{mebibytes}M")]).arg(self.data()));
     }

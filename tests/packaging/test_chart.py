@@ -9,9 +9,10 @@ import json
 import os
 import re
 import secrets
+import shlex
 
 from container import Container, host_client, image, security_files
-from harness import PACKAGING, PackageTest, run, scratch, succeeds
+from harness import PACKAGING, TIMEOUT_SECONDS, PackageTest, run, scratch, succeeds
 
 CHART = PACKAGING / "chart"
 VALUES = "--set=image.repository=localhost/rookery,external.enabled=true,external.domain=outside.test"
@@ -65,6 +66,52 @@ class Chart(PackageTest):
         self.assert_consumes(self.client())
         self.assert_consumes(self.client(), "--bootstrap=rookery-1.outside.test:9094")
         run(*self.client(), "cluster", "--http=rookery.default.svc:8090")
+
+    def test_scales_down_and_up_with_the_kept_or_a_new_volume(self):
+        self.start_control_plane()
+        self.deploy("--set=replicas=4")
+        self.produce(self.client(), replicas=3)
+        for keeps_volume in True, False:
+            self.follow("Scale down")
+            self.assert_brokers_in_use(3)
+            if not keeps_volume:
+                del self.volumes["data-rookery-3"]
+            self.follow("Scale up")
+            self.assert_brokers_in_use(4)
+
+    def test_grows_its_volumes(self):
+        self.start_control_plane()
+        storage = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "test"}}
+        storage |= {"provisioner": "test", "allowVolumeExpansion": True}
+        run("kubectl", "apply", "--filename=-", stdin=json.dumps(storage))
+        self.deploy("--set=storage.className=test")
+        self.produce(self.client(), replicas=3)
+        run("kubectl", "patch", "pvc", *self.volumes, "--subresource=status", '--patch={"status": {"phase": "Bound"}}')
+        self.follow("Grow the volumes")
+        self.follow("Scale up")
+        self.assert_brokers_in_use(4)
+        sizes = [claim["spec"]["resources"]["requests"]["storage"] for claim in get("pvc")["items"]]
+        self.assertEqual(sizes, ["200Gi"] * 4)
+
+    def follow(self, heading):
+        """Runs the commands below a heading of the manual, which must leave the cluster healthy."""
+        page = (PACKAGING / "../../docs/start/install.md").read_text()
+        script = page.split(f"### {heading}\n")[1].split("```sh\n")[1].split("```")[0]
+        script = script.replace("kubectl exec rookery-0 -- rookery", shlex.join(self.client()))
+        script = script.replace("scripts/packaging/chart", shlex.quote(str(CHART))).replace("\\\n", "")
+        for command in script.splitlines():
+            process, log = self.spawn("bash", "-c", command), self.logs[-1]
+            if command.startswith("helm"):
+                self.until(command, lambda process=process: self.sync_pods() or process.poll() is not None)
+                self.until("the rollout is complete", self.reconcile)
+            self.assertEqual(process.wait(TIMEOUT_SECONDS), 0, log.read_text())
+        self.until("it is healthy", lambda: succeeds(*self.client(), "health", "--cluster", "--fail-on=at-risk"))
+        self.assertEqual(self.restarted, [])
+        self.assert_consumes(self.client())
+
+    def assert_brokers_in_use(self, count):
+        brokers = json.loads(run(*self.client(), "cluster", "--output=json"))["brokers"]
+        self.assertEqual([broker["replicas"] > 0 for broker in brokers], [True] * count)
 
     def test_installs_a_secured_cluster_and_renews_its_certificate(self):
         self.start_control_plane()
@@ -123,15 +170,15 @@ class Chart(PackageTest):
         run("kubectl", "config", "use-context", "test")
         self.until("the API server is up", lambda: succeeds("kubectl", "get", "namespace", "default"))
         run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
-        controllers = "--controllers=statefulset,serviceaccount"
+        controllers = "--controllers=statefulset,serviceaccount,garbagecollector"
         self.spawn("kube-controller-manager", f"--kubeconfig={work}/config", "--leader-elect=false", controllers)
 
     def deploy(self, *values):
         run("helm", "upgrade", "--install", "rookery", CHART, VALUES, *values)
         self.until("the rollout is complete", self.reconcile)
 
-    def reconcile(self):
-        """Does one round of the kubelet's work, and returns whether the rollout is complete."""
+    def sync_pods(self):
+        """Does one round of the kubelet's work."""
         for manifest in get("pods")["items"]:
             name = manifest["metadata"]["name"]
             if name in self.pods and self.pods[name].uid != manifest["metadata"]["uid"]:
@@ -141,8 +188,14 @@ class Chart(PackageTest):
             if name not in self.pods:
                 self.pods[name] = Pod(self, manifest)
             self.pods[name].report_readiness()
+
+    def reconcile(self):
+        """Also stops the pods of a scale-down, and returns whether the rollout is complete."""
+        self.sync_pods()
         nodes = get("statefulset", "rookery")
         status, replicas = nodes["status"], nodes["spec"]["replicas"]
+        for name in self.pods.keys() - {f"rookery-{ordinal}" for ordinal in range(replicas)}:
+            self.pods.pop(name).container.stop()
         is_current = status.get("observedGeneration") == nodes["metadata"]["generation"]
         return is_current and status.get("updatedReplicas") == status.get("readyReplicas") == replicas
 

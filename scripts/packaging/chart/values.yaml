@@ -5,8 +5,8 @@ image:
   tag: ""
   pullSecrets: []
 
-# Number of nodes. A node's id is its pod's ordinal. Before lowering this, run
-# `rookery broker drain` for the nodes with the highest ids.
+# Number of nodes. A node's id is its pod's ordinal. To lower this, run `rookery broker drain` for
+# the highest ids before, and `rookery broker remove` afterwards. See docs/start/install.md.
 replicas: 3
 # The first nodes form the metadata quorum. Do not change this after the installation.
 voters: 3
@@ -28,6 +28,7 @@ security:
 
 # One volume per node. Volumes outlive both scaling down and `helm uninstall`.
 storage:
+  # `helm upgrade` alone cannot change this. See "Grow the volumes" in docs/start/install.md.
   size: 100Gi
   # Defaults to the cluster's default storage class.
   className: ""
