@@ -75,6 +75,7 @@ NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. 
 | difference | reason |
 |---|---|
 | Only acquired records count toward `share.partition.max.record.locks`. | One slow record does not stall a partition. |
+| `group.share.max.record.lock.duration.ms` is 12 hours by default, not one minute. | A long job needs neither renewals nor a restart of the brokers. |
 | [Late acknowledgements](../develop/queues.md#acknowledgements) of finished records are also ignored \
 above the start offset, if they precede the timely ones. | One delayed record can hold the start offset for days. |
 | A dead letter has the key, value and headers by default. | It can be processed after the original is deleted. |

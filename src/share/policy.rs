@@ -178,7 +178,7 @@ mod tests {
         let broker = ProtocolConfigs::new(NodeId(1), [("group.share.delivery.count.limit", "7")]);
         let expected = SharePolicy {
             lock_duration_ms: 15_000,
-            max_lock_duration_ms: 60_000,
+            max_lock_duration_ms: 43_200_000,
             max_locks: 2_000,
             max_waiting: 200_000,
             delivery_limit: 7,

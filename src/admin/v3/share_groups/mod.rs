@@ -40,8 +40,8 @@ use utoipa_axum::routes;
 
 /// The most records that one request receives, acknowledges, lists or redrives.
 const RECORDS_MAX: usize = 500;
-/// Kafka's range of lock durations. The leader also applies its own maximum.
-const LOCK_MS: RangeInclusive<u32> = 1_000..=3_600_000;
+/// Up to 12 hours. The leader also applies its own maximum.
+const LOCK_MS: RangeInclusive<u32> = 1_000..=43_200_000;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
