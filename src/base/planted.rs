@@ -75,6 +75,12 @@ mod switch {
         IgnoreDeleteRetention,
         /// Tombstones and markers expire although a replica may still need them.
         ExpireAboveHorizon,
+        /// delete.retention.ms counts from a replica's own pass, while others serve old values.
+        RetainFromOwnPass,
+        /// A replica that is assigned again keeps values whose tombstones are expiring elsewhere.
+        KeepDeletedValues,
+        /// The cleaner removes the last record of a log.
+        DropLastRecord,
         /// The cleaner deletes the first batch of a leader epoch.
         DropFirstBatchOfEpoch,
         /// The cleaner deletes the last batch of a pass.
