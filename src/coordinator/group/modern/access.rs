@@ -74,7 +74,7 @@ impl GroupShard {
         let alive = Arc::new(());
         let (groups, mut cx) = self.context(now, id.clone(), Arc::downgrade(&alive), out);
         cx.new_group_bytes = (!groups.contains(&id)).then(|| GroupTable::empty_group_bytes(&id) + group.memory_bytes());
-        cx.group_bytes = group.memory_bytes();
+        cx.group_bytes = group.event_bytes(cx.image);
         let result = event(&mut group, &mut cx)?;
         self.remove_group(now, &id, out);
         self.groups.insert_modern(Box::new(group), alive);
@@ -92,7 +92,7 @@ impl GroupShard {
         let (group_id, alive) = self.groups.modern_handle(id)?;
         let (groups, mut cx) = self.context(now, group_id, alive, out);
         groups.update_modern(id, |group| {
-            cx.group_bytes = group.memory_bytes();
+            cx.group_bytes = group.event_bytes(cx.image);
             event(group, &mut cx)
         })
     }

@@ -36,7 +36,7 @@ pub(in crate::group) struct GroupContext<'a> {
     pub(super) alive: Weak<()>,
     /// The memory of the group itself, if this event creates it.
     pub(super) new_group_bytes: Option<usize>,
-    /// The memory of the group before this event.
+    /// The [`ModernGroup::event_bytes`] of the group before this event.
     pub(super) group_bytes: usize,
     pub(super) configs: &'a ProtocolConfigs,
     pub(super) budget: &'a StateBudget,

@@ -168,6 +168,11 @@ pub(super) trait ModernGroup: Any + Debug + Send + Sync {
     /// Estimated memory, with [`record_bytes`] for each live record. Must take constant time.
     fn memory_bytes(&self) -> usize;
 
+    /// What counts against the size limit of one group: all that one event may have to write.
+    fn event_bytes(&self, _: &MetadataImage) -> usize {
+        self.memory_bytes()
+    }
+
     /// Starts all timers again, after a load or after the leader's lease was renewed.
     fn restart_timers(&mut self, cx: &mut GroupContext<'_>);
 

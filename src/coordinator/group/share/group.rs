@@ -14,6 +14,7 @@ use crate::group::types::{GroupId, MemberId};
 use crate::{Now, ShardOutput};
 use rookery_base::planted::planted;
 use rookery_protocol::error::ErrorCode;
+use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -198,6 +199,10 @@ impl ModernGroup for ShareGroup {
     fn memory_bytes(&self) -> usize {
         let epoch_records = 2 * record_bytes(group_key_bytes(&self.id));
         size_of::<Self>() + epoch_records + self.members.memory_bytes() + self.state.memory_bytes()
+    }
+
+    fn event_bytes(&self, image: &MetadataImage) -> usize {
+        self.memory_bytes() - self.state.memory_bytes() + self.state.event_bytes(image)
     }
 
     fn restart_timers(&mut self, cx: &mut GroupContext<'_>) {

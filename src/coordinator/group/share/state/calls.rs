@@ -2,12 +2,11 @@
 
 use super::ranges;
 use super::types::{FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, StateMemory, WriteState};
-use crate::group::modern::DELIVERY_BYTES_MAX;
 use crate::group::share::group::ShareGroup;
 use crate::group::{GroupCoordinator, GroupShard};
 use crate::{Access, CoordinatorLog, Now, ShardOutput};
 use futures_util::future::join_all;
-use rookery_base::state_budget::Growth;
+use rookery_base::state_budget::{Growth, Holder};
 use rookery_protocol::error::ErrorCode;
 
 type Out = ShardOutput<GroupShard>;
@@ -15,8 +14,6 @@ type Out = ShardOutput<GroupShard>;
 /// Even a repeated write waits, because the first attempt may not be committed yet. The size of the
 /// records depends on the stored pages, so the event loop counts it afterwards.
 pub const WRITE: Access = Access::Write { bytes: 0 };
-/// Leaders stop adding to a group before their writes would be refused.
-const EXHAUSTED_BYTES: usize = DELIVERY_BYTES_MAX / 5 * 4;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Commits a new fencing token, and returns it with the state.
@@ -40,7 +37,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// |---|---|
     /// | FENCED_STATE_EPOCH | a later load, a reset or a deletion |
     /// | INVALID_REQUEST | malformed ranges, or a gap in the sequence |
-    /// | GROUP_MAX_SIZE_REACHED | beyond [`RANGES_MAX`], or the group's [`DELIVERY_BYTES_MAX`] |
+    /// | GROUP_MAX_SIZE_REACHED | the write, the share-partition or the group is too large |
     #[doc(hidden)]
     pub async fn write_share_state(&self, write: WriteState) -> Result<StateMemory, ErrorCode> {
         let id = write.key.group_id.clone();
@@ -123,8 +120,9 @@ impl GroupShard {
     ) -> Result<StateMemory, ErrorCode> {
         let group = self.modern::<ShareGroup>(&key.group_id).ok();
         let group = group.filter(|group| group.state.is_current(key.partition, token));
-        let bytes = group.ok_or(ErrorCode::FencedStateEpoch)?.state.memory_bytes();
-        let is_exhausted = bytes >= EXHAUSTED_BYTES || self.account.budget().headroom(Growth::New) == 0;
+        let state = &group.ok_or(ErrorCode::FencedStateEpoch)?.state;
+        let is_exhausted = state.is_nearly_full(&self.image, key.partition)
+            || self.account.budget().headroom_for(&Holder::of_id(&key.group_id), Growth::New) == 0;
         Ok(if is_exhausted { StateMemory::Exhausted } else { StateMemory::Available })
     }
 }

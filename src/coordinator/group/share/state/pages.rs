@@ -9,7 +9,7 @@
 //! - A page has at most [`PAGE_RANGES_MAX`] ranges, and except for the tail at least
 //!   [`PAGE_RANGES_MIN`]. So scattered records do not cost a page each.
 
-use super::types::StateRange;
+use super::types::{EncodedRanges, StateRange};
 use super::{range_codec, ranges};
 use rookery_base::state_budget::allocation_bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -30,7 +30,7 @@ pub(super) struct Page {
 impl Page {
     fn new(ranges: &[StateRange]) -> Self {
         Self {
-            encoded: range_codec::encode(ranges).as_slice().into(),
+            encoded: range_codec::encode(ranges.iter().copied()).as_slice().into(),
             range_count: ranges.len(),
             offset_count: ranges.iter().map(|range| range.last - range.first + 1).sum(),
             has_dead_letters: ranges.iter().any(|range| range.state.is_some_and(|state| state.dead_letter.is_some())),
@@ -60,15 +60,41 @@ impl Page {
 /// The new content of pages, by bound. `None` deletes a page.
 pub(super) type PageEdits = BTreeMap<i64, Option<Page>>;
 
+/// Sums over pages.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Totals {
+    pub pages: usize,
+    pub ranges: usize,
+    pub encoded_bytes: usize,
+    offsets: i64,
+    pages_with_dead_letters: usize,
+}
+
+impl Totals {
+    fn replace(mut self, old: Option<&Page>, new: Option<&Page>) -> Self {
+        for (page, sign) in [(old, -1), (new, 1)] {
+            let Some(page) = page else { continue };
+            let add = |total: &mut usize, part: usize| *total = total.wrapping_add_signed(sign * part as isize);
+            add(&mut self.pages, 1);
+            add(&mut self.ranges, page.range_count);
+            add(&mut self.encoded_bytes, page.encoded.len());
+            add(&mut self.pages_with_dead_letters, page.has_dead_letters.into());
+            // Between the edits of one write, pages can overlap.
+            self.offsets = self.offsets.wrapping_add(sign as i64 * page.offset_count);
+        }
+        self
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Pages {
     by_bound: BTreeMap<i64, Page>,
-    range_count: usize,
+    totals: Totals,
 }
 
 impl Default for Pages {
     fn default() -> Self {
-        Self { by_bound: BTreeMap::from([(TAIL, Page::default())]), range_count: 0 }
+        Self { by_bound: BTreeMap::from([(TAIL, Page::default())]), totals: Totals { pages: 1, ..Totals::default() } }
     }
 }
 
@@ -77,10 +103,8 @@ impl Pages {
         &self.by_bound
     }
 
-    pub fn ranges(&self) -> Vec<StateRange> {
-        let mut all = Vec::with_capacity(self.range_count);
-        ranges::append(&mut all, self.by_bound.values().flat_map(Page::ranges));
-        all
+    pub fn ranges(&self) -> EncodedRanges {
+        self.by_bound.values().flat_map(Page::ranges).collect()
     }
 
     pub fn first_offset(&self) -> Option<i64> {
@@ -88,22 +112,19 @@ impl Pages {
     }
 
     pub fn offset_count(&self) -> i64 {
-        self.by_bound.values().map(|page| page.offset_count).sum()
+        self.totals.offsets
     }
 
     pub fn has_dead_letters(&self) -> bool {
-        self.by_bound.values().any(|page| page.has_dead_letters)
+        self.totals.pages_with_dead_letters > 0
     }
 
-    pub fn range_count(&self) -> usize {
-        self.range_count
+    pub fn totals(&self) -> Totals {
+        self.totals
     }
 
-    pub fn range_count_after(&self, edits: &PageEdits) -> usize {
-        let added: usize = edits.values().flatten().map(|page| page.range_count).sum();
-        let removed: usize =
-            edits.keys().filter_map(|bound| self.by_bound.get(bound)).map(|page| page.range_count).sum();
-        self.range_count + added - removed
+    pub fn totals_after(&self, edits: &PageEdits) -> Totals {
+        edits.iter().fold(self.totals, |totals, (bound, page)| totals.replace(self.by_bound.get(bound), page.as_ref()))
     }
 
     /// The edits that apply valid `changes`. Reads only the pages that they touch or merge with.
@@ -132,13 +153,11 @@ impl Pages {
 
     /// Applies one edit, and returns the page that it replaces.
     pub fn set(&mut self, bound: i64, page: Option<Page>) -> Option<Page> {
-        self.range_count += page.as_ref().map_or(0, |page| page.range_count);
-        let old = match page {
+        self.totals = self.totals.replace(self.by_bound.get(&bound), page.as_ref());
+        match page {
             Some(page) => self.by_bound.insert(bound, page),
             None => self.by_bound.remove(&bound),
-        };
-        self.range_count -= old.as_ref().map_or(0, |page| page.range_count);
-        old
+        }
     }
 
     #[cfg(test)]
@@ -150,7 +169,10 @@ impl Pages {
             previous_bound = bound;
         }
         assert_eq!(previous_bound, TAIL);
-        assert_eq!(self.range_count, self.by_bound.values().map(|page| page.range_count).sum::<usize>());
+        assert_eq!(
+            self.totals,
+            self.by_bound.values().fold(Totals::default(), |sum, page| sum.replace(None, Some(page)))
+        );
     }
 }
 

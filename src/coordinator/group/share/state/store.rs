@@ -14,6 +14,7 @@ use rookery_base::state_budget::map_entry_bytes;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_raft::record::FeatureLevel;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +22,12 @@ use std::collections::{BTreeMap, BTreeSet};
 const MAPS_BYTES: usize = 1536;
 /// A partition's map entry, and the first node of its map of pages.
 const PARTITION_BYTES: usize = map_entry_bytes::<TopicIdPartition, StoredPartition>() + 560;
+/// The encoded ranges of one share-partition, which a load returns in one message between nodes.
+const LOAD_BYTES_MAX: usize = 120 << 20;
+/// The records of one write, which must fit in a batch of 100 MiB.
+const WRITE_BYTES_MAX: usize = 2 * DELIVERY_BYTES_MAX;
+/// A record in a batch, without its key and its ranges.
+const RECORD_FRAME_BYTES: usize = 16;
 
 #[derive(Debug)]
 struct StoredPartition {
@@ -37,12 +44,22 @@ pub(in crate::group::share) struct DeliveryState {
     record_bytes: usize,
     /// The memory of all pages. A tail counts for the record of its head.
     pages_bytes: usize,
+    page_count: usize,
+    /// The size of a page's tombstone in a batch.
+    tombstone_bytes: usize,
 }
 
 impl DeliveryState {
     pub fn new(group_id: &str) -> Self {
-        let record_bytes = record_bytes(group_key_bytes(group_id) + KEY_FIELD_BYTES);
-        Self { topics: BTreeMap::new(), partitions: BTreeMap::new(), record_bytes, pages_bytes: 0 }
+        let key_bytes = group_key_bytes(group_id) + KEY_FIELD_BYTES;
+        Self {
+            topics: BTreeMap::new(),
+            partitions: BTreeMap::new(),
+            record_bytes: record_bytes(key_bytes),
+            pages_bytes: 0,
+            page_count: 0,
+            tombstone_bytes: key_bytes + RECORD_FRAME_BYTES,
+        }
     }
 
     /// Applies a live record. They are sorted by type, so a head precedes its pages.
@@ -150,10 +167,7 @@ impl DeliveryState {
         }
         let moved = move_end(head.end.offset, write.end.offset);
         let edits = pages.plan(ranges::overlay(moved, write.changes.iter().copied()));
-        let range_count = pages.range_count_after(&edits);
-        // A full group must be able to drain, although a merge can enlarge a page.
-        let growth = if range_count > pages.range_count() { self.growth_bytes(pages, &edits) } else { 0 };
-        if range_count > RANGES_MAX || growth > DELIVERY_BYTES_MAX.saturating_sub(self.memory_bytes()) {
+        if !self.has_capacity(cx.image, pages, &edits) {
             return Err(ErrorCode::GroupMaxSizeReached.into());
         }
 
@@ -200,6 +214,7 @@ impl DeliveryState {
 
     fn delete_partition(&mut self, cx: &mut GroupContext<'_>, partition: TopicIdPartition) -> Option<Head> {
         let stored = self.partitions.remove(&partition)?;
+        self.page_count -= stored.pages.totals().pages;
         for (&bound, page) in stored.pages.by_bound() {
             self.pages_bytes -= self.page_bytes(Some(page));
             if !planted!(KeepDeletedSharePages) {
@@ -220,6 +235,7 @@ impl DeliveryState {
             stored.head = head;
         } else {
             self.partitions.insert(partition, StoredPartition { head, pages: Pages::default() });
+            self.page_count += 1;
             self.pages_bytes += self.page_bytes(Some(&Page::default()));
         }
     }
@@ -227,13 +243,43 @@ impl DeliveryState {
     fn set_page(&mut self, partition: TopicIdPartition, bound: i64, page: Option<Page>) {
         let added = self.page_bytes(page.as_ref());
         if let Some(stored) = self.partitions.get_mut(&partition) {
+            self.page_count += usize::from(page.is_some());
             let old = stored.pages.set(bound, page);
+            self.page_count -= usize::from(old.is_some());
             self.pages_bytes = self.pages_bytes + added - self.page_bytes(old.as_ref());
         }
     }
 
     pub fn memory_bytes(&self) -> usize {
         MAPS_BYTES + self.topics.len() * self.topic_bytes() + self.partitions.len() * PARTITION_BYTES + self.pages_bytes
+    }
+
+    /// What counts against [`DELIVERY_BYTES_MAX`]. Only a deletion writes all pages, as tombstones.
+    pub fn event_bytes(&self, image: &MetadataImage) -> usize {
+        let pages_bytes =
+            if allows_large_state(image) { self.page_count * self.tombstone_bytes } else { self.pages_bytes };
+        self.memory_bytes() - self.pages_bytes + pages_bytes
+    }
+
+    /// Whether the leader must stop adding records, before its writes would be refused.
+    pub fn is_nearly_full(&self, image: &MetadataImage, partition: TopicIdPartition) -> bool {
+        let encoded_bytes = self.partitions.get(&partition).map_or(0, |stored| stored.pages.totals().encoded_bytes);
+        self.event_bytes(image) >= DELIVERY_BYTES_MAX / 5 * 4 || encoded_bytes >= LOAD_BYTES_MAX / 4 * 3
+    }
+
+    fn has_capacity(&self, image: &MetadataImage, pages: &Pages, edits: &PageEdits) -> bool {
+        let old = pages.totals();
+        let new = pages.totals_after(edits);
+        let (growth, is_loadable) = if allows_large_state(image) {
+            (new.pages.saturating_sub(old.pages) * self.tombstone_bytes, new.encoded_bytes <= LOAD_BYTES_MAX)
+        } else {
+            (self.growth_bytes(pages, edits), new.ranges <= RANGES_MAX)
+        };
+        // A full group must be able to drain, although a merge can enlarge a page.
+        let fits_group =
+            new.ranges <= old.ranges || growth <= DELIVERY_BYTES_MAX.saturating_sub(self.event_bytes(image));
+        let ranges_bytes: usize = edits.values().flatten().map(|page| page.encoded().len()).sum();
+        is_loadable && fits_group && edits.len() * self.tombstone_bytes + ranges_bytes <= WRITE_BYTES_MAX
     }
 
     /// The memory of one tracked topic.
@@ -266,8 +312,14 @@ impl DeliveryState {
         assert!(self.partitions.keys().all(|partition| self.tracks(partition.topic_id)));
         self.partitions.values().for_each(|stored| stored.pages.check_invariants());
         let pages = self.partitions.values().flat_map(|stored| stored.pages.by_bound().values());
+        assert_eq!(self.page_count, pages.clone().count());
         assert_eq!(self.pages_bytes, pages.map(|page| self.page_bytes(Some(page))).sum::<usize>());
     }
+}
+
+/// Older brokers limit the memory of a group, and the ranges of a share-partition.
+fn allows_large_state(image: &MetadataImage) -> bool {
+    image.features.is_finalized(FeatureLevel::METADATA_7)
 }
 
 /// The change that moving the end offset implies.

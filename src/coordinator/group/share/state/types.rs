@@ -1,10 +1,11 @@
 //! What a partition leader and the coordinator exchange. The serde names are a peer format.
 
+pub use super::range_codec::EncodedRanges;
 use crate::group::types::GroupId;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 
-/// The most ranges that one share-partition stores, and that one write changes.
+/// The most ranges that one write changes. Brokers that lack `metadata.version` 7 load no more.
 pub const RANGES_MAX: usize = 1 << 20;
 
 /// One partition as one share group consumes it.
@@ -73,8 +74,7 @@ pub struct LoadedState {
     pub token: FencingToken,
     pub end: StateEnd,
     /// Ascending, disjoint and below the end. All other offsets below the end are finished.
-    #[serde(with = "super::range_codec")]
-    pub unfinished: Vec<StateRange>,
+    pub unfinished: EncodedRanges,
 }
 
 /// An atomic change of a share-partition's state.

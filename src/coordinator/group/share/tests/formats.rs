@@ -45,7 +45,7 @@ fn state_records_keep_their_bytes() {
     let head = format!("0000 {:016x} 0000000000000001 00000003 000000000000000d 00000002 {RANGES}", token.0);
     assert_eq!(records.last(), Some(&record(&format!("4001 000167 {topic} 00000000"), &head)));
     f.bench.fail_over(false);
-    assert_eq!(f.load_state(0, 0).unfinished, ranges());
+    assert_eq!(f.load_state(0, 0).unfinished, ranges().into_iter().collect());
 
     f.reset_offset(0, 200);
     let head = "0000 0000000000000000 0000000000000000 00000003 00000000000000c8 ffffffff";
@@ -76,7 +76,7 @@ fn membership_records_have_kafkas_types_and_schemas() {
 
 #[test]
 fn a_loaded_state_keeps_its_bytes_between_nodes() {
-    let state = LoadedState { token: FencingToken(7), end: end_at(13), unfinished: ranges() };
+    let state = LoadedState { token: FencingToken(7), end: end_at(13), unfinished: ranges().into_iter().collect() };
     let expected =
         [&b"\x83\xa5token\x07\xa3end\x82\xa6offset\x0d\xa5epoch\x02\xaaunfinished\xc4\x11"[..], &hex(RANGES)].concat();
     assert_eq!(rmp_serde::to_vec_named(&state).unwrap(), expected);

@@ -138,14 +138,34 @@ fn at_the_memory_limit_writes_apply_and_report_it_and_new_partitions_are_refused
     assert_eq!(f.reset_offset(1, 0), ErrorCode::GroupMaxSizeReached.code());
 
     let loaded = f.load_state(0, 0);
-    assert_eq!(loaded.unfinished.len(), 3000);
+    assert_eq!(loaded.unfinished.offset_count(), 3000);
     assert_eq!(f.write_state(loaded.token, 1, 3000, vec![finished(0..=2500)]), Ok(StateMemory::Available));
     f.bench.check_counts();
 }
 
+fn at_level(feature: FeatureLevel) -> Fixture {
+    let mut f = Fixture::sharing(&[]);
+    f.publish(&[MetadataRecord::FeatureLevel { name: feature.name.into(), level: feature.level }]);
+    f
+}
+
+#[test]
+fn a_share_partition_exceeds_a_million_ranges_only_once_every_broker_can_load_it() {
+    const MOST: i64 = RANGES_MAX as i64;
+    let mut f = at_level(FeatureLevel::METADATA_4);
+    let token = f.load_state(0, 0).token;
+    f.write_state(token, 1, MOST, (0..MOST).map(waiting).collect()).unwrap();
+    assert_eq!(f.write_state(token, 2, MOST + 1, vec![waiting(MOST)]), Err(ErrorCode::GroupMaxSizeReached));
+    let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_7;
+    f.publish(&[MetadataRecord::FeatureLevel { name: name.into(), level }]);
+    assert_eq!(f.write_state(token, 2, MOST + 1, vec![waiting(MOST)]), Ok(StateMemory::Available));
+    let sent = rmp_serde::to_vec_named(&f.load_state(0, 0)).unwrap();
+    assert_eq!(rmp_serde::from_slice::<LoadedState>(&sent).unwrap().unfinished.offset_count(), MOST as u64 + 1);
+}
+
 #[test]
 fn a_write_that_no_batch_could_hold_is_refused() {
-    let mut f = Fixture::sharing(&[]);
+    let mut f = at_level(FeatureLevel::METADATA_7);
     // The key of every page repeats the group id.
     let key = SharePartitionKey { group_id: "x".repeat(32_767).into(), ..f.state_key(0) };
     let token = f.try_load(LoadState { key: key.clone(), ..f.load_request(0, 0) }).unwrap().token;
@@ -176,5 +196,5 @@ fn scattered_waiting_records_take_little_memory_and_do_not_enlarge_writes() {
     }
     f.bench.fail_over(false);
     let expected = (0..COUNT).filter(|n| *n != COUNT / 2).map(|n| waiting(n * GAP));
-    assert!(f.load_state(0, 0).unfinished.into_iter().eq(expected));
+    assert!(f.load_state(0, 0).unfinished.ranges().eq(expected));
 }

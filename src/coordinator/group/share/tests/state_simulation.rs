@@ -119,8 +119,9 @@ impl World {
         model.owner = Some(Owner { step, token: loaded.token });
         model.sequence = 0;
         model.leader_epoch = leader_epoch;
-        let unfinished: BTreeMap<_, _> =
-            offsets(&loaded.unfinished).map(|(offset, state)| (offset, state.unwrap())).collect();
+        let unfinished: BTreeMap<_, _> = offsets(&Vec::from_iter(loaded.unfinished.ranges()))
+            .map(|(offset, state)| (offset, state.unwrap()))
+            .collect();
         ensure_equal("state", (loaded.end.offset, &unfinished), (model.end, &model.unfinished))
     }
 
