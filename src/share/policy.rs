@@ -2,12 +2,15 @@
 
 use rookery_coordinator::group::ProtocolConfigs;
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::{ConfigResource, ConfigResourceType};
+use rookery_raft::record::{ConfigResource, ConfigResourceType, FeatureLevel};
 
 /// The name of the config that [`OffsetReset`] parses.
 pub const OFFSET_RESET: &str = "share.auto.offset.reset";
 /// Jitter lengthens a backoff by up to this fraction.
 const JITTER: f64 = 0.2;
+/// The default and maximum of waiting records in brokers that lack `metadata.version` 7.
+const UNPACKED_WAITING_DEFAULT: i64 = 200_000;
+const UNPACKED_WAITING_MAX: i64 = 1_000_000;
 
 /// How one share group delivers records.
 #[derive(Clone, Debug, PartialEq)]
@@ -68,11 +71,13 @@ impl SharePolicy {
         let resource = ConfigResource { kind: ConfigResourceType::Group, name: group_id.to_owned() };
         let offset_reset = image.configs.of(&resource).and_then(|set| set.get(OFFSET_RESET));
         let topic = text("errors.deadletterqueue.topic.name");
+        let max_waiting = number("rookery.share.max.waiting.records");
+        let all_can_load = max_waiting <= UNPACKED_WAITING_MAX || image.features.is_finalized(FeatureLevel::METADATA_7);
         Self {
             lock_duration_ms,
             max_lock_duration_ms: max_lock_duration_ms.max(lock_duration_ms),
             max_locks: bounded("share.partition.max.record.locks") as usize,
-            max_waiting: number("rookery.share.max.waiting.records") as usize,
+            max_waiting: if all_can_load { max_waiting } else { UNPACKED_WAITING_DEFAULT } as usize,
             delivery_limit: bounded("share.delivery.count.limit") as i16,
             renew_enabled: flag("share.renew.acknowledge.enable"),
             read_committed: text("share.isolation.level") == "read_committed",
@@ -142,7 +147,7 @@ mod tests {
     use super::*;
     use rookery_raft::controller::{AlterConfigsRequest, ControllerRequest, ControllerResponse};
     use rookery_raft::ids::NodeId;
-    use rookery_raft::record::{FeatureLevel, MetadataRecord};
+    use rookery_raft::record::MetadataRecord;
     use rookery_testing::scenario::Scenario;
 
     fn cluster_at(levels: &[FeatureLevel]) -> Scenario {
@@ -219,6 +224,13 @@ mod tests {
         let error = configure(&mut cluster, &[("rookery.share.ordering", "key")]).unwrap_err();
         assert!(error.contains("finalize-upgrade"), "{error}");
         assert_eq!(configure(&mut cluster, &[(OFFSET_RESET, "earliest")]), Ok(()));
+    }
+
+    #[test]
+    fn millions_of_records_may_wait_once_every_broker_can_load_them() {
+        let resolve = |level| SharePolicy::resolve(&ProtocolConfigs::default(), &cluster_at(&[level]).image, "g");
+        assert_eq!(resolve(FeatureLevel::METADATA_4).max_waiting, 200_000);
+        assert_eq!(resolve(FeatureLevel::METADATA_7).max_waiting, 12_000_000);
     }
 
     #[test]

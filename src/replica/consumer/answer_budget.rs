@@ -104,6 +104,12 @@ impl AnswerBudget {
     pub fn spare(&self, bytes: usize) -> Option<Held> {
         (self.in_use().saturating_add(bytes) <= self.total() / SPARED).then(|| self.general.try_take(bytes))?
     }
+
+    /// The most that [`spare`](Self::spare) would grant now.
+    #[doc(hidden)]
+    pub fn spare_bytes(&self) -> usize {
+        (self.total() / SPARED).saturating_sub(self.in_use())
+    }
 }
 
 #[cfg(test)]

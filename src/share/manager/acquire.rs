@@ -1,6 +1,6 @@
 //! One fetch on one share-partition: reads batches, and locks the records of those that fit.
 
-use super::batches::{Decoded, is_compressed, is_worth_trimming, trim};
+use super::batches::{Decoded, is_compressed, is_worth_trimming};
 use super::fetch::{Acquired, ShareFetch};
 use super::reader::Chunk;
 use super::slot::{Slot, isolation};
@@ -72,6 +72,7 @@ impl<'a> Acquisition<'a> {
         let lock_ms = request.lock.map(|lock| i64::try_from(lock.as_millis()).unwrap_or(i64::MAX));
         let (fetch, isolation) = slot.with(|active| {
             slot.refresh(active, slot.context.now())?;
+            slot.limit_memory(&mut active.records, active.coordinator_memory);
             let fetch = active.records.begin_fetch(request.holder.clone(), space.records, request.strict, lock_ms);
             Ok::<_, RpcError>((fetch, isolation(active.records.policy())))
         })??;
@@ -114,6 +115,11 @@ impl<'a> Acquisition<'a> {
         while space.refused.is_none()
             && let Some(from) = self.next_read()?
         {
+            if let Some(cached) = self.slot.reader.decoded_at(from, self.isolation) {
+                let batch = cached.compressed.as_ref().unwrap_or(&cached.plain);
+                self.take_batch(from, batch, Some(&cached), false, space).await?;
+                continue;
+            }
             let chunk = match current.take().filter(|chunk| chunk.batch_at(from).is_some()) {
                 Some(chunk) => chunk,
                 None if read_bytes >= space.used + SKIPPED_BYTES_MAX => break,
@@ -125,7 +131,7 @@ impl<'a> Acquisition<'a> {
             };
             // An empty read is never taken for a gap: only the batch after a gap proves it.
             let batch = chunk.batch_at(from).ok_or(ErrorCode::OffsetNotAvailable)?;
-            self.take_batch(from, batch, chunk.hides(batch), space).await?;
+            self.take_batch(from, batch, None, chunk.hides(batch), space).await?;
             current = Some(chunk);
         }
         Ok(())
@@ -139,6 +145,7 @@ impl<'a> Acquisition<'a> {
         &mut self,
         from: i64,
         batch: &RecordBatch,
+        cached: Option<&Decoded>,
         is_hidden: bool,
         space: &mut Space,
     ) -> Result<(), RpcError> {
@@ -154,32 +161,40 @@ impl<'a> Acquisition<'a> {
         };
         let needs_plain = self.needs_plain && !is_hidden && is_compressed(batch);
         let needs_decoding = needs_plain || slot.with(|active| active.records.needs_records(&described))?;
-        let decoded = if needs_decoding { Some(slot.decode(batch).await?) } else { None };
-        let described = LogBatch { records: decoded.as_ref().map(|decoded| &decoded.records[..]), ..described };
-        let whole = decoded.as_ref().filter(|_| needs_plain).map_or(batch, |decoded| &decoded.plain);
-        let fits = is_hidden || space.admit(whole.size());
-        let count = slot.with(|active| {
+        let mut fresh = if needs_decoding && cached.is_none() { Some(slot.decode(batch).await?) } else { None };
+        let decoded = cached.or(fresh.as_ref());
+        let described = LogBatch { records: decoded.map(|decoded| &decoded.records[..]), ..described };
+        let whole = decoded.filter(|_| needs_plain).map_or(batch, |decoded| &decoded.plain).clone();
+        let fits_whole = is_hidden || space.admit(whole.size());
+        let (count, will_reread) = slot.with(|active| {
             let now = slot.context.now();
-            active.records.observe(from, &described, now);
+            let records = &mut active.records;
+            records.observe(from, &described, now);
+            let trimmed_bytes = decoded.map(|decoded| decoded.trimmed_bytes_max(records.most_acquirable(&self.fetch)));
+            let fits = fits_whole || trimmed_bytes.is_some_and(|bytes| space.admit(bytes.min(whole.size())));
             let acquires = fits || planted!(AcquireBeforeTrimming);
-            if acquires { active.records.acquire(&mut self.fetch, &described, now) } else { 0 }
+            let count = if acquires { records.acquire(&mut self.fetch, &described, now) } else { 0 };
+            let has_more = described.record_count > count.max(1) as i32;
+            (if fits { count } else { 0 }, has_more && records.will_reread(&described, count > 0))
         })?;
-        if fits && count > 0 {
-            let trimmed = if is_worth_trimming(whole, count) { self.trim(whole, decoded.clone()).await } else { None };
-            let bytes = trimmed.as_ref().unwrap_or(whole).bytes().clone();
+        if count > 0 {
+            let trims = !fits_whole || is_worth_trimming(&whole, count);
+            if trims && decoded.is_none() {
+                // After an error, all of it is sent.
+                fresh = slot.decode(batch).await.ok();
+            }
+            let trimmed =
+                cached.or(fresh.as_ref()).filter(|_| trims).map(|decoded| decoded.trim(self.fetch.acquired()));
+            let bytes = trimmed.filter(|trimmed| trimmed.len() < whole.size()).unwrap_or_else(|| whole.into_bytes());
             space.used += bytes.len();
             self.batches.push(bytes);
         }
-        Ok(())
-    }
-
-    /// The acquired records of a batch, if that is smaller. After an error, all of it is sent.
-    async fn trim(&self, whole: &RecordBatch, mut decoded: Option<Arc<Decoded>>) -> Option<RecordBatch> {
-        if decoded.is_none() && is_compressed(whole) {
-            decoded = Some(self.slot.decode(whole).await.ok()?);
+        if let Some(fresh) = fresh.filter(|_| will_reread) {
+            slot.cache_decoded(fresh.detach(!needs_plain)?, self.isolation);
+        } else if cached.is_some() && !will_reread {
+            slot.reader.forget_decoded(header.last_offset());
         }
-        let plain = decoded.as_ref().map_or(whole, |decoded| &decoded.plain);
-        trim(plain, self.fetch.acquired()).ok().filter(|trimmed| trimmed.size() < whole.size())
+        Ok(())
     }
 }
 

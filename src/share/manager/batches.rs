@@ -2,24 +2,30 @@
 
 use crate::partition::{AcquiredRange, RecordInfo};
 use crate::rpc::RpcError;
-use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
-use rookery_protocol::compression::{Compression, CompressionError, DecompressionLimits};
+use bytes::Bytes;
+use rookery_base::varint;
+use rookery_protocol::batch::{BatchError, HEADER_BYTES, RecordBatch};
+use rookery_protocol::compression::{Compression, CompressionError};
 use rookery_protocol::error::ErrorCode;
 use rookery_replica::Unpackers;
-use std::hash::Hasher;
 
 /// Up to this size, an uncompressed batch is decoded on the caller's thread.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 /// Below these sizes, sending a whole batch costs less than trimming it.
 const TRIM_BYTES_MIN: usize = 2 << 10;
 const TRIM_COMPRESSED_BYTES_MIN: usize = 32 << 10;
+/// The memory of a cached batch beside its contents: a map entry and six allocations.
+const ENTRY_BYTES: usize = size_of::<Decoded>() + 256;
 
 /// A batch without compression, and what its keys and headers mean for delivery.
 pub(super) struct Decoded {
-    /// The header in the log.
-    pub source: RecordBatchHeader,
+    /// The batch in the log, if it is compressed and consumers can use it so.
+    pub compressed: Option<RecordBatch>,
     pub plain: RecordBatch,
     pub records: Vec<RecordInfo>,
+    /// Where each record starts in `plain`, and where the last one ends.
+    positions: Vec<u32>,
+    largest_record_bytes: usize,
 }
 
 impl Decoded {
@@ -40,21 +46,62 @@ impl Decoded {
 
     fn within(batch: RecordBatch, limit: usize) -> Result<Self, BatchError> {
         let source = *batch.header();
-        let info_bytes = size_of::<RecordInfo>().saturating_mul(source.records_count.unsigned_abs() as usize);
+        let count = source.records_count.unsigned_abs() as usize;
+        let info_bytes = (size_of::<RecordInfo>() + size_of::<u32>()).saturating_mul(count);
         let too_large = CompressionError::TooLarge { compression: source.compression()?, limit };
         let limit = limit.checked_sub(info_bytes).ok_or(too_large)?;
-        let plain = if is_compressed(&batch) { batch.repack(Compression::None, None, limit)? } else { batch };
-        let mut records = Vec::new();
-        for record in plain.walk(&plain.plain_records(plain.size())?) {
+        let compressed = is_compressed(&batch).then(|| batch.clone());
+        let plain = if compressed.is_some() { batch.repack(Compression::None, None, limit)? } else { batch };
+        let mut records = Vec::with_capacity(count.min(plain.size()));
+        let mut positions = Vec::with_capacity(records.capacity() + 1);
+        positions.push(HEADER_BYTES as u32);
+        let mut rest = &plain.bytes()[HEADER_BYTES..];
+        for record in plain.walk(rest) {
             let record = record?;
             let headers = record.headers.map(|(name, value)| (name.as_bytes(), value));
             records.push(RecordInfo::new(record.offset(&source), record.key, headers));
+            // The record begins with its length, a 32-bit zigzag varint that the walk has checked.
+            let length = varint::get(&mut rest, 10).unwrap_or_default() as u32 / 2;
+            rest = rest.get(length as usize..).unwrap_or_default();
+            positions.push((plain.size() - rest.len()) as u32);
         }
-        Ok(Self { source, plain, records })
+        let largest_record_bytes = positions.windows(2).map(|pair| (pair[1] - pair[0]) as usize).max().unwrap_or(0);
+        Ok(Self { compressed, plain, records, positions, largest_record_bytes })
+    }
+
+    /// Prepares it for the cache. The log's bytes are copied, or they would pin a whole read.
+    pub fn detach(mut self, keeps_compressed: bool) -> Result<Self, BatchError> {
+        let copy = |batch: &RecordBatch| RecordBatch::parse(Bytes::copy_from_slice(batch.bytes()));
+        self.compressed = self.compressed.as_ref().filter(|_| keeps_compressed).map(copy).transpose()?;
+        self.plain = copy(&self.plain)?;
+        Ok(self)
     }
 
     pub fn bytes(&self) -> usize {
-        self.plain.size() + self.records.capacity() * size_of::<RecordInfo>()
+        let batches = self.plain.size() + self.compressed.as_ref().map_or(0, RecordBatch::size);
+        ENTRY_BYTES + batches + size_of_val(&self.records[..]) + size_of_val(&self.positions[..])
+    }
+
+    /// An upper bound of the size of a batch with `count` of its records.
+    pub fn trimmed_bytes_max(&self, count: usize) -> usize {
+        HEADER_BYTES + count.min(self.records.len()) * self.largest_record_bytes
+    }
+
+    /// The batch with only the records in `ranges`. To a client it looks like a compacted one.
+    pub fn trim(&self, ranges: &[AcquiredRange]) -> Bytes {
+        let mut header = *self.plain.header();
+        header.records_count = 0;
+        let mut bytes = vec![0; HEADER_BYTES];
+        for range in &ranges[ranges.partition_point(|range| range.last_offset < header.base_offset)..] {
+            let first = self.records.partition_point(|record| record.offset < range.first_offset);
+            let count = self.records[first..].partition_point(|record| record.offset <= range.last_offset);
+            header.records_count += count as i32;
+            bytes.extend_from_slice(
+                &self.plain.bytes()[self.positions[first] as usize..self.positions[first + count] as usize],
+            );
+        }
+        header.seal(&mut bytes).expect("a part of a batch is not too large");
+        bytes.into()
     }
 }
 
@@ -67,23 +114,4 @@ pub(super) fn is_compressed(batch: &RecordBatch) -> bool {
 pub(super) fn is_worth_trimming(batch: &RecordBatch, acquired: usize) -> bool {
     let (bytes_min, divisor) = if is_compressed(batch) { (TRIM_COMPRESSED_BYTES_MIN, 8) } else { (TRIM_BYTES_MIN, 2) };
     batch.size() >= bytes_min && acquired <= batch.header().records_count.unsigned_abs() as usize / divisor
-}
-
-/// The batch with only the records in `ranges`. To a client it looks like a compacted one.
-pub(super) fn trim(plain: &RecordBatch, ranges: &[AcquiredRange]) -> Result<RecordBatch, BatchError> {
-    plain.retain_records(DecompressionLimits::of(plain.size()), &IgnoreKeys, |record| {
-        let index = ranges.partition_point(|range| range.last_offset < record.offset);
-        ranges.get(index).is_some_and(|range| range.first_offset <= record.offset)
-    })
-}
-
-#[derive(Clone)]
-struct IgnoreKeys;
-
-impl Hasher for IgnoreKeys {
-    fn write(&mut self, _: &[u8]) {}
-
-    fn finish(&self) -> u64 {
-        0
-    }
 }

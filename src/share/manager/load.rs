@@ -1,20 +1,22 @@
 //! Loads a share-partition's state from the coordinator, and reconciles it with the local log.
 
-use super::slot::{Active, SMALL_BYTES, Slot, isolation, out_of_memory};
+use super::memory::{OUT_OF_MEMORY, out_of_memory};
+use super::slot::{Active, Slot, isolation};
 use crate::partition::{RECORD_BYTES, SharePartition};
 use crate::policy::{OffsetReset, SharePolicy};
 use crate::rpc::RpcError;
 use rookery_base::planted::planted;
-use rookery_base::state_budget::Growth;
-use rookery_coordinator::group::share::{LoadState, LoadedState, StateEnd, StateMemory, StateRange};
+use rookery_coordinator::group::share::{LoadState, LoadedState, StateEnd};
 use rookery_protocol::error::ErrorCode;
 use rookery_replica::{OffsetSpec, ReplicaError};
 use rookery_storage::PartitionLog;
 use std::time::Duration;
 
 /// More unfinished records than any group config allows.
-const RECORDS_MAX: u64 = 1 << 22;
-/// Spaces the loads of a state that does not fit in memory.
+const RECORDS_MAX: u64 = 1 << 24;
+/// A state with more records is decoded on a blocking thread.
+const INLINE_RECORDS_MAX: u64 = 10_000;
+/// Spaces the loads of a state that does not fit in memory, for each million of its records.
 const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 
 /// What a load may create. Each purpose may do more than the one before.
@@ -43,14 +45,19 @@ pub(super) async fn load(slot: &Slot) -> Result<Active, RpcError> {
     let loaded = slot.context.parts.backend.load(request).await;
     let LoadedState { token, end, unfinished } = loaded.map_err(|error| match initial {
         Err(cause) if error.code == ErrorCode::GroupIdNotFound => cause.into(),
+        _ if error.code == ErrorCode::GroupMaxSizeReached => RpcError { code: OUT_OF_MEMORY, ..error },
         _ => error,
     })?;
-    if !fits_in_memory(slot, &unfinished) {
+    let count = unfinished.offset_count().min(RECORDS_MAX);
+    if count == RECORDS_MAX || !slot.reserve_for_load(count as usize * RECORD_BYTES) {
         drop(unfinished);
-        tokio::time::sleep(REFUSAL_DELAY).await;
+        tokio::time::sleep(REFUSAL_DELAY * count.div_ceil(1_000_000) as u32).await;
         return Err(out_of_memory());
     }
-    let mut records = SharePartition::load(SharePolicy::clone(&policy), end, unfinished, token.0, slot.context.now());
+    let now = slot.context.now();
+    let unpack = move || SharePartition::load(SharePolicy::clone(&policy), end, unfinished.ranges(), token.0, now);
+    let records = if count <= INLINE_RECORDS_MAX { Some(unpack()) } else { rookery_storage::blocking(unpack).await };
+    let mut records = records.ok_or(ErrorCode::NotLeaderOrFollower)?;
     let valid_end = valid_end(&log, end);
     // A follower's log may be shorter than the state without any loss.
     slot.replica.log_as_leader(slot.leader_epoch)?;
@@ -61,16 +68,7 @@ pub(super) async fn load(slot: &Slot) -> Result<Active, RpcError> {
         );
         records.truncate(end_at(&log, valid_end));
     }
-    slot.limit_memory(&mut records, StateMemory::Available);
     Ok(Active::new(records, token, began))
-}
-
-/// Below the limit a state of any size loads, or a queue that exceeds it could never drain.
-fn fits_in_memory(slot: &Slot, unfinished: &[StateRange]) -> bool {
-    let lengths = unfinished.iter().map(|range| range.last.abs_diff(range.first).saturating_add(1));
-    let records = lengths.fold(0, u64::saturating_add);
-    let growth = if records <= (SMALL_BYTES / RECORD_BYTES) as u64 { Growth::Member } else { Growth::New };
-    records <= RECORDS_MAX && slot.context.parts.budget.admit(growth, 1, &slot.key.group_id)
 }
 
 /// Resolves `share.auto.offset.reset`.

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `table`, `slot`, `waiters` | the loaded share-partitions; one of them; its parked fetches |
 //! | `load`, `task` | loading; state writes, timers, dead letters and unloading |
+//! | `memory` | each group's part of `share.state.max.bytes` |
 //! | `fetch`, `poll`, `barrier` | a fetch over several partitions; its wait; stale state |
 //! | `acquire`, `reader`, `batches` | one partition's part of it; log reads; re-encoding |
 //! | `acknowledge`, `admin` | acknowledgements; inspection, redrive and metrics |
@@ -51,6 +52,7 @@ mod batches;
 mod context;
 mod fetch;
 mod load;
+mod memory;
 mod poll;
 mod reader;
 mod recovery;

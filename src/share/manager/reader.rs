@@ -1,9 +1,9 @@
 //! Reads the log for one share-partition.
 //!
 //! Fetches take turns, because concurrent ones would all read the same batches. What came from disk
-//! or was decoded stays for the next fetches: for up to a second, in spare response memory. It is
-//! below the high watermark of the slot's leader epoch, so only compaction can outdate it, and a
-//! slow consumer may see a compacted record anyway.
+//! stays for the next fetches for up to a second, and a decoded batch with undelivered records for
+//! up to ten, in spare response memory. Both are below the high watermark, so only compaction can
+//! outdate them, and a slow consumer may see a compacted record anyway.
 
 use super::batches::Decoded;
 use super::slot::Slot;
@@ -15,7 +15,7 @@ use rookery_protocol::batch::RecordBatch;
 use rookery_replica::consumer_read::ReadOutcome;
 use rookery_replica::{ConsumerFetch, IsolatedRead, IsolationLevel, ReplicaError};
 use rookery_storage::{self as storage, AbortedTransaction, ReadLimit, StorageError};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -24,20 +24,45 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const READ_BYTES_MIN: usize = 16 << 10;
 /// Sequential reads from disk grow to this size.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// Entries per cache: new records, and a few positions of waiting ones.
+/// Cached reads: new records, and a few positions of waiting ones.
 const CACHED: usize = 4;
+/// Decoded batches are dropped after this many ticks of the slot.
+const DECODED_TICKS: u32 = 10;
+/// A slot's decoded batches take at most this multiple of the spare memory that they leave free.
+const DECODED_PER_FREE: usize = 3;
 
 pub(super) struct Reader {
     turn: Semaphore,
     cache: Mutex<Cache>,
+    decoded: Mutex<DecodedCache>,
 }
 
 #[derive(Default)]
 struct Cache {
     chunks: VecDeque<(Arc<Chunk>, Held)>,
-    decoded: VecDeque<(Arc<Decoded>, Held)>,
     /// The end offsets and sizes of the latest reads from disk.
     reads: VecDeque<(i64, usize)>,
+}
+
+#[derive(Default)]
+struct DecodedCache {
+    /// By last offset, with the isolation level under which the batch is visible.
+    batches: BTreeMap<i64, (Arc<Decoded>, IsolationLevel, Held)>,
+    bytes: usize,
+    ticks: u32,
+    #[cfg(test)]
+    misses: usize,
+}
+
+impl DecodedCache {
+    fn remove(&mut self, last_offset: i64) {
+        self.bytes -= self.batches.remove(&last_offset).map_or(0, |(decoded, ..)| decoded.bytes());
+    }
+
+    /// Fetches pass the batches in offset order, so the one just passed is needed last.
+    fn victim(&self, offset: i64) -> Option<i64> {
+        self.batches.range(..offset).next_back().or(self.batches.first_key_value()).map(|(last, _)| *last)
+    }
 }
 
 /// All batches that hold a record in `offsets`.
@@ -45,17 +70,19 @@ pub(super) struct Chunk {
     offsets: Range<i64>,
     isolation: IsolationLevel,
     batches: Vec<RecordBatch>,
+    /// Sorted by producer and marker.
     aborted: Vec<AbortedTransaction>,
     pub bytes: usize,
 }
 
 impl Chunk {
     fn new(from: i64, result: IsolatedRead) -> Result<Arc<Self>, ReplicaError> {
-        let IsolatedRead { read, isolation, aborted, .. } = result;
+        let IsolatedRead { read, isolation, mut aborted, .. } = result;
+        aborted.sort_unstable_by_key(|aborted| (aborted.producer_id, aborted.marker_offset));
         let batches: Result<Vec<_>, _> = read.batches.into_iter().map(RecordBatch::parse).collect();
         let batches = batches.map_err(|error| StorageError::Corrupt(error.to_string().into()))?;
         let offsets = from..batches.last().map_or(from, RecordBatch::next_offset);
-        let bytes = read.size + size_of_val(&batches[..]);
+        let bytes = read.size + size_of_val(&batches[..]) + size_of_val(&aborted[..]);
         Ok(Arc::new(Self { offsets, isolation, batches, aborted, bytes }))
     }
 
@@ -72,14 +99,16 @@ impl Chunk {
             aborted.producer_id == header.producer_id
                 && (aborted.first_offset..aborted.marker_offset).contains(&header.base_offset)
         };
-        let is_aborted = header.is_transactional() && self.aborted.iter().any(covers);
+        let position = (header.producer_id, header.base_offset);
+        let next = self.aborted.partition_point(|aborted| (aborted.producer_id, aborted.marker_offset) <= position);
+        let is_aborted = header.is_transactional() && self.aborted.get(next).is_some_and(covers);
         header.is_control() || (is_aborted && !planted!(DeliverAbortedRecords))
     }
 }
 
 impl Default for Reader {
     fn default() -> Self {
-        Self { turn: Semaphore::new(1), cache: Mutex::default() }
+        Self { turn: Semaphore::new(1), cache: Mutex::default(), decoded: Mutex::default() }
     }
 }
 
@@ -88,8 +117,31 @@ impl Reader {
         self.turn.acquire().await.expect("the semaphore is never closed")
     }
 
-    pub fn clear_cache(&self) {
+    /// Called at each tick of the slot.
+    pub fn expire_cache(&self) {
         *self.cache.lock() = Cache::default();
+        let mut decoded = self.decoded.lock();
+        decoded.ticks = (decoded.ticks + 1) % DECODED_TICKS;
+        if decoded.ticks == 0 {
+            decoded.batches.clear();
+            decoded.bytes = 0;
+        }
+    }
+
+    /// The cached batch that spans `offset`.
+    pub fn decoded_at(&self, offset: i64, isolation: IsolationLevel) -> Option<Arc<Decoded>> {
+        let cache = self.decoded.lock();
+        let (_, (decoded, visible_under, _)) = cache.batches.range(offset..).next()?;
+        (*visible_under == isolation && decoded.plain.base_offset() <= offset).then(|| decoded.clone())
+    }
+
+    pub fn forget_decoded(&self, last_offset: i64) {
+        self.decoded.lock().remove(last_offset);
+    }
+
+    #[cfg(test)]
+    pub fn batches_decoded(&self) -> usize {
+        self.decoded.lock().misses
     }
 }
 
@@ -146,18 +198,29 @@ impl Slot {
     }
 
     /// Decompresses a batch, and reads its keys and headers.
-    pub async fn decode(&self, batch: &RecordBatch) -> Result<Arc<Decoded>, RpcError> {
-        let cache = &self.reader.cache;
-        if let Some((decoded, _)) = cache.lock().decoded.iter().find(|(decoded, _)| decoded.source == *batch.header()) {
-            return Ok(decoded.clone());
-        }
-        let replicas = &self.context.parts.replicas;
-        let decoded = Arc::new(Decoded::new(batch, replicas.unpackers()).await?);
-        if decoded.records.len() > 1
-            && let Some(memory) = replicas.answer_budget().spare(decoded.bytes())
+    pub async fn decode(&self, batch: &RecordBatch) -> Result<Decoded, RpcError> {
+        #[cfg(test)]
         {
-            remember(&mut cache.lock().decoded, (decoded.clone(), memory));
+            self.reader.decoded.lock().misses += 1;
         }
-        Ok(decoded)
+        Decoded::new(batch, self.context.parts.replicas.unpackers()).await
+    }
+
+    /// Keeps a batch that is visible under `isolation`, if there is spare memory.
+    pub fn cache_decoded(&self, decoded: Decoded, isolation: IsolationLevel) {
+        let budget = self.context.parts.replicas.answer_budget();
+        let last_offset = decoded.plain.last_offset();
+        let bytes = decoded.bytes();
+        let mut cache = self.reader.decoded.lock();
+        cache.remove(last_offset);
+        while (cache.bytes + bytes) / DECODED_PER_FREE + bytes > budget.spare_bytes()
+            && let Some(victim) = cache.victim(last_offset)
+        {
+            cache.remove(victim);
+        }
+        if let Some(memory) = budget.spare(bytes) {
+            cache.bytes += bytes;
+            cache.batches.insert(last_offset, (Arc::new(decoded), isolation, memory));
+        }
     }
 }

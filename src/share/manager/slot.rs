@@ -10,7 +10,7 @@ use crate::partition::{Now, SharePartition, Ticket};
 use crate::policy::SharePolicy;
 use crate::rpc::RpcError;
 use parking_lot::Mutex;
-use rookery_base::state_budget::{Growth, StateAccount, StateKind, StateUsage};
+use rookery_base::state_budget::{Holder, StateAccount, StateUsage};
 use rookery_coordinator::group::share::{FencingToken, SharePartitionKey, StateMemory};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::LeaderEpoch;
@@ -22,13 +22,12 @@ use tokio::time::Instant;
 
 /// The memory of a slot and its task, without records.
 pub(super) const SLOT_BYTES: usize = 6 << 10;
-/// Up to this size a share-partition may use the budget's reserve, so that queues with many waiting
-/// records cannot stop the others.
-pub(super) const SMALL_BYTES: usize = 256 << 10;
 
 pub(super) struct Slot {
     pub context: Arc<Context>,
     pub key: SharePartitionKey,
+    /// The group, as the memory budget knows it.
+    pub holder: Holder,
     pub replica: Arc<Partition>,
     pub leader_epoch: LeaderEpoch,
     /// Of the request that started the load.
@@ -51,7 +50,7 @@ pub(super) struct Signals {
 pub(super) struct State {
     pub phase: Phase,
     pub waiters: Waiters,
-    account: StateAccount,
+    pub account: StateAccount,
 }
 
 pub(super) enum Phase {
@@ -128,26 +127,33 @@ impl Slot {
         policy: Arc<PolicyCache>,
         purpose: Purpose,
     ) -> Self {
-        let mut account = context.parts.budget.account();
+        let holder = Holder::named(&key.group_id);
+        let mut account = context.parts.budget.account_of(holder.clone());
         account.set(usage(&key, 0));
         let state = Mutex::new(State { phase: Phase::Loading, waiters: Waiters::default(), account });
         let reader = Reader::default();
-        Self { context, key, replica, leader_epoch, purpose, state, reader, signals: Signals::default(), policy }
+        Self {
+            context,
+            key,
+            holder,
+            replica,
+            leader_epoch,
+            purpose,
+            state,
+            reader,
+            signals: Signals::default(),
+            policy,
+        }
     }
 
     pub fn policy(&self) -> Arc<SharePolicy> {
         self.policy.get(&self.context, &self.key.group_id)
     }
 
-    pub fn activate(&self, active: Active) {
+    pub fn activate(&self, mut active: Active) {
         let mut state = self.state.lock();
-        let usage = usage(&self.key, active.records.memory_bytes());
-        if self.context.parts.budget.headroom(Growth::New) > 0 {
-            // The one load that crosses the limit leaves the reserves free.
-            state.account.set_loaded(usage);
-        } else {
-            state.account.set(usage);
-        }
+        state.account.set(usage(&self.key, active.records.memory_bytes()));
+        self.limit_memory(&mut active.records, active.coordinator_memory);
         state.phase = Phase::Active(Box::new(active));
         state.waiters.wake_all();
     }
@@ -228,17 +234,6 @@ impl Slot {
             self.signals.write.notify_one();
         }
     }
-
-    pub fn limit_memory(&self, records: &mut SharePartition, coordinator: StateMemory) {
-        let limit = |growth| records.memory_bytes().saturating_add(self.context.parts.budget.headroom(growth));
-        let limit = limit(Growth::New).max(limit(Growth::Member).min(SMALL_BYTES));
-        records.set_memory_limit(if coordinator == StateMemory::Exhausted { limit.min(SMALL_BYTES) } else { limit });
-    }
-}
-
-pub(super) fn out_of_memory() -> RpcError {
-    let message = format!("the partition's leader has reached {}", StateKind::SharePartitions.setting());
-    RpcError::new(ErrorCode::GroupMaxSizeReached, message)
 }
 
 fn usage(key: &SharePartitionKey, bytes: usize) -> StateUsage {

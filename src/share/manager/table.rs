@@ -2,12 +2,13 @@
 
 use super::context::{Context, PolicyCache};
 use super::load::Purpose;
-use super::slot::{SLOT_BYTES, Slot, out_of_memory};
+use super::memory::out_of_memory;
+use super::slot::{SLOT_BYTES, Slot};
 use super::task;
 use crate::policy::SharePolicy;
 use crate::rpc::RpcError;
 use parking_lot::Mutex;
-use rookery_base::state_budget::Growth;
+use rookery_base::state_budget::{Growth, Holder};
 use rookery_coordinator::group::share::SharePartitionKey;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
@@ -101,7 +102,12 @@ impl Table {
         if let Some(slot) = known.filter(|slot| slot.leader_epoch >= leader_epoch && !slot.is_closed()) {
             return Ok(slot.clone());
         }
-        if !self.context.parts.budget.admit(Growth::Existing, SLOT_BYTES + group.len(), &group) {
+        if !self.context.parts.budget.admit_for(
+            &Holder::named(group),
+            Growth::Existing,
+            SLOT_BYTES + group.len(),
+            &group,
+        ) {
             return Err(out_of_memory());
         }
         let key = SharePartitionKey { group_id: group.into(), partition };

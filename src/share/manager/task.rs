@@ -165,7 +165,7 @@ async fn run_timers(slot: &Slot) -> Ended {
 /// Fails if the slot must be unloaded.
 fn tick(slot: &Slot) -> Result<(), RpcError> {
     slot.replica.log_as_leader(slot.leader_epoch)?;
-    slot.reader.clear_cache();
+    slot.reader.expire_cache();
     let mut state = slot.state.lock();
     let has_waiters = !state.waiters.is_empty();
     let active = state.phase.active()?;

@@ -100,13 +100,24 @@ impl SharePartition {
         if self.locks.len() >= self.policy.max_locks {
             return None;
         }
-        let unread = || self.first_unkeyed().or_else(|| self.can_admit().then_some(self.end.offset));
-        self.records.first_available(position).or_else(|| unread().filter(|offset| *offset >= position))
+        let unread = || match self.first_unkeyed() {
+            Some(offset) => self.can_restore_keys().then_some(offset),
+            None => self.can_admit().then_some(self.end.offset),
+        };
+        self.records
+            .first_available(position.max(self.log_start))
+            .or_else(|| unread().filter(|offset| *offset >= position))
+    }
+
+    /// An upper bound of the number of records that the fetch takes from its next batch.
+    pub fn most_acquirable(&self, fetch: &Fetch) -> usize {
+        let wanted = if fetch.strict { fetch.max_records.saturating_sub(fetch.count) } else { usize::MAX };
+        wanted.min(self.counts().available)
     }
 
     /// Locks available records of a batch, and returns their number.
     pub fn acquire(&mut self, fetch: &mut Fetch, batch: &LogBatch<'_>, now: Now) -> usize {
-        let mut next = fetch.position.max(batch.base_offset);
+        let mut next = fetch.position.max(batch.base_offset).max(self.log_start);
         fetch.position = fetch.position.max(batch.last_offset + 1);
         if fetch.count >= fetch.max_records || self.locks.len() >= self.policy.max_locks {
             return 0;

@@ -90,12 +90,15 @@ impl SharePartition {
         self.records.counts()
     }
 
-    /// A limit is no stall while records are available: fetching them frees capacity.
+    /// A limit is no stall while records are available: fetching them frees capacity. Nor is it
+    /// while consumers work through a key-ordered backlog.
     pub fn stall(&self) -> Option<Stall> {
         if self.locks.len() >= self.policy.max_locks {
             return Some(Stall::LockLimit);
         }
-        self.reached_limit().or(self.end_due_ms.map(|_| Stall::GroupDelay)).filter(|_| self.counts().available == 0)
+        let is_working = self.working_until_ms.is_some() && self.reads_ahead_for_keys();
+        let limit = self.reached_limit().filter(|_| !is_working);
+        limit.or(self.end_due_ms.map(|_| Stall::GroupDelay)).filter(|_| self.counts().available == 0)
     }
 
     /// Scans all keys and locks, so it is not for the path of a fetch.
@@ -122,7 +125,15 @@ impl SharePartition {
 
     /// Up to `limit` unfinished records from the offset `from` on, optionally of one state.
     pub fn list(&self, from: i64, limit: usize, state: Option<RecordState>, now: Now) -> Vec<RecordSummary> {
-        let selected = self.records.starting_at(from).filter(|(_, record)| state.is_none() || shown(record) == state);
+        let may_match = |actual| {
+            state.is_none()
+                || matches!(actual, State::Committing(_))
+                || shown(&Record { state: actual, ..Record::NEW }) == state
+        };
+        let selected = self
+            .records
+            .select(from..i64::MAX, may_match)
+            .filter(|(_, record)| state.is_none() || shown(record) == state);
         selected.filter_map(|(offset, record)| self.summarize(offset, record, now)).take(limit).collect()
     }
 

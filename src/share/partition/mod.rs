@@ -38,6 +38,7 @@
 mod acknowledge;
 mod acquire;
 mod archive;
+mod block;
 mod inspect;
 mod locks;
 mod observe;
@@ -62,10 +63,11 @@ use rookery_base::planted::planted;
 use rookery_coordinator::group::share::{StateEnd, StateRange};
 use std::collections::BTreeMap;
 use std::mem;
+use std::ops::Range;
 use writes::Writes;
 
 /// An allowance for the root nodes of the trees.
-const ROOT_BYTES: usize = 2_048;
+const ROOT_BYTES: usize = 3 << 10;
 
 /// The state machine of one share-partition.
 #[derive(Debug)]
@@ -74,6 +76,8 @@ pub(crate) struct SharePartition {
     /// The first offset that no fetch has read.
     end: StateEnd,
     log_start: i64,
+    /// The records from here to the log start are deleted, and must still be finished.
+    deleted_from: i64,
     records: Records,
     locks: Locks,
     writes: Writes,
@@ -83,6 +87,8 @@ pub(crate) struct SharePartition {
     end_due_ms: Option<i64>,
     /// Why consumers rejected records that are not yet dead-lettered. Not stored.
     reasons: BTreeMap<i64, Box<str>>,
+    /// One lock duration after a record was last finished, on the monotonic clock.
+    working_until_ms: Option<i64>,
     memory_limit: usize,
     last_acquisition: u64,
     jitter: StdRng,
@@ -91,17 +97,25 @@ pub(crate) struct SharePartition {
 
 impl SharePartition {
     /// Restores the committed state. No record is locked. `seed` seeds the jitter.
-    pub fn load(policy: SharePolicy, end: StateEnd, unfinished: Vec<StateRange>, seed: u64, now: Now) -> Self {
+    pub fn load(
+        policy: SharePolicy,
+        end: StateEnd,
+        unfinished: impl IntoIterator<Item = StateRange>,
+        seed: u64,
+        now: Now,
+    ) -> Self {
         let mut partition = Self {
             unkeyed_from: (policy.key_ordering && !planted!(SkipKeyRebuild)).then_some(0),
             policy,
             end,
             log_start: 0,
+            deleted_from: 0,
             records: Records::default(),
             locks: Locks::default(),
             writes: Writes::default(),
             end_due_ms: None,
             reasons: BTreeMap::new(),
+            working_until_ms: None,
             memory_limit: usize::MAX,
             last_acquisition: 0,
             jitter: StdRng::seed_from_u64(seed),
@@ -126,9 +140,7 @@ impl SharePartition {
         if end.offset >= self.end.offset {
             return;
         }
-        for (offset, _) in self.records.snapshot(end.offset..self.end.offset) {
-            self.records.remove(offset);
-        }
+        self.change_each(end.offset..self.end.offset, |this, offset, _| this.records.remove(offset));
         self.end = end;
         self.writes.truncate();
     }
@@ -138,9 +150,21 @@ impl SharePartition {
         if log_start <= self.log_start {
             return;
         }
-        let previous = mem::replace(&mut self.log_start, log_start);
-        self.finish_missing(previous..log_start, &[]);
+        self.log_start = log_start;
+        self.finish_deleted();
         self.skip_deleted();
+    }
+
+    /// Finishes as many deleted records as the next write takes.
+    fn finish_deleted(&mut self) {
+        self.deleted_from = self.finish_missing(self.deleted_from..self.log_start, &[]);
+    }
+
+    /// Calls `change` for each record in `offsets`. It may change only that record.
+    fn change_each(&mut self, mut offsets: Range<i64>, mut change: impl FnMut(&mut Self, i64, Record)) {
+        while let Some(chunk) = self.records.next_chunk(&mut offsets) {
+            chunk.into_iter().for_each(|(offset, record)| change(self, offset, record));
+        }
     }
 
     /// Raises the end offset to the log start. The epoch stays that of the last record read, so
@@ -163,26 +187,39 @@ impl SharePartition {
         if policy == self.policy {
             return;
         }
-        if policy.key_ordering != self.policy.key_ordering {
-            self.records.clear_keys();
-            self.unkeyed_from = policy.key_ordering.then_some(0);
+        let old = mem::replace(&mut self.policy, policy);
+        if old.key_ordering != self.policy.key_ordering {
+            self.unkeyed_from = self.policy.key_ordering.then_some(0);
         }
-        self.policy = policy;
         self.end_due_ms = None;
-        let latest_retry_ms = now.after(self.policy.backoff.max_ms).monotonic_ms;
-        for (offset, record) in self.records.snapshot(0..self.end.offset) {
-            let record = Record { retry_ms: record.retry_ms.min(latest_retry_ms), ..record };
-            match record.state {
-                State::Archiving(cause) => self.start_archiving(offset, record, cause),
-                State::Acquired | State::Committing(_) => self.records.put(offset, record),
-                _ => self.schedule(offset, record, now),
-            }
+        let for_waiting_records = |policy: &SharePolicy| {
+            (policy.key_ordering, policy.has_delays(), policy.backoff.max_ms, policy.dead_letter.is_some())
+        };
+        if for_waiting_records(&old) == for_waiting_records(&self.policy) {
+            return;
         }
+        let latest_retry_ms = now.after(self.policy.backoff.max_ms).monotonic_ms;
+        self.change_each(0..self.end.offset, |this, offset, record| {
+            let key = record.key.filter(|_| this.policy.key_ordering);
+            let record = Record { key, retry_ms: record.retry_ms.min(latest_retry_ms), ..record };
+            match record.state {
+                State::Archiving(cause) => this.start_archiving(offset, record, cause),
+                State::Acquired | State::Committing(_) => this.records.put(offset, record),
+                _ => this.schedule(offset, record, now),
+            }
+        });
+    }
+
+    /// Whether new records would mostly wait for their keys. Reading them only adds parallelism,
+    /// whereas a record behind delayed ones cannot be reached otherwise.
+    pub fn reads_ahead_for_keys(&self) -> bool {
+        let counts = self.counts();
+        self.policy.key_ordering && counts.blocked >= counts.delayed
     }
 
     /// An upper estimate of the memory in use.
     pub fn memory_bytes(&self) -> usize {
-        let records = self.records.len() * RECORD_BYTES + self.reasons.len() * archive::REASON_BYTES;
+        let records = self.records.memory_bytes() + self.reasons.len() * archive::REASON_BYTES;
         size_of::<Self>() + ROOT_BYTES + records + self.locks.memory_bytes() + self.writes.memory_bytes()
     }
 
@@ -201,7 +238,7 @@ impl SharePartition {
         if self.records.len() - self.locks.len() >= self.policy.max_waiting {
             Some(Stall::WaitingLimit)
         } else {
-            (self.memory_bytes() + RECORD_BYTES > self.memory_limit).then_some(Stall::Memory)
+            (self.memory_bytes() >= self.memory_limit).then_some(Stall::Memory)
         }
     }
 

@@ -7,6 +7,9 @@ use rookery_coordinator::group::share::StateEnd;
 use rookery_raft::ids::LeaderEpoch;
 use std::ops::Range;
 
+/// This many keys are restored even without memory, or a full share-partition could not drain.
+const RESTORED_KEYS_MIN: usize = 1024;
+
 impl LogBatch<'_> {
     /// Whether some offset of the batch has no record to deliver.
     fn has_gaps(&self) -> bool {
@@ -46,9 +49,14 @@ impl SharePartition {
             return;
         }
         let covered = from.min(batch.base_offset)..batch.last_offset + 1;
-        let gaps_end = if batch.has_gaps() { covered.end } else { batch.base_offset };
-        self.finish_missing(covered.start..gaps_end, batch.decoded());
-        if let Some(first) = self.first_unkeyed().filter(|first| covered.contains(first)) {
+        let unkeyed = self.first_unkeyed().filter(|first| covered.contains(first) && self.can_restore_keys());
+        // Searching a compacted batch at each delivery would cost as much as decoding it.
+        let searches_batch = batch.has_gaps() && (unkeyed.is_some() || !batch.contains(from));
+        let gaps_end = if searches_batch { covered.end } else { batch.base_offset };
+        if self.finish_missing(covered.start..gaps_end, batch.decoded()) < gaps_end {
+            return;
+        }
+        if let Some(first) = unkeyed {
             self.restore_keys(first..covered.end, batch.decoded());
         }
         let is_next = covered.contains(&self.end.offset) || (planted!(SkipUnreadRecords) && from > self.end.offset);
@@ -63,20 +71,41 @@ impl SharePartition {
         self.records.starting_at(self.unkeyed_from?.max(self.log_start)).next().map(|(offset, _)| offset)
     }
 
+    pub(super) fn can_restore_keys(&self) -> bool {
+        self.records.keyed() < RESTORED_KEYS_MIN || self.memory_bytes() < self.memory_limit
+    }
+
+    /// Whether a later fetch will probably read the batch. Delayed and blocked records count only
+    /// if it `has_delivered`, because a fetch can pass thousands of such batches.
+    pub fn will_reread(&self, batch: &LogBatch<'_>, has_delivered: bool) -> bool {
+        let offsets = batch.base_offset..batch.last_offset + 1;
+        let is_next =
+            |state| state == State::Available || (has_delivered && matches!(state, State::Delayed | State::Blocked));
+        offsets.contains(&self.end.offset) || self.records.select(offsets, is_next).next().is_some()
+    }
+
     /// Whether the end offset may advance.
     pub(super) fn can_admit(&self) -> bool {
         self.end_due_ms.is_none() && self.reached_limit().is_none() && self.writes.can_raise_end()
     }
 
-    /// Finishes the records in `offsets` that await delivery and are not in `present`.
-    pub(super) fn finish_missing(&mut self, offsets: Range<i64>, present: &[RecordInfo]) {
-        for (offset, record) in self.records.snapshot(offsets) {
-            let waits = matches!(record.state, State::Available | State::Delayed | State::BackingOff | State::Blocked);
-            if waits && find(present, offset).is_none() {
-                self.counters.removed += 1;
-                self.begin_transition(offset, record, Outcome::Finish);
+    /// Finishes the records in `offsets` that await delivery and are not in `present`. Returns the
+    /// end of `offsets`, or the offset at which the next write was full.
+    pub(super) fn finish_missing(&mut self, mut offsets: Range<i64>, present: &[RecordInfo]) -> i64 {
+        while let Some(chunk) = self.records.next_chunk(&mut offsets) {
+            for (offset, record) in chunk {
+                let waits =
+                    matches!(record.state, State::Available | State::Delayed | State::BackingOff | State::Blocked);
+                if waits && find(present, offset).is_none() {
+                    if self.writes.is_full() {
+                        return offset;
+                    }
+                    self.counters.removed += 1;
+                    self.begin_transition(offset, record, Outcome::Finish);
+                }
             }
         }
+        offsets.end
     }
 
     /// Raises the end over offsets that have no record.
@@ -90,13 +119,13 @@ impl SharePartition {
     /// Keys are restored in offset order, so a record can be delivered as soon as its own is known.
     fn restore_keys(&mut self, offsets: Range<i64>, decoded: &[RecordInfo]) {
         self.unkeyed_from = Some(offsets.end);
-        for (offset, mut record) in self.records.snapshot(offsets) {
+        self.change_each(offsets, |this, offset, mut record| {
             record.key = find(decoded, offset).and_then(|info| info.key).filter(|_| !record.redriven);
             match record.state {
-                State::Blocked => self.enqueue(offset, record),
-                _ => self.records.put(offset, record),
+                State::Blocked => this.enqueue(offset, record),
+                _ => this.records.put(offset, record),
             }
-        }
+        });
     }
 
     /// Adds the batch's records from the end offset on, as far as the limits allow.
@@ -114,7 +143,8 @@ impl SharePartition {
         let is_complete = if batch.records.is_none() && batch.record_count > 0 {
             (first..=batch.last_offset).map(|offset| RecordInfo::new(offset, None, [])).all(admit)
         } else {
-            batch.decoded().iter().copied().skip_while(|info| info.offset < first).all(admit)
+            let decoded = batch.decoded();
+            decoded[decoded.partition_point(|info| info.offset < first)..].iter().copied().all(admit)
         };
         if is_complete {
             self.skip_to(batch.end_at(batch.last_offset + 1));

@@ -1,15 +1,29 @@
 //! The table of unfinished records, and the indexes that spare requests from scanning it.
+//!
+//! Records are packed into [`Block`]s, which split and merge like the leaves of a B-tree. Except
+//! for keys, the indexes list blocks and not records, so a lookup scans one block.
+//!
+//! # Invariants
+//! - No block is empty. Its records are at or above its *bound*, and below the next block's.
+//! - The indexes hold exactly the [`Summary`] of each block.
 
+use super::block::{Block, ROWS_MAX, STATES};
 use super::{Counts, Now};
 use rookery_base::planted::planted;
+use rookery_base::state_budget::map_entry_bytes;
 use rookery_coordinator::group::share::{DeadLetterCause, Unfinished};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::ops::Range;
 
-/// The memory of one record in the table, a timer index and the key index, with B-tree nodes at
-/// their minimum occupancy.
-pub(crate) const RECORD_BYTES: usize = 184;
+/// An estimate of the memory of a loaded record, before its key is read.
+pub(crate) const RECORD_BYTES: usize = 10;
+/// A block's entries in the table and in two indexes.
+const BLOCK_BYTES: usize = map_entry_bytes::<i64, Block>() + 2 * map_entry_bytes::<i64, i64>();
+/// An entry of the key index, with B-tree nodes at their minimum occupancy.
+const KEY_BYTES: usize = 40;
+const ARCHIVING: [State; 2] =
+    [State::Archiving(DeadLetterCause::Rejected), State::Archiving(DeadLetterCause::DeliveryLimit)];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -35,7 +49,7 @@ pub(super) enum Outcome {
     Finish,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub state: State,
     pub delivery_count: i16,
@@ -80,101 +94,239 @@ impl Record {
     }
 }
 
+/// What the indexes know of a block. The default stands for no block.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Summary {
+    bytes: usize,
+    has_available: bool,
+    has_archiving: bool,
+    timers: [Option<i64>; 2],
+}
+
+impl Summary {
+    fn of(block: &Block) -> Self {
+        Self {
+            bytes: BLOCK_BYTES + block.heap_bytes(),
+            has_available: block.has(State::Available),
+            has_archiving: block.has(ARCHIVING[0]) || block.has(ARCHIVING[1]),
+            timers: block.timers,
+        }
+    }
+}
+
+/// The bounds of blocks, by what they hold.
 #[derive(Debug, Default)]
-pub(super) struct Records {
-    table: BTreeMap<i64, Record>,
+struct BlockIndex {
+    bytes: usize,
     available: BTreeSet<i64>,
     archiving: BTreeSet<i64>,
-    /// `due_ms` and offset.
-    delayed: BTreeSet<(i64, i64)>,
-    /// `retry_ms` and offset.
-    backing_off: BTreeSet<(i64, i64)>,
+    /// Time and bound, for each clock.
+    timers: [BTreeSet<(i64, i64)>; 2],
+}
+
+impl BlockIndex {
+    fn replace(&mut self, bound: i64, old: Summary, new: Summary) {
+        fn update<T: Ord>(set: &mut BTreeSet<T>, old: Option<T>, new: Option<T>) {
+            if old != new {
+                let was_listed = old.is_none_or(|old| set.remove(&old));
+                debug_assert!(was_listed, "an index differs from the table");
+                set.extend(new);
+            }
+        }
+        if old == new {
+            return;
+        }
+        self.bytes = self.bytes - old.bytes + new.bytes;
+        update(&mut self.available, old.has_available.then_some(bound), new.has_available.then_some(bound));
+        update(&mut self.archiving, old.has_archiving.then_some(bound), new.has_archiving.then_some(bound));
+        for (clock, timers) in self.timers.iter_mut().enumerate() {
+            update(timers, old.timers[clock].zip(Some(bound)), new.timers[clock].zip(Some(bound)));
+        }
+    }
+
+    fn edit<T>(&mut self, bound: i64, block: &mut Block, change: impl FnOnce(&mut Block) -> T) -> T {
+        let old = Summary::of(block);
+        let result = change(block);
+        self.replace(bound, old, Summary::of(block));
+        result
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Records {
+    /// By bound.
+    blocks: BTreeMap<i64, Block>,
+    index: BlockIndex,
     /// Key and offset: the queues of all keys, without an allocation per key.
     keys: BTreeSet<(NonZeroU64, i64)>,
-    acquired: usize,
-    blocked: usize,
+    /// By the code of the state.
+    counts: [usize; STATES.len()],
+    len: usize,
 }
 
 impl Records {
     pub fn len(&self) -> usize {
-        self.table.len()
+        self.len
+    }
+
+    /// The number of records that take part in key ordering.
+    pub fn keyed(&self) -> usize {
+        self.keys.len()
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.index.bytes + self.keys.len() * KEY_BYTES
     }
 
     pub fn get(&self, offset: i64) -> Option<Record> {
-        self.table.get(&offset).copied()
+        let (_, block) = self.blocks.range(..=offset).next_back()?;
+        Some(block.entry(block.search(offset).ok()?).1)
     }
 
     pub fn starting_at(&self, offset: i64) -> impl Iterator<Item = (i64, Record)> {
-        self.table.range(offset..).map(|(offset, record)| (*offset, *record))
+        self.select(offset..i64::MAX, |_| true)
     }
 
-    /// Copies some records, so that the caller can change them while it iterates.
-    pub fn snapshot(&self, offsets: Range<i64>) -> Vec<(i64, Record)> {
-        self.starting_at(offsets.start).take_while(|(offset, _)| *offset < offsets.end).collect()
+    /// The records in `offsets` whose state is `wanted`. Skips blocks that have none.
+    pub fn select(
+        &self,
+        offsets: Range<i64>,
+        wanted: impl Fn(State) -> bool + Copy,
+    ) -> impl Iterator<Item = (i64, Record)> {
+        let Range { start, end } = offsets;
+        let blocks = self.blocks.range(self.bound_of(start)..start.max(end)).map(|(_, block)| block);
+        blocks.filter(move |block| STATES.iter().any(|state| block.has(*state) && wanted(*state))).flat_map(
+            move |block| {
+                let rows = row_from(block, start)..row_from(block, end);
+                rows.filter(move |row| wanted(block.state(*row))).map(move |row| block.entry(row))
+            },
+        )
     }
 
-    /// Adds or replaces a record. A replacement may add a key but not change it.
+    /// Copies the first records of `offsets`, so that the caller can change them, and moves the
+    /// start of `offsets` past them. `None` at the end.
+    pub fn next_chunk(&self, offsets: &mut Range<i64>) -> Option<Vec<(i64, Record)>> {
+        if offsets.is_empty() {
+            return None;
+        }
+        let chunk: Vec<_> = self.select(offsets.clone(), |_| true).take(ROWS_MAX).collect();
+        offsets.start = chunk.last()?.0 + 1;
+        Some(chunk)
+    }
+
+    /// Adds or replaces a record.
     pub fn put(&mut self, offset: i64, record: Record) {
-        let previous = self.table.insert(offset, record);
-        if let Some(previous) = &previous {
-            self.index(offset, previous, false);
+        let previous = self.put_in_block(offset, record);
+        self.recount(offset, previous, Some(record));
+    }
+
+    fn put_in_block(&mut self, offset: i64, record: Record) -> Option<Record> {
+        let Some((&bound, block)) = self.blocks.range_mut(..=offset).next_back() else {
+            self.add_block(i64::MIN, &[(offset, record)]);
+            return None;
+        };
+        if block.len() < ROWS_MAX || block.search(offset).is_ok() {
+            return self.index.edit(bound, block, |block| block.put(offset, record));
         }
-        self.index(offset, &record, true);
-        if let Some(key) = record.key
-            && previous.is_none_or(|previous| previous.key.is_none())
-        {
-            self.keys.insert((key, offset));
+        let last = block.offset(ROWS_MAX - 1);
+        if last < offset {
+            self.add_block(last + 1, &[(offset, record)]);
+            return None;
         }
+        let records = self.take_block(bound);
+        let (lower, upper) = records.split_at(ROWS_MAX / 2);
+        self.add_block(bound, lower);
+        self.add_block(upper[0].0, upper);
+        self.put_in_block(offset, record)
     }
 
     pub fn remove(&mut self, offset: i64) {
-        let Some(record) = self.table.remove(&offset) else { return };
-        self.index(offset, &record, false);
-        if let Some(key) = record.key {
-            self.keys.remove(&(key, offset));
+        let Some((&bound, block)) = self.blocks.range_mut(..=offset).next_back() else { return };
+        let previous = self.index.edit(bound, block, |block| block.remove(offset));
+        match block.len() {
+            0 => drop(self.take_block(bound)),
+            rows if rows.is_power_of_two() => self.merge(bound, rows),
+            _ => {}
+        }
+        self.recount(offset, previous, None);
+    }
+
+    /// Joins a block of `rows` with a neighbour if both are small, so that scattered records do not
+    /// cost a block each.
+    fn merge(&mut self, bound: i64, rows: usize) {
+        let neighbours = [self.blocks.range(..bound).next_back(), self.blocks.range(bound + 1..).next()];
+        let small = neighbours.into_iter().flatten().find(|(_, block)| block.len() + rows <= ROWS_MAX / 2);
+        if let Some((&other, _)) = small {
+            let records = [self.take_block(bound.min(other)), self.take_block(bound.max(other))].concat();
+            self.add_block(bound.min(other), &records);
         }
     }
 
-    /// Adds a record to the index of its state, or removes it.
-    fn index(&mut self, offset: i64, record: &Record, add: bool) {
-        fn update<T: Ord>(set: &mut BTreeSet<T>, item: T, add: bool) {
-            let changed = if add { set.insert(item) } else { set.remove(&item) };
-            debug_assert!(changed, "an index differs from the table");
-        }
-        let count = |count: usize| if add { count + 1 } else { count - 1 };
-        match record.state {
-            State::Available => update(&mut self.available, offset, add),
-            State::Archiving(_) => update(&mut self.archiving, offset, add),
-            State::Delayed => update(&mut self.delayed, (record.due_ms, offset), add),
-            State::BackingOff => update(&mut self.backing_off, (record.retry_ms, offset), add),
-            State::Acquired => self.acquired = count(self.acquired),
-            State::Blocked => self.blocked = count(self.blocked),
-            State::Committing(_) => {}
-        }
+    fn add_block(&mut self, bound: i64, records: &[(i64, Record)]) {
+        let block = Block::new(records);
+        self.index.replace(bound, Summary::default(), Summary::of(&block));
+        self.blocks.insert(bound, block);
     }
 
-    pub fn clear_keys(&mut self) {
-        self.keys.clear();
-        self.table.values_mut().for_each(|record| record.key = None);
+    fn take_block(&mut self, bound: i64) -> Vec<(i64, Record)> {
+        let Some(block) = self.blocks.remove(&bound) else { return Vec::new() };
+        self.index.replace(bound, Summary::of(&block), Summary::default());
+        block.entries()
+    }
+
+    /// The bound of the block that `offset` belongs in.
+    fn bound_of(&self, offset: i64) -> i64 {
+        self.blocks.range(..=offset).next_back().map_or(i64::MIN, |(bound, _)| *bound)
+    }
+
+    fn recount(&mut self, offset: i64, old: Option<Record>, new: Option<Record>) {
+        if let Some(old) = old {
+            self.counts[old.state.code()] -= 1;
+            self.len -= 1;
+        }
+        if let Some(new) = new {
+            self.counts[new.state.code()] += 1;
+            self.len += 1;
+        }
+        let old_key = old.and_then(|record| record.key);
+        let new_key = new.and_then(|record| record.key);
+        if old_key != new_key {
+            if let Some(key) = old_key {
+                self.keys.remove(&(key, offset));
+            }
+            self.keys.extend(new_key.zip(Some(offset)));
+        }
     }
 
     pub fn first_available(&self, from: i64) -> Option<i64> {
-        self.available.range(from..).next().copied()
+        self.index.available.range(self.bound_of(from)..).find_map(|bound| {
+            let block = &self.blocks[bound];
+            let row = (row_from(block, from)..block.len()).find(|row| block.state(*row) == State::Available)?;
+            Some(block.offset(row))
+        })
     }
 
     pub fn first_of_key(&self, key: NonZeroU64) -> Option<i64> {
         self.keys.range((key, i64::MIN)..).next().filter(|(found, _)| *found == key).map(|(_, offset)| *offset)
     }
 
-    /// The milliseconds until the next delay or backoff ends, and the offset of its record.
+    /// At most the milliseconds until the next delay or backoff ends, and the bound of its block.
     pub fn next_due(&self, now: Now) -> Option<(i64, i64)> {
-        let delayed = self.delayed.first().map(|(due_ms, offset)| (due_ms.saturating_sub(now.wall_ms), *offset));
-        let retried = self.backing_off.first().map(|(retry_ms, offset)| (retry_ms - now.monotonic_ms, *offset));
-        delayed.into_iter().chain(retried).min()
+        let timers = self.index.timers.iter().zip(clocks(now));
+        timers
+            .filter_map(|(set, now_ms)| set.first().map(|(at_ms, bound)| (at_ms.saturating_sub(now_ms), *bound)))
+            .min()
+    }
+
+    /// The due records of one block. The caller must change their state. `None` if no block is due.
+    pub fn take_due(&mut self, now: Now) -> Option<Vec<(i64, Record)>> {
+        let (_, bound) = self.next_due(now).filter(|(wait_ms, _)| *wait_ms <= 0)?;
+        Some(self.index.edit(bound, self.blocks.get_mut(&bound)?, |block| block.take_due(clocks(now))))
     }
 
     pub fn archiving(&self) -> impl Iterator<Item = i64> {
-        self.archiving.iter().copied()
+        let records = self.index.archiving.iter().flat_map(|bound| self.blocks[bound].entries());
+        records.filter(|(_, record)| ARCHIVING.contains(&record.state)).map(|(offset, _)| offset)
     }
 
     /// The first offset of the key with the most records, and how many follow it. Scans all keys.
@@ -191,13 +343,24 @@ impl Records {
     }
 
     pub fn counts(&self) -> Counts {
+        let count = |state: State| self.counts[state.code()];
         Counts {
-            available: self.available.len(),
-            acquired: self.acquired,
-            delayed: self.delayed.len(),
-            backing_off: self.backing_off.len(),
-            blocked: self.blocked,
-            archiving: self.archiving.len(),
+            available: count(State::Available),
+            acquired: count(State::Acquired),
+            delayed: count(State::Delayed),
+            backing_off: count(State::BackingOff),
+            blocked: count(State::Blocked),
+            archiving: count(ARCHIVING[0]) + count(ARCHIVING[1]),
         }
     }
+}
+
+/// The first row at or above `offset`.
+fn row_from(block: &Block, offset: i64) -> usize {
+    block.search(offset).unwrap_or_else(|next| next)
+}
+
+/// In the order of a block's timers.
+fn clocks(now: Now) -> [i64; 2] {
+    [now.wall_ms, now.monotonic_ms]
 }

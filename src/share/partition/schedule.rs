@@ -6,6 +6,9 @@ use rand::RngExt;
 use rookery_base::planted::planted;
 use std::time::Duration;
 
+/// Millions of records can be due at once. Beyond this many blocks, they wait for the next tick.
+const DUE_BLOCKS_PER_TICK: usize = 16;
+
 impl SharePartition {
     /// Expires locks, and ends the delays and backoffs that are due.
     pub fn tick(&mut self, now: Now) {
@@ -16,11 +19,11 @@ impl SharePartition {
                 self.release(offset, None, random, now);
             }
         }
-        while let Some((..=0, offset)) = self.records.next_due(now)
-            && let Some(record) = self.records.get(offset)
-        {
-            self.enqueue(offset, record);
+        for _ in 0..DUE_BLOCKS_PER_TICK {
+            let Some(due) = self.records.take_due(now) else { break };
+            due.into_iter().for_each(|(offset, record)| self.enqueue(offset, record));
         }
+        self.working_until_ms.take_if(|until_ms| *until_ms <= now.monotonic_ms);
         self.end_due_ms.take_if(|due_ms| *due_ms <= now.wall_ms);
     }
 

@@ -63,7 +63,7 @@ pub(crate) struct LogBatch<'a> {
 /// The parts of a record that affect its delivery.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RecordInfo {
-    pub(super) offset: i64,
+    pub offset: i64,
     /// A hash. Keys that collide are ordered together, which is safe.
     pub(super) key: Option<NonZeroU64>,
     /// 0 without a delay header; `None` if the header is malformed.

@@ -11,6 +11,8 @@ use std::ops::Range;
 
 /// The end offset waits for the next write once this many gaps are unwritten.
 const GAPS_MAX: usize = 16_384;
+/// So do new and deleted records once this many changes are unwritten, which bounds a write.
+const CHANGED_MAX: usize = 16_384;
 
 #[derive(Debug, Default)]
 pub(super) struct Writes {
@@ -53,7 +55,11 @@ impl Writes {
     }
 
     pub fn can_raise_end(&self) -> bool {
-        !self.is_truncating && self.gaps.len() < GAPS_MAX
+        !self.is_truncating && self.gaps.len() < GAPS_MAX && !self.is_full()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.changed.len() >= CHANGED_MAX
     }
 
     pub fn memory_bytes(&self) -> usize {
@@ -119,9 +125,13 @@ impl SharePartition {
             match outcome {
                 Outcome::Redeliver => self.schedule(offset, record, now),
                 Outcome::DeadLetter(cause) => self.start_archiving(offset, record, cause),
-                Outcome::Finish => self.remove_finished(offset, record),
+                Outcome::Finish => {
+                    self.working_until_ms = Some(now.monotonic_ms + self.policy.lock_duration_ms);
+                    self.remove_finished(offset, record);
+                }
             }
         }
+        self.finish_deleted();
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::manager::batches::is_compressed;
+use rookery_base::state_budget;
 use rookery_coordinator::group::share::StateMemory;
 use rookery_protocol::batch::TransactionMarker;
 use rookery_storage::MarkerRules;
@@ -87,21 +88,61 @@ async fn keys_in_compressed_batches_keep_their_order_across_a_reload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_records_stop_at_the_memory_limit_and_leave_a_reserve_for_other_groups() {
-    const LIMIT: usize = 300 << 10;
+async fn a_batch_is_decoded_once_however_many_fetches_share_it() {
+    for holder in [Holder::Member("m".into()), Holder::Receiver("r".into())] {
+        let leader = Leader::start();
+        leader.set("rookery.share.ordering", "key");
+        for key in 'a'..='j' {
+            leader.append(P, batch(&key.to_string().repeat(100), 400, Compression::Zstd));
+        }
+        for round in 0..5 {
+            // No whole batch fits beside another record.
+            let request = ShareFetch { holder: holder.clone(), max_bytes: 20_000, ..leader.request("") };
+            let acquired = leader.acquire(request).await;
+            let offsets = sent_offsets(&acquired);
+            assert_eq!(offsets, Vec::from_iter((round..1000).step_by(100)));
+            let claimant = match holder {
+                Holder::Member(_) => Claimant::Member("m"),
+                Holder::Receiver(_) => Claimant::Receipt { token: acquired.token, acquisition: acquired.acquisition },
+            };
+            let accept = |offset| Ack { first_offset: offset, last_offset: offset, kind: AckKind::Accept };
+            let acks: Vec<_> = offsets.into_iter().map(accept).collect();
+            leader.manager.acknowledge(GROUP, P, claimant, &acks).wait().await.unwrap();
+            sleep(SECOND).await;
+        }
+        assert_eq!(leader.manager.table.get(GROUP, P).unwrap().reader.batches_decoded(), 10);
+        sleep(10 * SECOND).await;
+        assert_eq!(leader.replicas.answer_budget().in_use(), 0, "the cache expires");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_heaviest_group_stops_reading_first() {
+    let leader = Leader::with(Arc::default(), 8 << 20);
+    let mut elsewhere = leader.budget.account_of(state_budget::Holder::named(GROUP));
+    elsewhere.set(state_budget::StateUsage::new(8 << 20, 1, 0));
+    leader.produce(&"k".repeat(80_000));
+    for (group, reads_all) in [(GROUP, false), ("light", true)] {
+        let request = ShareFetch { group, holder: Holder::Receiver("r".into()), max_records: 1, ..leader.request("") };
+        assert_eq!(leader.send(request).await, Ok(vec![0]));
+        let report = leader.manager.inspect(group, P, RecordQuery::default()).await.unwrap();
+        assert_eq!(report.inspection.end_offset == 80_000, reads_all, "{group}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_ordered_backlog_leaves_most_of_the_memory_to_other_groups() {
+    const LIMIT: usize = 1 << 20;
     let leader = Leader::with(Arc::default(), LIMIT);
     leader.set("rookery.share.ordering", "key");
-    leader.produce(&"k".repeat(2000));
+    leader.produce(&"k".repeat(30_000));
     assert_eq!(leader.fetch("m").await, [0]);
-    assert!(leader.budget.usage().bytes.abs_diff(LIMIT) < 1 << 10, "{:?}", leader.budget.usage());
+    assert_eq!(leader.fetch("m").await, NONE);
+    assert!((LIMIT / 3..LIMIT * 2 / 5).contains(&leader.budget.usage().bytes), "{:?}", leader.budget.usage());
     assert!(leader.manager.stalled()[0].reason.contains("share.state.max.bytes"));
-    let receive = |group| {
-        leader.send(ShareFetch { group, holder: Holder::Receiver("r".into()), max_records: 1, ..leader.request("") })
-    };
-    assert_eq!(receive("second").await, Ok(vec![0]));
-    assert_eq!(receive("third").await, Err(ErrorCode::GroupMaxSizeReached));
     leader.accept("m", &[0]).await.unwrap();
     assert_eq!(leader.fetch("m").await, [1]);
+    assert!(leader.manager.stalled().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -111,14 +152,15 @@ async fn waiting_records_stop_growing_while_the_coordinator_has_no_memory() {
     leader.backend.0.lock().memory = StateMemory::Exhausted;
     leader.produce("k");
     assert_eq!(leader.consume("m").await, [0]);
-    leader.produce(&("k".repeat(3000) + "z"));
+    leader.produce(&("k".repeat(9000) + "z"));
     assert_eq!(leader.consume("m").await, [1]);
+    sleep(31 * SECOND).await;
     assert_eq!(leader.fetch("m").await, [2]);
     assert!(leader.manager.stalled()[0].reason.contains("group.state.max.bytes"));
     sleep(SECOND).await;
     leader.backend.0.lock().memory = StateMemory::Available;
     sleep(10 * SECOND).await;
-    assert_eq!(leader.fetch("m").await, [3001]);
+    assert_eq!(leader.fetch("m").await, [9001]);
 }
 
 #[tokio::test(start_paused = true)]

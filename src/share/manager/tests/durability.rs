@@ -169,25 +169,26 @@ async fn a_wait_for_readiness_does_not_recreate_a_deleted_group() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_one_large_state_loads_across_the_memory_limit() {
+async fn large_states_load_up_to_twice_the_memory_limit_and_small_ones_beyond() {
     let receive = async |leader: &Leader, group: &str| {
         leader
             .send(ShareFetch { group, holder: Holder::Receiver("r".into()), max_records: 1, ..leader.request("") })
             .await
     };
     let old = Leader::start();
-    let new = Leader::with(old.backend.clone(), 200 << 10);
-    old.produce(&"k".repeat(2000));
-    new.produce(&"k".repeat(2000));
-    // The barrier of each second receive stores the 2,000 records that the first has read.
-    for group in ["a", "a", "b", "b"] {
+    let new = Leader::with(old.backend.clone(), 100 << 10);
+    old.produce(&"k".repeat(30_000));
+    new.produce(&"k".repeat(30_000));
+    // The barrier of each second receive stores the records that the first has read.
+    for group in ["a", "a", "b", "b", "c", "c"] {
         receive(&old, group).await.unwrap();
     }
     assert_eq!(receive(&new, "a").await, Ok(vec![0]));
-    assert_eq!(receive(&new, "b").await, Err(ErrorCode::GroupMaxSizeReached));
+    assert_eq!(receive(&new, "b").await, Ok(vec![0]));
+    assert!(receive(&new, "c").await.unwrap_err().is_retriable());
     assert_eq!(receive(&new, "small").await, Ok(vec![0]));
     sleep(2 * IDLE_MAX).await;
-    assert_eq!(receive(&new, "b").await, Ok(vec![0]));
+    assert_eq!(receive(&new, "c").await, Ok(vec![0]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 mod delivery;
 mod scale;
 pub(crate) mod simulation;
+mod table;
 mod waiting;
 
 use super::*;
@@ -124,7 +125,7 @@ impl Fixture {
         let ranges = self.stored.iter().map(|(&first, &state)| StateRange { first, last: first, state: Some(state) });
         self.now.monotonic_ms += 1_000_000;
         let policy = self.partition.policy().clone();
-        self.partition = SharePartition::load(policy, self.stored_end, ranges.collect(), 1, self.now);
+        self.partition = SharePartition::load(policy, self.stored_end, ranges, 1, self.now);
     }
 }
 

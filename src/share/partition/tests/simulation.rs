@@ -217,7 +217,9 @@ impl World {
 
     fn check_nothing_is_deliverable(&mut self) -> Result<(), Violation> {
         self.start_write();
-        if self.in_flight.is_some() || self.f.partition.stall().is_some() {
+        let partition = &self.f.partition;
+        let is_full = partition.reached_limit().is_some() && partition.counts().available == 0;
+        if self.in_flight.is_some() || is_full || partition.stall().is_some() {
             return Ok(());
         }
         for &offset in self.in_log.keys() {

@@ -92,11 +92,43 @@ fn an_inspection_names_the_record_and_consumer_behind_a_stall() {
 fn the_memory_limit_stops_new_records_but_not_redeliveries() {
     let mut f = Fixture::new(|_| ());
     f.produce(4);
-    f.partition.set_memory_limit(f.partition.memory_bytes() + 2 * RECORD_BYTES);
-    assert_eq!(f.fetch("a"), [0, 1]);
+    f.partition.set_memory_limit(f.partition.memory_bytes() + 1);
+    assert_eq!(f.fetch("a"), [0]);
     assert_eq!(f.partition.stall(), Some(Stall::Memory));
-    f.confirm("a", 0..=1, RELEASE);
-    assert_eq!(f.fetch("a"), [0, 1]);
-    f.confirm("a", 0..=1, AckKind::Accept);
-    assert_eq!(f.fetch("a"), [2, 3]);
+    f.confirm("a", 0..=0, RELEASE);
+    assert_eq!(f.fetch("a"), [0]);
+    f.confirm("a", 0..=0, AckKind::Accept);
+    assert_eq!(f.fetch("a"), [1]);
+}
+
+#[test]
+fn a_full_key_ordered_backlog_is_stalled_only_while_no_record_finishes() {
+    let mut f = Fixture::new(|policy| {
+        policy.key_ordering = true;
+        policy.max_waiting = 3;
+    });
+    (0..10).for_each(|_| produce_with(&mut f, Some("k"), &[]));
+    f.fetch("a");
+    f.confirm("a", 0..=0, AckKind::Accept);
+    f.advance(20_000);
+    assert_eq!((f.fetch("a"), f.partition.stall()), (vec![1], None));
+    f.advance(10_000);
+    assert_eq!(f.partition.stall(), Some(Stall::WaitingLimit));
+}
+
+#[test]
+fn a_loaded_state_without_memory_for_its_keys_drains_in_order() {
+    let mut f = Fixture::new(|policy| policy.key_ordering = true);
+    for _ in 0..30 {
+        f.append(100, |offset| RecordInfo::new(offset, Some(&[(offset % 100) as u8]), []));
+    }
+    f.fetch("a");
+    f.confirm("a", 0..=99, AckKind::Accept);
+    f.reload();
+    f.partition.set_memory_limit(0);
+    for first in (100..3000).step_by(100) {
+        assert_eq!(f.fetch("a"), Vec::from_iter(first..first + 100));
+        assert!(f.partition.records.keyed() <= 1100);
+        f.confirm("a", first..=first + 99, AckKind::Accept);
+    }
 }
