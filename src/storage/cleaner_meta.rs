@@ -3,7 +3,7 @@
 
 use bytes::{Buf, BufMut};
 
-/// Passes that end within this fraction of `delete.retention.ms` share one [`CleanedRange`].
+/// Ranges that are added within this fraction of `delete.retention.ms` are merged.
 const RANGES_PER_RETENTION: i64 = 16;
 /// Reached only if `delete.retention.ms` or the clock keeps changing.
 const RANGES_MAX: usize = 32;
@@ -24,7 +24,7 @@ pub struct CompactionState {
     pub lineage: i32,
 }
 
-/// Everything below `end_offset` was first cleaned at or before `time_ms`.
+/// By `time_ms`, all replicas had cleaned everything below `end_offset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct CleanedRange {
     end_offset: i64,
@@ -47,7 +47,7 @@ pub(crate) struct CleanerMeta {
     pub committed_end: i64,
     /// The first tombstone or marker that the last pass kept only because it had not expired.
     pub first_expirable: Option<i64>,
-    /// Ascending by offset.
+    /// Ascending by offset, and none ends above the horizon.
     cleaned: Vec<CleanedRange>,
     /// Ascending by offset. A pass carries one along and absorbs those that it passes, so there is
     /// more than one only during a pass or after a cancelled one.
@@ -55,12 +55,13 @@ pub(crate) struct CleanerMeta {
 }
 
 impl CleanerMeta {
-    /// Records that a pass has cleaned everything below `end_offset`.
-    pub fn advance_clean_offset(&mut self, end_offset: i64, retention_ms: i64, now_ms: i64) {
-        if end_offset <= self.state.clean_offset {
-            return;
-        }
-        self.state.clean_offset = end_offset;
+    /// `delete.retention.ms` has started for everything below the result.
+    pub fn retention_started_end(&self) -> i64 {
+        self.cleaned.last().map_or(0, |range| range.end_offset)
+    }
+
+    /// Starts `delete.retention.ms` for the offsets from there to `end_offset`.
+    pub fn start_retention(&mut self, end_offset: i64, retention_ms: i64, now_ms: i64) {
         // Dropping a range merges it into the next one, which only delays its expiry.
         let resolution = (retention_ms / RANGES_PER_RETENTION).max(1);
         self.cleaned.pop_if(|last| last.time_ms / resolution == now_ms / resolution);
@@ -70,7 +71,14 @@ impl CleanerMeta {
         self.cleaned.drain(..expired.saturating_sub(1).max(excess));
     }
 
-    /// Everything below the result was first cleaned at least `retention_ms` ago.
+    /// Above the horizon, the retention starts again when the horizon gets there.
+    pub fn cancel_retention_above_horizon(&mut self) {
+        for range in &mut self.cleaned {
+            range.end_offset = range.end_offset.min(self.state.horizon);
+        }
+    }
+
+    /// All replicas had cleaned everything below the result at least `retention_ms` ago.
     pub fn expired_end(&self, retention_ms: i64, now_ms: i64) -> i64 {
         self.expired(retention_ms, now_ms).last().map_or(0, |range| range.end_offset)
     }
@@ -140,7 +148,10 @@ impl CleanerMeta {
         for _ in 0..input.try_get_u32().ok()? {
             shifts.push(Shift { offset: input.try_get_i64().ok()?, bytes: input.try_get_i64().ok()? });
         }
-        Some(Self { state, committed_end, first_expirable, cleaned, shifts })
+        let mut meta = Self { state, committed_end, first_expirable, cleaned, shifts };
+        // Earlier releases started the retention at this replica's own pass.
+        meta.cancel_retention_above_horizon();
+        Some(meta)
     }
 }
 
@@ -152,7 +163,7 @@ mod tests {
     fn ranges_expire_no_earlier_than_the_retention_and_at_most_a_sixteenth_later() {
         let mut meta = CleanerMeta::default();
         for now_ms in 1..5000 {
-            meta.advance_clean_offset(now_ms, 1600, now_ms);
+            meta.start_retention(now_ms, 1600, now_ms);
             let due = (now_ms - 1600).max(0);
             assert!((due - 100..=due).contains(&meta.expired_end(1600, now_ms)), "at {now_ms}");
             assert!(meta.cleaned.len() <= 18);
@@ -160,10 +171,20 @@ mod tests {
     }
 
     #[test]
+    fn a_retention_that_an_earlier_release_started_above_the_horizon_is_cancelled() {
+        let mut meta = CleanerMeta::default();
+        meta.state.horizon = 2;
+        meta.start_retention(7, 100, 0);
+        let mut bytes = Vec::new();
+        meta.encode(&mut bytes);
+        assert_eq!(CleanerMeta::decode(&mut &bytes[..]).unwrap().expired_end(100, 100), 2);
+    }
+
+    #[test]
     fn the_state_is_decoded_as_encoded_and_never_from_a_prefix() {
         let state = CompactionState { clean_offset: 1, horizon: 2, basis_offset: 3, basis_epoch: 4, lineage: 5 };
         let mut meta = CleanerMeta { state, committed_end: 6, first_expirable: Some(0), ..CleanerMeta::default() };
-        meta.advance_clean_offset(7, 8, 9);
+        meta.start_retention(1, 8, 9);
         meta.set_shift(10, -11);
         let mut bytes = Vec::new();
         meta.encode(&mut bytes);

@@ -63,6 +63,13 @@ fn compaction_keeps_the_latest_values_frees_the_disk_and_survives_a_crash() {
     assert!(cluster.consume(TOPIC) == [value.as_str(); 3]);
     produce(&cluster, "a=new\n");
     wait_for_records(&cluster, "once@0 b@800 a@801");
+
+    for key in ["a", "b"] {
+        cluster.rookery(&["produce", TOPIC, "--key", key, "--tombstone"], "\n");
+    }
+    wait_for_records(&cluster, "once@0 b@803");
+    produce(&cluster, "c=new\n");
+    wait_for_records(&cluster, "once@0 c@804");
 }
 
 #[test]

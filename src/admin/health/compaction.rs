@@ -27,7 +27,7 @@ pub fn warnings(problems: &[(TopicIdPartition, CompactionProblem)], image: &Meta
     });
     let held_back = held_back.iter().map(|(broker, partitions)| {
         format!(
-            "expired tombstones and transaction markers stay in {} until broker {broker} has compacted its \
+            "tombstones and transaction markers stay in {} until broker {broker} has compacted its \
              replicas: start that broker, check its cleaner, or reassign the replicas",
             list(partitions)
         )

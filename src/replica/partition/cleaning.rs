@@ -17,6 +17,11 @@ impl Partition {
         log.cleaner_backlog(policy, self.cleaner_bounds(&log), self.context.clock.wall_ms())
     }
 
+    /// See [`PartitionLog::start_delete_retention`].
+    pub(crate) fn start_delete_retention(&self, policy: &CleanerPolicy) -> Result<(), StorageError> {
+        self.log().start_delete_retention(policy, self.context.clock.wall_ms())
+    }
+
     /// Starts a pass whose key map takes at most `map_bytes`. Returns `None` if nothing can be
     /// cleaned now. **Blocks** (reads).
     pub(crate) fn begin_cleaning(

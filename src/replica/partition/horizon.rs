@@ -22,8 +22,15 @@
 //! 4. A follower whose log cannot be completed from the leader's restarts with an empty log, and
 //!    its position does not count until then ([`must_restart`]). Such a follower lacks committed
 //!    records or has not fetched since an unclean election, so it is outside the ISR and ELR.
+//! 5. A follower joins the ISR only if 1 holds for it up to the leader's horizon. One that was not
+//!    assigned while the horizon rose restarts instead ([`may_hold_deleted_values`]).
 //!
-//! Safety rests on 1, 3 and 4, which hold for any pair of logs. Rule 2 makes restarts rare.
+//! All replicas yield the same table because of 1, 3 and 4, which hold for any pair of logs.
+//!
+//! A consumer that changes replicas misses no tombstone because of 2 and 5: `delete.retention.ms`
+//! starts when the horizon has passed it, and by then no replica serves the deleted value. The
+//! exception is a replica that was not assigned then, and is elected uncleanly or joins a leader
+//! that has not learned that horizon.
 //!
 //! # Locks
 //!
@@ -88,8 +95,8 @@ impl Partition {
             leading.isr().in_maximal(from) || leading.follower(from).is_some_and(|known| known.fetched.is_some())
         };
         let is_trusted = || role.elr.contains(&from) || self.with_leader(is_counted) == Some(true);
-        let restarts =
-            must_restart(&role.log, leader, asked, follower) || (is_unverifiable(&role.log, asked) && !is_trusted());
+        let is_suspect = is_unverifiable(&role.log, asked) || may_hold_deleted_values(leader, asked, follower);
+        let restarts = must_restart(&role.log, leader, asked, follower) || (is_suspect && !is_trusted());
         Ok(if restarts { FollowerLog::Restarts } else { FollowerLog::Continues(leader) })
     }
 
@@ -252,6 +259,12 @@ fn must_restart(
         && log.epoch_of(asked.wanted - 1).is_none();
     let lost_its_basis = lacks_basis(log, follower).is_some() && !planted!(KeepLogWithoutBasis);
     ends_in_gap || lost_its_basis || !can_continue(follower, asked.wanted, leader)
+}
+
+/// Whether the follower has uncleaned records below the leader's horizon.
+fn may_hold_deleted_values(leader: CompactionState, asked: &FetchPartition, follower: CompactionState) -> bool {
+    let resolved_end = follower.clean_offset.max(follower.horizon).max(asked.log_start);
+    resolved_end < leader.horizon.min(asked.wanted) && !planted!(KeepDeletedValues)
 }
 
 /// Whether a non-empty log has the leader's lineage, and would receive every tombstone and marker

@@ -186,5 +186,5 @@ async fn batches_that_were_compacted_since_they_were_read_are_not_served() {
     while !pass.step(1 << 20, DecompressionLimits::of(1 << 20), 0).unwrap().is_done {
         behind.store.commit();
     }
-    assert_eq!(behind.fetch(2, 2).await, Ok(vec![8]), "the fetch crosses the gap to the empty last batch");
+    assert_eq!(behind.fetch(2, 2).await, Ok(vec![8]), "the fetch crosses the gap to the last batch");
 }

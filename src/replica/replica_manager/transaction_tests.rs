@@ -145,13 +145,14 @@ async fn an_aborted_batch_that_was_read_ahead_is_not_served_once_compaction_remo
             leader.store.commit();
         }
         log.update_compaction_state(|state, _| state.horizon = state.clean_offset).unwrap();
+        leader.partition.start_delete_retention(&EAGER_POLICY).unwrap();
         leader.clock.advance(Duration::from_millis(100));
     }
     assert_eq!(log.aborted_transactions(2..4).unwrap(), []);
     assert!(leader.manager.context.config.answer_budget.in_use() > 0, "the read-ahead is still held");
     let first = RecordBatchHeader::parse(&fetch(2).await.read.batches[0]).unwrap();
-    // The records had no keys, so the fetch skips their empty batches up to the last marker.
-    assert_eq!(first.base_offset, 5);
+    // The records had no keys, so the fetch skips their empty batches up to the last record.
+    assert_eq!(first.base_offset, 4);
 }
 
 #[tokio::test]

@@ -119,7 +119,8 @@ impl Expected<'_> {
             let is_right = found.map_or(has_expired, |offset| *offset == record.offset);
             ensure(is_right, "newest_value", || format!("key {key:?} is at {found:?}, not at {}", record.offset))?;
         }
-        Ok(())
+        let last = committed.last().map(|record| record.offset);
+        ensure(consumed.last().map(|record| record.offset) == last, "last_record", || format!("{last:?} is missing"))
     }
 
     fn check_replicated_state(&self, log: &PartitionLog) -> Result<(), Violation> {

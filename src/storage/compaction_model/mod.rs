@@ -60,7 +60,7 @@ struct Run<'a> {
     has_retention: bool,
     /// The log does not know what its source's cleaner relied on: that is up to the replica layer.
     is_copy: bool,
-    /// The clean offset was at most this high at this time.
+    /// The lower of the clean offset and the horizon was at most this high at this time.
     cleaned: Vec<(i64, i64)>,
     /// Tombstones and markers below it may be gone.
     expiry_end: i64,
@@ -79,6 +79,11 @@ pub(super) fn open_log(store: Arc<dyn LogStore>, now_ms: i64) -> Arc<PartitionLo
 pub(super) fn as_leader(leader_epoch: i32, now_ms: i64) -> LeaderAppend {
     let leader_epoch = LeaderEpoch(leader_epoch);
     LeaderAppend { leader_epoch, timestamp_type: TimestampType::CreateTime, origin: AppendOrigin::Coordinator, now_ms }
+}
+
+fn cleaned_by_all(log: &PartitionLog) -> i64 {
+    let state = log.compaction_state();
+    state.clean_offset.min(state.horizon)
 }
 
 /// One run in memory.
@@ -126,7 +131,10 @@ impl Run<'_> {
                 self.high_watermark = self.boundary(self.high_watermark, synced_end).max(self.boundary(0, synced_end));
             }
             77..81 => self.log.checkpoint(self.high_watermark).unwrap(),
-            81..86 => self.now_ms += self.random.random_range(0..2000),
+            81..86 => {
+                let ms = self.random.random_range(0..2000);
+                self.wait(ms);
+            }
             86..90 => self.raise_horizon(),
             90..92 => {
                 let offset = self.boundary(self.high_watermark, self.history.log_end);
@@ -151,14 +159,14 @@ impl Run<'_> {
         let Some(image) = self.disk.image() else {
             self.log.when_written().blocking_recv().unwrap().unwrap();
             self.written = VecDeque::from([self.history.clone()]);
-            self.cleaned.push((self.log.compaction_state().clean_offset, self.now_ms));
+            self.cleaned.push((cleaned_by_all(&self.log), self.now_ms));
             return expected.check(&self.log, true);
         };
         if self.written.len() <= self.disk.queued() {
             self.written.push_back(self.history.clone());
             assert_eq!(self.written.len(), self.disk.queued() + 1, "an operation queues at most one write");
             let recovered = open_log(image, self.now_ms);
-            self.cleaned.push((recovered.compaction_state().clean_offset, self.now_ms));
+            self.cleaned.push((cleaned_by_all(&recovered), self.now_ms));
             expected.check(&recovered, true)?;
         }
         expected.check(&self.log, self.disk.queued() == 0)
@@ -225,7 +233,7 @@ impl Run<'_> {
         let Some(pass) = &mut self.pass else {
             let expired = self.cleaned.iter().filter(|(_, time)| self.now_ms - time >= EAGER.delete_retention_ms);
             let expired_end = expired.map(|(offset, _)| *offset).max().unwrap_or(0);
-            self.expiry_end = self.expiry_end.max(expired_end.min(self.log.compaction_state().horizon));
+            self.expiry_end = self.expiry_end.max(expired_end);
             let map_bytes = if self.random.random_bool(0.3) { 100 } else { 10_000 };
             self.pass = self.log.begin_cleaning(&EAGER, self.bounds(), map_bytes, self.now_ms).unwrap();
             return;
@@ -239,6 +247,11 @@ impl Run<'_> {
             Err(CleanerError::Superseded) => self.pass = None,
             Err(error) => panic!("{error}"),
         }
+    }
+
+    fn wait(&mut self, ms: i64) {
+        self.log.start_delete_retention(&EAGER, self.now_ms).unwrap();
+        self.now_ms += ms;
     }
 
     fn raise_horizon(&mut self) {
@@ -305,7 +318,7 @@ impl Run<'_> {
     /// A quiet log stops being due, and then holds nothing but the newest value of each key.
     fn converge(&mut self) -> Result<(), Violation> {
         (1..PRODUCERS).for_each(|producer| self.end_transaction(producer));
-        // Once this expires, only its empty batch marks the log end.
+        // The only tombstone that stays.
         let mut tombstone = RecordBatchBuilder::new();
         tombstone.push(self.now_ms, Some(&[0]), None, &[]);
         self.append(tombstone.build().unwrap());
@@ -313,12 +326,13 @@ impl Run<'_> {
         for _ in 0..1000 {
             self.commit_all();
             self.raise_horizon();
+            self.cleaned.push((cleaned_by_all(&self.log), self.now_ms));
+            self.wait(EAGER.delete_retention_ms);
             self.commit_all();
-            self.now_ms += EAGER.delete_retention_ms;
             if self.pass.is_none() && !self.log.cleaner_backlog(&EAGER, self.bounds(), self.now_ms).unwrap().is_due {
                 let is_clean = self.log.compaction_state().clean_offset == self.history.log_end;
-                let has_tombstone = read_all(&self.log).iter().flat_map(records_of).any(|r| r.value.is_none());
-                ensure(is_clean && !has_tombstone, "liveness", || "the cleaner has left work undone".into())?;
+                let tombstones = read_all(&self.log).iter().flat_map(records_of).filter(|r| r.value.is_none()).count();
+                ensure(is_clean && tombstones == 1, "liveness", || "the cleaner has left work undone".into())?;
                 if !self.has_retention {
                     self.replace_by_copy();
                 }

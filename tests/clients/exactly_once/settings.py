@@ -43,6 +43,7 @@ class Node(Own):
 
         def does(topic: str) -> bool:
             offsets = [self.producer.send(topic, value, b"key", partition=0).get(PATIENCE).offset for value in values]
+            self.producer.send(topic, b"the last record always stays", b"last", partition=0).get(PATIENCE)
             deadline = time.monotonic() + SEVERAL_PASSES
             while self.is_stored(topic, offsets[0]):
                 if time.monotonic() > deadline:

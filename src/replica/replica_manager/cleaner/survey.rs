@@ -18,7 +18,8 @@ use std::time::Duration;
 /// The longest that a follower stays behind its leader's clean offset. On a busy log its own next
 /// pass comes first, which saves a pass.
 const CATCH_UP_DELAY_MAX: Duration = Duration::from_secs(60);
-/// How long a running broker may hold back the horizon before that is a problem.
+/// A broker that is away may hold back the horizon this long, or `delete.retention.ms` if that is
+/// less. A running one gets their sum, because it may be copying or cleaning a large log.
 const HELD_BACK_GRACE: Duration = Duration::from_secs(600);
 /// The pause after a failed pass doubles between these bounds.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -29,7 +30,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
 pub enum CompactionProblem {
     /// The last pass failed with this error.
     Uncleanable(String),
-    /// Expired tombstones or markers wait for the replica on this broker to clean its log.
+    /// Tombstones or markers wait for the replica on this broker to clean its log.
     HeldBackBy(NodeId),
 }
 
@@ -81,6 +82,7 @@ impl Cleaner {
                 compacted.push(partition.id());
                 // This fails on a follower. The next survey retries a refused write.
                 let _advanced = partition.advance_horizon();
+                let _started = partition.start_delete_retention(&policy);
                 match partition.cleaner_backlog(&policy) {
                     Ok(backlog) => {
                         let priority = self.assess(partition, &policy, &backlog);
@@ -103,14 +105,14 @@ impl Cleaner {
         let state = partition.compaction_state();
         let clean_offset = state.clean_offset.max(partition.log().offsets().log_start);
         let leader_clean_offset = if partition.role().0 == Role::Leader { 0 } else { partition.leader_clean_offset() };
-        let catch_up_delay =
-            Duration::from_millis(policy.delete_retention_ms.unsigned_abs() / 2).min(CATCH_UP_DELAY_MAX);
+        let retention = Duration::from_millis(policy.delete_retention_ms.unsigned_abs());
+        let catch_up_delay = (retention / 2).min(CATCH_UP_DELAY_MAX);
         let slowest = partition.least_cleaned_follower().map(|(broker, _)| broker);
         let is_away = |id| !self.table.image.load().cluster.broker(id).is_some_and(|broker| broker.is_active());
+        let grace = |id| if is_away(id) { retention.min(HELD_BACK_GRACE) } else { retention + HELD_BACK_GRACE };
         self.track(partition.id(), |log| {
             let held_for = log.horizon_lag.update(state.horizon, backlog.awaited_horizon.unwrap_or(0), now);
-            log.held_back_by =
-                slowest.filter(|id| held_for.is_some_and(|held| held >= HELD_BACK_GRACE || is_away(*id)));
+            log.held_back_by = slowest.filter(|id| held_for.is_some_and(|held| held >= grace(*id)));
             let behind_for = log.behind_leader.update(clean_offset, leader_clean_offset, now);
             let is_awaited =
                 clean_offset < log.requested_offset || behind_for.is_some_and(|behind| behind >= catch_up_delay);

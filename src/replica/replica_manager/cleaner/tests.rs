@@ -258,6 +258,8 @@ async fn a_tombstone_stays_until_the_follower_has_caught_up_with_the_leaders_cle
     follower.clock.advance(Duration::from_secs(60));
     follower.clean().await;
     exchange(&leader, &follower);
+    assert_eq!(leader.due(), [], "the retention starts only now");
+    leader.wait();
     leader.clean().await;
     assert_eq!((leader.offsets(), leader.cleaner.problems()), (vec![2], vec![]));
 }
@@ -297,6 +299,7 @@ async fn a_log_that_needs_a_tombstone_that_its_peer_has_removed_is_marked_failed
     leader.set("log.cleaner.delete.retention.ms", "1");
     leader.clean().await;
     leader.partition().log().update_compaction_state(|state, _| state.horizon = 3).unwrap();
+    leader.wait();
     leader.clean().await;
     follower.store.rot(P, 1, 30);
     follower.partition().log().scrub(0, usize::MAX).unwrap();

@@ -4,6 +4,7 @@
 //! replica stays away for longer than `delete.retention.ms`, is unassigned and assigned again with
 //! its old log, is elected cleanly or uncleanly, and repairs batches from its peers. Every replica
 //! is checked as if it were the leader, against the uncompacted history of its last leader epoch.
+//! Consumers move between the in-sync replicas, and must miss no tombstone.
 
 use super::{PARTITION, World, by_client};
 use crate::partition::Role;
@@ -40,6 +41,12 @@ struct Compacted {
     unclean_epoch: LeaderEpoch,
     /// The highest clean offset that each replica has had.
     cleaned: [i64; 3],
+    /// When the value with this offset and key was last served.
+    served: BTreeMap<(i64, u8), i64>,
+    /// The highest horizon that was set while a replica was not assigned.
+    partial_horizon: i64,
+    /// Its value when a leader last lacked it: the exception in `partition::horizon`.
+    unprotected_end: i64,
     /// The situations that this run has reached.
     reached: BTreeSet<&'static str>,
 }
@@ -54,6 +61,9 @@ pub(crate) fn run(seed: u64) -> Result<BTreeSet<&'static str>, Violation> {
         committed: 0,
         unclean_epoch: LeaderEpoch::NONE,
         cleaned: [0; 3],
+        served: BTreeMap::new(),
+        partial_horizon: 0,
+        unprotected_end: 0,
         reached: BTreeSet::new(),
     };
     for _ in 0..STEPS {
@@ -75,7 +85,10 @@ impl Compacted {
                 self.append(&batch);
             }
             580..860 => self.clean(at),
-            860..920 => self.advance_horizon(at)?,
+            860..920 => {
+                self.advance_horizon(at)?;
+                self.check_consumers()?;
+            }
             920..965 => self.damage_and_repair(at)?,
             965..980 => self.check_table(at)?,
             980..989 => self.elect_during_copy(),
@@ -125,6 +138,7 @@ impl Compacted {
             return;
         }
         let node = &mut self.world.nodes[at];
+        node.partition.start_delete_retention(&EAGER_POLICY).expect("the store is online");
         let Some(pass) = &mut self.passes[at] else {
             if self.rng.random_bool(0.2) {
                 node.partition.log().checkpoint(node.partition.high_watermark()).expect("the store is online");
@@ -147,6 +161,9 @@ impl Compacted {
         let before = partition.compaction_state().horizon;
         let _unless_following = partition.advance_horizon();
         let horizon = partition.compaction_state().horizon;
+        if horizon > before && partition.with_leader(|leading| leading.follower_ids().count()) != Some(2) {
+            self.partial_horizon = self.partial_horizon.max(horizon);
+        }
         let is_behind = |id: &NodeId| horizon > before.max(self.cleaned[World::index(*id)]);
         match partition.with_leader(|leading| leading.follower_ids().find(is_behind)).flatten() {
             Some(id) => Err(Violation::new("horizon", format!("{horizon} is above the clean offset of {id}"))),
@@ -242,6 +259,7 @@ impl Compacted {
         if current.state.recovering && current.state.leader_epoch > self.unclean_epoch {
             self.unclean_epoch = current.state.leader_epoch;
             self.committed = 0;
+            self.served.clear();
         }
         for (at, node) in self.world.nodes.iter().enumerate() {
             if !self.is_online(at) {
@@ -257,6 +275,9 @@ impl Compacted {
                 return Err(Violation::new("candidates", what));
             }
             let (Role::Leader, epoch) = node.partition.role() else { continue };
+            if epoch == current.state.leader_epoch && log.compaction_state().horizon < self.partial_horizon {
+                self.unprotected_end = self.partial_horizon;
+            }
             if epoch >= self.unclean_epoch {
                 self.committed = self.committed.max(node.partition.high_watermark());
             }
@@ -290,7 +311,39 @@ impl Compacted {
         same_table(NODES[at], &consumed, history, log.offsets().log_end)
     }
 
-    /// Without faults, all replicas get in sync, with one record per live key and no tombstones.
+    /// For `delete.retention.ms` after any replica has served a value, every replica that serves
+    /// consumers has that value or a later record of its key.
+    fn check_consumers(&mut self) -> Result<(), Violation> {
+        let current = self.world.controller.now();
+        for (at, node) in self.world.nodes.iter().enumerate() {
+            let log = node.partition.log();
+            let serves = current.state.isr.contains(&node.id) && node.partition.role().1 == current.state.leader_epoch;
+            if !self.is_online(at) || !serves || !log.holds_basis() {
+                continue;
+            }
+            let now_ms = node.context.clock.wall_ms();
+            self.served.retain(|_, time_ms| now_ms - *time_ms < EAGER_POLICY.delete_retention_ms);
+            let protected = self.unprotected_end..log.last_stable_offset(node.partition.high_watermark());
+            let mut newest = BTreeMap::new();
+            for (offset, entry) in keyed::consume(&log) {
+                let KeyedEntry::Record { key, is_tombstone, .. } = entry else { continue };
+                newest.insert(key, offset);
+                if !is_tombstone && protected.contains(&offset) {
+                    self.served.insert((offset, key), now_ms);
+                }
+            }
+            let missed =
+                self.served.keys().find(|(offset, key)| protected.contains(offset) && newest.get(key) < Some(offset));
+            if let Some((offset, key)) = missed {
+                let what = format!("key {key} was just served at {offset}, and {} has no tombstone", node.id);
+                return Err(Violation::new("missed_tombstone", what));
+            }
+        }
+        Ok(())
+    }
+
+    /// Without faults, all replicas get in sync, with one record per key. Only the last record may
+    /// be a tombstone.
     fn heal(&mut self) -> Result<(), Violation> {
         self.world.healing = true;
         self.away = None;
@@ -323,11 +376,11 @@ impl Compacted {
         let mut keys = BTreeSet::new();
         let is_needed = |entry: &KeyedEntry| match *entry {
             KeyedEntry::Record { key, is_tombstone, transaction } => {
-                !is_tombstone && transaction.is_none() && keys.insert(key)
+                (!is_tombstone || keys.is_empty()) && transaction.is_none() && keys.insert(key)
             }
             KeyedEntry::Marker { .. } => true,
         };
-        log.holds_basis() && keyed::entries(&log, 0).values().all(is_needed)
+        log.holds_basis() && keyed::entries(&log, 0).values().rev().all(is_needed)
     }
 }
 

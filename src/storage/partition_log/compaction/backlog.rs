@@ -1,6 +1,7 @@
 //! How much of a log may be cleaned, and whether a pass is due.
 
 use super::super::{LogState, PartitionLog};
+use crate::CompactionState;
 use crate::error::StorageError;
 use rookery_base::planted::planted;
 
@@ -52,7 +53,7 @@ pub struct CleanerBacklog {
     pub dirty_ratio: f64,
     /// How far the first dirty record is past `max.compaction.lag.ms`.
     pub overdue_ms: i64,
-    /// Set if expired tombstones or markers stay only because the horizon is below this offset.
+    /// Set if tombstones or markers may be waiting for the horizon to reach this offset.
     pub awaited_horizon: Option<i64>,
 }
 
@@ -112,11 +113,11 @@ impl PartitionLog {
         let _removal = self.removal.lock();
         let mut state = self.state.lock();
         state.check_online()?;
-        let expired_end = state.cleaner.stored.expired_end(policy.delete_retention_ms, now_ms);
-        let is_held = expired_end > state.cleaner.stored.state.horizon && state.has_expirable_below(expired_end);
+        let CompactionState { clean_offset, horizon, .. } = state.compaction_state();
+        let is_held = clean_offset > horizon && state.has_expirable_below(clean_offset);
         let clean = CleanerBacklog {
             is_due: state.has_expirable_below(state.expiry_end(policy, now_ms)),
-            awaited_horizon: is_held.then_some(expired_end),
+            awaited_horizon: is_held.then_some(clean_offset),
             ..CleanerBacklog::default()
         };
         let start = state.dirty_start();

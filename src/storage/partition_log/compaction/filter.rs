@@ -15,6 +15,8 @@ pub(super) struct Filter {
     pub mapped_end: i64,
     /// The end of the last batch that was mapped, wholly or in part.
     pub end: i64,
+    /// The last offset of the batch that holds the last record below `end`. See invariant 11.
+    pub last_record_batch: Option<i64>,
     /// Tombstones and markers below it go.
     pub expiry_end: i64,
     /// From a committed snapshot at or above `end`. The state at the log end would not do: after a
@@ -71,7 +73,13 @@ impl Filter {
     ) -> Result<RecordBatch, BatchError> {
         let before = *seen;
         let keeps_tombstones = seen.last_malformed.is_some();
+        let keeps_last = self.last_record_batch == Some(batch.last_offset()) && !planted!(DropLastRecord);
+        let mut remaining = batch.header().records_count;
         let filtered = batch.retain_records(limits, &self.map.hasher(), |record| {
+            remaining -= 1;
+            if keeps_last && remaining == 0 {
+                return true;
+            }
             // A record without a key predates the topic's `compact` policy. Kafka drops it too.
             let is_newest = record.key.is_some_and(|key| !self.map.supersedes(&key, record.offset));
             is_newest && (!record.is_tombstone || keeps_tombstones || self.is_unexpired(record.offset, seen))

@@ -10,6 +10,7 @@
 //! | a pass is | each step | until |
 //! |---|---|---|
 //! | mapping | adds dirty keys to the offset map | the cleanable end, or the map is full |
+//! | seeking | searches backwards, if no record was mapped | the last record, or the log start |
 //! | rewriting | filters batches from the log start on, in one write | the last mapped batch |
 //! | done | nothing | |
 //!
@@ -18,7 +19,7 @@
 //! | file | job |
 //! |---|---|
 //! | `backlog` | what may be cleaned, and whether a pass is due |
-//! | `pass` | the phases; mapping |
+//! | `pass` | the phases; mapping and seeking |
 //! | `span` | reads the batches of one step, and finds the aborted ones |
 //! | `offset_map` | key hash to newest offset, in bounded memory |
 //! | `filter` | decides what stays of a batch |
@@ -38,13 +39,17 @@
 //!    pass and the checkpointed high watermark.
 //! 6. **Nothing below the clean offset needs a tombstone or a marker.** Surviving batches lose
 //!    their transactional flag, and the clean offset advances in the last write of a pass.
-//! 7. **A tombstone or marker expires** only below the horizon, and `delete.retention.ms` after the
-//!    clean offset passed it. A marker's aborted index entry goes in the same write.
+//! 7. **A tombstone or marker expires** `delete.retention.ms` after both the clean offset and the
+//!    horizon passed it, by this node's clock. Until they do, a replica may serve records that
+//!    depend on it. A marker's aborted index entry goes in the same write.
 //! 8. **Every write leaves a consistent log**: batches, time index and sizes change together.
 //! 9. **A write revives nothing.** A step holds `removal` from its read until its write is queued,
 //!    and does not start while the previous write is in flight.
 //! 10. **A malformed batch stays whole and supersedes nothing.** Release 0.1.0 could store one.
 //!     Some clients may read values from it, so as an exception to 6 and 7, later tombstones stay.
+//! 11. **The last record of a pass stays**, even an expired tombstone or one without a key: clients
+//!     wait for it to learn that they have reached the end. Markers and aborted records do not
+//!     count. It makes no pass due, and goes in the first pass that covers a later record.
 
 mod backlog;
 mod filter;
@@ -64,6 +69,7 @@ use crate::error::StorageError;
 use crate::log_store::{Durability, ExtendedOp, ExtendedWrite, StoreOp, StoreWrite};
 use crate::partition_meta::PartitionMeta;
 use crate::time_index::TimeIndexEntry;
+use rookery_base::planted::planted;
 use smallvec::SmallVec;
 use std::ops::Range;
 use std::sync::Arc;
@@ -149,6 +155,26 @@ impl PartitionLog {
         }
         let mut meta = self.meta(&state);
         meta.cleaner.state = updated;
+        if updated.horizon < state.cleaner.stored.state.horizon {
+            meta.cleaner.cancel_retention_above_horizon();
+        }
+        self.submit_cleaner_write(&mut state, meta, SmallVec::new(), Vec::new())
+    }
+
+    /// Starts `delete.retention.ms` for what the clean offset and the horizon have passed since the
+    /// last call, if anything, and queues a write so that it keeps running across a restart.
+    #[doc(hidden)]
+    pub fn start_delete_retention(self: &Arc<Self>, policy: &CleanerPolicy, now_ms: i64) -> Result<(), StorageError> {
+        let mut state = self.state.lock();
+        state.check_online()?;
+        let CompactionState { clean_offset, horizon, .. } = state.compaction_state();
+        let ignores_horizon = planted!(RetainFromOwnPass) || planted!(ExpireAboveHorizon);
+        let end = if ignores_horizon { clean_offset } else { clean_offset.min(horizon) };
+        if end <= state.cleaner.stored.retention_started_end() {
+            return Ok(());
+        }
+        let mut meta = self.meta(&state);
+        meta.cleaner.start_retention(end, policy.delete_retention_ms, now_ms);
         self.submit_cleaner_write(&mut state, meta, SmallVec::new(), Vec::new())
     }
 

@@ -9,10 +9,13 @@ use super::span::metered;
 use crate::error::StorageError;
 use crate::producer_state::ProducerState;
 use rookery_base::planted::planted;
-use rookery_protocol::batch::BatchError;
+use rookery_protocol::batch::{BatchError, RecordBatch};
 use rookery_protocol::compression::DecompressionLimits;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+
+/// The first window of the search for the last record.
+const SEEK_OFFSETS_MIN: i64 = 8;
 
 /// Why a step failed. It has changed nothing in the log.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +54,14 @@ pub struct CleanerStep {
 }
 
 pub(super) enum Phase {
-    Mapping { cleanable_end: i64 },
+    Mapping {
+        cleanable_end: i64,
+    },
+    /// Reads `window` from `next` on. No batch above the window has records.
+    Seeking {
+        window: Range<i64>,
+        next: i64,
+    },
     Rewriting(Cursor),
     Done,
 }
@@ -121,7 +131,7 @@ impl PartitionLog {
         let map = OffsetMap::new(map_bytes, policy.load_factor, usize::try_from(cleanable_end - start).unwrap_or(0));
         Ok(Some(CleanerPass {
             log: self.clone(),
-            filter: Filter { map, mapped_end: start, end: start, expiry_end, producers },
+            filter: Filter { map, mapped_end: start, end: start, last_record_batch: None, expiry_end, producers },
             phase: Phase::Mapping { cleanable_end },
             policy: *policy,
             truncations,
@@ -156,6 +166,11 @@ impl CleanerPass {
         drop(state);
         match &self.phase {
             &Phase::Mapping { cleanable_end } => self.map(start, cleanable_end, max_bytes, limits),
+            Phase::Seeking { window, next } => {
+                let window = window.clone();
+                let next = *next;
+                self.seek(start, window, next, max_bytes)
+            }
             Phase::Rewriting(cursor) => {
                 let cursor = cursor.or_later(start);
                 self.rewrite(cursor, max_bytes, limits, now_ms)
@@ -200,18 +215,51 @@ impl CleanerPass {
                 filter.map.clear();
                 filter.mapped_end = self.dirty_start;
                 filter.end = self.dirty_start;
+                filter.last_record_batch = None;
                 return Ok(step);
             }
             scanned.map_err(|source| CleanerError::Records { offset: batch.base_offset(), source })?;
             filter.end = batch.next_offset();
+            if span.has_records(batch.header()) {
+                filter.last_record_batch = Some(batch.last_offset());
+            }
             filter.mapped_end = refused.filter(|_| !planted!(SkipUnmappedKeys)).unwrap_or(filter.end);
             if refused.is_some() || ends_step {
                 break;
             }
         }
         if refused.is_some() || span.batches.is_empty() || filter.end == cleanable_end {
-            self.phase = Phase::Rewriting(log_start);
+            self.seek_or_rewrite(log_start, self.dirty_start);
         }
         Ok(step)
+    }
+
+    fn seek(
+        &mut self,
+        log_start: Cursor,
+        window: Range<i64>,
+        next: i64,
+        max_bytes: usize,
+    ) -> Result<CleanerStep, CleanerError> {
+        let span = self.log.read_span(next.max(log_start.offset)..window.end, max_bytes)?;
+        if let Some(batch) = span.batches.iter().rfind(|batch| span.has_records(batch.header())) {
+            self.filter.last_record_batch = Some(batch.last_offset());
+        }
+        match span.batches.last().map(RecordBatch::next_offset) {
+            Some(next) if next < window.end => self.phase = Phase::Seeking { window, next },
+            _ => self.seek_or_rewrite(log_start, window.start),
+        }
+        Ok(CleanerStep { read_bytes: span.bytes as u64, ..CleanerStep::default() })
+    }
+
+    /// Chooses the next phase, once the batches from `searched` on have been read. The store reads
+    /// only forwards, so the search goes back in windows that double.
+    fn seek_or_rewrite(&mut self, log_start: Cursor, searched: i64) {
+        self.phase = if self.filter.last_record_batch.is_some() || searched <= log_start.offset {
+            Phase::Rewriting(log_start)
+        } else {
+            let next = searched - (self.dirty_start - searched).max(SEEK_OFFSETS_MIN);
+            Phase::Seeking { window: next..searched, next }
+        };
     }
 }

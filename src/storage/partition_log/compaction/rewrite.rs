@@ -113,7 +113,7 @@ impl CleanerPass {
         if is_last || planted!(AdvanceCleanOffsetEarly) {
             // The basis is lower only if retention has deleted everything that was mapped.
             let clean_offset = self.filter.mapped_end.min(meta.cleaner.state.basis_offset);
-            meta.cleaner.advance_clean_offset(clean_offset, self.policy.delete_retention_ms, now_ms);
+            meta.cleaner.state.clean_offset = clean_offset.max(previous_clean_offset);
             meta.cleaner.first_expirable = cursor.seen.first_expirable;
         }
         let ticket = state.next_ticket;

@@ -38,6 +38,11 @@ pub(super) struct Span {
 }
 
 impl Span {
+    /// Whether a `read_committed` consumer gets records from a batch of this span.
+    pub fn has_records(&self, header: &RecordBatchHeader) -> bool {
+        header.records_count > 0 && !header.is_control() && !self.is_aborted(header)
+    }
+
     /// Whether a data batch of this span belongs to an aborted transaction.
     pub fn is_aborted(&self, header: &RecordBatchHeader) -> bool {
         let batch = (header.producer_id, header.last_offset());

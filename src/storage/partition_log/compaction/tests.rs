@@ -3,7 +3,7 @@
 use super::*;
 use crate::compaction_model::{EAGER, LIMITS, PARTITION, as_leader, memory_store, open_log, read_all, records_of};
 use crate::{LogStore, MemoryStore};
-use rookery_protocol::batch::RecordBatchBuilder;
+use rookery_protocol::batch::{RecordBatchBuilder, TransactionMarker};
 use rookery_protocol::compression::{Compression, DecompressionLimits};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -77,6 +77,19 @@ impl Fixture {
         read_all(&self.log).iter().flat_map(records_of).map(|record| record.offset).collect()
     }
 
+    fn set_horizon(&self, horizon: i64) {
+        self.log.update_compaction_state(|state, _| state.horizon = horizon).unwrap();
+        self.log.start_delete_retention(&self.policy, self.now_ms).unwrap();
+        self.store.commit();
+    }
+
+    /// Cleans the log, and lets all its tombstones and markers expire.
+    fn expire(&mut self) {
+        self.run_due_passes();
+        self.set_horizon(self.log.offsets().log_end);
+        self.now_ms += self.policy.delete_retention_ms;
+    }
+
     fn run_due_passes(&self) {
         for _ in 0..20 {
             if !self.backlog().is_due {
@@ -134,19 +147,64 @@ fn the_minimum_lag_counts_from_the_timestamp_or_else_from_the_arrival() {
 }
 
 #[test]
-fn a_tombstone_waits_for_its_retention_across_a_restart_and_then_for_the_horizon() {
+fn the_retention_of_a_tombstone_starts_at_the_horizon_and_runs_across_a_restart() {
     let mut f = Fixture::new(EAGER);
-    f.put_at("abA", 1);
-    assert_eq!(f.clean(), [1, 2]);
+    f.put_at("aAb", 1);
+    f.clean();
+    f.set_horizon(3);
+    f.set_horizon(1);
+    f.now_ms += EAGER.delete_retention_ms;
+    assert_eq!((f.clean(), f.backlog().awaited_horizon), (vec![1, 2], Some(3)));
+    f.set_horizon(3);
     f.now_ms += EAGER.delete_retention_ms - 1;
     f.store.reopen().unwrap();
     f.log = open_log(f.store.clone(), f.now_ms);
-    assert_eq!(f.backlog().awaited_horizon, None);
+    assert_eq!((f.clean(), f.backlog().awaited_horizon), (vec![1, 2], None));
     f.now_ms += 1;
-    f.log.update_compaction_state(|state, _| state.horizon = 2).unwrap();
-    assert_eq!((f.clean(), f.backlog().awaited_horizon), (vec![1, 2], Some(3)));
-    f.log.update_compaction_state(|state, _| state.horizon = 3).unwrap();
-    assert_eq!((f.clean(), f.backlog().awaited_horizon), (vec![1], None));
+    assert_eq!(f.clean(), [2]);
+}
+
+#[test]
+fn the_last_record_stays_until_a_later_one_is_cleaned() {
+    for keys in ["aBC", "aB-"] {
+        let mut f = Fixture::new(EAGER);
+        f.put(keys);
+        f.expire();
+        assert_eq!(f.clean(), [0, 2]);
+        f.put("d");
+        assert_eq!(f.clean(), [0, 3]);
+    }
+}
+
+#[test]
+fn markers_and_aborted_records_do_not_replace_the_last_record() {
+    let mut f = Fixture::new(EAGER);
+    f.put("A");
+    f.put("B");
+    for sequence in 0..20 {
+        let mut aborted = RecordBatchBuilder::new().producer(1, 0, sequence).transactional(true);
+        aborted.push(1, Some(b"b"), Some(b"aborted"), &[]);
+        f.append(aborted);
+        let marker = TransactionMarker::new(1, 0, 0, false).to_batch(1);
+        f.log.append_as_leader(marker.into_bytes(), as_leader(0, f.now_ms)).unwrap();
+        f.store.commit();
+        f.expire();
+        assert_eq!(f.clean(), [1, f.log.offsets().log_end - 1], "the tombstone and the last marker");
+    }
+}
+
+#[test]
+fn the_search_for_the_last_record_reads_only_the_end_of_the_log() {
+    let mut f = Fixture::new(EAGER);
+    "AbcdefghijklmnopqrstuvwxyZ".chars().for_each(|key| f.put(&key.to_string()));
+    f.expire();
+    let mut pass = f.begin();
+    let mut read_bytes = 0;
+    while !matches!(pass.phase, pass::Phase::Rewriting(_)) {
+        read_bytes += pass.step(0, LIMITS, f.now_ms).unwrap().read_bytes;
+    }
+    assert_eq!(pass.filter.last_record_batch, Some(25));
+    assert!(read_bytes < f.log.size_bytes() / 3);
 }
 
 #[test]
@@ -215,9 +273,7 @@ fn a_malformed_batch_supersedes_nothing_and_keeps_later_tombstones_until_it_is_d
         f.put("aaZ");
         f.log.append_as_leader(malformed.clone().into(), as_leader(0, f.now_ms)).unwrap();
         f.put("bBcc");
-        f.run_due_passes();
-        f.now_ms += EAGER.delete_retention_ms;
-        f.log.update_compaction_state(|state, _| state.horizon = 9).unwrap();
+        f.expire();
         f.run_due_passes();
         let mut batches = read_all(&f.log);
         assert_eq!(batches.remove(1).header().crc, header.crc);
