@@ -39,7 +39,7 @@ func newQueue() queue {
 		return newQuorumQueue()
 	}
 	q := newShareQueue(*topic)
-	q.sendWaiting()
+	sendWaiting(q.producer, numbered(0))
 	return q
 }
 

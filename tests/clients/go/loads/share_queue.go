@@ -49,13 +49,30 @@ func (q *shareQueue) send(number int) {
 }
 
 // sendWaiting writes records with random due times, so that the broker cannot merge their state.
-func (q *shareQueue) sendWaiting() {
+func sendWaiting(producer *kgo.Client, value []byte) {
 	for range *waiting {
-		due := time.Now().Add(time.Hour + rand.N(time.Hour)).UnixMilli()
+		due := time.Now().Add(time.Hour + rand.N(22*time.Hour)).UnixMilli()
 		headers := []kgo.RecordHeader{{Key: "rookery.deliver.at", Value: fmt.Append(nil, due)}}
-		q.producer.Produce(ctx, &kgo.Record{Value: numbered(0), Headers: headers}, acknowledged)
+		producer.Produce(ctx, &kgo.Record{Value: value, Headers: headers}, acknowledged)
 	}
-	check(q.producer.Flush(ctx))
+	check(producer.Flush(ctx))
+}
+
+// queueFill writes the delayed records, and then due ones in batches of -in-flight. The records of
+// each key are consecutive.
+func queueFill() figures {
+	compression := kgo.ProducerBatchCompression(kgo.ZstdCompression())
+	sendWaiting(newClient(compression), []byte("later"))
+	producer := newClient(compression, kgo.ManualFlushing(), kgo.MaxBufferedRecords(*inFlight+1))
+	for number := range *records {
+		key := fmt.Append(nil, number**keys / *records)
+		producer.Produce(ctx, &kgo.Record{Key: key, Value: fmt.Appendf(nil, "%064b", rand.Uint64())}, acknowledged)
+		if (number+1)%*inFlight == 0 {
+			check(producer.Flush(ctx))
+		}
+	}
+	check(producer.Flush(ctx))
+	return figures{}
 }
 
 // onShareFetch is a client hook that runs for each ShareFetch request.
