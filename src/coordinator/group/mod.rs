@@ -30,7 +30,7 @@
 //! | CompletingRebalance | Stable | the leader's assignment is **committed**; SyncGroups complete |
 //! | CompletingRebalance | PreparingRebalance | a membership change (4), or (5); SyncGroups fail |
 //! | Stable | PreparingRebalance | a membership change (4), or (6) |
-//! | Stable | Stable | a static member returns with the same protocol; its new id is written |
+//! | Stable | Stable | a static member returns unchanged; its new id is written |
 //! | Empty | Dead | the group is deleted, or its last offset expires; a tombstone is written |
 //! | any | Dead | leadership is lost; the shard is dropped, waiting requests get NOT_COORDINATOR |
 //!
@@ -41,7 +41,7 @@
 //! 3. The group waits until one of them rejoins or their sessions expire.
 //! 4. A member joins, leaves, times out, changes its metadata or does not sync in time.
 //! 5. A member is replaced, or the assignment is too large or does not commit in time.
-//! 6. The leader rejoins, or a static member returns with other protocols.
+//! 6. The leader rejoins, or a static member returns with other protocols or topics.
 //!
 //! A group that does not exist is described as `Dead`.
 //!
@@ -66,6 +66,7 @@
 //! - When a member repeats a JoinGroup or SyncGroup, the older request gets REBALANCE_IN_PROGRESS;
 //!   Kafka never responds to it. A leader that repeats its SyncGroup gets its first assignment;
 //!   Kafka writes both and returns one.
+//! - A static member that returns with other topics starts a rebalance (KAFKA-12759).
 //! - Deleting a topic deletes its offsets even if their coordinator is unavailable, and keeps those
 //!   of a later topic with the same name.
 

@@ -305,6 +305,20 @@ fn a_static_member_that_comes_back_otherwise_than_before_starts_a_rebalance() {
 }
 
 #[test]
+fn a_returning_static_member_starts_a_rebalance_only_if_its_topics_changed() {
+    let mut bench = Bench::new();
+    stable_static(&mut bench);
+    for (topics, generation) in [(&["orders", "refunds"][..], 2), (&["refunds", "orders"], 2), (&["refunds"], 3)] {
+        let mut request = join_static("g", "i");
+        request.protocols[0].metadata = subscription(topics);
+        let joined = bench.ask_join(request);
+        assert_eq!(joined.generation, generation, "{topics:?}");
+        bench.ask(GroupRequest::Sync(sync("g", &joined, Vec::new()))).unwrap();
+        bench.fail_over(false);
+    }
+}
+
+#[test]
 fn a_static_member_that_waits_is_fenced_by_its_successor_and_survives_a_rebalance_it_misses() {
     let mut bench = Bench::new();
     let first = bench.send(GroupRequest::Join(join_static("g", "i")));

@@ -504,6 +504,12 @@ impl ClassicGroup {
         Some(topics)
     }
 
+    /// The topics that a member subscribes to; `None` unless its metadata is a consumer's.
+    pub fn topics_of(&self, id: &str) -> Option<BTreeSet<TopicName>> {
+        let member = self.member(id).filter(|_| self.is_consumer_group())?;
+        subscribed_topics(&member.metadata(self.protocol.as_deref())).map(BTreeSet::from_iter)
+    }
+
     pub fn is_consumer_group(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }

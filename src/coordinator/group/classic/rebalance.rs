@@ -180,8 +180,8 @@ impl ClassicGroup {
         }
     }
 
-    /// A restarted static member comes without its id (KIP-345): it gets a new one, the old one is fenced, and a stable group
-    /// goes on without a rebalance as long as the chosen protocol stays.
+    /// Gives a restarted static member a new id and fences the old one (KIP-345). A stable group
+    /// rebalances only if the chosen protocol or the member's topics change.
     fn take_over_static(
         &mut self,
         cx: &mut Context<'_>,
@@ -207,13 +207,14 @@ impl ClassicGroup {
             cx.out.refuse(waiting, CoordinatorError::FencedInstanceId);
         }
         let skips = join.supports_skipping_assignment;
+        let topics_before = self.topics_of(&id);
         join.member_id = id.clone();
         self.update(cx, request, join);
         self.restart_session(cx, &id);
         match self.state {
             GroupState::Stable => {
                 let record = self.to_record(|member| member.assignment.clone());
-                let stays = self.select_protocol() == self.protocol;
+                let stays = self.select_protocol() == self.protocol && self.topics_of(&id) == topics_before;
                 if !stays || encoded_group_bytes(&record) > cx.record_bytes_max {
                     return self.rebalance_or_complete_join(cx);
                 }
