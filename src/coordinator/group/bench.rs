@@ -319,6 +319,24 @@ impl Bench {
         }
     }
 
+    /// Fails over to a broker that keeps offsets for 10 s, and checks them every second.
+    pub fn shorten_retention(&mut self) {
+        self.config.offsets_retention = Duration::from_secs(10);
+        self.config.offsets_retention_check_interval = Duration::from_secs(1);
+        self.fail_over(false);
+    }
+
+    /// Asserts that an offset expires 10 s from now, despite a failover in between.
+    #[track_caller]
+    pub fn assert_retention_starts(&mut self, group: &str, topic: &str) {
+        self.pass(Duration::from_secs(5));
+        self.fail_over(false);
+        self.pass(Duration::from_secs(4));
+        assert_ne!(self.fetch(group, topic, 0), -1, "expired early");
+        self.pass(Duration::from_secs(1));
+        assert_eq!(self.fetch(group, topic, 0), -1, "did not expire");
+    }
+
     pub fn joined(&mut self, id: RequestId) -> JoinGroupResponse {
         match self.take(id) {
             Some(Ok(GroupResponse::Join(response))) => response,

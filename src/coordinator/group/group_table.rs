@@ -16,7 +16,7 @@ use super::types::GroupId;
 use crate::LiveKeys;
 use rookery_base::state_budget::{map_entry_bytes, shared_text_bytes};
 use std::collections::BTreeMap;
-use std::ops::Deref;
+use std::ops::{Bound, Deref};
 use std::sync::{Arc, Weak};
 
 #[derive(Debug)]
@@ -75,6 +75,19 @@ impl GroupTable {
         self.slots.get_key_value(id).map(|(id, slot)| slot.read(id))
     }
 
+    /// Whether this is a classic group that neither has nor expects members.
+    pub fn is_idle(&self, id: &str) -> bool {
+        matches!(self.slots.get(id), Some(Slot::Idle(_)))
+    }
+
+    /// The next id of a group of any type; with `None`, the first.
+    pub fn id_after(&self, id: Option<&str>) -> Option<GroupId> {
+        let bounds = (id.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let classic = self.slots.range::<str, _>(bounds).next().map(|(id, _)| id);
+        let modern = self.modern.range::<str, _>(bounds).next().map(|(id, _)| id);
+        classic.into_iter().chain(modern).min().cloned()
+    }
+
     /// All classic groups, in order of their ids.
     pub fn iter(&self) -> impl Iterator<Item = GroupRef<'_>> {
         self.slots.iter().map(|(id, slot)| slot.read(id))
@@ -106,7 +119,7 @@ impl GroupTable {
 
     /// Runs `change` on a group; `None` if there is no such group.
     pub fn update<R>(&mut self, id: &str, change: impl FnOnce(&mut ClassicGroup) -> R) -> Option<R> {
-        let bounds = (std::ops::Bound::Included(id), std::ops::Bound::Included(id));
+        let bounds = (Bound::Included(id), Bound::Included(id));
         // Unlike `get_mut`, a range also yields the stored key.
         let (id, slot) = self.slots.range_mut::<str, _>(bounds).next()?;
         self.bytes -= slot.memory_bytes(id);

@@ -11,7 +11,8 @@
 //! | `share` | share groups (KIP-932), and the durable state of their partitions |
 //! | `administration` | lists, describes and deletes groups |
 //! | `summary` | reads all groups of a shard with their offsets |
-//! | `offsets`, `offset_*` | offset commits, fetches and expiry |
+//! | `offsets`, `offset_*` | offset commits and fetches |
+//! | `retention` | expires offsets and empty groups |
 //! | `deleted_topics` | deletes the offsets of deleted topics |
 //! | `transactional_offsets` | offsets that a transaction commits (KIP-447) |
 //! | `records` | the record formats of `__consumer_offsets` |
@@ -86,6 +87,7 @@ mod offset_store;
 mod offsets;
 mod record_limit;
 mod records;
+mod retention;
 mod shard;
 #[doc(hidden)]
 pub mod share;

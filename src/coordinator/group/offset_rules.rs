@@ -1,9 +1,6 @@
 //! The rules for offsets that depend on the type and state of their group.
 
 use super::classic::{ClassicGroup, GroupState};
-use super::group_table::GroupRef;
-use super::modern::ModernGroup;
-use super::records::OffsetAndMetadata;
 use super::shard::GroupShard;
 use super::types::{GroupId, OffsetCommitRequest, OffsetDeleteRequest};
 use crate::{CoordinatorError, Now, ShardOutput};
@@ -90,82 +87,5 @@ impl GroupShard {
     /// In a classic group, a commit counts as a heartbeat.
     pub(super) fn commit_keeps_session(&mut self, now: Now, commit: &OffsetCommitRequest, out: &mut Out) {
         self.with_group(now, &commit.group_id, out, |group, cx| group.restart_session(cx, &commit.member_id));
-    }
-
-    /// One retention pass (KIP-211): deletes offsets unused for `offsets.retention.minutes`, then
-    /// empty groups that have none left. An open transaction keeps both (KAFKA-19163).
-    pub(super) fn expire(&mut self, now: Now, out: &mut Out) {
-        let retention = i64::try_from(self.config().offsets_retention.as_millis()).unwrap_or(i64::MAX);
-        let max = self.config().expirations_per_pass_max;
-        let is_expired = |group: &AnyGroup<'_>, topic: &str, value: &OffsetAndMetadata| {
-            let Some(since) = group.offset_unused_since(topic, value) else { return false };
-            match value.expire_unix_ms {
-                Some(at) => now.unix_ms >= at,
-                None => now.unix_ms.saturating_sub(since) >= retention,
-            }
-        };
-        let (mut expired, mut emptied) = (Vec::new(), Vec::new());
-        for group in self.groups.iter().map(AnyGroup::Classic).chain(self.groups.iter_modern().map(AnyGroup::Modern)) {
-            let group_id = group.id();
-            if expired.len() + emptied.len() >= max {
-                break;
-            }
-            let mut all = !self.offsets.has_pending(group_id);
-            for (topic, partition, value) in self.offsets.of_group(group_id, true) {
-                if expired.len() < max
-                    && is_expired(&group, topic, value)
-                    && !self.offsets.is_pending(group_id, topic, partition)
-                {
-                    expired.push((group_id.clone(), topic.clone(), partition));
-                } else {
-                    all = false;
-                }
-            }
-            if all && group.is_unused() {
-                emptied.push(group_id.clone());
-            }
-        }
-        if !expired.is_empty() || !emptied.is_empty() {
-            tracing::info!(offsets = expired.len(), groups = emptied.len(), "removed expired offsets");
-        }
-        metrics::counter!("rookery_coordinator_expired_offsets_total").increment(expired.len() as u64);
-        for (group_id, topic, partition) in expired {
-            self.delete_offset(&group_id, &topic, partition, out);
-        }
-        for group_id in emptied {
-            self.remove_group(now, &group_id, out);
-            out.allow_split();
-        }
-    }
-}
-
-/// A group of any type, as retention sees it.
-#[expect(clippy::large_enum_variant, reason = "it lives on the stack; a box would allocate for every group")]
-enum AnyGroup<'a> {
-    Classic(GroupRef<'a>),
-    Modern(&'a (dyn ModernGroup + 'static)),
-}
-
-impl AnyGroup<'_> {
-    fn id(&self) -> &GroupId {
-        match self {
-            Self::Classic(group) => &group.group_id,
-            Self::Modern(group) => group.id(),
-        }
-    }
-
-    /// When the retention of an offset began, in milliseconds since 1970; `None` if it is in use.
-    fn offset_unused_since(&self, topic: &str, value: &OffsetAndMetadata) -> Option<i64> {
-        match self {
-            Self::Classic(group) => group.offset_unused_since(topic, value),
-            Self::Modern(group) => (!group.uses_topic(topic)).then_some(value.commit_unix_ms),
-        }
-    }
-
-    fn is_unused(&self) -> bool {
-        match self {
-            Self::Classic(group) => group.state == GroupState::Empty && group.pending_join().is_empty(),
-            Self::Modern(group) => group.is_empty() && group.group_type().commits_offsets(),
-        }
     }
 }

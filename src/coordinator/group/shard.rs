@@ -7,6 +7,7 @@ use super::modern::{LoadedRecords, ProtocolConfigs};
 use super::offset_store::OffsetStore;
 use super::record_limit::RecordLimit;
 use super::records::{self, GroupChange};
+use super::retention::RetentionPass;
 use super::timer_key::TimerKey;
 use super::types::{GroupId, GroupRequest, GroupResponse};
 use crate::{
@@ -39,6 +40,7 @@ pub struct GroupShard {
     pub(super) effects: Effects<Self>,
     pub(super) groups: GroupTable,
     pub(super) offsets: OffsetStore,
+    pub(super) retention_pass: RetentionPass,
     pub(super) account: StateAccount,
 }
 
@@ -68,6 +70,7 @@ impl GroupShard {
             effects: Effects::default(),
             groups,
             offsets,
+            retention_pass: RetentionPass::default(),
             account: budget.account(),
         }
     }
@@ -133,16 +136,9 @@ impl GroupShard {
         self.report_usage();
     }
 
-    fn schedule_retention(&mut self, now: Now) {
-        self.timers.schedule(TimerKey::Retention, now.monotonic + self.config.offsets_retention_check_interval);
-    }
-
     fn fire(&mut self, now: Now, key: TimerKey, out: &mut Out) {
         match key {
-            TimerKey::Retention => {
-                self.expire(now, out);
-                self.schedule_retention(now);
-            }
+            TimerKey::Retention => self.expire(now, out),
             TimerKey::Join(id) => {
                 self.with_group(now, &id, out, |group, cx| group.join_timer(cx));
             }

@@ -572,6 +572,34 @@ fn offsets_expire_a_week_after_the_last_use_and_the_empty_group_with_them() {
 }
 
 #[test]
+fn an_offset_that_is_reset_in_an_empty_group_gets_a_whole_retention_time() {
+    let mut bench = Bench::new();
+    bench.shorten_retention();
+    let member = bench.stable("g", 1).remove(0);
+    bench.ask(GroupRequest::CommitOffsets(commit("g", 1, &member.member_id, "orders", 1))).unwrap();
+    bench.ask(leave("g", &member.member_id, None)).unwrap();
+    bench.pass(seconds(9));
+    bench.ask(GroupRequest::CommitOffsets(commit("g", -1, "", "orders", 0))).unwrap();
+    bench.assert_retention_starts("g", "orders");
+}
+
+#[test]
+fn a_retention_step_does_the_same_work_with_ten_times_the_groups() {
+    for groups in [600, 6000] {
+        let mut bench = Bench::new();
+        bench.shorten_retention();
+        for number in 0..groups {
+            bench.ask(GroupRequest::CommitOffsets(commit(&format!("g-{number}"), -1, "", "orders", 1))).unwrap();
+        }
+        bench.now.unix_ms += 10_000;
+        bench.pass(seconds(1));
+        assert_eq!(groups - bench.budget.usage().entries, super::retention::STEP_ENTRIES / 2);
+        bench.pass(seconds(1) / 2);
+        assert_eq!(bench.budget.usage().bytes, 0);
+    }
+}
+
+#[test]
 fn a_deleted_topic_takes_its_offsets_along_but_not_those_of_its_namesake() {
     let mut bench = Bench::new();
     let (old, new) = (TopicId(uuid::Uuid::from_u128(1)), TopicId(uuid::Uuid::from_u128(2)));

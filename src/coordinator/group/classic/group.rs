@@ -1,6 +1,6 @@
 //! A classic group: its members and what can be asked of them. Who moves it from state to state is in `rebalance`.
 
-use crate::group::records::{GroupMetadata, OffsetAndMetadata, StoredMember, subscribed_topics};
+use crate::group::records::{GroupMetadata, StoredMember, subscribed_topics};
 use crate::group::types::{GroupId, JoinGroupRequest, JoinProtocol, JoinedMember, MemberId};
 use crate::{CoordinatorError, RequestId};
 use bytes::Bytes;
@@ -531,17 +531,15 @@ impl ClassicGroup {
         if self.members.contains_key(id) { Ok(()) } else { Err(CoordinatorError::UnknownMemberId) }
     }
 
-    /// Since when an offset of `value` has not been in use, milliseconds since 1970; `None`: it is in use (KIP-211).
-    pub fn offset_unused_since(&self, topic: &str, value: &OffsetAndMetadata) -> Option<i64> {
-        if self.is_subscribed_to(topic) && self.state != GroupState::Empty {
-            return None;
-        }
-        match (&self.protocol_type, self.state) {
-            (None, _) => Some(value.commit_unix_ms),
-            (Some(_), GroupState::Empty) => Some(self.state_unix_ms.unwrap_or(value.commit_unix_ms)),
-            (Some(_), GroupState::Stable) if self.subscribed_topics.is_some() => Some(value.commit_unix_ms),
-            _ => None,
-        }
+    /// The latest time at which a member may have read `topic`, in milliseconds since 1970. It is 0
+    /// if unknown, and `None` while a member may still read it.
+    pub fn topic_unused_since(&self, topic: &str) -> Option<i64> {
+        let is_unused = match self.state {
+            GroupState::Empty => self.pending_join.is_empty(),
+            GroupState::Stable => self.subscribed_topics.as_ref().is_some_and(|topics| !topics.contains(topic)),
+            _ => false,
+        };
+        is_unused.then(|| self.state_unix_ms.filter(|_| self.protocol_type.is_some()).unwrap_or(0))
     }
 }
 

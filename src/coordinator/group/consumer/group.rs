@@ -30,6 +30,8 @@ pub(in crate::group) struct ConsumerGroup {
     pub(super) metadata_hash: i64,
     /// The group epoch for which the target assignment was computed.
     pub(super) assignment_epoch: i32,
+    /// The timestamp in the record of `assignment_epoch`, which the last member to leave renews.
+    pub(super) assigned_unix_ms: i64,
     pub(super) roster: Roster,
     pub(super) progress: Progress,
     pub(super) pattern_checks: PatternChecks,
@@ -45,6 +47,7 @@ impl ConsumerGroup {
             epoch: FIRST_EPOCH,
             metadata_hash: 0,
             assignment_epoch: FIRST_EPOCH,
+            assigned_unix_ms: 0,
             progress: Progress::default(),
             pattern_checks: PatternChecks::default(),
             oversized_epoch: None,
@@ -245,6 +248,10 @@ impl ModernGroup for ConsumerGroup {
 
     fn uses_topic(&self, topic: &str) -> bool {
         self.roster.has_topic(topic) || self.roster.has_unresolved_pattern()
+    }
+
+    fn rebalanced_unix_ms(&self) -> Option<i64> {
+        (self.is_empty() || self.assignment_epoch == self.epoch).then_some(self.assigned_unix_ms)
     }
 
     fn validate_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {

@@ -18,7 +18,8 @@ use rookery_protocol::messages::data::consumer_group_member_metadata_value::{Cla
 use rookery_protocol::messages::data::{
     ConsumerGroupCurrentMemberAssignmentValue as CurrentValue, ConsumerGroupMemberMetadataValue as MemberValue,
     ConsumerGroupMetadataValue as EpochValue, ConsumerGroupRegularExpressionKey as PatternKey,
-    ConsumerGroupRegularExpressionValue as PatternValue, Versioned,
+    ConsumerGroupRegularExpressionValue as PatternValue,
+    ConsumerGroupTargetAssignmentMetadataValue as AssignmentEpochValue, Versioned,
 };
 use rookery_raft::ids::{MetadataOffset, TopicIdPartition};
 use std::collections::BTreeMap;
@@ -53,7 +54,7 @@ pub(in crate::group) const KIND: GroupKind = GroupKind {
 enum Decoded {
     GroupEpoch(EpochValue),
     Member(MemberId, MemberValue),
-    AssignmentEpoch(i32),
+    AssignmentEpoch(AssignmentEpochValue),
     Target(MemberId, Arc<Partitions>),
     Current(MemberId, CurrentValue),
     Pattern(PatternKey, PatternValue),
@@ -64,7 +65,7 @@ impl Decoded {
         Ok(match record.record_type() {
             GROUP_EPOCH => Self::GroupEpoch(record.value()?),
             MEMBER => Self::Member(record.member_id()?, record.value()?),
-            ASSIGNMENT_EPOCH => Self::AssignmentEpoch(record.assignment_epoch()?),
+            ASSIGNMENT_EPOCH => Self::AssignmentEpoch(record.value()?),
             TARGET => Self::Target(record.member_id()?, record.target()?),
             CURRENT => Self::Current(record.member_id()?, record.value()?),
             _ => Self::Pattern(record.key()?, record.value()?),
@@ -82,7 +83,10 @@ fn restore(id: GroupId, records: &[ModernRecord]) -> Result<Box<dyn ModernGroup>
                 group.metadata_hash = value.metadata_hash;
             }
             Decoded::Member(id, value) => group.roster.set_metadata(&id, decode_metadata(value)),
-            Decoded::AssignmentEpoch(epoch) => group.assignment_epoch = epoch,
+            Decoded::AssignmentEpoch(value) => {
+                group.assignment_epoch = value.assignment_epoch;
+                group.assigned_unix_ms = value.assignment_timestamp;
+            }
             Decoded::Target(id, target) => group.roster.set_target(&id, target),
             Decoded::Current(id, value) => group.roster.set_current(&id, decode_current(&value)),
             Decoded::Pattern(key, value) => {
@@ -104,6 +108,7 @@ impl ConsumerGroup {
     pub(super) fn store_assignment_epoch(&mut self, cx: &mut GroupContext<'_>, assignment_epoch: i32) {
         RECORDS.put_assignment_epoch(cx, &self.id, assignment_epoch);
         self.assignment_epoch = assignment_epoch;
+        self.assigned_unix_ms = cx.now.unix_ms;
     }
 
     pub(super) fn store_metadata(&mut self, cx: &mut GroupContext<'_>, id: &MemberId, metadata: MemberMetadata) {

@@ -35,6 +35,8 @@ impl ConsumerGroup {
         if self.is_empty() {
             // An emptied map keeps its first node.
             self.roster = Roster::new(&self.id);
+            // Starts the retention of the offsets, even if the next assignment is delayed.
+            self.store_assignment_epoch(cx, self.assignment_epoch);
         }
         self.store_epoch(cx, self.epoch.saturating_add(1), hash);
         let members = self.roster.members().len();

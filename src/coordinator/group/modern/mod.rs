@@ -155,6 +155,12 @@ pub(super) trait ModernGroup: Any + Debug + Send + Sync {
     /// Whether a member subscribes to `topic`. Its offsets then neither expire nor can be deleted.
     fn uses_topic(&self, topic: &str) -> bool;
 
+    /// When the group got its target assignment or lost its last member, in milliseconds since
+    /// 1970. With `None`, as while an assignment is due, no offset expires.
+    fn rebalanced_unix_ms(&self) -> Option<i64> {
+        None
+    }
+
     fn has_classic_member(&self, _member_id: &str) -> bool {
         false
     }

@@ -28,6 +28,8 @@ pub(super) struct StreamsGroup {
     pub metadata: StreamsGroupMetadataValue,
     /// The group epoch for which the members' targets were computed.
     pub assignment_epoch: i32,
+    /// The timestamp in the record of `assignment_epoch`, which the last member to leave renews.
+    pub assigned_unix_ms: i64,
     /// Has no subtopologies until the first member joins.
     pub topology: Topology,
     pub members: Members,
@@ -56,6 +58,7 @@ impl StreamsGroup {
             id,
             metadata: StreamsGroupMetadataValue { epoch: FIRST_EPOCH, ..Default::default() },
             assignment_epoch: FIRST_EPOCH,
+            assigned_unix_ms: 0,
             topology: Topology::default(),
             layout: Layout::default(),
             checked_image: None,
@@ -134,6 +137,10 @@ impl ModernGroup for StreamsGroup {
 
     fn uses_topic(&self, topic: &str) -> bool {
         !self.is_empty() && self.topology.reader_of(topic).is_some()
+    }
+
+    fn rebalanced_unix_ms(&self) -> Option<i64> {
+        Some(self.assigned_unix_ms)
     }
 
     fn validate_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {

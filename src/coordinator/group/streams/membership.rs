@@ -114,6 +114,8 @@ impl StreamsGroup {
         self.finish_shutdown();
         if self.members.is_empty() {
             self.reserved_tasks = 0;
+            // Starts the retention of the offsets.
+            records::put_assignment_epoch(cx, self);
         }
     }
 

@@ -52,7 +52,8 @@ pub(super) fn put_topology(cx: &mut GroupContext<'_>, group: &StreamsGroup) {
     cx.put(TOPOLOGY, &group_key(&group.id), group.topology.record());
 }
 
-pub(super) fn put_assignment_epoch(cx: &mut GroupContext<'_>, group: &StreamsGroup) {
+pub(super) fn put_assignment_epoch(cx: &mut GroupContext<'_>, group: &mut StreamsGroup) {
+    group.assigned_unix_ms = cx.now.unix_ms;
     let value = AssignmentEpochValue { assignment_epoch: group.assignment_epoch, assignment_timestamp: cx.now.unix_ms };
     cx.put(ASSIGNMENT_EPOCH, &group_key(&group.id), &value);
 }
@@ -123,7 +124,11 @@ fn restore(id: GroupId, records: &[ModernRecord]) -> Result<Box<dyn ModernGroup>
                 group.topology = Topology::new(record.value()?).map_err(malformed)?;
             }
             GROUP => group.metadata = record.value()?,
-            ASSIGNMENT_EPOCH => group.assignment_epoch = record.value::<AssignmentEpochValue>()?.assignment_epoch,
+            ASSIGNMENT_EPOCH => {
+                let value: AssignmentEpochValue = record.value()?;
+                group.assignment_epoch = value.assignment_epoch;
+                group.assigned_unix_ms = value.assignment_timestamp;
+            }
             record_type => {
                 let key: StreamsGroupMemberMetadataKey = record.key()?;
                 let member = members.entry(key.member_id.as_str().into()).or_default();

@@ -95,9 +95,7 @@ fn a_group_is_deleted_without_a_trace_once_its_members_are_removed() {
 #[test]
 fn offsets_of_subscribed_topics_neither_expire_nor_can_be_deleted() {
     let f = &mut Fixture::new(&[]);
-    f.bench.config.offsets_retention = 10 * SECOND;
-    f.bench.config.offsets_retention_check_interval = 10 * SECOND;
-    f.bench.fail_over(true);
+    f.bench.shorten_retention();
     let topics = ["a", "deleted", "expired"];
     topics.iter().for_each(|topic| commit(f, topic));
     Consumer::join(f, &join_by_pattern("x", "a"));
@@ -115,11 +113,25 @@ fn offsets_of_subscribed_topics_neither_expire_nor_can_be_deleted() {
 }
 
 #[test]
+fn retention_starts_when_an_idle_subscriber_leaves() {
+    for (has_other_member, assignment_interval) in [(false, "0"), (false, "15000"), (true, "0")] {
+        let f = &mut Fixture::new(&[("group.consumer.assignment.interval.ms", assignment_interval)]);
+        f.bench.shorten_retention();
+        commit(f, "a");
+        Consumer::join(f, &join("x", &["a"]));
+        if has_other_member {
+            Consumer::join(f, &join("y", &["b"]));
+        }
+        f.bench.pass(9 * SECOND);
+        f.send(&heartbeat("x", -1, None)).unwrap();
+        f.bench.assert_retention_starts(GROUP, "a");
+    }
+}
+
+#[test]
 fn no_offset_expires_while_a_pattern_is_unresolved() {
     let f = &mut Fixture::new(&[]);
-    f.bench.config.offsets_retention = 10 * SECOND;
-    f.bench.config.offsets_retention_check_interval = 10 * SECOND;
-    f.bench.fail_over(true);
+    f.bench.shorten_retention();
     commit(f, "a");
     let mut x = Consumer::join(f, &join("x", &["a"]));
     f.bench.effects_held = true;

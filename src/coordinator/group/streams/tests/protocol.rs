@@ -266,3 +266,14 @@ fn deleting_an_empty_group_removes_all_its_records_and_memory() {
     assert!(latest.values().all(Option::is_none));
     assert_eq!(f.bench.budget.usage().bytes, 0);
 }
+
+#[test]
+fn retention_starts_when_the_last_idle_member_leaves() {
+    let mut f = Fixture::new(&[]);
+    f.bench.shorten_retention();
+    f.bench.ask(crate::group::GroupRequest::CommitOffsets(bench::commit(GROUP, -1, "", INPUTS[0], 7))).unwrap();
+    let [client] = f.stable();
+    f.bench.pass(Duration::from_secs(20));
+    f.send(client.bare_request(-1));
+    f.bench.assert_retention_starts(GROUP, INPUTS[0]);
+}
