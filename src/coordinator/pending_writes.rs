@@ -106,6 +106,14 @@ impl<K: Ord + Clone, V> PendingWrites<K, V> {
         self.by_key.range(keys).map(|(key, writes)| (key, writes.as_slice()))
     }
 
+    pub fn keys_of(&self, producer_id: i64) -> impl Iterator<Item = &K> {
+        self.by_producer.get(&producer_id).into_iter().flatten()
+    }
+
+    pub fn bytes_of(&self, key: &K) -> usize {
+        self.by_key.get(key).into_iter().flatten().map(|write| write.bytes).sum()
+    }
+
     pub fn producers(&self) -> usize {
         self.by_producer.len()
     }

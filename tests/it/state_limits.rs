@@ -110,7 +110,7 @@ fn groups_are_limited_after_a_warning_and_load_above_the_limit() {
     wait_for_metric(&cluster, 0, "rookery_coordinator_groups", groups);
     wait_for_metric(&cluster, 0, "rookery_coordinator_offsets", groups);
     assert!((0..groups).all(|number| commit(&cluster, &group(number)) == "NONE"));
-    assert_eq!(commit(&cluster, "new"), "INVALID_COMMIT_OFFSET_SIZE");
+    assert_eq!(commit(&cluster, &group(groups)), "INVALID_COMMIT_OFFSET_SIZE");
 
     ask(port, 2, &DeleteGroupsRequest { groups_names: (0..groups).map(|number| group(number).into()).collect() });
     wait_for_metric(&cluster, 0, "rookery_memory_state_bytes{kind=\"groups\"}", 0);

@@ -2,7 +2,10 @@
 
 use super::bench::*;
 use super::*;
-use crate::CoordinatorError::{self, GroupMaxSizeReached, InvalidCommitOffsetSize, MemberIdRequired};
+use crate::CoordinatorError::{
+    self, CoordinatorLoadInProgress, CoordinatorNotAvailable, GroupMaxSizeReached, InvalidCommitOffsetSize,
+    MemberIdRequired,
+};
 use bytes::Bytes;
 use rookery_base::state_budget::{StateBudget, StateKind, StateUsage};
 use std::time::Duration;
@@ -70,8 +73,8 @@ fn at_the_limit_new_groups_are_refused_and_existing_ones_keep_working() {
     let mut bench = limited();
     let groups = fill(&mut bench);
     let (full, log_end) = (bench.budget.usage(), bench.log_end());
-    assert_eq!(commit_all(&mut bench, "new-group-01", &[0], ""), [Some(InvalidCommitOffsetSize)]);
-    assert_eq!(bench.ask_join(join("new")).error, Some(GroupMaxSizeReached));
+    assert_eq!(commit_all(&mut bench, "group-999999", &[0], ""), [Some(InvalidCommitOffsetSize)]);
+    assert_eq!(bench.ask_join(join("group-999999")).error, Some(GroupMaxSizeReached));
     assert_eq!((bench.budget.usage(), bench.log_end()), (full, log_end), "a refusal leaves nothing behind");
     assert_eq!(commit_all(&mut bench, &groups[0], &[0, 1, 2], "more"), [None; 3]);
     bench.stable(&groups[1], 3);
@@ -94,20 +97,20 @@ fn one_group_cannot_add_offsets_without_bound_and_members_still_join() {
 #[test]
 fn members_and_assignments_are_bounded_and_known_members_still_rejoin() {
     let mut bench = limited();
-    let leader = bench.stable("g", 1).remove(0);
-    let pending = || JoinGroupRequest { requires_known_member_id: true, ..join("other") };
+    let leader = bench.stable("g-1", 1).remove(0);
+    let pending = || JoinGroupRequest { requires_known_member_id: true, ..join("g-2") };
     let mut errors = (0..1000).map(|_| bench.ask_join(pending()).error);
-    assert_eq!(errors.find(|error| *error != Some(MemberIdRequired)), Some(Some(GroupMaxSizeReached)));
+    assert_eq!(errors.find(|error| *error != Some(MemberIdRequired)), Some(Some(CoordinatorLoadInProgress)));
     assert!((LIMIT..=LIMIT + LIMIT / 4).contains(&bench.budget.usage().bytes));
 
-    let joined = bench.ask_join(rejoin("g", &leader.member_id));
+    let joined = bench.ask_join(rejoin("g-1", &leader.member_id));
     assert_eq!((joined.error, joined.generation), (None, 2));
-    let assign = |assignment| GroupRequest::Sync(sync("g", &joined, vec![(leader.member_id.clone(), assignment)]));
-    assert_eq!(bench.ask(assign(Bytes::from(vec![0; 10_000]))), Err(GroupMaxSizeReached));
+    let assign = |assignment| GroupRequest::Sync(sync("g-1", &joined, vec![(leader.member_id.clone(), assignment)]));
+    assert_eq!(bench.ask(assign(Bytes::from(vec![0; 10_000]))), Err(CoordinatorNotAvailable));
     bench.ask(assign(assignment_of(&leader.member_id))).unwrap();
-    let mut larger = rejoin("g", &leader.member_id);
+    let mut larger = rejoin("g-1", &leader.member_id);
     larger.protocols[0].metadata = vec![0; 10_000].into();
-    assert_eq!(bench.ask_join(larger).error, Some(GroupMaxSizeReached));
+    assert_eq!(bench.ask_join(larger).error, Some(CoordinatorLoadInProgress));
     bench.check_counts();
 }
 
@@ -119,7 +122,7 @@ fn a_log_far_above_the_limit_loads_and_its_groups_keep_working() {
     move_to_limit(&mut bench, LIMIT / 3);
     assert_eq!((old_budget.usage(), bench.budget.usage()), (StateUsage::default(), stored));
     assert!(groups.iter().all(|group| bench.fetch(group, "orders", 0) == 1));
-    assert_eq!(commit_all(&mut bench, "new", &[0], ""), [Some(InvalidCommitOffsetSize)]);
+    assert_eq!(commit_all(&mut bench, "group-999999", &[0], ""), [Some(InvalidCommitOffsetSize)]);
     assert_eq!(commit_all(&mut bench, &groups[0], &[0, 1], ""), [None; 2]);
     bench.stable(&groups[1], 1);
 }
@@ -140,4 +143,43 @@ fn deletion_and_expiry_release_all_memory() {
     bench.stable(&groups[0], 2);
     bench.pass(bench.config.offsets_retention + Duration::from_secs(3600));
     assert_eq!((bench.budget.usage(), bench.budget.warning()), (StateUsage::default(), None));
+}
+
+#[test]
+fn a_leak_of_any_kind_is_refused_while_other_applications_start() {
+    let leaks: [fn(&mut Bench, i32) -> bool; 3] = [
+        |bench, number| commit_all(bench, &format!("leak-{number}"), &[0], "") == [None],
+        |bench, number| commit_all(bench, "leak-0", &[number], "") == [None],
+        |bench, _| {
+            let request =
+                JoinGroupRequest { requires_known_member_id: true, session_timeout_ms: 60_000, ..join("leak-0") };
+            bench.ask_join(request).error == Some(MemberIdRequired)
+        },
+    ];
+    for leak in leaks {
+        let mut bench = limited();
+        assert!(!(0..1000).all(|number| leak(&mut bench, number)));
+        assert_eq!(bench.budget.heaviest(1)[0].0.to_string(), "leak-*");
+        assert_eq!(commit_all(&mut bench, "reports", &[0, 1], ""), [None; 2]);
+        bench.stable("billing", 2);
+        assert!(!leak(&mut bench, 1000));
+        bench.check_counts();
+    }
+}
+
+#[test]
+fn empty_groups_without_offsets_are_deleted_before_a_group_is_refused() {
+    let mut bench = Bench::new();
+    bench.config.offsets_retention_check_interval = bench.config.offsets_retention;
+    move_to_limit(&mut bench, LIMIT / 4);
+    assert_eq!(commit_all(&mut bench, "job-0", &[0], ""), [None]);
+    for number in 0..300 {
+        let id = format!("job-{number}");
+        let member = bench.stable(&id, 1).remove(0);
+        bench.ask(leave(&id, &member.member_id, None)).unwrap();
+    }
+    let usage = bench.budget.usage();
+    bench.fail_over(false);
+    assert_eq!((bench.budget.usage(), bench.budget.warning()), (usage, None));
+    assert_eq!((bench.fetch("job-0", "orders", 0), bench.state("job-1")), (1, "Dead"));
 }

@@ -138,6 +138,8 @@ impl Bench {
         shard.groups.check_counts();
         shard.offsets.check_counts();
         assert_eq!(self.budget.usage(), shard.usage());
+        let attributed: usize = self.budget.heaviest(usize::MAX).iter().map(|(_, bytes)| bytes).sum();
+        assert_eq!(attributed, shard.groups.memory.bytes() + shard.offsets.memory.bytes());
     }
 
     pub fn release(&mut self) {

@@ -44,9 +44,8 @@ impl GroupShard {
         if is_new_group && !join.member_id.is_empty() {
             return Err(CoordinatorError::UnknownMemberId);
         }
-        if !self.admit_join(&join) {
-            return Err(CoordinatorError::GroupMaxSizeReached);
-        }
+        self.free_memory_for(now, &group_id, out);
+        self.admit_join(&join)?;
         if is_new_group {
             let group = ClassicGroup::new(group_id.clone(), now.unix_ms);
             if !group.supports(&join.protocol_type, &join.protocols) {
@@ -66,7 +65,8 @@ impl GroupShard {
         match self.with_consumer_group(now, &group_id, out, |group, cx| group.classic_sync(cx, &sync)) {
             Some(Ok(response)) => out.answer_stable(request, GroupResponse::Sync(response)),
             Some(Err(error)) => out.refuse(request, error),
-            None if !self.admit_sync(&sync) => out.refuse(request, CoordinatorError::GroupMaxSizeReached),
+            // The Java client does not retry COORDINATOR_LOAD_IN_PROGRESS in a SyncGroup.
+            None if !self.admit_sync(&sync) => out.refuse(request, CoordinatorError::CoordinatorNotAvailable),
             None => {
                 if self.with_group(now, &group_id, out, |group, cx| group.sync(cx, request, sync)).is_none() {
                     out.refuse(request, CoordinatorError::UnknownMemberId);

@@ -7,9 +7,10 @@
 //! # Invariants
 //! - A group is stored as idle exactly when [`ClassicGroup::to_idle`] accepts it.
 //! - No id names both a classic and a modern group.
-//! - `bytes` is the memory of all groups.
+//! - `memory` is the memory of all groups.
 
 use super::classic::{ClassicGroup, IdleGroup};
+use super::memory_ledger::MemoryLedger;
 use super::modern::ModernGroup;
 use super::records::group_key_bytes;
 use super::types::GroupId;
@@ -43,7 +44,7 @@ pub(super) enum GroupRef<'a> {
 pub(super) struct GroupTable {
     slots: BTreeMap<GroupId, Slot>,
     modern: BTreeMap<GroupId, ModernSlot>,
-    bytes: usize,
+    pub memory: MemoryLedger,
 }
 
 impl GroupTable {
@@ -53,7 +54,7 @@ impl GroupTable {
 
     /// Estimated memory of all groups and members, without offsets.
     pub fn memory_bytes(&self) -> usize {
-        self.bytes
+        self.memory.bytes()
     }
 
     /// The memory of a group that has neither members nor a record.
@@ -102,15 +103,15 @@ impl GroupTable {
     pub fn insert(&mut self, group: ClassicGroup) {
         let id = group.group_id.clone();
         let slot = Slot::new(group);
-        self.bytes += slot.memory_bytes(&id);
+        self.memory.replace(&id, 0, slot.memory_bytes(&id));
         if let Some(replaced) = self.slots.insert(id.clone(), slot) {
-            self.bytes -= replaced.memory_bytes(&id);
+            self.memory.replace(&id, replaced.memory_bytes(&id), 0);
         }
     }
 
     pub fn remove(&mut self, id: &str) -> Option<ClassicGroup> {
         let (id, slot) = self.slots.remove_entry(id)?;
-        self.bytes -= slot.memory_bytes(&id);
+        self.memory.replace(&id, slot.memory_bytes(&id), 0);
         Some(match slot {
             Slot::Idle(idle) => ClassicGroup::from_idle(id, &idle),
             Slot::Active(group) => *group,
@@ -122,7 +123,7 @@ impl GroupTable {
         let bounds = (Bound::Included(id), Bound::Included(id));
         // Unlike `get_mut`, a range also yields the stored key.
         let (id, slot) = self.slots.range_mut::<str, _>(bounds).next()?;
-        self.bytes -= slot.memory_bytes(id);
+        let before = slot.memory_bytes(id);
         let result = match slot {
             Slot::Idle(idle) => {
                 let mut group = ClassicGroup::from_idle(id.clone(), idle);
@@ -138,7 +139,7 @@ impl GroupTable {
                 result
             }
         };
-        self.bytes += slot.memory_bytes(id);
+        self.memory.replace(id, before, slot.memory_bytes(id));
         Some(result)
     }
 
@@ -161,13 +162,13 @@ impl GroupTable {
         let id = group.id().clone();
         self.remove(&id);
         self.remove_modern(&id);
-        self.bytes += modern_bytes(&*group);
+        self.memory.replace(&id, 0, modern_bytes(&*group));
         self.modern.insert(id, ModernSlot { group, alive });
     }
 
     pub fn remove_modern(&mut self, id: &str) {
         if let Some(slot) = self.modern.remove(id) {
-            self.bytes -= modern_bytes(&*slot.group);
+            self.memory.replace(slot.group.id(), modern_bytes(&*slot.group), 0);
         }
     }
 
@@ -178,9 +179,9 @@ impl GroupTable {
         change: impl FnOnce(&mut (dyn ModernGroup + 'static)) -> R,
     ) -> Option<R> {
         let group = &mut *self.modern.get_mut(id)?.group;
-        self.bytes -= group.memory_bytes();
+        let before = group.memory_bytes();
         let result = change(group);
-        self.bytes += group.memory_bytes();
+        self.memory.replace(group.id(), before, group.memory_bytes());
         Some(result)
     }
 
@@ -191,7 +192,7 @@ impl GroupTable {
         self.iter_modern().for_each(ModernGroup::check_counts);
         assert!(self.modern.keys().all(|id| !self.slots.contains_key(id)), "a group has two types");
         let classic: usize = self.slots.iter().map(|(id, slot)| slot.memory_bytes(id)).sum();
-        assert_eq!(self.bytes, classic + self.iter_modern().map(modern_bytes).sum::<usize>());
+        assert_eq!(self.memory.bytes(), classic + self.iter_modern().map(modern_bytes).sum::<usize>());
     }
 }
 

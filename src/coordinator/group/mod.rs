@@ -16,7 +16,7 @@
 //! | `deleted_topics` | deletes the offsets of deleted topics |
 //! | `transactional_offsets` | offsets that a transaction commits (KIP-447) |
 //! | `records` | the record formats of `__consumer_offsets` |
-//! | `admission`, `record_limit` | the limits on memory and record size |
+//! | `admission`, `memory_ledger`, `record_limit` | the limits on memory and record size |
 //!
 //! # States of a classic group
 //!
@@ -80,6 +80,7 @@ mod consumer;
 mod deleted_topics;
 mod group_coordinator;
 mod group_table;
+mod memory_ledger;
 mod modern;
 mod offset_calls;
 mod offset_rules;

@@ -5,8 +5,9 @@
 //!
 //! # Invariants
 //! - `topics` counts the entries of each topic, and their keys share its allocation of the name.
-//! - `bytes` is the memory of all entries and topic names.
+//! - `memory` counts all entries and pending offsets, and `topic_bytes` the shared topic names.
 
+use super::memory_ledger::MemoryLedger;
 use super::records::{GroupChange, OffsetAndMetadata, offset_key_bytes};
 use super::types::GroupId;
 use crate::LiveKeys;
@@ -49,14 +50,15 @@ type PendingOffsets = PendingWrites<Key, OffsetAndMetadata>;
 pub(super) struct OffsetStore {
     entries: BTreeMap<Key, Entry>,
     topics: BTreeMap<TopicName, usize>,
-    bytes: usize,
+    topic_bytes: usize,
+    pub memory: MemoryLedger,
     pending: PendingOffsets,
 }
 
 impl OffsetStore {
     /// A record was written (or replayed): it becomes the newest value, and replaces pending ones.
     pub fn write(&mut self, group: &GroupId, topic: &TopicName, partition: i32, value: Option<OffsetAndMetadata>) {
-        self.pending.supersede(&Key::new(group, topic, partition));
+        self.change_pending(group, |pending| pending.supersede(&Key::new(group, topic, partition)));
         self.set_latest(group, topic, partition, value);
     }
 
@@ -69,18 +71,18 @@ impl OffsetStore {
         let entry = match self.entries.entry(Key::new(group, &topic, partition)) {
             btree_map::Entry::Occupied(known) => known.into_mut(),
             btree_map::Entry::Vacant(new) => {
-                self.bytes += entry_bytes(group, &topic);
+                self.memory.replace(group, 0, entry_bytes(group, &topic));
                 let uses = self.topics.entry(topic.clone()).or_default();
                 if *uses == 0 {
-                    self.bytes += topic_bytes(&topic);
+                    self.topic_bytes += topic_bytes(&topic);
                 }
                 *uses += 1;
                 new.insert(Entry { latest: None, unreplicated: None })
             }
         };
-        self.bytes -= entry.metadata_bytes();
+        let before = entry.metadata_bytes();
         let previous = std::mem::replace(&mut entry.latest, value);
-        self.bytes += entry.metadata_bytes();
+        self.memory.replace(group, before, entry.metadata_bytes());
         entry.unreplicated.get_or_insert_with(|| Box::new(Unreplicated { committed: previous, records: 0 })).records +=
             1;
     }
@@ -99,12 +101,12 @@ impl OffsetStore {
         entry.unreplicated = None;
         if entry.latest.is_none() {
             slot.remove();
-            self.bytes -= entry_bytes(group, topic);
+            self.memory.replace(group, entry_bytes(group, topic), 0);
             let uses = self.topics.get_mut(topic).expect("the topic of every entry is counted");
             *uses -= 1;
             if *uses == 0 {
                 self.topics.remove(topic);
-                self.bytes -= topic_bytes(topic);
+                self.topic_bytes -= topic_bytes(topic);
             }
         }
     }
@@ -150,7 +152,7 @@ impl OffsetStore {
 
     /// Estimated memory. Uncommitted records are bounded by the event loop and not included.
     pub fn memory_bytes(&self) -> usize {
-        self.bytes + self.pending.bytes() + self.pending.producers() * Self::transaction_bytes()
+        self.memory.bytes() + self.topic_bytes + self.pending.producers() * Self::transaction_bytes()
     }
 
     /// How much memory a commit with `metadata` would add.
@@ -170,7 +172,8 @@ impl OffsetStore {
             bytes += entry_bytes(&key.group, &key.topic) + entry.metadata_bytes();
         }
         assert_eq!(self.topics, topics);
-        assert_eq!(self.bytes, bytes + topics.keys().map(|topic| topic_bytes(topic)).sum::<usize>());
+        assert_eq!(self.memory.bytes(), bytes + self.pending.bytes());
+        assert_eq!(self.topic_bytes, topics.keys().map(|topic| topic_bytes(topic)).sum::<usize>());
         let pending =
             self.iter_pending().map(|(group, topic, _, value)| Self::pending_bytes(group, topic, &value.metadata));
         assert_eq!(self.pending.bytes(), pending.sum::<usize>());
@@ -189,16 +192,29 @@ impl OffsetStore {
         value: OffsetAndMetadata,
     ) {
         let bytes = Self::pending_bytes(group, topic, &value.metadata);
-        self.pending.write(Key::new(group, topic, partition), PendingWrite { producer_id, value, bytes });
+        let write = PendingWrite { producer_id, value, bytes };
+        self.change_pending(group, |pending| pending.write(Key::new(group, topic, partition), write));
+    }
+
+    fn change_pending(&mut self, group: &GroupId, change: impl FnOnce(&mut PendingOffsets)) {
+        let before = self.pending.bytes();
+        change(&mut self.pending);
+        let after = self.pending.bytes();
+        self.memory.replace(group, before.saturating_sub(after), after.saturating_sub(before));
     }
 
     /// Applies a marker. Returns the offsets that took effect; [`commit`](Self::commit) must follow
     /// for each when the marker is committed.
     pub fn end_transaction(&mut self, producer_id: i64, commit: bool) -> Vec<GroupChange> {
+        let keys: Vec<_> =
+            self.pending.keys_of(producer_id).map(|key| (key.clone(), self.pending.bytes_of(key))).collect();
         let mut changes = Vec::new();
         for (Key { group, topic, partition }, write) in self.pending.end(producer_id, commit) {
             self.set_latest(&group, &topic, partition, Some(write.value.clone()));
             changes.push(GroupChange::Offset { group_id: group, topic, partition, value: Some(write.value) });
+        }
+        for (key, before) in keys {
+            self.memory.replace(&key.group, before, self.pending.bytes_of(&key));
         }
         changes
     }

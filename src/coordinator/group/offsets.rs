@@ -72,6 +72,7 @@ impl GroupShard {
         api_version: i16,
         out: &mut Out,
     ) -> Result<PartitionErrors, ErrorCode> {
+        self.free_memory_for(now, &commit.group_id, out);
         self.check_committer(&Committer { transactional: false, api_version, commit: &commit })?;
         if !self.groups.contains(&commit.group_id) {
             self.create_simple_group(&commit.group_id, Some(now.unix_ms));

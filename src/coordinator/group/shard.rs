@@ -16,6 +16,7 @@ use crate::{
 use rand::rngs::StdRng;
 use rookery_base::state_budget::{StateAccount, StateBudget, StateKind};
 use rookery_raft::image::MetadataImage;
+use std::collections::BTreeSet;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +42,8 @@ pub struct GroupShard {
     pub(super) groups: GroupTable,
     pub(super) offsets: OffsetStore,
     pub(super) retention_pass: RetentionPass,
+    /// The groups without members and offsets, as of the last report of the usage.
+    pub(super) disposable: BTreeSet<GroupId>,
     pub(super) account: StateAccount,
 }
 
@@ -71,6 +74,7 @@ impl GroupShard {
             groups,
             offsets,
             retention_pass: RetentionPass::default(),
+            disposable: BTreeSet::new(),
             account: budget.account(),
         }
     }
@@ -206,7 +210,7 @@ impl CoordinatorShard for GroupShard {
                 self.groups.remove(group_id);
             }
         }
-        self.account.set_loaded(self.usage());
+        self.report_loaded_usage();
     }
 
     fn replay_transactional(&mut self, producer_id: i64, change: GroupChange) {
@@ -250,7 +254,7 @@ impl CoordinatorShard for GroupShard {
             self.with_group(now, &id, out, |group, cx| group.loaded(cx));
         }
         self.schedule_retention(now);
-        self.account.set_loaded(self.usage());
+        self.report_loaded_usage();
     }
 
     fn handle(&mut self, now: Now, request_id: RequestId, request: GroupRequest, out: &mut Out) {

@@ -19,6 +19,7 @@
 //! Kafka reports a partition as unstable until the marker even if a later commit has replaced the
 //! pending offset. Here it is stable at once, because the marker can no longer change it.
 
+use super::admission::admit;
 use super::offset_rules::Committer;
 use super::offset_store::OffsetStore;
 use super::offsets::offset_of;
@@ -124,9 +125,7 @@ impl GroupShard {
         if !planted!(FencedMemberCommitsOffsets) {
             self.check_committer(&Committer { transactional: true, api_version, commit: &offsets })?;
         }
-        if !self.admit_pending_offsets(&offsets) {
-            return Err(ErrorCode::InvalidCommitOffsetSize);
-        }
+        self.admit_pending_offsets(&offsets)?;
         let mut written = Vec::new();
         let mut result = Vec::with_capacity(offsets.topics.len());
         for topic in offsets.topics {
@@ -151,7 +150,7 @@ impl GroupShard {
 
     /// Pending offsets always need memory. Those that only replace committed ones free it at the
     /// marker, so they may use the last reserve: running applications continue at the limit.
-    fn admit_pending_offsets(&self, commit: &OffsetCommitRequest) -> bool {
+    fn admit_pending_offsets(&self, commit: &OffsetCommitRequest) -> Result<(), ErrorCode> {
         let mut bytes = OffsetStore::transaction_bytes();
         let mut growth = Growth::Member;
         for topic in &commit.topics {
@@ -162,7 +161,14 @@ impl GroupShard {
                 }
             }
         }
-        self.account.budget().admit(growth, bytes, &commit.group_id)
+        if admit(self.account.budget(), &commit.group_id, growth, bytes) {
+            return Ok(());
+        }
+        Err(if growth == Growth::Member {
+            ErrorCode::CoordinatorLoadInProgress
+        } else {
+            ErrorCode::InvalidCommitOffsetSize
+        })
     }
 
     /// Applies one record of a transactional batch. Such a batch holds only offsets.

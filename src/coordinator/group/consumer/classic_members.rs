@@ -111,6 +111,7 @@ impl ConsumerGroup {
         };
         self.admit(cx, &id, old.as_ref(), &metadata).map_err(|error| match error.code {
             ErrorCode::GroupMaxSizeReached => CoordinatorError::GroupMaxSizeReached,
+            ErrorCode::CoordinatorLoadInProgress => CoordinatorError::CoordinatorLoadInProgress,
             _ => CoordinatorError::InvalidRequest,
         })?;
 

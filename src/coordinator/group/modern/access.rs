@@ -58,6 +58,7 @@ impl GroupShard {
         if self.groups.contains(id) && self.groups.get(id).is_none_or(|classic| classic.state != GroupState::Empty) {
             return self.with_modern(now, id, out, event);
         }
+        self.free_memory_for(now, id, out);
         self.create_modern(now, new(self.groups.shared_id(&id.into())), out, event)
     }
 

@@ -2,6 +2,7 @@
 
 use super::records::encode;
 use super::{GroupError, GroupTimer, ModernGroup, ProtocolConfigs};
+use crate::group::admission::{admit, join_refusal};
 use crate::group::shard::GroupShard;
 use crate::group::timer_key::TimerKey;
 use crate::group::types::GroupId;
@@ -87,11 +88,11 @@ impl<'a> GroupContext<'a> {
             return Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message));
         }
         let growth = if self.new_group_bytes.is_some() { Growth::New } else { growth };
-        if self.budget.admit(growth, bytes + self.new_group_bytes.unwrap_or(0), &self.group_id) {
+        if admit(self.budget, &self.group_id, growth, bytes + self.new_group_bytes.unwrap_or(0)) {
             return Ok(());
         }
         let message = "The coordinator has reached group.state.max.bytes: delete unused groups or raise the limit.";
-        Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message))
+        Err(GroupError::new(join_refusal(growth).into(), message))
     }
 
     /// Runs `work` off the event loop, and `then` as a new event. Both are skipped once the group

@@ -81,10 +81,11 @@ fn the_memory_limit_refuses_growth_but_not_existing_members() {
     assert_eq!(x.beat(f), 0, "so do those of a pattern");
     let admitted = (0..100).take_while(|n| f.send(&join(&n.to_string(), &["a"])).is_ok()).count();
     assert!((10..100).contains(&admitted) && f.bench.budget.usage().bytes <= 80 << 10, "{admitted}");
-    assert_eq!(f.refusal(&Request { group_id: "other".into(), ..join("x", &[]) }), ErrorCode::GroupMaxSizeReached);
+    assert_eq!(f.refusal(&join("late", &["a"])), ErrorCode::CoordinatorLoadInProgress);
     x.beat(f);
     f.send(&heartbeat("x", -1, None)).unwrap();
     Consumer::join(f, &join("y", &["a"]));
+    Consumer::join(f, &Request { group_id: "other".into(), ..join("x", &[]) });
 }
 
 #[test]

@@ -129,7 +129,7 @@ fn a_full_memory_budget_stops_growth_but_not_the_takeover_of_tasks() {
     let mut clients = f.stable::<2>();
     f.bench.budget = StateBudget::new(StateKind::Groups, 1024);
     f.bench.fail_over(false);
-    assert_eq!(f.refusal(join(2)), ErrorCode::GroupMaxSizeReached);
+    assert_eq!(f.refusal(join(2)), ErrorCode::CoordinatorLoadInProgress);
     assert_eq!(f.refusal(Request { group_id: "other".into(), ..join(2) }), ErrorCode::GroupMaxSizeReached);
     clients[0].last_reported = None;
     let offsets = (0..1000).map(|partition| wire::TaskOffset { subtopology_id: "1".into(), partition, offset: 1 });
