@@ -1,13 +1,38 @@
 //! Tells each member which host has which partitions, so that it can route interactive queries.
+//!
+//! The list is as large as the group, and every member needs it after every change. So the event
+//! loop only takes a snapshot, and the task of each request builds the list.
 
 use super::group::StreamsGroup;
-use super::task::{Role, Tasks, by_subtopology};
+use super::task::{Role, Task, Tasks, by_subtopology};
 use super::topology::inputs;
 use crate::group::modern::GroupContext;
+use crate::group::types::MemberId;
 use rand::RngExt;
 use rookery_base::planted::planted;
+use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::streams_group_heartbeat::{Endpoint, EndpointToPartitions, TopicPartition};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The endpoint and the assigned tasks of one member.
+#[derive(Debug, PartialEq)]
+pub(super) struct HostedTasks {
+    pub host: SmolStr,
+    pub port: u16,
+    pub tasks: Vec<Task>,
+}
+
+/// Shared with snapshots. A change copies the pointers if a snapshot still exists.
+pub(super) type HostedTasksByMember = Arc<BTreeMap<MemberId, Arc<HostedTasks>>>;
+
+/// The endpoints of a group in one endpoint epoch.
+#[derive(Debug)]
+pub(super) struct EndpointSnapshot {
+    members: HostedTasksByMember,
+    /// For each subtopology, its input topics and their partition counts.
+    inputs: Vec<BTreeMap<SmolStr, i32>>,
+}
 
 impl StreamsGroup {
     pub fn endpoints_changed(&mut self) {
@@ -21,12 +46,20 @@ impl StreamsGroup {
         *self.endpoint_epoch.get_or_insert_with(first)
     }
 
-    pub fn endpoints(&self) -> Vec<EndpointToPartitions> {
+    /// Takes time linear in the topology, whatever the number of members and tasks.
+    pub fn endpoints(&self) -> EndpointSnapshot {
+        let inputs = self.topology.subtopologies().iter().map(|subtopology| {
+            inputs(subtopology).map(|topic| (topic.clone(), self.layout.partition_count(topic))).collect()
+        });
+        EndpointSnapshot { members: self.members.hosted_tasks().clone(), inputs: inputs.collect() }
+    }
+}
+
+impl EndpointSnapshot {
+    pub fn to_wire(&self) -> Vec<EndpointToPartitions> {
         let mut tasks: BTreeMap<_, Tasks> = BTreeMap::new();
-        for (_, member) in self.members.iter() {
-            if let Some(endpoint) = &member.metadata.user_endpoint {
-                tasks.entry((&endpoint.host, endpoint.port)).or_default().extend(member.assigned());
-            }
+        for member in self.members.values() {
+            tasks.entry((&member.host, member.port)).or_default().extend(&member.tasks);
         }
         let endpoints = tasks.into_iter().map(|((host, port), tasks)| EndpointToPartitions {
             user_endpoint: Endpoint { host: host.clone(), port },
@@ -39,10 +72,9 @@ impl StreamsGroup {
     fn input_partitions(&self, tasks: &Tasks, role: Role) -> Vec<TopicPartition> {
         let mut result = Vec::new();
         for (subtopology, partitions) in by_subtopology(tasks.iter().copied(), role) {
-            for topic in inputs(self.topology.subtopology(subtopology)).collect::<BTreeSet<_>>() {
+            for (topic, count) in &self.inputs[usize::from(subtopology)] {
                 // A topic can have fewer partitions than its subtopology has tasks.
-                let count = self.layout.partition_count(topic);
-                let partitions: Vec<_> = partitions.iter().copied().take_while(|&index| index < count).collect();
+                let partitions: Vec<_> = partitions.iter().copied().take_while(|index| index < count).collect();
                 if !partitions.is_empty() {
                     result.push(TopicPartition { topic: topic.clone(), partitions });
                 }

@@ -40,7 +40,7 @@ impl StreamsGroup {
         };
         if epoch < 0 {
             self.handle_leave(cx, &id, &beat)?;
-            return Ok(HeartbeatOutcome { response, topics_to_create: Vec::new() });
+            return Ok(HeartbeatOutcome { response, topics_to_create: Vec::new(), endpoints: None });
         }
         let (owned, member_changed) = if beat.is_join() {
             (Some(Tasks::new()), self.join(cx, &id, &mut beat)?)
@@ -60,9 +60,8 @@ impl StreamsGroup {
         let is_reassigned = may_change && self.reconcile(cx, &id, epoch, owned.as_ref());
 
         response.endpoint_information_epoch = self.current_endpoint_epoch(cx);
-        if response.endpoint_information_epoch != beat.request.endpoint_information_epoch {
-            response.partitions_by_user_endpoint = Some(self.endpoints());
-        }
+        let is_outdated = response.endpoint_information_epoch != beat.request.endpoint_information_epoch;
+        let endpoints = is_outdated.then(|| self.endpoints());
         let member = self.sender(&beat.request)?;
         response.member_epoch = member.current.epoch;
         response.heartbeat_interval_ms = self.heartbeat_interval(cx, delay);
@@ -73,7 +72,7 @@ impl StreamsGroup {
             response.standby_tasks = Some(self.assigned_tasks(member, Role::Standby));
             response.warmup_tasks = Some(Vec::new());
         }
-        Ok(HeartbeatOutcome { response, topics_to_create: self.topics_to_create(cx) })
+        Ok(HeartbeatOutcome { response, topics_to_create: self.topics_to_create(cx), endpoints })
     }
 
     /// Returns the tasks that the member reports to own, if it reports any.

@@ -1,5 +1,6 @@
 //! The members of a streams group, with the indexes and totals that follow from them.
 
+use super::endpoints::{HostedTasks, HostedTasksByMember};
 use super::task::{Role, Task, TaskId, TaskOffsets, Tasks};
 use crate::group::modern::{Acknowledgement, CurrentAssignment, record_bytes};
 use crate::group::types::MemberId;
@@ -8,18 +9,20 @@ use rookery_base::state_budget::{allocation_bytes, map_entry_bytes, shared_text_
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::data::StreamsGroupMemberMetadataValue as MemberMetadata;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The member epoch of a static member that has left and keeps its tasks until its session ends.
 pub(super) const AWAY_EPOCH: i32 = -2;
-/// The memory of one copy of a task: in a target, in a current assignment and in the index.
+/// The memory of one copy of a task: in a target, in a current assignment and in the indexes.
 pub(super) const TASK_BYTES: usize = map_entry_bytes::<Task, ()>()
+    + size_of::<Task>()
     + map_entry_bytes::<Task, i32>()
     + map_entry_bytes::<TaskId, Holders>()
     + allocation_bytes(size_of::<(Role, MemberId)>());
 pub(super) const TASK_OFFSET_BYTES: usize = map_entry_bytes::<TaskId, i64>();
-/// A member's two timers, its entry in the instance index, and the first node of each of its maps.
-const MEMBER_OVERHEAD_BYTES: usize = 1536;
+/// A member's two timers, its entries in the indexes, and the first node of each of its maps.
+const MEMBER_OVERHEAD_BYTES: usize = 1664;
 
 type Holders = Vec<(Role, MemberId)>;
 
@@ -67,6 +70,7 @@ pub(super) struct Members {
     by_id: BTreeMap<MemberId, Member>,
     by_instance: BTreeMap<SmolStr, MemberId>,
     holders: BTreeMap<TaskId, Holders>,
+    hosted_tasks: HostedTasksByMember,
     held_tasks: usize,
     /// Without the tasks.
     bytes: usize,
@@ -103,6 +107,11 @@ impl Members {
         self.by_id.iter()
     }
 
+    /// The members that have an endpoint.
+    pub fn hosted_tasks(&self) -> &HostedTasksByMember {
+        &self.hosted_tasks
+    }
+
     pub fn targets_mut(&mut self) -> impl Iterator<Item = (&MemberId, &mut Tasks)> {
         self.by_id.iter_mut().map(|(id, member)| (id, &mut member.target))
     }
@@ -114,6 +123,11 @@ impl Members {
             holders.reserve_exact(1);
             holders.push((task.role, id.clone()));
             self.held_tasks += 1;
+        }
+        if let Some(endpoint) = &member.metadata.user_endpoint {
+            let hosted =
+                HostedTasks { host: endpoint.host.clone(), port: endpoint.port, tasks: member.assigned().collect() };
+            Arc::make_mut(&mut self.hosted_tasks).insert(id.clone(), Arc::new(hosted));
         }
         self.by_instance.extend(member.metadata.instance_id.clone().map(|instance| (instance, id.clone())));
         self.bytes += self.member_bytes(&id, &member);
@@ -134,6 +148,7 @@ impl Members {
         if let Some(instance) = &member.metadata.instance_id {
             self.by_instance.remove(instance);
         }
+        Arc::make_mut(&mut self.hosted_tasks).remove(id);
         self.bytes -= self.member_bytes(id, &member);
         Some(member)
     }
@@ -202,6 +217,7 @@ impl Members {
         self.iter().for_each(|(id, member)| rebuilt.insert(id.clone(), member.clone()));
         assert_eq!((self.bytes, self.held_tasks), (rebuilt.bytes, rebuilt.held_tasks));
         assert_eq!(self.by_instance, rebuilt.by_instance);
+        assert_eq!(self.hosted_tasks, rebuilt.hosted_tasks);
         let mut holders = self.holders.clone();
         holders.values_mut().chain(rebuilt.holders.values_mut()).for_each(|holders| holders.sort());
         assert_eq!(holders, rebuilt.holders);

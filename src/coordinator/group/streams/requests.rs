@@ -1,5 +1,6 @@
 //! Routes the requests of streams groups to their shard.
 
+use super::endpoints::EndpointSnapshot;
 use super::group::StreamsGroup;
 use super::status::{StatusCode, summarize};
 use super::validation::Heartbeat;
@@ -18,9 +19,17 @@ pub struct HeartbeatOutcome {
     pub response: StreamsGroupHeartbeatResponse,
     /// The handler creates them, because it acts for the client and can report errors to it.
     pub topics_to_create: Vec<NewTopic>,
+    /// Set if the response still lacks its endpoints.
+    pub(super) endpoints: Option<EndpointSnapshot>,
 }
 
 impl HeartbeatOutcome {
+    /// Completes the response, off the event loop.
+    pub(super) fn with_endpoints(mut self) -> Self {
+        self.response.partitions_by_user_endpoint = self.endpoints.take().map(|snapshot| snapshot.to_wire());
+        self
+    }
+
     /// Adds the errors of creating the topics to the status that lists them as missing.
     pub fn report_creation_errors(&mut self, errors: &[String]) {
         let mut statuses = self.response.status.iter_mut().flatten();
@@ -44,7 +53,9 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         let beat = Heartbeat::new(request, version, client_id, client_host)?;
         let group_id = beat.request.group_id.clone();
         let access = Access::Write { bytes: 0 };
-        self.call(&group_id, access, move |shard, now, out| shard.streams_heartbeat(now, beat, out)).await?
+        let outcome =
+            self.call(&group_id, access, move |shard, now, out| shard.streams_heartbeat(now, beat, out)).await?;
+        outcome.map(HeartbeatOutcome::with_endpoints)
     }
 
     #[doc(hidden)]

@@ -119,7 +119,7 @@ impl Fixture {
         let beat = Heartbeat::new(request, version, "client", "/127.0.0.1")?;
         let outcome = self.bench.call(move |shard, now, out| shard.streams_heartbeat(now, beat, out));
         self.bench.check_counts();
-        outcome
+        outcome.map(HeartbeatOutcome::with_endpoints)
     }
 
     /// Sends a request that must succeed, and creates the missing topics as the handler does.

@@ -277,3 +277,17 @@ fn retention_starts_when_the_last_idle_member_leaves() {
     f.send(client.bare_request(-1));
     f.bench.assert_retention_starts(GROUP, INPUTS[0]);
 }
+
+#[test]
+fn the_event_loop_shares_the_endpoints_and_later_changes_do_not_reach_the_response() {
+    let mut f = Fixture::new(&[]);
+    let [mut outdated, leaving] = f.stable();
+    let expected = f.group().endpoints().to_wire();
+    outdated.endpoint_epoch = 0;
+    let beat = Heartbeat::new(outdated.request(), 1, "client", "/127.0.0.1").unwrap();
+    let outcome = f.bench.call(move |shard, now, out| shard.streams_heartbeat(now, beat, out)).unwrap();
+    assert_eq!(Arc::strong_count(f.group().members.hosted_tasks()), 2);
+    f.send(leaving.bare_request(-1));
+    assert_eq!((expected.len(), f.group().endpoints().to_wire().len()), (2, 1));
+    assert_eq!(outcome.with_endpoints().response.partitions_by_user_endpoint, Some(expected));
+}

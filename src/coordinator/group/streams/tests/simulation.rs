@@ -156,11 +156,11 @@ impl Simulation {
     fn start_request(&mut self, request: Request) -> PendingReply {
         let beat = Heartbeat::new(request, 1, "client", "/127.0.0.1").unwrap();
         self.fixture.bench.start_call(Access::Write { bytes: 0 }, move |shard, now, out| {
-            let outcome = shard.streams_heartbeat(now, beat, out)?;
+            let outcome = shard.streams_heartbeat(now, beat, out)?.with_endpoints();
             let group: &StreamsGroup = shard.modern(GROUP)?;
             let member = group.members.get(&outcome.response.member_id);
             let assigned = member.into_iter().flat_map(|member| member.assigned()).collect();
-            Ok(Reply { outcome, assigned, endpoints: group.endpoints() })
+            Ok(Reply { outcome, assigned, endpoints: group.endpoints().to_wire() })
         })
     }
 
