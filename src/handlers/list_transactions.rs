@@ -2,8 +2,7 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use regex_lite::Regex;
-use rookery_coordinator::group::compile_pattern;
+use rookery_coordinator::group::Pattern;
 use rookery_coordinator::transaction::{TransactionMetadata, TransactionState};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::list_transactions::TransactionState as Listing;
@@ -35,7 +34,7 @@ pub async fn handle(
 
 async fn list(handlers: &Handlers, request: &ListTransactionsRequest) -> Result<Vec<Listing>, ErrorCode> {
     let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
-    let pattern = pattern.map(compile_pattern).transpose().map_err(|error| error.code)?;
+    let pattern = pattern.map(Pattern::new).transpose().map_err(|error| error.code)?;
     let Ok(coordinator) = handlers.transactions() else { return Ok(Vec::new()) };
     let mut states = TransactionState::ALL.to_vec();
     if !request.state_filters.is_empty() {
@@ -56,7 +55,7 @@ async fn list(handlers: &Handlers, request: &ListTransactionsRequest) -> Result<
     blocking(move || matching(listings, &pattern)).await.ok_or(ErrorCode::CoordinatorNotAvailable)?
 }
 
-fn matching(mut listings: Vec<Listing>, pattern: &Regex) -> Result<Vec<Listing>, ErrorCode> {
+fn matching(mut listings: Vec<Listing>, pattern: &Pattern) -> Result<Vec<Listing>, ErrorCode> {
     let deadline = Instant::now() + MATCH_TIMEOUT;
     listings.retain(|listing| Instant::now() < deadline && pattern.is_match(&listing.transactional_id));
     if Instant::now() < deadline { Ok(listings) } else { Err(ErrorCode::InvalidRegularExpression) }

@@ -15,6 +15,7 @@
 //! | `retention` | expires offsets and empty groups |
 //! | `deleted_topics` | deletes the offsets of deleted topics |
 //! | `transactional_offsets` | offsets that a transaction commits (KIP-447) |
+//! | `re2` | regular expressions in the syntax that Kafka accepts |
 //! | `records` | the record formats of `__consumer_offsets` |
 //! | `admission`, `memory_ledger`, `record_limit` | the limits on memory and record size |
 //!
@@ -86,6 +87,7 @@ mod offset_calls;
 mod offset_rules;
 mod offset_store;
 mod offsets;
+mod re2;
 mod record_limit;
 mod records;
 mod retention;
@@ -112,8 +114,6 @@ mod tests;
 
 pub use classic::GroupState;
 pub use config::GroupConfig;
-#[doc(hidden)]
-pub use consumer::compile_pattern;
 #[cfg(test)]
 pub(crate) use consumer::simulation::simulate_consumers;
 pub use group_coordinator::{GroupCoordinator, GroupElections, partition_of};
@@ -123,6 +123,8 @@ pub use modern::ProtocolConfigs;
 pub use modern::{GroupError, GroupType};
 #[doc(hidden)]
 pub use offsets::{FetchedOffsets, FetchingMember};
+#[doc(hidden)]
+pub use re2::Pattern;
 pub use records::{GroupChange, GroupMetadata, OffsetAndMetadata, StoredMember};
 pub use shard::GroupShard;
 #[cfg(test)]

@@ -68,5 +68,4 @@ pub(super) mod simulation;
 #[cfg(test)]
 mod tests;
 
-pub use pattern::compile as compile_pattern;
 pub(super) use records::KIND;

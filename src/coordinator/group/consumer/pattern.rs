@@ -1,8 +1,7 @@
-//! Subscriptions by regular expression, in the syntax of RE2. A pattern must match a whole name.
+//! Subscriptions by regular expression.
 //!
-//! Matching takes time linear in the name and in the compiled size, which is bounded. It runs off
-//! the event loop, for one pattern of a group at a time. The result is stored, so that a failover
-//! revokes nothing. A pattern matches no topic until it is first resolved.
+//! Matching runs off the event loop, for one pattern of a group at a time. The result is stored, so
+//! that a failover revokes nothing. A pattern matches no topic until it is first resolved.
 //!
 //! With an authorizer, a pattern matches only the topics that one of its subscribers may describe.
 //! It stays the same subscriber, so that members with different rights cause no rebalances.
@@ -11,9 +10,8 @@
 use super::group::ConsumerGroup;
 use super::member::TopicNames;
 use crate::group::modern::{GroupContext, GroupError};
+use crate::group::re2::Pattern;
 use crate::group::types::MemberId;
-use regex_lite::{Regex, RegexBuilder};
-use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::MetadataOffset;
 use rookery_raft::image::{AclsRevision, MetadataImage};
 use rookery_raft::record::AclOperation;
@@ -22,10 +20,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-const PATTERN_BYTES_MAX: usize = 4096;
-const COMPILED_BYTES_MAX: usize = 256 << 10;
-/// The matcher allocates memory for each pair of a capture group and a state.
-const CAPTURE_GROUPS_MAX: usize = 64;
 /// The minimum time between two checks of one pattern.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -66,47 +60,6 @@ struct Resolution {
     topics: Arc<TopicNames>,
 }
 
-/// Fails with INVALID_REGULAR_EXPRESSION. ListTransactions uses the same syntax and limits.
-#[doc(hidden)]
-pub fn compile(pattern: &str) -> Result<Regex, GroupError> {
-    let invalid = |why: String| {
-        let message = format!("SubscribedTopicRegex is not a valid regular expression: {why}.");
-        GroupError::new(ErrorCode::InvalidRegularExpression, message)
-    };
-    let build = |text: &str| {
-        RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).build().map_err(|error| invalid(error.to_string()))
-    };
-    if pattern.len() > PATTERN_BYTES_MAX {
-        return Err(invalid(format!("it is longer than {PATTERN_BYTES_MAX} bytes")));
-    }
-    let pattern = expand_quotes(pattern);
-    // It must be valid by itself, or `a)|(b` would escape the anchors.
-    if build(&pattern)?.captures_len() > CAPTURE_GROUPS_MAX + 1 {
-        return Err(invalid(format!("it has more than {CAPTURE_GROUPS_MAX} capture groups; use (?:...)")));
-    }
-    build(&format!(r"\A(?:{pattern})\z"))
-}
-
-/// Escapes the text within `\Q` and `\E`, which Java's `Pattern.quote` writes.
-fn expand_quotes(pattern: &str) -> String {
-    let mut expanded = String::new();
-    let mut rest = pattern;
-    while let Some((before, escaped)) = rest.split_once('\\') {
-        expanded.push_str(before);
-        if let Some(quoted) = escaped.strip_prefix('Q') {
-            let (literal, after) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
-            expanded.push_str(&regex_lite::escape(literal));
-            rest = after;
-        } else {
-            let mut characters = escaped.chars();
-            expanded.push('\\');
-            expanded.extend(characters.next());
-            rest = characters.as_str();
-        }
-    }
-    expanded + rest
-}
-
 fn resolve(
     pattern: Arc<str>,
     image: &MetadataImage,
@@ -118,7 +71,7 @@ fn resolve(
     let topics = match previous {
         Some((old, topics)) if old.fingerprint == fingerprint && old.acls == acls && old.access == access => topics,
         _ => {
-            let regex = compile(&pattern);
+            let regex = Pattern::for_topics(&pattern);
             let names = image.topics.iter().map(|topic| &topic.name);
             let matching = names.filter(|name| regex.as_ref().is_ok_and(|regex| regex.is_match(name)));
             let visible = matching.filter(|name| {

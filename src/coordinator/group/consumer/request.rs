@@ -1,9 +1,9 @@
 //! Validates a ConsumerGroupHeartbeat as far as possible without its group, off the event loop.
 
 use super::member::{MemberMetadata, Partitions, STATIC_LEAVE_EPOCH, TopicNames, of_topic};
-use super::pattern;
 use super::records::shared;
 use crate::group::modern::{GroupError, fits_in_key};
+use crate::group::re2::Pattern;
 use crate::group::types::{GroupId, MemberId};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ConsumerGroupHeartbeatRequest;
@@ -42,7 +42,7 @@ impl Heartbeat {
             return Err(GroupError::new(ErrorCode::InvalidRequest, message));
         }
         if let Some(pattern) = &request.subscribed_topic_regex {
-            pattern::compile(pattern)?;
+            Pattern::for_topics(pattern)?;
         }
         let owned = request.topic_partitions.as_ref();
         Ok(Self {

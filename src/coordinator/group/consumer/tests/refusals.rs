@@ -28,7 +28,7 @@ fn an_invalid_heartbeat_gets_kafkas_error_and_changes_nothing() {
         for request in &invalid {
             assert_eq!(f.refusal(request), ErrorCode::InvalidRequest);
         }
-        for pattern in ["[", "a)|(b", "(?=a)", "a\\", "(a{1000}){1000}", &long, &"()".repeat(65), &"(".repeat(4000)] {
+        for pattern in ["[", "a)|(b", "(?=a)", "a\\", "(a{1000}){1000}", &long, &"(".repeat(4000)] {
             assert_eq!(f.refusal(&join_by_pattern("new", pattern)), ErrorCode::InvalidRegularExpression);
         }
         assert_eq!(f.refusal(&heartbeat("new", 1, None)), unknown_member);
