@@ -8,7 +8,7 @@ import sys
 
 from checks import check
 
-from . import compaction, kcat, settings, tool, transactions
+from . import compaction, flink, kcat, settings, tool, transactions
 
 
 def main(client: str, command: list[str]) -> None:
@@ -16,6 +16,8 @@ def main(client: str, command: list[str]) -> None:
         tool.check_all()
     elif client == "effects":
         settings.check_all()
+    elif client == "flink":
+        flink.check_all(command)
     elif client == "kcat":
         check("compacted", compaction.check_read, kcat.READ)
         kcat.check_all()

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- What tests/clients/setup fetches: profiles "client" and "client-2.1" for what is in java/, "tools" and "connect" for Kafka's own programs, "kafka" for its server. -->
+<!-- What tests/clients/setup fetches: profiles "client", "client-2.1" and "flink" for what is in java/, "tools" and "connect" for Kafka's own programs, "kafka" for its server. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>rookery</groupId>
@@ -36,6 +36,26 @@
           <groupId>org.apache.kafka</groupId>
           <artifactId>kafka-clients</artifactId>
           <version>2.1.1</version>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <id>flink</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.flink</groupId>
+          <artifactId>flink-clients</artifactId>
+          <version>2.0.0</version>
+        </dependency>
+        <dependency>
+          <groupId>org.apache.flink</groupId>
+          <artifactId>flink-connector-base</artifactId>
+          <version>2.0.0</version>
+        </dependency>
+        <dependency>
+          <groupId>org.apache.flink</groupId>
+          <artifactId>flink-connector-kafka</artifactId>
+          <version>4.0.1-2.0</version>
         </dependency>
       </dependencies>
     </profile>
