@@ -18,15 +18,20 @@ pub fn rfc3339(unix_ms: i64) -> String {
 }
 
 /// Parses a time such as `2026-03-01T15:02:11.345+01:00` into milliseconds since 1970. Unlike
-/// strict RFC 3339, it accepts numbers without leading zeros.
+/// strict RFC 3339, it accepts numbers without leading zeros, a space for the `T`, and offsets
+/// such as `+0100` and `+01`.
 pub fn parse_rfc3339(text: &str) -> Option<i64> {
-    let (date, time) = text.split_once(['T', 't'])?;
+    let (date, time) = text.split_once(['T', 't', ' '])?;
     let (time, ahead) = match time.strip_suffix(['Z', 'z']) {
         Some(time) => (time, 0),
         None => {
             let (time, offset) = time.split_at(time.rfind(['+', '-'])?);
-            let [hours, minutes] = numbers(&offset[1..], ':')?;
-            (time, (hours * 60 + minutes) * if offset.starts_with('-') { -1 } else { 1 })
+            let [hours, minutes] = match numbers::<1>(&offset[1..], ':') {
+                Some([hours]) if offset.len() == 3 && hours < 24 => [hours, 0],
+                Some([both]) if offset.len() == 5 && both < 2400 && both % 100 < 60 => [both / 100, both % 100],
+                _ => numbers(&offset[1..], ':')?,
+            };
+            (time.trim_end(), (hours * 60 + minutes) * if offset.starts_with('-') { -1 } else { 1 })
         }
     };
     let (time, fraction) = time.split_once('.').unwrap_or((time, "0"));
@@ -78,9 +83,14 @@ mod tests {
     #[test]
     fn times_of_others_are_understood_or_refused() {
         let noon = Some(1_772_366_400_000);
-        for text in
-            ["2026-03-01T12:00:00Z", "2026-3-1t12:00:00.0z", "2026-03-01T14:30:00+02:30", "2026-02-28T23:00:00-13:00"]
-        {
+        for text in [
+            "2026-03-01T12:00:00Z",
+            "2026-3-1t12:00:00.0z",
+            "2026-03-01T14:30:00+02:30",
+            "2026-02-28T23:00:00-13:00",
+            "2026-03-01 13:30:00 +0130",
+            "2026-03-01 07:00:00-05",
+        ] {
             assert_eq!(parse_rfc3339(text), noon, "{text}");
         }
         assert_eq!(parse_rfc3339("2026-03-01T12:00:00.1234567Z"), noon.map(|ms| ms + 123));
@@ -95,6 +105,8 @@ mod tests {
             "2026-03-01T12:00:00",
             "2026-03-01T12:00:00.é12Z",
             "2026-03-01T12:00:00+",
+            "2026-03-01T12:00:00+100",
+            "2026-03-01T12:00:00+0160",
             "+026-03-01T12:00:00Z",
             "20260-03-01T12:00:00Z",
         ] {
