@@ -19,6 +19,8 @@ x-settings: &settings
   ROOKERY_PEER_LISTENER: ":9192"
   # For `docker compose exec rookery-1 rookery ...`.
   ROOKERY_BOOTSTRAP: 127.0.0.1:19092
+  # Unlike the Kafka port, this one responds while the node is not ready.
+  ROOKERY_HTTP: 127.0.0.1:8090
 
 services:
   rookery-1:

@@ -88,23 +88,40 @@ impl ClusterAddress {
     }
 }
 
-// The same flags for commands that use the admin API. They do not read ROOKERY_BOOTSTRAP: a plain
-// `rookery health` in a restart script must check the local node.
-#[derive(Args, Clone)]
-pub struct DiscoveryFlags {
+#[derive(Args)]
+struct AdminFlags {
     /// Kafka addresses of brokers; without --http, use the admin API of the first that responds
     #[arg(short, long, alias = "bootstrap-server", global = true, value_name = "HOST:PORT,...")]
+    #[arg(env = super::BOOTSTRAP_VARIABLE)]
     bootstrap: Option<Bootstrap>,
     #[command(flatten)]
     config: ConfigFlag,
 }
 
+/// The same flags for commands that use the admin API.
+#[derive(Clone)]
+pub struct DiscoveryFlags {
+    bootstrap: Option<Bootstrap>,
+    properties: Arc<ClientProperties>,
+}
+
+args_from_flags!(DiscoveryFlags, AdminFlags);
+
 impl DiscoveryFlags {
-    pub fn properties(&self) -> Arc<ClientProperties> {
-        self.config.command_config.clone().unwrap_or_default()
+    fn resolve(flags: AdminFlags, matches: &ArgMatches) -> Self {
+        let properties = flags.config.command_config.unwrap_or_default();
+        let is_other_cluster = properties.bootstrap.is_some() && properties.bootstrap != flags.bootstrap;
+        let variable_yields = std::env::var_os(super::HTTP_VARIABLE).is_some()
+            || (is_flag(matches, "command_config") && properties.names_cluster())
+            || (properties.http_url.is_some() && !is_other_cluster);
+        Self { bootstrap: flags.bootstrap.filter(|_| is_flag(matches, "bootstrap") || !variable_yields), properties }
     }
 
-    /// The admin API that `--bootstrap` or the file names.
+    pub fn properties(&self) -> Arc<ClientProperties> {
+        self.properties.clone()
+    }
+
+    /// The admin API that `--bootstrap`, the file or ROOKERY_BOOTSTRAP names.
     pub fn admin_api(&self) -> Option<HttpAddress> {
         let properties = self.properties();
         if let (None, Some(url)) = (&self.bootstrap, &properties.http_url) {

@@ -53,7 +53,11 @@ pub fn show(arguments: &HealthArguments) -> Result<()> {
     }
     // Falling back to the next address would report another node as ready while this one is down.
     if arguments.address.is_ambiguous() {
-        bail!(WrongUsage("health checks one node: pass one --bootstrap address, --http or --cluster".to_owned()));
+        bail!(WrongUsage(
+            "health checks one node, but there are several bootstrap addresses: pass one --bootstrap address, \
+             --http or --cluster"
+                .to_owned()
+        ));
     }
     let path = if arguments.in_sync { "/health/in-sync" } else { "/health/ready" };
     let (is_ready, json) = arguments.address.status(path).map_err(explain_missing_route)?;

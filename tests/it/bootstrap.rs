@@ -1,4 +1,4 @@
-//! `--bootstrap` or a client properties file is enough for every command.
+//! `--bootstrap`, ROOKERY_BOOTSTRAP or a client properties file is enough for every command.
 
 use crate::harness::{Cluster, Role, free_ports, rookery};
 use std::io::{Read, Write};
@@ -84,4 +84,40 @@ fn a_properties_file_applies_and_flags_override_it() {
 
     let (code, text) = run("sasl.jaas.config=M password=hunter2;\nsecurity.protocol=SASL_TLS", "topic list", "");
     assert!(code == 2 && text.contains("line 3 (security.protocol)") && !text.contains("hunter2"), "{text}");
+}
+
+#[test]
+fn admin_commands_follow_the_bootstrap_variable_instead_of_the_local_node() {
+    let local = Cluster::start(1);
+    let named = Cluster::start_secured(1);
+    let local_http = format!("127.0.0.1:{}", local.nodes[0].http);
+    let run = |command: &str, variables: &[(&str, &str)]| {
+        // ROOKERY_HTTP_LISTENER replaces the default port.
+        let mut process = Command::new(env!("CARGO_BIN_EXE_rookery"));
+        process.env("ROOKERY_HTTP_LISTENER", &local_http).envs(variables.iter().copied());
+        let output = process.args(command.split(' ')).output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    };
+    let closed = format!("127.0.0.1:{}", free_ports::<1>()[0]);
+    let unreachable = ("ROOKERY_BOOTSTRAP", closed.as_str());
+    let commands = "health,cluster,broker list,quorum status,group list,events,transaction list,balancer status,doctor";
+    for command in commands.split(',') {
+        let (code, text) = run(command, &[unreachable]);
+        assert!(code == 4 && text.contains(&closed), "{command}: {text}");
+    }
+    assert_eq!(run("health", &[unreachable, ("ROOKERY_HTTP", &local_http)]).0, 0);
+    assert_eq!(run(&format!("health --http {local_http}"), &[unreachable]).0, 0);
+
+    // The variable overrides the addresses of a file from the environment, but not from a flag.
+    let config = named.client_config("admin", &named.admin_password());
+    let login = std::fs::read_to_string(&config).unwrap();
+    let login: Vec<_> = login.lines().filter(|line| !line.starts_with("bootstrap.servers")).collect();
+    let file = config.with_extension("other");
+    std::fs::write(&file, format!("{}\nbootstrap.servers={closed}\n", login.join("\n"))).unwrap();
+    let bootstrap = named.bootstrap();
+    let variables = [("ROOKERY_BOOTSTRAP", bootstrap.as_str()), ("ROOKERY_COMMAND_CONFIG", file.to_str().unwrap())];
+    let view = named.until("the admin can log in", || named.view(0));
+    let (code, text) = run("cluster --output json", &variables);
+    assert!(code == 0 && text.contains(view["cluster_id"].as_str().unwrap()), "{text}");
+    assert_eq!(run(&format!("cluster --command-config {}", file.display()), &variables).0, 4);
 }
