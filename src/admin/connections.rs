@@ -6,6 +6,7 @@
 
 use super::access::ClientConnection;
 use super::bounds::{Bounds, only_probes};
+use super::fairness::Slots;
 use axum::Router;
 use axum::middleware::from_fn;
 use axum::serve::Listener;
@@ -48,6 +49,7 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     let places = Arc::new(Semaphore::new(bounds.connections + bounds.connections_for_probes));
+    let slots = Slots::new(bounds.connections, bounds.connections_per_address());
     let _tunnel = security.as_deref().map(|security| super::access::tunnel::open(security, app.clone()));
     let probes = app.clone().layer(from_fn(only_probes));
     let mut http = http1::Builder::new();
@@ -59,8 +61,8 @@ pub async fn serve(
     let has_logins =
         security.as_deref().is_some_and(|security| security.tls.http().is_some() || requires_login(security));
     while let Some((place, stream, address)) = stop.run_until_cancelled(accept(&places, &mut listener)).await {
-        let is_crowded = places.available_permits() < bounds.connections_for_probes;
-        let (http, app) = if is_crowded { (&once, &probes) } else { (&http, &app) };
+        let slot = slots.try_take(address);
+        let (http, app) = if slot.is_none() { (&once, &probes) } else { (&http, &app) };
         // An answer that nobody reads is the kernel's to give up: only it knows what has been taken.
         #[cfg(target_os = "linux")]
         if let Err(error) = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(bounds.unread_time)) {
@@ -73,6 +75,8 @@ pub async fn serve(
         let open = Open::begin(place);
         tokio::spawn(async move {
             let _open = open;
+            // Released first, so that the connection that gets the place also finds the slot.
+            let _slot = slot;
             let client = ClientConnection::plaintext(address);
             let admitted = client.admitted.clone();
             tokio::select! {
@@ -257,6 +261,24 @@ mod tests {
             }
         };
         timeout(NEVER, served).await.expect("the place is free again");
+    }
+
+    #[tokio::test]
+    #[cfg(target_os = "linux")]
+    async fn one_address_cannot_take_all_connections() {
+        let (address, _, _stop) = served(Bounds { connections: 8, ..Bounds::default() });
+        let mut leaked = Vec::new();
+        for _ in 0..12 {
+            leaked.push(TcpStream::connect(address).await.unwrap());
+        }
+        let request = get_of("/admin/v1/cluster");
+        assert!(ask(address, &request).await.starts_with("HTTP/1.1 503"));
+        let other = tokio::net::TcpSocket::new_v4().unwrap();
+        other.bind(([127, 0, 0, 2], 0).into()).unwrap();
+        let mut other = other.connect(address).await.unwrap();
+        other.write_all(request.as_bytes()).await.unwrap();
+        assert!(answer_on(other).await.starts_with("HTTP/1.1 200"));
+        drop(leaked);
     }
 
     #[tokio::test]

@@ -3,10 +3,17 @@
 //! A page of another site may send requests here, but not with JSON, nor with methods other than GET and POST, without being asked first,
 //! which nobody answers. It may also have its own name lead here (DNS rebinding): then the browser takes this node for that site, and only
 //! `Host` tells.
+//!
+//! A trusted proxy may name the host that its client used in `X-Forwarded-Host`. That name replaces
+//! `Host` for the routes, and is a valid `Origin`, only if both names are allowed: a page can set
+//! the header itself, and its browser may have the address of a trusted proxy.
 
 use super::Problem;
+use super::access::ClientConnection;
+use super::caller::Callers;
 use axum::extract::{Request, State};
-use axum::http::{Method, StatusCode, header};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use std::collections::BTreeSet;
@@ -45,14 +52,40 @@ fn plain(name: &str) -> String {
 }
 
 /// Every request passes here.
-pub async fn check(State(names): State<HostNames>, request: Request, next: Next) -> Response {
-    match refusal(&names, &request) {
-        Some(problem) => problem.into_response(),
-        None => next.run(request).await,
+pub async fn check(
+    State((names, callers)): State<(HostNames, Arc<Callers>)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let peer = request.extensions().get::<Arc<ClientConnection>>().map(|connection| connection.address);
+    let is_proxied = callers.security().zip(peer).is_some_and(|(security, peer)| security.http.is_trusted_proxy(peer));
+    let forwarded = forwarded_host(&names, request.headers()).filter(|_| is_proxied);
+    if let Some(problem) = refusal(&names, &request, forwarded) {
+        return problem.into_response();
     }
+    if let Some(host) = forwarded.and_then(|host| HeaderValue::from_str(host).ok()) {
+        request.headers_mut().insert(header::HOST, host);
+    }
+    next.run(request).await
 }
 
-fn refusal(names: &HostNames, request: &Request) -> Option<Problem> {
+/// The nearest proxy's entry in `X-Forwarded-Host`, if it is an allowed name.
+fn forwarded_host<'a>(names: &HostNames, headers: &'a HeaderMap) -> Option<&'a str> {
+    let forwarded = headers.get_all("x-forwarded-host").iter().next_back()?.to_str().ok()?.rsplit(',').next()?.trim();
+    // Some proxies pass `Host` on, and repeat it here without its port.
+    let host = headers.get(header::HOST)?.to_str().ok()?;
+    let is_repeated = host.rsplit_once(':').is_some_and(|(name, _)| name == forwarded);
+    let is_valid = forwarded.parse::<Authority>().is_ok() && !forwarded.contains('@');
+    (is_valid && !is_repeated && names.contain(forwarded)).then_some(forwarded)
+}
+
+/// The content type in lower case, without its parameters.
+pub fn media_type(headers: &HeaderMap) -> String {
+    let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
+    value.unwrap_or_default().trim().to_ascii_lowercase()
+}
+
+fn refusal(names: &HostNames, request: &Request, forwarded: Option<&str>) -> Option<Problem> {
     let text = |name| request.headers().get(name).and_then(|v| v.to_str().ok());
     let (host, path) = (text(header::HOST), request.uri().path());
     // Load balancers and collectors ask by whatever name they know; there is little to learn.
@@ -65,16 +98,19 @@ fn refusal(names: &HostNames, request: &Request) -> Option<Problem> {
     if matches!(*request.method(), Method::GET | Method::HEAD) {
         return None;
     }
-    let kind = text(header::CONTENT_TYPE).and_then(|v| v.split(';').next()).map(str::trim);
-    if *request.method() == Method::POST && !kind.is_some_and(|k| k.eq_ignore_ascii_case("application/json")) {
+    let kind = media_type(request.headers());
+    let is_v2 = path.starts_with("/topics/") && kind.starts_with("application/vnd.kafka.");
+    if *request.method() == Method::POST && kind != "application/json" && !is_v2 {
         let detail = "POST requires content-type: application/json";
         return Some(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));
     }
-    let foreign = text(header::ORIGIN).is_some_and(|o| o.split_once("://").map(|(_, h)| h) != host);
+    let origin = text(header::ORIGIN)?.split_once("://").map(|(_, origin)| origin);
+    let foreign = origin.is_none() || (origin != host && origin != forwarded);
     foreign.then(|| {
         Problem::new(
             StatusCode::FORBIDDEN,
-            "cross-origin request rejected: the Origin header does not match the Host header",
+            "cross-origin request rejected: the Origin header does not match the Host header; X-Forwarded-Host \
+             counts only from http.trusted.proxies, and with a name in http.allowed.hosts",
         )
     })
 }

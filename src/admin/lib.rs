@@ -8,6 +8,7 @@
 //! |---|---|---|
 //! | `/v3` | `v3` | topics, configs, groups and records, as in Confluent's REST API |
 //! | `/v3/…/share-groups` | `v3`, `queues` | receive, acknowledge, inspect and redrive |
+//! | `/topics` | `v3::v2` | produce and topic listing, as in the REST Proxy's API v2 |
 //! | `/health`, `/metrics` | `probes` | this node's readiness and metrics |
 //! | `/admin/v1/{scrub,log/level}` | `node` | operations on this node |
 //! | `/admin/v1/{cluster,brokers}` | `cluster` | nodes, controller and unhealthy partitions |
@@ -37,7 +38,7 @@
 //! 1. `guard` refuses requests from foreign web pages.
 //! 2. `access` authenticates the request, checks the ACLs for its route and attaches a `Caller`.
 //!    It responds with 503 while the node lacks the metadata that the route needs.
-//! 3. `bounds` and `memory` limit what one client can take from the others.
+//! 3. `bounds`, `body`, `memory` and `fairness` limit what one client can take from the others.
 //! 4. The route acts through its `Caller`. It reads what it can from the node's metadata, and sends
 //!    Kafka requests for the rest (`kafka`, `producers`). So any node serves any request, and
 //!    validation exists once, in the Kafka handlers. Only the delivery state of share groups, for
@@ -48,6 +49,7 @@ pub mod audit;
 mod backlog;
 mod balancer;
 mod blocking;
+mod body;
 mod bounds;
 mod broker_replicas;
 mod caller;
@@ -57,6 +59,7 @@ mod console;
 mod elections;
 pub mod events;
 mod extract;
+mod fairness;
 pub mod groups;
 mod guard;
 mod health;
@@ -101,6 +104,7 @@ pub use rookery_api::{
 use axum::{Router, middleware};
 use bounds::Bounds;
 use caller::{Caller, Callers};
+use fairness::{ClientKey, Slots};
 use futures_util::future::BoxFuture;
 use memory::Memory;
 use rookery_balancer::Balancer;
@@ -215,11 +219,11 @@ pub struct NodeServices {
 #[derive(Clone)]
 struct Api {
     /// Places for streams of records that are written.
-    streams: Arc<Semaphore>,
+    streams: Arc<Slots<ClientKey>>,
     /// Permits for receives that wait.
     long_polls: Arc<Semaphore>,
     /// Permits for tails that wait.
-    tails: Arc<Semaphore>,
+    tails: Arc<Slots<ClientKey>>,
     /// Permits for threads that run the filter of a record search.
     filter_threads: Arc<Semaphore>,
     /// Held for each step of a redrive, so that a retried request does not overlap the first.
@@ -230,7 +234,7 @@ struct Api {
     topic_configs: Arc<TopicConfigs>,
 }
 
-/// Each may hold some records at a time.
+/// The produce streams of one client. Each holds one round of records.
 const STREAMS_MAX: usize = 32;
 /// The most cores that record filters take from the broker.
 const FILTER_THREADS_MAX: usize = 2;
@@ -277,9 +281,9 @@ fn router(
     };
     let callers = Arc::new(Callers::new(config.node_id, view, actions, services));
     let api = Api {
-        streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+        streams: Arc::new(Slots::with_reserve(STREAMS_MAX)),
         long_polls: Arc::new(Semaphore::new(bounds.long_polls())),
-        tails: Arc::new(Semaphore::new(bounds.tails())),
+        tails: Arc::new(Slots::with_reserve(bounds.tails())),
         filter_threads: Arc::new(Semaphore::new(FILTER_THREADS_MAX)),
         redrive: Arc::default(),
         memory: memory.clone(),
@@ -289,11 +293,11 @@ fn router(
     };
     let routes = Router::from(openapi::routes())
         .layer(middleware::from_fn(access::auditing::record))
-        .layer(middleware::from_fn_with_state((bounds, memory.clone()), bounds::whole_body))
+        .layer(middleware::from_fn_with_state(api.clone(), body::read_ahead))
         .layer(middleware::from_fn_with_state(memory, memory::count_answer))
-        .layer(middleware::from_fn_with_state(callers, access::control));
+        .layer(middleware::from_fn_with_state(callers.clone(), access::control));
     console::add_routes(routes)
-        .layer(middleware::from_fn_with_state(config.names, guard::check))
+        .layer(middleware::from_fn_with_state((config.names, callers), guard::check))
         .layer(middleware::from_fn(problem::as_accepted))
         .with_state(api)
 }

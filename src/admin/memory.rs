@@ -4,19 +4,21 @@
 //! ends there), because a slow client could keep it waiting. Only a receive that has locked records
 //! waits. Small bodies are not counted, since connections are bounded, so probes, an operator's
 //! commands and the node's own metrics always pass.
+//!
+//! One client holds at most three quarters of the memory. A larger request counts as that much, so
+//! only one runs at a time, and other clients keep the last quarter.
 
-use super::Problem;
-use axum::body::{Body, HttpBody, to_bytes};
+use super::fairness::{ClientKey, PerClient};
+use super::{Caller, Problem};
+use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
-use parking_lot::Mutex;
 use rookery_base::memory::{self, Pool};
 use rookery_base::principal::Principal;
 use rookery_raft::ids::NodeId;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -24,17 +26,21 @@ use tokio::time::timeout;
 const SMALL: usize = 32 << 10;
 /// Bytes of memory for one of a body: itself, what it is read into, and the request that is made of that.
 pub const BODY_COST: usize = 3;
+/// Even the smallest node takes one of Fluent Bit's chunks, which have about 2 MB before encoding.
+const PRODUCE_BYTES_MIN: usize = 4 << 20;
 const FETCH_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Of one node; cloning shares it.
 #[derive(Clone, Debug)]
 pub struct Memory {
     bodies: Pool,
+    /// Each client's share of `bodies`.
+    clients: Arc<PerClient<ClientKey, Pool>>,
     /// Fetched batches, until their records count in `bodies`. Only work on the node holds it,
     /// never a slow client, so requests wait for it. It overlaps `bodies`.
     fetches: Pool,
     /// Limits the fetches in flight of each source to half of `fetches`, or to one.
-    sources: Arc<Mutex<BTreeMap<FetchSource, Weak<Pool>>>>,
+    sources: Arc<PerClient<FetchSource, Pool>>,
 }
 
 /// Fetches that are slow together: their leader is silent, or it throttles their principal.
@@ -45,16 +51,48 @@ pub(super) struct FetchSource {
 }
 
 /// Bytes taken; given back when dropped.
-pub struct Held(memory::Held);
+pub struct Held {
+    bytes: memory::Held,
+    /// The same bytes in the share of their client.
+    share: Option<(memory::Held, Arc<Pool>)>,
+}
+
+/// A response, which holds its memory until it is sent.
+struct Counted {
+    bytes: Bytes,
+    _held: Held,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
 
 impl Memory {
     pub fn new(total: usize) -> Self {
-        Self { bodies: Pool::above(SMALL, "http", total), fetches: Pool::new("http", total), sources: Arc::default() }
+        Self {
+            bodies: Pool::above(SMALL, "http", total),
+            fetches: Pool::new("http", total),
+            clients: Arc::default(),
+            sources: Arc::default(),
+        }
     }
 
     /// Nothing yet.
     pub fn hold(&self) -> Held {
-        Held(self.bodies.nothing())
+        Held { bytes: self.bodies.nothing(), share: None }
+    }
+
+    /// Like [`Self::hold`], within the share of `client`. A request must use only one at a time.
+    pub fn hold_for(&self, client: ClientKey) -> Held {
+        let pool = self.clients.get_or(client, || Pool::above(SMALL, "http", self.bodies.total() / 4 * 3));
+        Held { bytes: self.bodies.nothing(), share: Some((pool.nothing(), pool)) }
+    }
+
+    /// The largest produce request, or record of a stream, in bytes of JSON.
+    pub fn produce_bytes_max(&self) -> usize {
+        (self.bodies.total() / BODY_COST).max(PRODUCE_BYTES_MIN)
     }
 
     /// More than there is counts as all of it.
@@ -65,7 +103,7 @@ impl Memory {
 
     /// Waits until `bytes` are free.
     pub async fn wait_for(&self, bytes: usize) -> Held {
-        Held(self.bodies.take(bytes).await)
+        Held { bytes: self.bodies.take(bytes).await, share: None }
     }
 
     /// Waits for the memory of a fetch. The caller must not hold that of another.
@@ -75,14 +113,7 @@ impl Memory {
 
     /// Waits until `source` may have another fetch of `bytes` in flight, and returns its guard.
     pub(super) async fn fetch_turn(&self, source: FetchSource, bytes: usize) -> Option<(memory::Held, Arc<Pool>)> {
-        let pool = {
-            let mut sources = self.sources.lock();
-            sources.retain(|_, pool| pool.strong_count() > 0);
-            let known = sources.entry(source).or_default();
-            let pool = known.upgrade().unwrap_or_else(|| Arc::new(Pool::new("http", self.fetches.total() / 2)));
-            *known = Arc::downgrade(&pool);
-            pool
-        };
+        let pool = self.sources.get_or(source, || Pool::new("http", self.fetches.total() / 2));
         let held = timeout(FETCH_WAIT_MAX, pool.take(bytes)).await.ok()?;
         Some((held, pool))
     }
@@ -90,22 +121,38 @@ impl Memory {
 
 impl Held {
     /// Keeps the memory for `bytes` until the client has read them.
-    pub fn into_body(mut self, mut bytes: Vec<u8>) -> Body {
+    pub fn into_body(self, mut bytes: Vec<u8>) -> Body {
         bytes.shrink_to_fit();
-        self.0.keep(bytes.len());
-        Body::from(self.0.attach(bytes.into()))
+        self.attach(bytes.into())
+    }
+
+    fn attach(mut self, bytes: Bytes) -> Body {
+        self.keep(bytes.len());
+        Body::from(Bytes::from_owner(Counted { bytes, _held: self }))
     }
 
     /// Gives everything back.
     pub fn release(&mut self) {
-        self.0.keep(0);
+        self.keep(0);
     }
 
-    /// Has at least so many afterwards.
+    fn keep(&mut self, bytes: usize) {
+        self.bytes.keep(bytes);
+        if let Some((share, _)) = &mut self.share {
+            share.keep(bytes);
+        }
+    }
+
+    /// Covers `bytes` afterwards, or fails with 503 and holds what it did before.
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), Problem> {
-        if self.0.try_grow_to(bytes) {
+        let fits = match &mut self.share {
+            Some((share, _)) => share.try_grow_to(bytes) && self.bytes.try_grow_to(share.bytes()),
+            None => self.bytes.try_grow_to(bytes),
+        };
+        if fits {
             return Ok(());
         }
+        self.keep(self.bytes.bytes());
         Err(used_up())
     }
 }
@@ -113,12 +160,18 @@ impl Held {
 pub(super) fn used_up() -> Problem {
     metrics::counter!("rookery_admin_requests_refused_total").increment(1);
     Problem::unavailable(
-        "large requests or responses have used up this node's HTTP memory (memory.budget): retry, or use another node",
+        "large requests or responses have used up this node's HTTP memory (memory.budget), or your share of it: \
+         retry, or use another node",
     )
 }
 
 /// Counts what is looked at until its last byte is written. The answer to a change is never refused: the change has been made.
-pub async fn count_answer(State(memory): State<Memory>, request: Request, next: Next) -> Result<Response, Problem> {
+pub async fn count_answer(
+    State(memory): State<Memory>,
+    caller: Caller,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
     // With a query, metrics are of every partition.
     let only_looks =
         request.method() == Method::GET && request.uri().path_and_query().is_none_or(|all| all != "/metrics");
@@ -126,9 +179,10 @@ pub async fn count_answer(State(memory): State<Memory>, request: Request, next: 
     if let Some(bytes) =
         body.size_hint().exact().map(|bytes| bytes as usize).filter(|bytes| only_looks && *bytes > SMALL)
     {
-        let held = memory.take(bytes)?;
+        let mut held = memory.hold_for((&caller).into());
+        held.grow_to(bytes)?;
         let whole = to_bytes(body, bytes).await.map_err(|error| Problem::unavailable(error.to_string()))?;
-        body = Body::from(held.0.attach(whole));
+        body = held.attach(whole);
     }
     Ok(Response::from_parts(head, body))
 }
@@ -136,6 +190,21 @@ pub async fn count_answer(State(memory): State<Memory>, request: Request, next: 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_client_leaves_a_quarter_to_the_others() {
+        let memory = Memory::new(16 * SMALL);
+        let hold = |host: u8| memory.hold_for(ClientKey(Principal::anonymous(), [10, 0, 0, host].into()));
+        let mut greedy = hold(1);
+        greedy.grow_to(usize::MAX).unwrap();
+        let unread = greedy.into_body(vec![0; 12 * SMALL]);
+        assert!(hold(1).grow_to(2 * SMALL).is_err() && hold(1).grow_to(SMALL).is_ok());
+        let mut refused = hold(2);
+        assert!(refused.grow_to(12 * SMALL).is_err() && hold(2).grow_to(4 * SMALL).is_ok());
+        drop(unread);
+        assert_eq!(memory.bodies.in_use(), 0);
+        assert!(hold(1).grow_to(12 * SMALL).is_ok());
+    }
 
     #[test]
     fn what_is_large_is_refused_while_others_have_it_all_and_what_is_small_never() {

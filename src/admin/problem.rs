@@ -18,6 +18,8 @@ use utoipa::ToSchema;
 
 const PROBLEM_JSON: &str = "application/problem+json";
 const JSON: &str = "application/json";
+/// An error may quote a large request, and no memory pool covers its response.
+const DETAIL_CHARS_MAX: usize = 64 << 10;
 
 /// An error, as `application/problem+json` (RFC 9457).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
@@ -53,7 +55,8 @@ impl Problem {
     /// A problem with a status and an explanation.
     pub fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         let title = status.canonical_reason().unwrap_or("Error").to_owned();
-        let (status, detail) = (status.as_u16(), detail.into());
+        let status = status.as_u16();
+        let detail: String = detail.into().chars().take(DETAIL_CHARS_MAX).collect();
         let (error_code, message) = (u32::from(status), detail.clone());
         Self { status, title, detail, kafka_error: None, kafka_error_code: None, error_code, message }
     }

@@ -210,9 +210,10 @@ async fn append(
     Ok((appended.base_offset..).zip(records).map(written).collect())
 }
 
-/// Nothing was written then, and without that record the others may be.
+/// With these errors nothing was written, and the batch may pass without one of its records.
+pub const RECORD_ERRORS: [ErrorCode; 4] =
+    [ErrorCode::MessageTooLarge, ErrorCode::RecordListTooLarge, ErrorCode::InvalidRecord, ErrorCode::InvalidTimestamp];
+
 fn is_refused_for_a_record(error: &ClientError) -> bool {
-    use ErrorCode as E;
-    let causes = [E::MessageTooLarge, E::RecordListTooLarge, E::InvalidRecord, E::InvalidTimestamp];
-    error.kafka().is_some_and(|error| causes.contains(&error))
+    error.kafka().is_some_and(|error| RECORD_ERRORS.contains(&error))
 }

@@ -106,6 +106,7 @@ mod history;
 mod http;
 #[cfg(feature = "rocksdb")]
 mod http_security;
+mod http_tools;
 #[cfg(feature = "rocksdb")]
 mod kafka_requests;
 #[cfg(feature = "rocksdb")]

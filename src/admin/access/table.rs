@@ -45,7 +45,10 @@ pub fn rule(method: &str, route: &str) -> Option<Rule> {
         ("GET", "/health/live" | "/health/ready" | "/health/in-sync") => Public,
         ("GET", "/openapi.json") => Session,
         ("GET", "/metrics") => DIAGNOSTIC,
-        ("GET", "/v3/clusters" | "/v3/clusters/{cluster_id}") => FILTERED,
+        ("GET", "/v3/clusters" | "/v3/clusters/{cluster_id}" | "/topics") => FILTERED,
+        ("POST", "/topics/{topic_name}" | "/topics/{topic_name}/partitions/{partition_id}") => {
+            AsCaller(&[Topic(Write)])
+        }
         _ => return None,
     })
 }

@@ -10,7 +10,7 @@
 //! | `acls` ([`acls`]) | brokers |
 //!
 //! Changes are asked of brokers as well, which pass them on to the controller. Other than in Confluent's API, lists have pages
-//! ([`resource::Page`]). Not there: schemas.
+//! ([`resource::Page`]). Not there: schemas. [`v2`] adapts the older produce API to this one.
 
 mod acls;
 mod clusters;
@@ -30,6 +30,7 @@ mod share_groups;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod v2;
 mod writer;
 
 pub(super) use acls::acl_binding;
@@ -65,6 +66,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(produce_batch::routes())
         .merge(records::routes())
         .merge(acls::routes())
+        .merge(v2::routes())
         .layer(from_fn(in_time))
 }
 

@@ -4,7 +4,6 @@
 //! hurt the next one.
 
 use super::super::Problem;
-use axum::http::StatusCode;
 use bytes::{Buf, Bytes, BytesMut};
 use rookery_base::encoding::{bom_length, is_partial_bom};
 
@@ -23,6 +22,11 @@ impl Objects {
     /// Objects of at most so many bytes.
     pub fn new(bytes_max: usize) -> Self {
         Self { buffer: BytesMut::new(), bytes_max, seen: 0, depth: 0, in_text: false, escaped: false }
+    }
+
+    /// Frees the buffer, which is as large as the largest object so far.
+    pub fn clear(&mut self) {
+        *self = Self::new(self.bytes_max);
     }
 
     /// What has come.
@@ -62,8 +66,7 @@ impl Objects {
         }
         let is_whole = self.seen > 0 && self.depth == 0;
         if self.seen > self.bytes_max {
-            let detail = format!("a record is larger than {} bytes", self.bytes_max);
-            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
+            return Err(crate::body::too_large("a record", self.bytes_max));
         }
         Ok(is_whole.then_some(self.seen))
     }

@@ -7,18 +7,19 @@ use super::super::memory::{BODY_COST, Held};
 use super::super::{Api, Problem};
 use super::objects::Objects;
 use super::scope::Scope;
-use super::writer::{ProduceRequest, Writer, WrittenRecord};
+use super::writer::{ProduceRequest, Writer, WrittenRecord, fits_round};
+use crate::body::{WholeBody, is_gzip, refuse};
+use crate::fairness::Slot;
 use axum::Json;
 use axum::body::{Body, BodyDataStream};
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use std::convert::Infallible;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
@@ -28,13 +29,6 @@ use utoipa_axum::routes;
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(produce_records))
 }
-
-/// Of a record, in JSON. What the topic allows is the broker's to say.
-const RECORD_BYTES_MAX: usize = 2 << 20;
-/// Of a round with more than one record: below what topics take as one batch by default.
-const ROUND_BYTES: usize = 512 << 10;
-/// The smallest records are much larger in memory, and in the answer.
-const ROUND_RECORDS: usize = 1000;
 
 /// What became of a record.
 #[derive(Serialize)]
@@ -89,31 +83,49 @@ impl From<Result<WrittenRecord, Problem>> for ProduceResponse {
     request_body = ProduceRequest,
     responses((status = 200, body = ProduceResponse))
 )]
-async fn produce_records(State(api): State<Api>, scope: Scope, body: Body) -> Result<Response, Problem> {
+async fn produce_records(
+    State(api): State<Api>,
+    scope: Scope,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
     scope.topic()?;
-    let busy = |_| Problem::unavailable("this node has too many open produce streams: retry, or use another node");
+    let busy = || Problem::unavailable("this node has too many open produce streams: retry, or use another node");
+    let slot = api.streams.try_take((&scope.caller).into()).ok_or_else(busy)?;
+    let mut objects = Objects::new(api.memory.produce_bytes_max());
+    let (body, memory) = if is_gzip(&headers)? {
+        let whole = WholeBody::read(&api, &scope.caller, &headers, body).await?;
+        objects.push(&whole.bytes);
+        (Body::empty(), whole.memory)
+    } else {
+        (body, api.memory.hold_for((&scope.caller).into()))
+    };
     let mut writing = Writing {
-        _place: api.streams.clone().try_acquire_owned().map_err(busy)?,
-        memory: api.memory.hold(),
+        _slot: slot,
+        memory,
         incoming: body.into_data_stream(),
-        objects: Objects::new(RECORD_BYTES_MAX),
+        objects,
         writer: Writer::new(scope),
         record_time: api.bounds.body_time,
         ended: false,
     };
     // A body that does not even begin with a record is an error of its own.
     let first = match writing.gather().await {
-        (records, Some(problem)) if records.is_empty() => return Err(problem),
+        (records, Some(problem)) if records.is_empty() => {
+            writing.objects.clear();
+            writing.memory.release();
+            return Err(refuse(writing.incoming, problem).await);
+        }
         (records, None) if records.is_empty() => {
             let detail = "the request body is empty: at least one record is needed";
             return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail));
         }
-        (records, problem) => writing.answer(&records, problem).await,
+        (records, problem) => writing.answer(records, problem).await,
     };
     let rest = stream::unfold(writing, |mut writing| async {
         let (records, problem) = writing.gather().await;
         let is_over = records.is_empty() && problem.is_none();
-        if is_over { None } else { Some((writing.answer(&records, problem).await, writing)) }
+        if is_over { None } else { Some((writing.answer(records, problem).await, writing)) }
     });
     let answers = stream::iter([first]).chain(rest).map(Ok::<Bytes, Infallible>);
     Ok(([(header::CONTENT_TYPE, "application/json")], Body::from_stream(answers)).into_response())
@@ -121,7 +133,7 @@ async fn produce_records(State(api): State<Api>, scope: Scope, body: Body) -> Re
 
 /// A stream of records on its way to a topic.
 struct Writing {
-    _place: OwnedSemaphorePermit,
+    _slot: Slot,
     /// For what has come and is not written.
     memory: Held,
     incoming: BodyDataStream,
@@ -134,9 +146,13 @@ struct Writing {
 
 impl Writing {
     /// Write the records of a round: the answers. What is wrong behind them ends the stream.
-    async fn answer(&mut self, records: &[Bytes], problem: Option<Problem>) -> Bytes {
+    async fn answer(&mut self, records: Vec<Bytes>, problem: Option<Problem>) -> Bytes {
         self.ended |= problem.is_some();
-        let mut results = self.writer.write(records.iter().map(|record| read(record)).collect()).await;
+        let records = records.into_iter().map(|record| read(&record)).collect();
+        if self.objects.is_at_end() {
+            self.objects.clear();
+        }
+        let mut results = self.writer.write(records).await;
         results.extend(problem.map(Err));
         let mut out = Vec::new();
         for result in results {
@@ -151,16 +167,12 @@ impl Writing {
         let (mut records, mut bytes) = (Vec::new(), 0);
         let deadline = Instant::now() + self.record_time;
         if self.objects.is_at_end() {
-            // Its buffer goes, too.
-            self.objects = Objects::new(RECORD_BYTES_MAX);
             self.memory.release();
         }
         while !self.ended {
             match self.objects.ready() {
                 Err(problem) => return (records, Some(problem)),
-                Ok(Some(length))
-                    if records.is_empty() || (bytes + length <= ROUND_BYTES && records.len() < ROUND_RECORDS) =>
-                {
+                Ok(Some(length)) if fits_round(records.len(), bytes + length) => {
                     bytes += length;
                     records.push(self.objects.take());
                     continue;

@@ -2,8 +2,9 @@
 
 use super::super::{Api, Problem};
 use super::scope::Scope;
-use super::writer::{ProduceRequest, ProduceRequestData, ProduceRequestHeader, Writer, WrittenRecord};
-use crate::extract::JsonBody;
+use super::writer::{Headers, ProduceRequest, ProduceRequestData, ProduceRequestHeader, Writer, WrittenRecord};
+use crate::body::WholeBody;
+use crate::extract::Prefix;
 use axum::Json;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -25,8 +26,11 @@ const ID_LENGTH_MAX: usize = 80;
 #[serde(deny_unknown_fields)]
 struct ProduceBatchRequest {
     /// From 1 to 10 records.
-    entries: Vec<ProduceBatchRequestEntry>,
+    #[schema(value_type = Vec<ProduceBatchRequestEntry>)]
+    entries: Entries,
 }
+
+type Entries = Prefix<ProduceBatchRequestEntry, ENTRIES_MAX>;
 
 /// A record to produce, with an id that identifies its result.
 #[derive(Deserialize, ToSchema)]
@@ -35,7 +39,8 @@ struct ProduceBatchRequestEntry {
     /// An id of 1 to 80 characters, unique within the batch.
     id: String,
     partition_id: Option<i32>,
-    headers: Option<Vec<ProduceRequestHeader>>,
+    #[schema(value_type = Option<Vec<ProduceRequestHeader>>)]
+    headers: Option<Headers>,
     key: Option<ProduceRequestData>,
     value: Option<ProduceRequestData>,
     timestamp: Option<String>,
@@ -77,16 +82,18 @@ struct ProduceBatchResponseFailureEntry {
 )]
 async fn produce_records_batch(
     scope: Scope,
-    body: Result<JsonBody<ProduceBatchRequest>, Problem>,
+    body: WholeBody,
 ) -> Result<(StatusCode, Json<ProduceBatchResponse>), Problem> {
     scope.topic()?;
-    let JsonBody(ProduceBatchRequest { entries }) = body?;
+    let WholeBody { bytes, memory: _memory } = body;
+    let entries = Json::<ProduceBatchRequest>::from_bytes(&bytes)?.0.entries;
+    drop(bytes);
     check(&entries).map_err(|detail| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail))?;
     let split = |entry| {
         let ProduceBatchRequestEntry { id, partition_id, headers, key, value, timestamp } = entry;
         (id, Ok(ProduceRequest { partition_id, headers, key, value, timestamp }))
     };
-    let (ids, records): (Vec<_>, Vec<_>) = entries.into_iter().map(split).unzip();
+    let (ids, records): (Vec<_>, Vec<_>) = entries.items.into_iter().map(split).unzip();
     let mut response = ProduceBatchResponse::default();
     for (id, result) in ids.into_iter().zip(Writer::new(scope).write(records).await) {
         match result {
@@ -99,15 +106,15 @@ async fn produce_records_batch(
     Ok((StatusCode::MULTI_STATUS, Json(response)))
 }
 
-fn check(entries: &[ProduceBatchRequestEntry]) -> Result<(), String> {
-    if !(1..=ENTRIES_MAX).contains(&entries.len()) {
+fn check(entries: &Entries) -> Result<(), String> {
+    if !(1..=ENTRIES_MAX).contains(&entries.total) {
         return Err(format!(
             "entries: expected 1 to {ENTRIES_MAX}, not {}; to send more, stream them to `records`",
-            entries.len()
+            entries.total
         ));
     }
     let mut ids = BTreeSet::new();
-    for ProduceBatchRequestEntry { id, .. } in entries {
+    for ProduceBatchRequestEntry { id, .. } in &entries.items {
         if !(1..=ID_LENGTH_MAX).contains(&id.chars().count()) {
             return Err(format!("entries: id `{id}` must have 1 to {ID_LENGTH_MAX} characters"));
         }

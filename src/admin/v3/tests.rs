@@ -102,8 +102,11 @@ async fn bad_input_is_told_by_the_name_of_the_field() {
     let post = |path: &str, body: &str| post_of(&format!("{base}{path}"), JSON, body);
     let get = |path: &str| get_of(&format!("{base}{path}"));
     let (records, batch) = ("/topics/orders/records", "/topics/orders/records:batch");
-    // One byte too many, so that all of it is read before the refusal.
-    let long = format!("{{{}", " ".repeat(2 << 20));
+    let v2 = |path: &str, format: &str, records: &str| {
+        let headers = format!("content-type: application/vnd.kafka.{format}.v2+json\r\n");
+        post_of(&format!("/topics/{path}"), &headers, &format!("{{\"records\":[{records}]}}"))
+    };
+    let long = format!("{{{}", " ".repeat(24 << 20));
     let acl = r#"{"resource_type":"TOPIC","resource_name":"t","pattern_type":"LITERAL","principal":"User:a",
                   "host":"*","operation":"READ","permission":"ALLOW"}"#;
     for (request, status, error_code, part) in [
@@ -149,7 +152,17 @@ async fn bad_input_is_told_by_the_name_of_the_field() {
         (post(batch, "{\"entries\":[{\"id\":\"1\"},{\"id\":\"1\"}]}"), 422, 422, "duplicate id `1`"),
         (post(batch, "{\"entries\":[{\"id\":\"\"}]}"), 422, 422, "1 to 80 characters"),
         (post(batch, "{\"entries\":[{\"value\":{}}]}"), 422, 422, "entries[0]"),
-        (post(batch, &long[..=1 << 20]), 413, 413, "larger than"),
+        (post(batch, &long), 413, 413, "memory.budget"),
+        (post("/topics", &long[..=1 << 20]), 413, 413, "larger than"),
+        (v2("nothing", "json", "{}"), 404, 40401, "there is no topic"),
+        (v2("orders/partitions/1", "json", "{}"), 404, 40402, "no partition 1"),
+        (v2("orders", "json", r#"{},{"partition":1}"#), 404, 40402, "no partition 1"),
+        (v2("orders", "avro", "{}"), 415, 415, "schema"),
+        (v2("orders", "json", ""), 422, 422, "not 0"),
+        (v2("orders", "json", &("{},".repeat(100_000) + "{}")), 422, 422, "not 100001"),
+        (v2("orders", "json", r#"{"valeu":1}"#), 422, 422, "valeu"),
+        (v2("orders", "binary", r#"{},{"value":"%"}"#), 400, 400, "records[1].value"),
+        (v2("orders", "json", "{}").replace("host:", "origin: http://other\r\nhost:"), 403, 403, "Origin"),
     ] {
         let fake = Fake { image: scenario.image.clone(), ..Fake::default() };
         let answer = ask_of(fake, &request).await;

@@ -3,6 +3,7 @@
 use super::super::Problem;
 use super::super::producers::{NewRecord, ProducerLease, Written};
 use super::scope::Scope;
+use crate::extract::Prefix;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rookery_api::{parse_rfc3339, rfc3339};
@@ -10,7 +11,22 @@ use rookery_client::{now_ms, partition_of_key};
 use rookery_raft::image::TopicImage;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use std::fmt;
 use utoipa::ToSchema;
+
+/// Of a round with more than one record: below what topics take as one batch by default.
+const ROUND_BYTES: usize = 512 << 10;
+/// The smallest records are much larger in memory, and in the response.
+const ROUND_RECORDS: usize = 1000;
+/// An empty header is ten times as large in memory as in JSON.
+const HEADERS_MAX: usize = 1 << 15;
+
+/// Whether a call of [`Writer::write`] with `records` may take another that brings it to `bytes`.
+pub fn fits_round(records: usize, bytes: usize) -> bool {
+    records == 0 || (bytes <= ROUND_BYTES && records < ROUND_RECORDS)
+}
+
+pub type Headers = Prefix<ProduceRequestHeader, HEADERS_MAX>;
 
 /// A record to produce.
 #[derive(Deserialize, ToSchema)]
@@ -18,7 +34,8 @@ use utoipa::ToSchema;
 pub struct ProduceRequest {
     /// The partition. By default it is chosen by the key's hash, or at random if there is no key.
     pub partition_id: Option<i32>,
-    pub headers: Option<Vec<ProduceRequestHeader>>,
+    #[schema(value_type = Option<Vec<ProduceRequestHeader>>)]
+    pub headers: Option<Headers>,
     pub key: Option<ProduceRequestData>,
     pub value: Option<ProduceRequestData>,
     /// The timestamp in RFC 3339 format (default: the current time).
@@ -39,16 +56,16 @@ pub struct ProduceRequestHeader {
 #[serde(deny_unknown_fields)]
 pub struct ProduceRequestData {
     /// The format of `data`. Required, because there is no schema registry.
-    r#type: EmbeddedFormat,
+    pub r#type: EmbeddedFormat,
     /// Text for `STRING`, base64 for `BINARY`, or any JSON value for `JSON` (stored verbatim).
     #[schema(value_type = serde_json::Value)]
-    data: Option<Box<RawValue>>,
+    pub data: Option<Box<RawValue>>,
 }
 
 /// The format of a key or value.
 #[derive(Debug, Clone, Copy, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "UPPERCASE")]
-enum EmbeddedFormat {
+pub enum EmbeddedFormat {
     Binary,
     Json,
     String,
@@ -59,8 +76,8 @@ enum EmbeddedFormat {
 pub struct WrittenRecord {
     cluster_id: String,
     topic_name: String,
-    partition_id: i32,
-    offset: i64,
+    pub partition_id: i32,
+    pub offset: i64,
     timestamp: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<ProduceResponseData>,
@@ -166,7 +183,10 @@ fn read(asked: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Read, Pro
         Ok(value) => Ok((header.name, value)),
         Err(error) => Err(Problem::bad_request(format!("headers: `{}` is not valid base64: {error}", header.name))),
     };
-    let headers = asked.headers.into_iter().flatten().map(header).collect::<Result<_, _>>()?;
+    if asked.headers.as_ref().is_some_and(|headers| headers.total > HEADERS_MAX) {
+        return Err(Problem::bad_request(format!("headers: a record may have at most {HEADERS_MAX}")));
+    }
+    let headers = asked.headers.into_iter().flat_map(|headers| headers.items).map(header).collect::<Result<_, _>>()?;
     let told = |data: &Option<ProduceRequestData>, bytes: &Option<Vec<u8>>| {
         data.as_ref().map(|data| ProduceResponseData { r#type: data.r#type, size: bytes.as_ref().map_or(0, Vec::len) })
     };
@@ -176,17 +196,23 @@ fn read(asked: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Read, Pro
 
 fn bytes(field: &str, data: Option<&ProduceRequestData>) -> Result<Option<Vec<u8>>, Problem> {
     let Some(ProduceRequestData { r#type: format, data: Some(data) }) = data else { return Ok(None) };
-    let text = || {
-        let expected = || Problem::bad_request(format!("{field}.data: {format:?} needs a string"));
-        serde_json::from_str::<String>(data.get()).map_err(|_| expected())
-    };
-    match format {
-        EmbeddedFormat::Json => Ok(Some(data.get().as_bytes().to_vec())),
-        EmbeddedFormat::String => text().map(|text| Some(text.into_bytes())),
-        EmbeddedFormat::Binary => BASE64
-            .decode(text()?)
-            .map(Some)
-            .map_err(|error| Problem::bad_request(format!("{field}.data is not valid base64: {error}"))),
+    format.decode(format_args!("{field}.data"), data).map(Some)
+}
+
+impl EmbeddedFormat {
+    /// The bytes to store for `data`. An error names `field`.
+    pub fn decode(self, field: fmt::Arguments<'_>, data: &RawValue) -> Result<Vec<u8>, Problem> {
+        let text = || {
+            let expected = || Problem::bad_request(format!("{field}: {self:?} needs a string"));
+            serde_json::from_str::<String>(data.get()).map_err(|_| expected())
+        };
+        match self {
+            Self::Json => Ok(data.get().as_bytes().to_vec()),
+            Self::String => text().map(String::into_bytes),
+            Self::Binary => BASE64
+                .decode(text()?)
+                .map_err(|error| Problem::bad_request(format!("{field} is not valid base64: {error}"))),
+        }
     }
 }
 

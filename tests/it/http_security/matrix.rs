@@ -92,7 +92,7 @@ fn every_successful_change_is_audited_under_its_caller() {
     for row in MATRIX.lines().filter(|line| line.starts_with('2')).map(Row::parse).filter(|row| row.method != "GET") {
         let before = changes();
         admin.ok(row.method, &row.path(), row.body);
-        if NO_CHANGE.contains(&row.route.rsplit('/').next().unwrap()) {
+        if row.route.starts_with("/topics/") || NO_CHANGE.contains(&row.route.rsplit('/').next().unwrap()) {
             assert_eq!(changes(), before, "{row:?}");
         } else {
             cluster.until(&format!("{row:?} is audited"), || (changes() > before).then_some(()));

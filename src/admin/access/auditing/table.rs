@@ -29,7 +29,10 @@ pub struct Fields {
 
 /// `route` is the path with its placeholders.
 pub fn recording(method: &str, route: &str) -> Option<Recording> {
-    if method == "GET" {
+    if matches!(
+        (method, route),
+        ("GET", _) | ("POST", "/topics/{topic_name}" | "/topics/{topic_name}/partitions/{partition_id}")
+    ) {
         return Some(NoChange);
     }
     match route.strip_prefix("/admin/v1/") {

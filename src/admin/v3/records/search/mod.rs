@@ -123,7 +123,7 @@ async fn search_records(
     JsonBody(mut request): JsonBody<RecordSearch>,
 ) -> Result<Response, Problem> {
     let query = Arc::new(page_query(&mut request).await?);
-    let mut memory = api.memory.hold();
+    let mut memory = api.memory.hold_for((&scope.caller).into());
     let mut tail_permit = None;
     let page = loop {
         let page = read_page(&api, &scope, &request, query.clone(), &mut memory).await?;
@@ -134,7 +134,7 @@ async fn search_records(
             break page;
         }
         if tail_permit.is_none() {
-            tail_permit = Some(api.tails.try_acquire().map_err(|_| too_many_tails(&api))?);
+            tail_permit = Some(api.tails.try_take((&scope.caller).into()).ok_or_else(|| too_many_tails(&api))?);
         }
         request.cursor = page.cursor;
         memory.release();
