@@ -49,6 +49,7 @@ mod security;
 mod server;
 mod topic;
 mod topic_delete;
+mod topic_search;
 mod transaction;
 mod tries;
 mod upgrade;

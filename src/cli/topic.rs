@@ -1,9 +1,9 @@
-//! `rookery topic create|list|describe|grow|delete|elect`.
+//! `rookery topic create|list|describe|search|grow|delete|elect`.
 
 use super::client::{KafkaClient, check};
 use super::exit::WrongUsage;
 use super::output::{OutputArgument, joined, say, table};
-use super::{elect, topic_delete};
+use super::{elect, topic_delete, topic_search};
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use rookery_protocol::codec::SmolStr;
@@ -20,7 +20,7 @@ pub const CHANGE_MAX_MS: i32 = 10_000;
 /// The same, for a change that is tried again.
 const TRY_MAX_MS: i32 = 3_000;
 
-/// Create, list, describe, grow and delete topics, and elect partition leaders
+/// Create, list, describe, search, grow and delete topics, and elect partition leaders
 #[derive(Args)]
 #[command(after_help = "\
 Topic configs use Kafka's names; `rookery config` changes them later.
@@ -87,6 +87,7 @@ enum TopicCommand {
         #[command(flatten)]
         cluster: super::ClusterAddress,
     },
+    Search(topic_search::SearchArguments),
     Elect(elect::ElectArguments),
     Delete(topic_delete::DeleteArguments),
 }
@@ -120,6 +121,7 @@ pub async fn run(arguments: TopicArguments) -> Result<()> {
             check(result.error_code, result.error_message.as_ref()).with_context(|| format!("topic {name}"))?;
             output.tell(&json!({ "topic": name, "status": "grown", "partitions": partitions }))
         }
+        TopicCommand::Search(arguments) => topic_search::run(&arguments),
         TopicCommand::Elect(arguments) => elect::run(arguments).await,
         TopicCommand::Delete(arguments) => topic_delete::run(arguments).await,
     }

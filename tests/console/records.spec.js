@@ -51,6 +51,7 @@ test("records are paged newest first, searched and sought", async ({ page, clust
     ["Text", "K42", [42]],
     ["Regex", "^k[12]7$", [27, 17]],
     ["JSON field", "n > 57", [59, 58]],
+    ["JSON field", "n >= 58 and n != '59' or n = 3", [58, 3]],
   ]) {
     await page.getByLabel("Search mode").selectOption(mode);
     await page.getByRole("searchbox").fill(text);
@@ -58,6 +59,8 @@ test("records are paged newest first, searched and sought", async ({ page, clust
   }
   await open(`/topics/${topic}/records?mode=regex&search=(`);
   await expect(page.getByRole("alert")).toContainText("unclosed group");
+  await open(`/topics/${topic}/records?mode=json&search=${encodeURIComponent("n => 5")}`);
+  await expect(page.getByRole("alert")).toContainText("expected an operator");
 
   await open(`/topics/${topic}/records?time=${start + 57_000}`);
   await expect(values(page).first()).toHaveText(all[57]);

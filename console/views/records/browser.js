@@ -83,6 +83,7 @@ export default function browser(page) {
 
 function comparisonHelp() {
   const text = html`Write a field, an operator and a value, such as <code>items.0.price > 20</code>. The operators are
-    <code>=</code>, <code>!=</code>, <code>></code>, <code>&lt;</code> and <code>~</code> (contains, in any case).`;
+    <code>=</code>, <code>!=</code>, <code>></code>, <code>>=</code>, <code>&lt;</code>, <code>&lt;=</code> and
+    <code>~</code> (contains, in any case). Join comparisons with <code>and</code>, <code>or</code> and parentheses.`;
   return empty({ title: "Compare a JSON field", text });
 }

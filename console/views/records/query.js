@@ -8,8 +8,6 @@ import { timestamp } from "./search.js";
 /** @import { Page } from "../../lib/page.js" */
 /** @import { Content } from "../../lib/ui.js" */
 
-/** @type {Record<string, Schema<"JsonOperator">>} */
-const OPERATORS = { "=": "EQUALS", "==": "EQUALS", "!=": "NOT_EQUALS", "~": "CONTAINS", ">": "GREATER", "<": "LESS" };
 const PARTS = /** @type {const} */ (["KEY", "VALUE", "HEADERS"]);
 const PART_LABELS = { "": "Anywhere", key: "In keys", value: "In values", headers: "In headers" };
 
@@ -47,19 +45,8 @@ function filterOf(page) {
   const part = PARTS.find((part) => part === page.query("in").toUpperCase());
   const filter = { text: page.query("search"), parts: part && [part], ignore_case: !page.query("case") };
   if (page.query("mode") !== "json") return { ...filter, mode: page.query("mode") === "regex" ? "REGEX" : "SUBSTRING" };
-  const [, path, operator = "", text = ""] = /^([^=!~<>]+)(==?|!=|[~<>])([^=].*)$/.exec(filter.text.trim()) ?? [];
-  if (!path) return undefined;
-  return {
-    ...filter,
-    mode: "JSON",
-    ignore_case: true,
-    path: path
-      .trim()
-      .replace(/\[(\d+)]/g, ".$1")
-      .replace(/^\$?\./, ""),
-    operator: OPERATORS[operator],
-    text: text.trim().replace(/^"(.*)"$/, "$1"),
-  };
+  // The node parses the comparisons. Until the first has a value, the page shows help instead.
+  return /[=!~<>]\s*[^\s=]/.test(filter.text) ? { ...filter, mode: "JSON", ignore_case: true } : undefined;
 }
 
 /**

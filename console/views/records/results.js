@@ -146,6 +146,10 @@ function placeholder({ state, isLive, isComplete, request }, isTopicEmpty) {
   if (!isComplete) return empty({ title: "Nothing so far", text: "Part of the topic has not been read yet." });
   if (isTopicEmpty)
     return empty({ title: "This topic is empty", icon: "topic", text: "Choose Live to wait for records." });
+  if (request.filter?.mode === "JSON" && /\s(and|or)\s[^=~<>'"]*$/i.test(request.filter.text)) {
+    const text = "The last “and” or “or” was read as part of the value, because no field and operator follow it.";
+    return empty({ title: "No matches", text });
+  }
   if (request.filter) return empty({ title: "No matches", text: "The search has reached the end." });
   const title = (request.offset ?? request.timestamp_ms) === undefined ? "No records" : "No records at this position";
   const text = !request.read_uncommitted && "Aborted records are hidden, as is everything after an open transaction.";

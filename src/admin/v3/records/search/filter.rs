@@ -1,5 +1,6 @@
 //! Decides whether a record matches, in time linear in its size.
 
+use super::expression::Expression;
 use crate::Problem;
 use regex::bytes::{Regex, RegexBuilder};
 use rookery_protocol::batch::RecordRef;
@@ -8,6 +9,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::fmt;
 use utoipa::ToSchema;
 
@@ -20,7 +22,8 @@ const REGEX_BYTES_MAX: usize = 64 << 10;
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecordFilter {
-    /// The substring, the regular expression, or what the JSON field is compared with.
+    /// The substring, the regular expression, or what the JSON field is compared with. For `JSON`
+    /// without a `path`: comparisons such as `status = paid and (total >= 20 or tier = gold)`.
     text: String,
     /// Default: `SUBSTRING`.
     mode: Option<RecordFilterMode>,
@@ -29,8 +32,9 @@ pub struct RecordFilter {
     /// Applies to substrings, regular expressions and `CONTAINS` (default false).
     ignore_case: Option<bool>,
     /// For `JSON`: field names and array indexes with dots between them, such as `items.0.sku`.
+    /// A dot may also be part of a name.
     path: Option<String>,
-    /// For `JSON` (default `EQUALS`). A record without the field never matches.
+    /// With a `path` (default `EQUALS`). A record without the field never matches.
     operator: Option<JsonOperator>,
 }
 
@@ -53,22 +57,39 @@ enum RecordPart {
 /// Numbers compare by value, strings by their content, and other fields by their JSON text.
 #[derive(Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-enum JsonOperator {
+pub enum JsonOperator {
     Equals,
     NotEquals,
     Contains,
     Greater,
+    GreaterOrEqual,
     Less,
+    LessOrEqual,
 }
 
 /// A validated [`RecordFilter`].
 #[derive(Clone)]
 pub struct Matcher {
     parts: Vec<RecordPart>,
-    pattern: Regex,
-    text: String,
-    path: Option<Vec<String>>,
+    condition: Condition,
+}
+
+#[derive(Clone)]
+enum Condition {
+    /// Matches the stored bytes.
+    Bytes(Regex),
+    /// Matches them as stored, or with JSON's escapes decoded.
+    Text(Regex),
+    Fields(Expression<Comparison>),
+}
+
+#[derive(Clone)]
+struct Comparison {
+    path: String,
     operator: JsonOperator,
+    text: String,
+    /// Finds `text`, for `Contains`.
+    pattern: Regex,
 }
 
 impl Matcher {
@@ -83,62 +104,124 @@ impl Matcher {
         if parts.is_empty() {
             return Err(invalid("parts must not be empty".into()));
         }
-        let is_json = mode == Some(RecordFilterMode::Json);
-        if is_json != path.is_some() || (!is_json && operator.is_some()) {
-            return Err(invalid("mode: JSON needs a path, and no other mode takes a path or an operator".into()));
-        }
-        if path.as_ref().is_some_and(|path| path.len() > TEXT_BYTES_MAX || path.split('.').count() > PATH_DEPTH_MAX) {
-            return Err(invalid(format!("path must have at most {PATH_DEPTH_MAX} fields and {TEXT_BYTES_MAX} bytes")));
-        }
+        let mode = mode.unwrap_or(RecordFilterMode::Substring);
         let ignore_case = ignore_case.unwrap_or(false);
-        let pattern = if mode == Some(RecordFilterMode::Regex) {
-            // Without Unicode, `.` and `\xff` match binary data, and `\w` stays small.
-            RegexBuilder::new(&text).case_insensitive(ignore_case).unicode(false).size_limit(REGEX_BYTES_MAX).build()
-        } else {
-            RegexBuilder::new(&regex::escape(&text)).case_insensitive(ignore_case).build()
+        let compare = |path, operator, text| Comparison::new(path, operator, text, ignore_case);
+        let in_text = |error: String| invalid(format!("text: {error}"));
+        let condition = match (mode, path, operator) {
+            (RecordFilterMode::Substring, None, None) => Condition::Text(literal(&text, ignore_case).map_err(in_text)?),
+            (RecordFilterMode::Regex, None, None) => {
+                // Without Unicode, `.` and `\xff` match binary data, and `\w` stays small.
+                let mut builder = RegexBuilder::new(&text);
+                builder.case_insensitive(ignore_case).unicode(false).size_limit(REGEX_BYTES_MAX);
+                let pattern = builder.build().map_err(|error| in_text(error.to_string()))?;
+                // An expression such as `[\x80-\xff]` is about the stored bytes.
+                if text.is_ascii() { Condition::Bytes(pattern) } else { Condition::Text(pattern) }
+            }
+            (RecordFilterMode::Json, None, None) => {
+                Condition::Fields(Expression::parse(&text, &compare).map_err(in_text)?)
+            }
+            (RecordFilterMode::Json, Some(path), operator) => {
+                let comparison = compare(path, operator.unwrap_or(JsonOperator::Equals), text);
+                Condition::Fields(Expression::One(comparison.map_err(invalid)?))
+            }
+            _ => return Err(invalid("mode: only JSON takes a path, and an operator needs a path".into())),
         };
-        Ok(Self {
-            pattern: pattern.map_err(|error| invalid(format!("text: {error}")))?,
-            path: path.map(|path| path.split('.').map(str::to_owned).collect()),
-            operator: operator.unwrap_or(JsonOperator::Equals),
-            parts,
-            text,
-        })
+        Ok(Self { parts, condition })
     }
 
-    pub fn matches(&self, mut record: RecordRef<'_>) -> bool {
-        let matches = |bytes: Option<&[u8]>| {
-            bytes.is_some_and(|bytes| match &self.path {
-                Some(path) => self.field_matches(bytes, path) == Some(true),
-                None => self.pattern.is_match(bytes),
-            })
-        };
-        self.parts.iter().any(|part| match part {
-            RecordPart::Key => matches(record.key),
-            RecordPart::Value => matches(record.value),
-            RecordPart::Headers => record.headers.any(|(name, value)| matches(Some(name.as_bytes())) || matches(value)),
-        })
-    }
-
-    fn field_matches(&self, bytes: &[u8], path: &[String]) -> Option<bool> {
-        let mut json = std::str::from_utf8(bytes).ok()?;
-        for name in path {
-            json = serde_json::Deserializer::from_str(json).deserialize_any(Child(name)).ok()??.get();
+    pub fn matches(&self, record: RecordRef<'_>) -> bool {
+        match &self.condition {
+            Condition::Bytes(pattern) => self.any_part(record, |bytes| pattern.is_match(bytes)),
+            Condition::Text(pattern) => self.any_part(record, |bytes| contains_text(pattern, bytes)),
+            Condition::Fields(expression) => expression.holds(&|comparison: &Comparison| {
+                self.any_part(record, |bytes| {
+                    std::str::from_utf8(bytes).is_ok_and(|json| comparison.holds_below(json, &comparison.path))
+                })
+            }),
         }
-        let content = if json.starts_with('"') { serde_json::from_str::<Text>(json).ok()?.0 } else { json.into() };
+    }
+
+    fn any_part(&self, mut record: RecordRef<'_>, test: impl Fn(&[u8]) -> bool) -> bool {
+        self.parts.iter().any(|part| match part {
+            RecordPart::Key => record.key.is_some_and(&test),
+            RecordPart::Value => record.value.is_some_and(&test),
+            RecordPart::Headers => {
+                record.headers.any(|(name, value)| test(name.as_bytes()) || value.is_some_and(&test))
+            }
+        })
+    }
+}
+
+fn literal(text: &str, ignore_case: bool) -> Result<Regex, String> {
+    RegexBuilder::new(&regex::escape(text)).case_insensitive(ignore_case).build().map_err(|error| error.to_string())
+}
+
+fn contains_text(pattern: &Regex, bytes: &[u8]) -> bool {
+    pattern.is_match(bytes) || (bytes.contains(&b'\\') && pattern.is_match(&unescape(bytes)))
+}
+
+/// Decodes JSON's escapes wherever they are, because JSON may follow a schema id or a log prefix.
+fn unescape(mut bytes: &[u8]) -> Vec<u8> {
+    let mut plain = Vec::with_capacity(bytes.len());
+    while let Some(start) = bytes.iter().position(|byte| *byte == b'\\') {
+        let (character, length) = escaped_char(&bytes[start..]).unwrap_or(('\\', 1));
+        plain.extend_from_slice(&bytes[..start]);
+        plain.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+        bytes = &bytes[start + length..];
+    }
+    plain.extend_from_slice(bytes);
+    plain
+}
+
+/// The character of the escape that `bytes` start with, and the length of that escape.
+fn escaped_char(bytes: &[u8]) -> Option<(char, usize)> {
+    if let Some(index) = br#""\/bfnrt"#.iter().position(|letter| Some(letter) == bytes.get(1)) {
+        return Some((char::from(b"\"\\/\x08\x0c\n\r\t"[index]), 2));
+    }
+    let units = (0..2_usize).map_while(|index| {
+        let digits = bytes.get(6 * index..6 * index + 6)?.strip_prefix(b"\\u")?;
+        u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
+    });
+    let character = char::decode_utf16(units).next()?.ok()?;
+    Some((character, 6 * character.len_utf16()))
+}
+
+impl Comparison {
+    fn new(path: String, operator: JsonOperator, text: String, ignore_case: bool) -> Result<Self, String> {
+        if path.len() > TEXT_BYTES_MAX || path.split('.').count() > PATH_DEPTH_MAX {
+            return Err(format!("path must have at most {PATH_DEPTH_MAX} fields and {TEXT_BYTES_MAX} bytes"));
+        }
+        Ok(Self { pattern: literal(&text, ignore_case)?, path, operator, text })
+    }
+
+    /// The children do not overlap, so each byte is parsed at most once for each field of the path.
+    fn holds_below(&self, json: &str, path: &str) -> bool {
+        let children = serde_json::Deserializer::from_str(json).deserialize_any(Children(path)).unwrap_or_default();
+        children.into_iter().any(|(length, child)| match path.get(length + 1..) {
+            Some(rest) => self.holds_below(child.get(), rest),
+            None => self.holds_for(child.get()) == Some(true),
+        })
+    }
+
+    fn holds_for(&self, json: &str) -> Option<bool> {
+        let is_string = json.starts_with('"');
+        let content = if is_string { serde_json::from_str::<Text>(json).ok()?.0 } else { json.into() };
         let order = || {
             if json.starts_with(|first: char| first == '-' || first.is_ascii_digit()) {
                 return compare_numbers(json, &self.text);
             }
             let order = str::cmp(&content, &self.text);
-            (json.starts_with('"') || order.is_eq()).then_some(order)
+            (is_string || order.is_eq()).then_some(order)
         };
         Some(match self.operator {
-            JsonOperator::Equals => order() == Some(Ordering::Equal),
+            JsonOperator::Equals => order()?.is_eq(),
             JsonOperator::NotEquals => order() != Some(Ordering::Equal),
-            JsonOperator::Greater => order() == Some(Ordering::Greater),
-            JsonOperator::Less => order() == Some(Ordering::Less),
-            JsonOperator::Contains => self.pattern.is_match(content.as_bytes()),
+            JsonOperator::Greater => order()?.is_gt(),
+            JsonOperator::GreaterOrEqual => order()?.is_ge(),
+            JsonOperator::Less => order()?.is_lt(),
+            JsonOperator::LessOrEqual => order()?.is_le(),
+            JsonOperator::Contains => contains_text(&self.pattern, content.as_bytes()),
         })
     }
 }
@@ -155,21 +238,22 @@ fn compare_numbers(left: &str, right: &str) -> Option<Ordering> {
 #[derive(Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// Finds a field of an object or an element of an array, without building the others.
-struct Child<'a>(&'a str);
+/// Finds the fields or the array element that a path starts with, without building the others.
+struct Children<'a>(&'a str);
 
-impl<'de> Visitor<'de> for Child<'_> {
-    type Value = Option<&'de RawValue>;
+impl<'de> Visitor<'de> for Children<'_> {
+    /// By the length of their name, so the last of duplicate fields counts.
+    type Value = BTreeMap<usize, &'de RawValue>;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("an object or an array")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
-        let mut found = None;
+        let mut found = BTreeMap::new();
         while let Some(Text(name)) = fields.next_key::<Text<'de>>()? {
-            if name == self.0 {
-                found = Some(fields.next_value()?);
+            if self.0.strip_prefix(&*name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.')) {
+                found.insert(name.len(), fields.next_value()?);
             } else {
                 fields.next_value::<IgnoredAny>()?;
             }
@@ -178,12 +262,13 @@ impl<'de> Visitor<'de> for Child<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Self::Value, A::Error> {
-        let wanted = self.0.parse::<usize>().ok();
-        let mut found = None;
+        let name = self.0.split('.').next().unwrap_or_default();
+        let wanted = name.parse::<usize>().ok();
+        let mut found = BTreeMap::new();
         let mut index = 0;
         while let Some(element) = elements.next_element::<&RawValue>()? {
             if wanted == Some(index) {
-                found = Some(element);
+                found.insert(name.len(), element);
             }
             index += 1;
         }

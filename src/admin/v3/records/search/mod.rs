@@ -6,6 +6,7 @@
 
 mod chunk;
 mod cursor;
+mod expression;
 mod filter;
 mod found;
 mod merge;

@@ -241,3 +241,80 @@ fn filters_match_substrings_expressions_and_json_fields() {
         assert_eq!(matcher.matches(record), expected, "{filter}");
     }
 }
+
+const ORDER: &str = r#"{"service.name": "web", "service": {"port": 80}, "k8s": {"app.io/name": {"v": 1}},
+    "city": "Z\u00fcrich \ud83d\ude00", "status": "paid", "total": 20, "items": [{"sku": "a"}], "not": 1,
+    "title": "War and Peace", "last name": "O'Brien", "url": "http:\/\/x?a=b", "dir": "C:\\new\\",
+    "said": "say \"hi\"", "sql": "a = 1 or b = 2", "call": "f(x)", "state": "OR", "empty": "", "a=b": 1}"#;
+
+fn finds_order(filter: Value) -> Result<bool, Problem> {
+    let mut builder = RecordBatchBuilder::new();
+    builder.push(0, Some(br#"{"id":7}"#), Some(ORDER.as_bytes()), &[("broken", Some(br"\ud83d \u12 \"))]);
+    let batch = builder.build().unwrap();
+    let bytes = batch.plain_records(usize::MAX).unwrap();
+    let record = batch.walk(&bytes).next().unwrap().unwrap();
+    Ok(Matcher::new(serde_json::from_value(filter).unwrap())?.matches(record))
+}
+
+fn compares_order(text: &str) -> Result<bool, Problem> {
+    finds_order(json!({ "mode": "JSON", "text": text }))
+}
+
+#[test]
+fn text_matches_with_and_without_json_escapes() {
+    for text in ["ZÜRICH 😀", r"Z\u00fcrich", "http://x", r#"say "hi""#, r"C:\new"] {
+        assert_eq!(finds_order(json!({ "text": text, "ignore_case": true })), Ok(true), "{text}");
+    }
+    assert_eq!(finds_order(json!({ "text": "Zurich" })), Ok(false));
+    assert_eq!(finds_order(json!({ "mode": "REGEX", "text": "Zür.ch" })), Ok(true));
+    assert_eq!(finds_order(json!({ "mode": "REGEX", "text": r"[\x80-\xff]" })), Ok(false));
+}
+
+#[test]
+fn comparisons_combine_and_take_quotes_or_bare_text() {
+    let matching = r#"service.name = web
+        service.port>=80 AND total <= 20 && id == 7
+        "service.name" = 'web' and k8s["app.io/name"].v = 1 and 'a=b' = 1
+        $.items[0].sku = "a"
+        status = paid or total = 1 and total = 2
+        (status = 'open' or (call = f(x))) and(city ~ 'Zürich')
+        title = War and Peace and last name = O'Brien
+        url = http://x?a=b
+        dir = "C:\new\"
+        said = "say "hi"" and said = "say \"hi\"" and said = 'say "hi"'
+        sql = 'a = 1 or b = 2'
+        items ~ "sku": "a"
+        state = OR and empty = '' and not = 1"#;
+    let others = "total >= 21\ntotal <= 19\nservice.nam = web\nmissing != 1\n(status = paid or id = 1) and id = 2";
+    for (texts, expected) in [(matching, true), (others, false)] {
+        for text in texts.lines() {
+            assert_eq!(compares_order(text), Ok(expected), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_malformed_comparison_is_refused_with_what_was_expected() {
+    for (text, expected) in [
+        ("", "a field at the end"),
+        ("paid", "an operator"),
+        ("total => 5", "at `=> 5`"),
+        ("total >=", "a value"),
+        ("status = 'paid", "closing quote"),
+        ("status = 'paid' tier = 'gold'", "closing quote"),
+        ("status = paid tier = gold", "between comparisons"),
+        ("status = paid and", "a field"),
+        ("status = paid and or id = 7", "a field"),
+        ("status = 'paid' or 'open'", "an operator"),
+        ("total > 5 and paid", "a comparison after"),
+        ("not status = paid", "a field"),
+        ("items[*].sku = a", "array index"),
+        ("(status = paid", "`)`"),
+        ("status = paid)", "at `)`"),
+        ("(".repeat(1000).as_str(), "at most 16"),
+        (["a = 1"; 17].join(" or ").as_str(), "at most 16"),
+    ] {
+        let problem = compares_order(text).expect_err(text);
+        assert!(problem.status == 400 && problem.detail.contains(expected), "{text}: {problem:?}");
+    }
+}

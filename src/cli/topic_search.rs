@@ -1,0 +1,86 @@
+//! `rookery topic search`: pages through `records:search`, so the node parses and runs the filter.
+
+use crate::http::{CHANGE_MAX, HttpAddress, Refusal, segment};
+use crate::output::{OutputArgument, Results};
+use anyhow::{Context, Result};
+use clap::Args;
+use rookery_api::EmbeddedProblem;
+use rookery_base::text::escape;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::io::Write;
+use ureq::http::StatusCode;
+
+const PAGE_RECORDS_MAX: usize = 1000;
+
+/// Find records by text, regular expression or JSON fields, newest first
+#[derive(Args)]
+#[command(after_help = "\
+Searches keys, values and headers. Prints the partition, offset, timestamp, key and value; binary data is base64.
+
+  rookery topic search logs timeout --ignore-case
+  rookery topic search orders --fields \"status = 'paid' and (total >= 20 or customer.tier = gold)\"")]
+pub struct SearchArguments {
+    /// Topic name
+    name: String,
+    /// What to find
+    text: String,
+    /// TEXT compares JSON fields with =, !=, >, >=, <, <= or ~ (contains), joined by `and` and `or`
+    #[arg(long)]
+    fields: bool,
+    /// TEXT is a regular expression
+    #[arg(long, conflicts_with = "fields")]
+    regex: bool,
+    /// Ignore case in text, in a regular expression and after ~
+    #[arg(short, long)]
+    ignore_case: bool,
+    /// Stop after this many matches [default: all]
+    #[arg(short = 'n', long, value_name = "COUNT")]
+    max_records: Option<usize>,
+    #[command(flatten)]
+    output: OutputArgument,
+    #[command(flatten)]
+    address: HttpAddress,
+}
+
+#[derive(Deserialize)]
+struct SearchPage {
+    records: Vec<Value>,
+    cursor: Option<String>,
+    errors: Vec<FailedPartition>,
+}
+
+#[derive(Deserialize)]
+struct FailedPartition {
+    partition_id: i32,
+    error: EmbeddedProblem,
+}
+
+pub fn run(arguments: &SearchArguments) -> Result<()> {
+    let SearchArguments { name, text, fields, regex, ignore_case, max_records, output, address } = arguments;
+    let path = format!("{}/topics/{}/records:search", address.cluster()?, segment(name));
+    let mode = fields.then_some("JSON").or(regex.then_some("REGEX"));
+    let filter = json!({ "text": text, "mode": mode, "ignore_case": ignore_case });
+    let mut wanted = max_records.unwrap_or(usize::MAX);
+    let mut cursor: Option<String> = None;
+    while wanted > 0 {
+        let request = json!({ "filter": filter, "cursor": cursor, "limit": wanted.min(PAGE_RECORDS_MAX) });
+        let page: SearchPage = serde_json::from_value(address.post(&path, &request, CHANGE_MAX)?)?;
+        for record in &page.records {
+            let line = if output.is_json() { escape(&record.to_string()).into_owned() } else { line(record) };
+            writeln!(Results::new(), "{line}")?;
+        }
+        if let Some(FailedPartition { partition_id, error }) = page.errors.into_iter().next() {
+            let refusal = Refusal { status: StatusCode::from_u16(error.status)?, detail: error.detail };
+            return Err(refusal).context(format!("the search is incomplete: partition {partition_id}"));
+        }
+        cursor = page.cursor;
+        wanted = if cursor.is_some() { wanted.saturating_sub(page.records.len()) } else { 0 };
+    }
+    Ok(())
+}
+
+fn line(record: &Value) -> String {
+    let [key, value] = ["key", "value"].map(|part| escape(record[part]["data"].as_str().unwrap_or("null")));
+    format!("{}\t{}\t{}\t{key}\t{value}", record["partition_id"], record["offset"], record["timestamp_ms"])
+}
