@@ -87,7 +87,7 @@ pub const OWN: &[ConfigDef] = &[
         "http.trusted.proxies",
         Text,
         "",
-        "IP addresses or CIDR ranges whose X-Forwarded-For and X-Forwarded-Proto headers count, comma-separated",
+        "IP addresses or CIDR ranges whose X-Forwarded-For, -Host and -Proto headers count, comma-separated",
     ),
     ConfigDef::setting("http.oidc.issuer", Text, "", "URL of the OpenID Connect provider for the console's login"),
     ConfigDef::setting("http.oidc.client.id", Text, "", "the console's client id at the OpenID Connect provider"),
