@@ -18,6 +18,8 @@
 //! The table applies to an application that alone holds the whole limit. For any other, each
 //! threshold is higher by an eighth of the limit minus what that application holds. So the heaviest
 //! is refused first, and one that grows until it is refused leaves a ninth of its margin free.
+//! The heaviest can also fill the reserves. While the others together fit into the limit, those
+//! that hold under a sixteenth of it therefore have the last threshold for all growth.
 //!
 //! # Invariants
 //! - Usage is the sum of the live accounts, plus the memory that tracks very many holders.
@@ -156,14 +158,18 @@ impl Totals {
 
     /// The bytes that may be added. Without a holder, the lowest thresholds apply.
     fn headroom(&self, holder: Option<&Holder>, growth: Growth) -> usize {
-        let margin = holder.map_or(0, |holder| margin(self.limit, self.holders.of(holder)));
-        let reserves_from = self.loaded_bytes.max(self.limit).saturating_add(margin);
-        let threshold = match growth {
+        let held = holder.map_or(self.limit, |holder| self.holders.of(holder));
+        let margin = margin(self.limit, held);
+        let full = self.loaded_bytes.max(self.limit);
+        let reserves_from = full.saturating_add(margin);
+        let threshold = |growth| match growth {
             Growth::New if margin == 0 => self.limit,
             Growth::New => reserves_from,
             Growth::Existing => reserves_from.saturating_add(self.limit / 8),
             Growth::Member => reserves_from.saturating_add(self.limit / 4),
         };
+        let small_holders = threshold(Growth::Member).min(full.saturating_add(self.holders.largest_bytes()));
+        let threshold = threshold(growth).max(if held < self.limit / 16 { small_holders } else { 0 });
         threshold.saturating_sub(self.usage().bytes)
     }
 }

@@ -124,6 +124,10 @@ impl Ranking {
         }
     }
 
+    pub(super) fn largest_bytes(&self) -> usize {
+        self.by_bytes.last().map_or(0, |(bytes, _)| *bytes)
+    }
+
     pub(super) fn heaviest(&self, count: usize) -> Vec<(Holder, usize)> {
         self.by_bytes.iter().rev().take(count).map(|(bytes, holder)| (holder.clone(), *bytes)).collect()
     }

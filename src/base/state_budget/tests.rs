@@ -64,10 +64,10 @@ fn leak(budget: &StateBudget, name: &str) -> StateAccount {
 fn leaking_applications_are_refused_and_named_while_another_still_starts() {
     let budget = StateBudget::new(StateKind::Groups, 90_000);
     let leaks = ["first\n", "second", "third"].map(|name| leak(&budget, name));
-    assert_eq!(leaks.each_ref().map(|account| account.usage().bytes), [90_000, 10_000, 1110]);
+    assert_eq!(leaks.each_ref().map(|account| account.usage().bytes), [90_000, 10_000, 5630]);
     assert!(budget.admit_for(&Holder::named("other"), Growth::New, 100, &"other"));
     let warning = budget.warning().unwrap();
-    assert!(warning.ends_with(r#"held by "first\n" (100%), "second" (11%), "third" (1%)"#), "{warning}");
+    assert!(warning.ends_with(r#"held by "first\n" (100%), "second" (11%), "third" (6%)"#), "{warning}");
     drop(leaks);
     assert_eq!(budget.heaviest(3), []);
 }
@@ -93,4 +93,13 @@ fn very_many_holders_count_as_usage_until_their_account_is_dropped() {
     assert!(budget.usage().bytes > 1 << 20);
     drop(first);
     assert_eq!((budget.usage().bytes, budget.heaviest(9)), (0, vec![(Holder::named("7"), 20)]));
+}
+
+#[test]
+fn a_holder_that_has_filled_the_reserves_does_not_keep_out_a_new_one() {
+    let budget = StateBudget::new(StateKind::Groups, 8000);
+    let [heavy, new] = ["heavy", "new"].map(Holder::named);
+    let mut account = budget.account_of(heavy.clone());
+    account.set(bytes(10_000));
+    assert_eq!((budget.headroom_for(&heavy, Growth::Member), budget.headroom_for(&new, Growth::New)), (0, 1000));
 }
