@@ -1,4 +1,8 @@
 //! Rebuilds a log's in-memory state from the store, on load and for a truncation.
+//!
+//! Invariant: a log that was loaded through a damaged index block is online only if it ends at or
+//! above its last checkpoint, and its last key agrees with its batch. A shorter log would hide
+//! acknowledged records and reuse their offsets.
 
 use super::super::cleaner_meta::CleanerMeta;
 use super::super::error::StorageError;
@@ -76,6 +80,38 @@ impl LogState {
     }
 }
 
+/// The highest offset that the log is known to have reached, apart from its batches.
+fn checkpointed_end(stored: &StoredPartition, meta: &PartitionMeta) -> i64 {
+    let snapshots = stored.producer_snapshots.iter().map(|(offset, _)| *offset);
+    snapshots.chain([meta.high_watermark, meta.end_floor]).fold(meta.log_start, i64::max)
+}
+
+/// The end of a log, or `Corrupt` if damage hides it. The replay detects an end that is too high.
+fn stored_end(
+    store: &dyn LogStore,
+    stored: &StoredPartition,
+    meta: &PartitionMeta,
+    summary: Option<&IndexSummary>,
+) -> Result<i64, StorageError> {
+    let mut end = meta.end_floor.max(meta.log_start);
+    let mut damage = None;
+    for extent in meta.extents.iter().rev() {
+        let last = match summary.and_then(|summary| summary.batches.get(&extent.class)) {
+            Some(of_class) => of_class.get(&stored.id).copied().filter(|last| *last >= extent.from_offset),
+            None => {
+                let found = store.find_last_offset(stored.id, extent.class, extent.from_offset..i64::MAX)?;
+                damage = damage.or(found.damage);
+                found.offset
+            }
+        };
+        if let Some(last) = last {
+            end = end.max(last + 1);
+            break;
+        }
+    }
+    damage.filter(|_| end < checkpointed_end(stored, meta)).map_or(Ok(end), |what| Err(StorageError::Corrupt(what)))
+}
+
 impl PartitionLog {
     /// A log that has nothing in the store yet.
     pub(in super::super) fn fresh(
@@ -101,8 +137,7 @@ impl PartitionLog {
     }
 
     /// Loads a log, reading a bounded number of its last batches. Damage to those can fail only
-    /// this log. Damaged metadata is an error, because it leaves the log's partition unknown. So is
-    /// a failed lookup of the last batch's key.
+    /// this log. Damaged metadata is an error, because it leaves the log's partition unknown.
     pub(in super::super) fn load(
         store: Arc<dyn LogStore>,
         stored: &StoredPartition,
@@ -113,17 +148,10 @@ impl PartitionLog {
         let damaged = || StorageError::corrupt(format!("the metadata of the log with local id {}", stored.id.0));
         let meta = PartitionMeta::decode(&stored.meta).ok_or_else(damaged)?;
         let partition = meta.partition;
-        let mut log_end = meta.end_floor.max(meta.log_start);
-        for extent in meta.extents.iter().rev() {
-            let last = match summary.and_then(|summary| summary.batches.get(&extent.class)) {
-                Some(of_class) => of_class.get(&stored.id).copied().filter(|last| *last >= extent.from_offset),
-                None => store.last_offset_in(stored.id, extent.class, extent.from_offset..i64::MAX)?,
-            };
-            if let Some(last) = last {
-                log_end = log_end.max(last + 1);
-                break;
-            }
-        }
+        let (log_end, failure) = match stored_end(&*store, stored, &meta, summary) {
+            Err(error @ StorageError::Corrupt(_)) => (checkpointed_end(stored, &meta), Some(error)),
+            end => (end?, None),
+        };
         let mut state = LogState::new(meta, log_end);
         state.high_watermark = state.high_watermark.clamp(state.log_start, log_end);
         state.snapshots = stored.producer_snapshots.clone().into();
@@ -136,7 +164,7 @@ impl PartitionLog {
         let replay = Replay { may_have_entries, ..state.replay_to(log_end) };
         let log = Self::with_state(store, stored.id, config, state, partition);
         // No other thread has the log yet, so nothing removes batches.
-        let rebuilt = log.rebuilt(&replay, now_ms);
+        let rebuilt = failure.map_or_else(|| log.rebuilt(&replay, now_ms), Err);
         let mut state = log.state.lock();
         let mut damage = Vec::new();
         match rebuilt {

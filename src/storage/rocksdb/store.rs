@@ -37,8 +37,9 @@ use crate::error::StorageError;
 use crate::fs::{io_error, remove_durably};
 use crate::log_class::LogClass;
 use crate::log_store::{
-    ExtendedOp, ExtendedWrite, IndexSummary, LocalPartitionId, LogStore, Loss, StagedBatch, StoreGeneration,
-    StoreHealth, StoreIdentity, StoreWrite, StoredBatch, StoredPartition, TableDamage, WriteCompletion,
+    ExtendedOp, ExtendedWrite, IndexSummary, LastOffset, LocalPartitionId, LogStore, Loss, StagedBatch,
+    StoreGeneration, StoreHealth, StoreIdentity, StoreWrite, StoredBatch, StoredPartition, TableDamage,
+    WriteCompletion,
 };
 use crate::saved_tails::SavedTails;
 use crate::time_index::TimeIndexEntry;
@@ -318,25 +319,29 @@ impl LogStore for RocksDbStore {
         class: LogClass,
         last_offsets: Range<i64>,
     ) -> Result<Option<i64>, StorageError> {
-        self.read(|db| {
-            let family = class_family(db, class);
-            let read = |blocks| -> Result<Option<i64>, StorageError> {
-                let mut at = reads::iterator(db, &family, partition, last_offsets.end, blocks);
+        self.find_last_offset(partition, class, last_offsets).map(|found| found.offset)
+    }
+
+    fn find_last_offset(
+        &self,
+        partition: LocalPartitionId,
+        class: LogClass,
+        last_offsets: Range<i64>,
+    ) -> Result<LastOffset, StorageError> {
+        let read = |blocks| {
+            self.read_family(class.column_family(), |db| {
+                let mut at = reads::iterator(db, &class_family(db, class), partition, last_offsets.end, blocks);
                 at.seek_to_last();
                 let last = at.key().and_then(|key| keys::offset_of(partition, key));
                 at.status().map_err(store_error)?;
                 Ok(last.filter(|offset| *offset >= last_offsets.start))
-            };
-            match read(Blocks::Checked) {
-                Err(StorageError::Corrupt(what)) => {
-                    self.note_damaged_table(db, class.column_family(), &what);
-                    // A repair needs this lookup to replace a damaged batch in that block. The
-                    // result is unverified: a damaged key can make it too high or too low.
-                    read(Blocks::Unchecked)
-                }
-                read => read,
-            }
-        })
+            })
+        };
+        match read(Blocks::Checked) {
+            // Most damage is in a batch, not in a key. It must not cost the whole log.
+            Err(StorageError::Corrupt(what)) => Ok(LastOffset { offset: read(Blocks::Unchecked)?, damage: Some(what) }),
+            read => Ok(LastOffset { offset: read?, damage: None }),
+        }
     }
 
     fn time_entries(
