@@ -1416,6 +1416,7 @@ interface Schemas {
     max_lag_partition_id: number;
     max_lag_topic_name: string;
     metadata: Schemas["Metadata"];
+    partitions_without_offset: number;
     total_lag: Int64;
   };
   ConsumerLagData: {

@@ -86,6 +86,21 @@ test("a running group shows its members, and cannot be reset", async ({ page, cl
   await expect(button(page, "Reset")).toBeDisabled();
 });
 
+test("lag totals say that they omit partitions without a commit", async ({ page, cluster, open, unique }) => {
+  const name = unique("partial");
+  await lagging(cluster, name, name);
+  await page.route(`**/admin/v1/groups/${name}`, async (route) => {
+    const json = await (await route.fetch()).json();
+    json.partitions.push({ ...json.partitions[0], partition: 1, offset: null, lag: null });
+    await route.fulfill({ json });
+  });
+  await open(`/groups?search=${name}`);
+  await expect(page.getByText("Lag omits partitions without a committed offset.")).toBeVisible();
+  await page.getByRole("link", { name }).first().click();
+  await expect(page.getByText("without 1 partition with no commit")).toBeVisible();
+  await page.unrouteAll({ behavior: "ignoreErrors" });
+});
+
 test("an open transaction shows what it blocks, until it is aborted", async ({ page, cluster, open, unique }) => {
   const name = unique("ledger");
   await cluster.createTopic(name);

@@ -224,7 +224,9 @@ fn groups(cluster: &Cluster, i: usize, api: &Api) {
     assert_eq!((&group["state"], &group["is_simple"]), (&json!("EMPTY"), &json!(true)));
     let lag = api.get("/consumer-groups/g/lags/orders/partitions/0");
     assert_eq!((&lag["current_offset"], &lag["log_end_offset"], &lag["lag"]), (&json!(9), &json!(50), &json!(41)));
-    assert_eq!(api.get("/consumer-groups/g/lag-summary")["total_lag"], 41);
+    let summary = api.get("/consumer-groups/g/lag-summary");
+    let partitions = api.all("/topics/orders/partitions", "partition_id").len();
+    assert_eq!((&summary["total_lag"], &summary["partitions_without_offset"]), (&json!(41), &json!(partitions - 1)));
     assert_eq!(api.all("/consumer-groups/g/consumers", "consumer_id"), Vec::<Value>::new());
     assert_eq!(api.ask("GET", "/consumer-groups/other", "").0, 404);
 }

@@ -63,14 +63,19 @@ function lagTab(page) {
 function summary({ partitions, members }) {
   const known = partitions.filter((row) => row.lag !== null);
   const failed = partitions.filter((row) => row.error).length;
+  const uncommitted = partitions.filter((row) => row.lag === null && !row.error).length;
+  const omitted = [
+    failed && format.plural(failed, "unavailable partition"),
+    uncommitted && `${format.plural(uncommitted, "partition")} with no commit`,
+  ].filter(Boolean);
   const worst = partitions.reduce((a, b) => ((b.lag ?? -1) > (a.lag ?? -1) ? b : a));
   const idle = members.filter((member) => Object.keys(member.assignment).length === 0).length;
   return stats([
     {
       label: "Total lag",
       value: format.integer(known.length > 0 ? sum(known.map((row) => row.lag)) : null),
-      hint: failed ? `without ${format.plural(failed, "unavailable partition")}` : "records",
-      tone: failed ? "warn" : "neutral",
+      hint: omitted.length > 0 ? `without ${omitted.join(" and ")}` : "records after committed offsets",
+      tone: omitted.length > 0 ? "warn" : "neutral",
     },
     { label: "Largest lag", value: format.integer(worst.lag), hint: worst.lag ? `in ${partitionName(worst)}` : "" },
     {

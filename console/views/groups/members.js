@@ -2,7 +2,7 @@
 
 import { html, nothing } from "../../lib/html.js";
 import { badge, empty, listState, table } from "../../lib/ui.js";
-import { amount, clipped, partitionList, partitionName, sum } from "./parts.js";
+import { amount, clipped, LAG_NOTE, partitionList, partitionName, sum } from "./parts.js";
 
 /** @import { Group } from "./parts.js" */
 /** @typedef {ReturnType<typeof withLag>[number]} Member */
@@ -32,7 +32,7 @@ export function membersTab(page) {
     const columns = COLUMNS.filter((column) => !isQueue || column.sort !== "lag");
     return html`<div class="toolbar">${list.search("Filter members")}</div>
       ${table({ label: "Members", list, columns, rows, key: (member) => member.member_id })}
-      ${list.pager(total)}`;
+      ${list.pager(total)} ${isQueue ? nothing : LAG_NOTE}`;
   };
 }
 

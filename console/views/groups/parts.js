@@ -87,3 +87,5 @@ function ranges(numbers) {
 export function partitionName({ topic, partition }) {
   return `${topic}-${partition}`;
 }
+
+export const LAG_NOTE = html`<small>Lag omits partitions without a committed offset.</small>`;

@@ -5,7 +5,7 @@ import * as format from "../../lib/format.js";
 import { html, nothing } from "../../lib/html.js";
 import { sparkline } from "../../lib/sparkline.js";
 import { empty, listState, notice, select, show, status, table } from "../../lib/ui.js";
-import { amount, clipped, groupHref, stateOf, topicLink, typeOf } from "./parts.js";
+import { amount, clipped, groupHref, LAG_NOTE, stateOf, topicLink, typeOf } from "./parts.js";
 import { groupTrends, TREND_LABEL } from "./trends.js";
 
 /** @typedef {import("../../lib/api.js").Schema<"GroupRow">} GroupRow */
@@ -88,6 +88,7 @@ export function groupTable(page, { topic, queues } = {}) {
       errors.length > 0 ? notice("warn", `Some ${noun} may be missing: ${errors.slice(0, 3).join("; ")}.`) : nothing,
       table({ label: format.words(noun), list, columns, rows, key: (group) => group.name, empty: placeholder(errors) }),
       list.pager(total),
+      queues || rows.length === 0 ? nothing : LAG_NOTE,
     ])}`;
 }
 

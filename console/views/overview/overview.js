@@ -77,7 +77,7 @@ function figures({ nodes, controller, topics, partitions }, load) {
     {
       label: "Consumer lag",
       value: format.compact(newest(load?.lag)),
-      hint: "records, in all groups",
+      hint: "records after committed offsets",
       href: href(["groups"]),
     },
   ]);

@@ -89,7 +89,8 @@ struct GroupRow {
     /// The first ten topics in which the group has offsets.
     topics: Vec<String>,
     topic_count: usize,
-    /// The number of unread or, in a share group, unfinished records. Null without offsets.
+    /// The number of unread or, in a share group, unfinished records. It omits partitions without
+    /// an offset, and is null if there is no offset.
     lag: Option<i64>,
     /// Why the lag is null although the group has offsets.
     error: Option<String>,

@@ -10,8 +10,10 @@ use axum::Json;
 use rookery_api::ConsumerLagData;
 use rookery_client::group_description::GroupType;
 use rookery_raft::ids::TopicPartition;
+use rookery_raft::record::AclOperation::Describe;
+use rookery_security::acl::Action;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -33,7 +35,11 @@ struct ConsumerGroupLagSummaryData {
     max_lag_topic_name: String,
     max_lag_partition_id: i32,
     max_lag: i64,
+    /// The sum over the partitions that have a committed offset.
     total_lag: i64,
+    /// The number of other partitions in the topics that the group is assigned or has offsets for.
+    /// `total_lag` omits their records.
+    partitions_without_offset: usize,
     max_lag_consumer: Link,
     max_lag_partition: Link,
 }
@@ -112,6 +118,13 @@ async fn get_lag_summary(scope: Scope) -> Result<Json<ConsumerGroupLagSummaryDat
     let group = Group::of(&scope).await?;
     let lags = lags(&scope, &group).await?;
     let total_lag = lags.values().fold(0i64, |total, lag| total.saturating_add(lag.lag));
+    let assigned = group.assigned();
+    let names: BTreeSet<_> = lags.keys().chain(assigned.keys()).map(|key| &key.topic).collect();
+    let image = scope.caller.image();
+    let visible = names.into_iter().filter(|name| scope.caller.may(Action::topic(Describe, name)));
+    let topics = visible.filter_map(|name| image.topics.by_name(name));
+    let partitions_without_offset =
+        topics.map(|topic| topic.partitions.len()).sum::<usize>().saturating_sub(lags.len());
     let (id, max) =
         (group.id(), lags.into_values().max_by_key(|lag| lag.lag).expect("the group has at least one offset"));
     let path = format!("consumer-groups/{}", segment(id));
@@ -129,6 +142,7 @@ async fn get_lag_summary(scope: Scope) -> Result<Json<ConsumerGroupLagSummaryDat
         max_lag_partition_id: partition,
         max_lag: max.lag,
         total_lag,
+        partitions_without_offset,
         max_lag_topic_name: max.topic_name,
     }))
 }

@@ -279,7 +279,8 @@ consider their cardinality on large clusters.
 
 Consumer lag is the high watermark minus the committed offset. Different brokers report the two, so Prometheus must
 scrape all brokers; the recording rule `rookery:group_lag:records` in `alerts.yml` computes the lag. For a single group,
-any node returns it at `GET /v3/clusters/{cluster_id}/consumer-groups/{group}/lags`.
+any node returns it at `GET /v3/clusters/{cluster_id}/consumer-groups/{group}/lags`. Both omit partitions without a
+committed offset; `rookery why group ID` counts their records.
 ";
 
     fn root() -> PathBuf {
