@@ -10,10 +10,10 @@ use super::output::{OutputArgument, counted, say, table};
 use super::tries::NotThere;
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
-use rookery_api::AccessDecision;
+use rookery_api::{AccessDecision, AclBinding};
 use rookery_base::text::escape;
 use rookery_client::ClientError;
-use rookery_client::acls::{self, Acl, Filter, OPERATIONS};
+use rookery_client::acls::{self, Filter, OPERATIONS};
 use rookery_raft::controller::security_control::CLUSTER_RESOURCE_NAME;
 use std::net::IpAddr;
 
@@ -178,13 +178,13 @@ pub fn run(AclArguments { command, output, address }: AclArguments) -> Result<()
     })
 }
 
-fn cells(acl: &Acl) -> [String; 7] {
-    let Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
+fn cells(acl: &AclBinding) -> [String; 7] {
+    let AclBinding { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
     [permission, principal, operation, resource_type, pattern_type, resource_name, host]
         .map(|cell| escape(cell).into_owned())
 }
 
-async fn create(mut client: KafkaClient, new: &NewAcls, permission: &str) -> Result<Vec<Acl>> {
+async fn create(mut client: KafkaClient, new: &NewAcls, permission: &str) -> Result<Vec<AclBinding>> {
     let mut created = Vec::new();
     for (kind, name) in new.resources.all() {
         let is_glob = name.contains('*') && (new.prefixed || name != "*");
@@ -192,7 +192,7 @@ async fn create(mut client: KafkaClient, new: &NewAcls, permission: &str) -> Res
             !(is_glob && kind == "TOPIC"),
             WrongUsage(format!("`{name}` matches no topic: pass the prefix without `*`, and --prefixed"))
         );
-        created.extend(new.operations.iter().map(|operation| Acl {
+        created.extend(new.operations.iter().map(|operation| AclBinding {
             resource_type: kind.to_owned(),
             resource_name: name.to_owned(),
             pattern_type: if new.prefixed { "PREFIXED" } else { "LITERAL" }.to_owned(),
@@ -209,7 +209,7 @@ async fn create(mut client: KafkaClient, new: &NewAcls, permission: &str) -> Res
 }
 
 /// `pattern` is how a resource name matches without `--prefixed`.
-async fn find(client: &mut KafkaClient, selection: &Selection, pattern: &str) -> Result<Vec<Acl>> {
+async fn find(client: &mut KafkaClient, selection: &Selection, pattern: &str) -> Result<Vec<AclBinding>> {
     let mut resources: Vec<_> = selection.resources.all().into_iter().map(Some).collect();
     if resources.is_empty() {
         resources.push(None);
@@ -234,7 +234,7 @@ async fn find(client: &mut KafkaClient, selection: &Selection, pattern: &str) ->
 }
 
 /// Deletes exactly the ACLs that the user has confirmed.
-async fn delete(mut client: KafkaClient, selection: &Selection, confirm: Confirm) -> Result<Vec<Acl>> {
+async fn delete(mut client: KafkaClient, selection: &Selection, confirm: Confirm) -> Result<Vec<AclBinding>> {
     let is_narrowed = selection.principal.is_some() || !selection.resources.all().is_empty();
     ensure!(is_narrowed, WrongUsage("name a --principal or a resource, such as --topic NAME".to_owned()));
     let found = find(&mut client, selection, "LITERAL").await?;
@@ -242,7 +242,7 @@ async fn delete(mut client: KafkaClient, selection: &Selection, confirm: Confirm
     let losses = abridged(found.iter().map(|acl| format!("deleting {}", cells(acl).join(" "))));
     confirm.ask(losses, &format!("Delete {}?", counted(found.len(), "ACL")))?;
     for part in found.chunks(DELETIONS_MAX) {
-        let request = acls::delete(part.iter().map(Acl::filter))?;
+        let request = acls::delete(part.iter().map(Filter::exact))?;
         client.patiently(async |client| Ok(acls::deleted(client.ask_any(&request).await?)?)).await?;
     }
     Ok(found)

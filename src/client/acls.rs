@@ -1,6 +1,7 @@
 //! The requests that list, create and delete ACLs, with Kafka's names for their enums.
 
 use super::{ClientError, check};
+use rookery_api::AclBinding;
 use rookery_protocol::messages::create_acls::AclCreation;
 use rookery_protocol::messages::delete_acls::DeleteAclsFilter;
 use rookery_protocol::messages::{
@@ -8,7 +9,6 @@ use rookery_protocol::messages::{
     DescribeAclsResponse,
 };
 use rookery_raft::record::AccessControlEntry;
-use serde::Serialize;
 
 /// In a filter, matches every value of an enum.
 pub const ANY: &str = "ANY";
@@ -77,28 +77,15 @@ impl Names {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Acl {
-    pub resource_type: String,
-    pub resource_name: String,
-    pub pattern_type: String,
-    pub principal: String,
-    pub host: String,
-    pub operation: String,
-    pub permission: String,
-}
-
-impl From<&AccessControlEntry> for Acl {
-    fn from(entry: &AccessControlEntry) -> Self {
-        Self {
-            resource_type: RESOURCE_TYPES.name(entry.resource_type as i8),
-            resource_name: entry.resource_name.clone(),
-            pattern_type: PATTERN_TYPES.name(entry.pattern_type as i8),
-            principal: entry.principal.clone(),
-            host: entry.host.clone(),
-            operation: OPERATIONS.name(entry.operation as i8),
-            permission: PERMISSIONS.name(entry.permission as i8),
-        }
+pub fn binding(entry: &AccessControlEntry) -> AclBinding {
+    AclBinding {
+        resource_type: RESOURCE_TYPES.name(entry.resource_type as i8),
+        resource_name: entry.resource_name.clone(),
+        pattern_type: PATTERN_TYPES.name(entry.pattern_type as i8),
+        principal: entry.principal.clone(),
+        host: entry.host.clone(),
+        operation: OPERATIONS.name(entry.operation as i8),
+        permission: PERMISSIONS.name(entry.permission as i8),
     }
 }
 
@@ -114,17 +101,17 @@ pub struct Filter<'a> {
     pub permission: Option<&'a str>,
 }
 
-impl Acl {
+impl<'a> Filter<'a> {
     /// The filter that matches only this ACL.
-    pub fn filter(&self) -> Filter<'_> {
-        Filter {
-            resource_type: Some(&self.resource_type),
-            resource_name: Some(&self.resource_name),
-            pattern_type: Some(&self.pattern_type),
-            principal: Some(&self.principal),
-            host: Some(&self.host),
-            operation: Some(&self.operation),
-            permission: Some(&self.permission),
+    pub fn exact(acl: &'a AclBinding) -> Self {
+        Self {
+            resource_type: Some(&acl.resource_type),
+            resource_name: Some(&acl.resource_name),
+            pattern_type: Some(&acl.pattern_type),
+            principal: Some(&acl.principal),
+            host: Some(&acl.host),
+            operation: Some(&acl.operation),
+            permission: Some(&acl.permission),
         }
     }
 }
@@ -142,11 +129,11 @@ pub fn describe(filter: Filter<'_>) -> Result<DescribeAclsRequest, ClientError> 
 }
 
 /// Sorted.
-pub fn described(response: &DescribeAclsResponse) -> Result<Vec<Acl>, ClientError> {
+pub fn described(response: &DescribeAclsResponse) -> Result<Vec<AclBinding>, ClientError> {
     check(response.error_code, response.error_message.as_ref())?;
     let mut acls = Vec::new();
     for resource in &response.resources {
-        acls.extend(resource.acls.iter().map(|acl| Acl {
+        acls.extend(resource.acls.iter().map(|acl| AclBinding {
             resource_type: RESOURCE_TYPES.name(resource.resource_type),
             resource_name: resource.resource_name.to_string(),
             pattern_type: PATTERN_TYPES.name(resource.pattern_type),
@@ -160,8 +147,8 @@ pub fn described(response: &DescribeAclsResponse) -> Result<Vec<Acl>, ClientErro
     Ok(acls)
 }
 
-pub fn create(acls: &[Acl]) -> Result<CreateAclsRequest, ClientError> {
-    let creation = |acl: &Acl| {
+pub fn create(acls: &[AclBinding]) -> Result<CreateAclsRequest, ClientError> {
+    let creation = |acl: &AclBinding| {
         Ok(AclCreation {
             resource_type: RESOURCE_TYPES.concrete_id(&acl.resource_type)?,
             resource_name: acl.resource_name.as_str().into(),
@@ -195,13 +182,13 @@ pub fn delete<'a>(filters: impl IntoIterator<Item = Filter<'a>>) -> Result<Delet
     })
 }
 
-pub fn deleted(response: DeleteAclsResponse) -> Result<Vec<Acl>, ClientError> {
+pub fn deleted(response: DeleteAclsResponse) -> Result<Vec<AclBinding>, ClientError> {
     let mut acls = Vec::new();
     for result in response.filter_results {
         check(result.error_code, result.error_message.as_ref())?;
         for acl in result.matching_acls {
             check(acl.error_code, acl.error_message.as_ref())?;
-            acls.push(Acl {
+            acls.push(AclBinding {
                 resource_type: RESOURCE_TYPES.name(acl.resource_type),
                 resource_name: acl.resource_name.into(),
                 pattern_type: PATTERN_TYPES.name(acl.pattern_type),

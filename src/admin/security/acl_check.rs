@@ -1,12 +1,11 @@
 //! Explains the authorizer's decision for any principal.
 
 use crate::extract::Query;
-use crate::v3::acl_binding;
 use crate::{Caller, Problem};
 use axum::Json;
 use rookery_api::AccessDecision;
 use rookery_base::principal::Principal;
-use rookery_client::acls::{Acl, OPERATIONS, RESOURCE_TYPES};
+use rookery_client::acls::{self, OPERATIONS, RESOURCE_TYPES};
 use rookery_raft::record::{AclOperation, ResourceType};
 use rookery_security::acl::Action;
 use serde::Deserialize;
@@ -57,7 +56,7 @@ pub async fn check_access(caller: Caller, Query(query): Query<AccessQuery>) -> R
     Ok(Json(AccessDecision {
         allowed: decision.is_allowed(),
         reason: decision.to_string(),
-        acl: decision.acl().map(|entry| acl_binding(Acl::from(entry))),
+        acl: decision.acl().map(acls::binding),
         host: host.to_string(),
         enforced: authorizer.is_enforcing(),
     }))

@@ -8,7 +8,7 @@ use axum::Json;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use rookery_api::AclBinding;
-use rookery_client::acls::{self, Acl, Filter};
+use rookery_client::acls::{self, Filter};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
@@ -17,16 +17,6 @@ use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(list_acls, create_acl, delete_acls)).routes(routes!(create_acls))
-}
-
-pub fn acl_binding(acl: Acl) -> AclBinding {
-    let Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
-    AclBinding { resource_type, resource_name, pattern_type, principal, host, operation, permission }
-}
-
-fn from_binding(acl: AclBinding) -> Acl {
-    let AclBinding { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
-    Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission }
 }
 
 /// An ACL as a resource.
@@ -103,9 +93,9 @@ fn query_string(filter: Filter<'_>) -> String {
     parameters(filter).map(|(name, value)| format!("{name}={}", segment(value.unwrap_or_default()))).join("&")
 }
 
-fn shown(scope: &Scope, acl: Acl) -> AclData {
-    let metadata = scope.metadata(format_args!("acls?{}", query_string(acl.filter())), "acl");
-    AclData { kind: "KafkaAcl", metadata, cluster_id: scope.cluster.clone(), binding: acl_binding(acl) }
+fn shown(scope: &Scope, acl: AclBinding) -> AclData {
+    let metadata = scope.metadata(format_args!("acls?{}", query_string(Filter::exact(&acl))), "acl");
+    AclData { kind: "KafkaAcl", metadata, cluster_id: scope.cluster.clone(), binding: acl }
 }
 
 /// List ACLs
@@ -126,7 +116,7 @@ async fn list_acls(
     scope.caller.authorizer()?;
     let Query(query) = query?;
     let mut found = acls::described(&scope.caller.kafka().ask_any(&acls::describe(query.filter())?).await?)?;
-    let key = |acl: &Acl| serde_json::json!(parameters(acl.filter()).map(|(_, value)| value)).to_string();
+    let key = |acl: &AclBinding| serde_json::json!(parameters(Filter::exact(acl)).map(|(_, value)| value)).to_string();
     found.sort_by_cached_key(key);
     let mut list = page.list(&scope, ("KafkaAcl", "acls"), found, key, |acl| shown(&scope, acl))?;
     list.metadata.next = list.metadata.next.map(|next| format!("{next}&{}", query_string(query.filter())));
@@ -144,7 +134,7 @@ async fn list_acls(
     )
 )]
 async fn create_acl(scope: Scope, body: Result<JsonBody<AclBinding>, Problem>) -> Result<Response, Problem> {
-    let acl = from_binding(accepted(&scope, body)?);
+    let acl = accepted(&scope, body)?;
     create(&scope, std::slice::from_ref(&acl)).await?;
     Ok((StatusCode::CREATED, [(header::LOCATION, shown(&scope, acl).metadata.this)]).into_response())
 }
@@ -165,7 +155,7 @@ async fn create_acls(
     scope: Scope,
     body: Result<JsonBody<CreateAclRequestDataList>, Problem>,
 ) -> Result<StatusCode, Problem> {
-    let new: Vec<Acl> = accepted(&scope, body)?.data.into_iter().map(from_binding).collect();
+    let new = accepted(&scope, body)?.data;
     create(&scope, &new).await.map(|()| StatusCode::NO_CONTENT)
 }
 
@@ -179,7 +169,7 @@ fn accepted<T>(scope: &Scope, body: Result<JsonBody<T>, Problem>) -> Result<T, P
     Err(disabled)
 }
 
-async fn create(scope: &Scope, new: &[Acl]) -> Result<(), Problem> {
+async fn create(scope: &Scope, new: &[AclBinding]) -> Result<(), Problem> {
     Ok(acls::created(&scope.caller.kafka().ask_any(&acls::create(new)?).await?)?)
 }
 

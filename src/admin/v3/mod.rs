@@ -33,7 +33,6 @@ mod topics;
 mod v2;
 mod writer;
 
-pub(super) use acls::acl_binding;
 pub(super) use groups::screaming;
 
 use super::{Api, Problem};

@@ -10,8 +10,9 @@ use crate::operator_pool::{OPERATOR, operator_pool};
 use crate::output::OutputArgument;
 use anyhow::Result;
 use clap::Args;
+use rookery_api::AclBinding;
 use rookery_base::principal::Principal;
-use rookery_client::acls::{self, Acl, Filter, RESOURCE_TYPES};
+use rookery_client::acls::{self, Filter, RESOURCE_TYPES};
 use rookery_client::envelope::{EnvelopeSender, HTTP_LISTENER, Origin};
 use rookery_client::{ClientConfig, ClientError, Connections, users};
 use rookery_protocol::error::ErrorCode;
@@ -59,7 +60,7 @@ pub async fn run(
             )
         });
         confirm.ask(abridged(losses), "Delete these ACLs?")?;
-        acls::deleted(broker.ask(&peer, &acls::delete(denies.iter().map(Acl::filter))?, i16::MAX).await?)?;
+        acls::deleted(broker.ask(&peer, &acls::delete(denies.iter().map(Filter::exact))?, i16::MAX).await?)?;
     }
     // First, so that the old password never has the new rights.
     for request in requests {
@@ -89,7 +90,7 @@ async fn connect(peer: &str, secret_file: &Path) -> Result<Connections> {
 }
 
 /// The ACLs that would keep the principal from managing ACLs; `None` without an authorizer.
-async fn blocking_denies(broker: &Connections, peer: &str, principal: &Principal) -> Result<Option<Vec<Acl>>> {
+async fn blocking_denies(broker: &Connections, peer: &str, principal: &Principal) -> Result<Option<Vec<AclBinding>>> {
     let request = acls::describe(Filter {
         resource_type: Some("CLUSTER"),
         resource_name: Some(CLUSTER_RESOURCE_NAME),
@@ -110,8 +111,8 @@ async fn blocking_denies(broker: &Connections, peer: &str, principal: &Principal
     Ok(Some(denies))
 }
 
-fn full_access(principal: &Principal) -> Vec<Acl> {
-    let acls = (0..=u8::MAX).filter_map(ResourceType::from_id).map(|kind| Acl {
+fn full_access(principal: &Principal) -> Vec<AclBinding> {
+    let acls = (0..=u8::MAX).filter_map(ResourceType::from_id).map(|kind| AclBinding {
         resource_type: RESOURCE_TYPES.name(kind as i8),
         resource_name: if kind == ResourceType::Cluster { CLUSTER_RESOURCE_NAME } else { "*" }.to_owned(),
         pattern_type: "LITERAL".to_owned(),
