@@ -69,3 +69,11 @@ def transactions(load: Loads, seconds: int, warm_up: int, rate: int, kills: int)
 def groups(load: Loads, warm_up: int) -> Iterator[Figure]:
     found = run(load, "join", topic=create(load, 1000), partitions=1000, clients=50, warm_up=f"{warm_up}s")
     yield JOIN, found["seconds"], "s"
+
+
+def group_state(load: Loads, count: int) -> Iterator[Figure]:
+    """The cost of a request with a tenth of the groups and members, and with all."""
+    flags = {"topic": create(load, 10), "partitions": 10, "pids": ",".join(map(str, load.cluster.pids()))}
+    for stored, members in (count // 10, 50), (count, 500):
+        for request, cost in run(load, "group-state", keys=stored, clients=members, **flags).items():
+            yield f"CPU per {request}, {stored:,} groups and {members} members", cost, "ms"

@@ -29,7 +29,7 @@ var (
 	output     = flag.String("output", "", "output topic of `transform`")
 	partitions = flag.Int("partitions", 1, "partition count of the topics")
 	clients    = flag.Int("clients", 1, "number of producers or members")
-	keys       = flag.Int("keys", 1, "number of keys of `updates` and `queue-fill`")
+	keys       = flag.Int("keys", 1, "number of keys of `updates` and `queue-fill`; groups of `group-state`")
 	rate       = flag.Int("rate", 1000, "records per second of an open loop")
 	warmUp     = flag.Duration("warm-up", 0, "time before the measurement")
 	duration   = flag.Duration("duration", 0, "length of the measurement")
@@ -62,7 +62,7 @@ func main() {
 		"transactions": transactions, "transform": transform, "failover": failover, "join": join, "updates": updates,
 		"queue-throughput": queueThroughput, "queue-latency": queueLatency, "queue-failover": queueFailover,
 		"queue-memory": queueMemory, "small-latency": smallLatency, "small-throughput": smallThroughput,
-		"produce": bulkProduce, "consume": bulkConsume, "queue-fill": queueFill,
+		"produce": bulkProduce, "consume": bulkConsume, "queue-fill": queueFill, "group-state": groupState,
 	}
 	load, found := loads[flag.Arg(0)]
 	if !found {
