@@ -312,9 +312,10 @@ async fn append(
     let how = AppendRequest { acks, timestamp_type, origin: AppendOrigin::Client, leader_epoch: LeaderEpoch::NONE };
     let header = *batch.header();
     if handlers.producers.as_ref().is_some_and(|producers| !producers.admit(&partition, header.producer_id)) {
-        // Not retriable: memory returns only when producers expire, and retries hide the cause.
-        let message = "the broker accepts no new producer ids: it has reached producer.state.max.bytes";
-        return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+        // Every client retries this error with the same sequence, as after a failed verification.
+        partition.note_unverified(&header, &ReplicaError::NotEnoughReplicas);
+        let message = "the topic accepts no new producer ids for now: the broker has reached producer.state.max.bytes";
+        return Err(Refusal::new(ErrorCode::NotEnoughReplicas, message));
     }
     let appended = partition.append_checked(LeaderRecords::Checked(batch), how, check)?;
     handlers.replicas.traffic().received(id.topic_id, &header);

@@ -156,6 +156,11 @@ impl ReplicaContext {
         }
     }
 
+    /// Whether followers can read `message/producer_ages.rs`.
+    pub(super) fn sends_producer_ages(&self) -> bool {
+        self.image.load().features.is_finalized(FeatureLevel::METADATA_7)
+    }
+
     /// Whether the rules of `partition/hold.rs` apply.
     pub(super) fn keeps_diverged_records(&self) -> bool {
         self.image.load().features.is_finalized(FeatureLevel::METADATA_7)

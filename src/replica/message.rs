@@ -13,9 +13,11 @@
 
 mod compaction;
 mod consumed;
+mod producer_ages;
 
 pub(crate) use compaction::CompactionStates;
 pub(crate) use consumed::ConsumedPartitions;
+pub(crate) use producer_ages::FetchedProducers;
 
 use super::error::ReplicaError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};

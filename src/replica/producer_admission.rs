@@ -7,25 +7,28 @@
 //! A marker creates state even for a producer whose records were refused, and it cannot be skipped.
 //! It may use the largest reserve, and beyond that its coordinator retries until there is space.
 //! Consumers do not wait for it, because an unknown producer has no open transaction in that log.
-//! A broker at its limit also refuses to coordinate new transactional ids.
 //!
-//! The log directory keeps the total of all logs, which is read every second. In between, each
-//! admitted producer is added as an estimate.
+//! The log directory keeps the total of each topic, which is read every second. In between, each
+//! admitted producer is added as an estimate. Before the limit is reached, `producer_expiry` frees
+//! what it can.
 //!
-//! Near the limit the broker first frees what it can: it expires producers at once, and forgets the
-//! older batches of idle ones, which are most of their size.
+//! Each topic is a holder of the budget, so the heaviest is refused first. Its state can still grow
+//! past every threshold, on followers and as admitted producers write more batches. Therefore a
+//! topic below its [fair share](fair_share) is never refused, whatever the total.
 //!
 //! A producer that recently wrote to any partition of this broker is an existing client: its first
 //! write to another partition may use the [reserve](rookery_base::state_budget).
 
 use super::partition::Partition;
-use super::replica_manager::ReplicaManager;
+use super::replica_manager::{ReplicaManager, producer_expiry};
 use parking_lot::Mutex;
-use rookery_base::state_budget::{Growth, StateAccount, StateBudget, StateUsage};
+use rookery_base::state_budget::{Growth, Holder, StateAccount, StateBudget, StateUsage};
 use rookery_raft::control_runtime::until_tick;
-use rookery_raft::ids::LeaderEpoch;
+use rookery_raft::ids::{LeaderEpoch, TopicId};
+use rookery_raft::image::MetadataImage;
 use rookery_storage::producer_state::NEW_PRODUCER_BYTES;
 use rookery_storage::{self as storage, LogDirectory};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -34,16 +37,72 @@ use tokio_util::sync::CancellationToken;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 /// Near the limit, state is shrunk before one in this many measurements.
 const SHRINK_EVERY: u64 = 5;
-/// Far beyond the time for which clients retry by default (`delivery.timeout.ms`, 2 to 5 minutes).
-const TRIM_IDLE_MS: i64 = 15 * 60 * 1000;
 const RECENT_SLOTS: usize = 16 << 10;
 
 /// The producer limit of one broker.
 pub struct ProducerAdmission {
-    account: Mutex<StateAccount>,
+    budget: StateBudget,
+    ledger: Mutex<Ledger>,
     /// The last producer id that wrote, by id modulo the length. Refused ids are not entered, so
     /// they displace none.
     recent: Box<[AtomicI64]>,
+}
+
+/// The last measurement, and the producers that were admitted since.
+struct Ledger {
+    account: StateAccount,
+    /// The bytes that `account` attributes to each topic.
+    topics: BTreeMap<TopicId, (Holder, usize)>,
+    fair_share: usize,
+}
+
+impl Ledger {
+    fn measure(&mut self, directory: &LogDirectory, image: &MetadataImage) {
+        let usage = directory.producer_usage();
+        let limit = self.account.budget().limit();
+        // Holders matter only near the limit, and a broker may have very many topics.
+        let measured = if usage.bytes > limit / 2 { directory.producer_bytes_by_topic() } else { BTreeMap::new() };
+        let mut previous = std::mem::take(&mut self.topics);
+        for (topic_id, bytes) in &measured {
+            let Some(topic) = image.topics.by_id(*topic_id) else { continue };
+            let holder = Holder::named(&topic.name);
+            let known = previous.get_mut(topic_id).filter(|(known, _)| *known == holder);
+            self.account.attribute(&holder, known.map_or(0, |(_, held)| std::mem::take(held)), *bytes);
+            self.topics.insert(*topic_id, (holder, *bytes));
+        }
+        previous.values().for_each(|(holder, held)| self.account.attribute(holder, *held, 0));
+        self.fair_share = fair_share(limit / 4, measured.into_values().collect());
+        self.account.set(usage);
+    }
+
+    /// Counts one more producer, if its topic may have it.
+    fn reserve(&mut self, topic_id: TopicId, growth: Growth, producer_id: i64) -> bool {
+        // The next measurement supplies the name.
+        let (holder, held) = self.topics.entry(topic_id).or_insert_with(|| (Holder::named(&topic_id.to_string()), 0));
+        let grown = *held + NEW_PRODUCER_BYTES;
+        if grown > self.fair_share && !self.account.budget().admit_for(holder, growth, NEW_PRODUCER_BYTES, &producer_id)
+        {
+            return false;
+        }
+        self.account.attribute(holder, std::mem::replace(held, grown), grown);
+        let usage = self.account.usage();
+        self.account.set(StateUsage::new(usage.bytes + NEW_PRODUCER_BYTES, usage.entries + 1, usage.offsets));
+        true
+    }
+}
+
+/// Divides `bytes` equally among the topics, and returns the share of one. What a topic does not
+/// use of its share goes to the others (max-min fairness). 0 if no topic uses its whole share.
+fn fair_share(mut bytes: usize, mut held: Vec<usize>) -> usize {
+    held.sort_unstable();
+    for (lighter, used) in held.iter().enumerate() {
+        let share = bytes / (held.len() - lighter);
+        if *used >= share {
+            return share;
+        }
+        bytes -= used;
+    }
+    0
 }
 
 impl ProducerAdmission {
@@ -51,7 +110,8 @@ impl ProducerAdmission {
     pub fn new(budget: &StateBudget, directory: &LogDirectory) -> Self {
         let mut account = budget.account();
         account.set_loaded(directory.producer_usage());
-        Self { account: Mutex::new(account), recent: (0..RECENT_SLOTS).map(|_| AtomicI64::new(-1)).collect() }
+        let ledger = Mutex::new(Ledger { account, topics: BTreeMap::new(), fair_share: 0 });
+        Self { budget: budget.clone(), ledger, recent: (0..RECENT_SLOTS).map(|_| AtomicI64::new(-1)).collect() }
     }
 
     /// Whether a client's batch with `producer_id` (negative: none) may be offered to `partition`.
@@ -64,7 +124,8 @@ impl ProducerAdmission {
             if !partition.stands_in(LeaderEpoch::NONE) {
                 return true;
             }
-            if !self.reserve(if is_recent { Growth::Existing } else { Growth::New }, producer_id) {
+            let growth = if is_recent { Growth::Existing } else { Growth::New };
+            if !self.ledger.lock().reserve(partition.id().topic_id, growth, producer_id) {
                 return false;
             }
         }
@@ -79,44 +140,42 @@ impl ProducerAdmission {
     pub fn admit_marker(&self, partition: &Partition, producer_id: i64) -> bool {
         partition.log().knows_producer(producer_id)
             || !partition.stands_in(LeaderEpoch::NONE)
-            || self.reserve(Growth::Member, producer_id)
-    }
-
-    /// Counts one more producer, if the budget admits it.
-    fn reserve(&self, growth: Growth, producer_id: i64) -> bool {
-        let mut account = self.account.lock();
-        if !account.budget().admit(growth, NEW_PRODUCER_BYTES, &producer_id) {
-            return false;
-        }
-        let usage = account.usage();
-        account.set(StateUsage::new(usage.bytes + NEW_PRODUCER_BYTES, usage.entries + 1, usage.offsets));
-        true
+            || self.ledger.lock().reserve(partition.id().topic_id, Growth::Member, producer_id)
     }
 
     /// Whether this broker may coordinate a transactional id that does not exist yet.
     #[doc(hidden)]
     pub fn admit_transactional_id(&self, id: &str) -> bool {
-        self.account.lock().budget().admit(Growth::New, NEW_PRODUCER_BYTES, &id)
+        self.budget.admit(Growth::New, NEW_PRODUCER_BYTES, &id)
     }
 
     /// Whether the usage is high enough for a warning.
     #[doc(hidden)]
     pub fn is_near_limit(&self) -> bool {
-        self.account.lock().budget().warning().is_some()
+        self.budget.warning().is_some()
     }
 
     /// Measures the logs of `replicas` until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, replicas: Arc<ReplicaManager>, stop: CancellationToken) {
         let measuring = async {
+            // Snapshots may hold producers that have expired since.
+            let mut is_starting = true;
             for round in 0_u64.. {
                 tokio::time::sleep(until_tick(MEASURE_INTERVAL)).await;
-                if round.is_multiple_of(SHRINK_EVERY) && self.is_near_limit() {
+                let limit = self.budget.limit();
+                let has_started = is_starting && replicas.knows_its_life();
+                let is_short = producer_expiry::is_short_of_memory(&replicas.directory(), limit);
+                if has_started || (!is_starting && is_short && round.is_multiple_of(SHRINK_EVERY)) {
+                    is_starting = false;
                     let replicas = replicas.clone();
-                    storage::blocking(move || replicas.shrink_producer_state(TRIM_IDLE_MS)).await;
+                    storage::blocking(move || replicas.shrink_producer_state(limit)).await;
                 }
-                self.account.lock().set(replicas.directory().producer_usage());
+                self.ledger.lock().measure(&replicas.directory(), &replicas.image());
             }
         };
         stop.run_until_cancelled(measuring).await;
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -43,7 +43,7 @@ impl PeerService for ReplicaLane {
                         // A broker may fetch only under its own id.
                         (Ok(((request, states), consumed)), Some(service)) if request.broker == from.node_id => {
                             let (response, states) = service.fetch_with(request, states, consumed).await;
-                            return Ok(states.encode(response.encode()));
+                            return Ok(service.producers_of(&response).encode(states.encode(response.encode())));
                         }
                         (Ok(_), _) => ReplicaFetchResponse::refused(&ReplicaError::InconsistentClusterId),
                         (Err(error), _) => {

@@ -8,7 +8,8 @@ use std::sync::Arc;
 pub struct LogConfig {
     /// Shared by all directories of a node.
     pub tail_cache: Arc<TailCache>,
-    /// Bytes appended between two producer snapshots. Bounds the replay at startup.
+    /// Bytes appended between two producer snapshots, or eight times the snapshot's size if that is
+    /// more. Bounds the replay at startup.
     pub producer_snapshot_bytes: u64,
 }
 

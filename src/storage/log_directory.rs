@@ -11,7 +11,7 @@ use super::partition_log::{PartitionLog, ProducerTotal};
 use super::stamp::StoreStamp;
 use parking_lot::Mutex;
 use rookery_base::state_budget::StateUsage;
-use rookery_raft::ids::TopicIdPartition;
+use rookery_raft::ids::{TopicId, TopicIdPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -114,7 +114,13 @@ impl LogDirectory {
     /// The sum of [`PartitionLog::producer_usage`] over all logs, in constant time.
     #[doc(hidden)]
     pub fn producer_usage(&self) -> StateUsage {
-        *self.producers.lock()
+        self.producers.lock().usage
+    }
+
+    /// Each topic's bytes in [`producer_usage`](Self::producer_usage).
+    #[doc(hidden)]
+    pub fn producer_bytes_by_topic(&self) -> BTreeMap<TopicId, usize> {
+        self.producers.lock().bytes_by_topic.clone()
     }
 
     /// All logs, in order of topic id and partition.

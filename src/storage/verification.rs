@@ -138,15 +138,11 @@ impl GuardFences {
         self.by_producer.insert(marker.producer_id, fence);
     }
 
-    /// Forgets the producers that have expired.
-    pub fn retain(&mut self, is_known: impl Fn(i64) -> bool) {
-        self.by_producer.retain(|producer_id, fence| {
-            let keep = is_known(*producer_id);
-            if !keep {
-                self.complete_from = self.complete_from.max(fence.marker_offset + 1);
-            }
-            keep
-        });
+    /// Forgets a producer that has expired.
+    pub fn forget(&mut self, producer_id: i64) {
+        if let Some(fence) = self.by_producer.remove(&producer_id) {
+            self.complete_from = self.complete_from.max(fence.marker_offset + 1);
+        }
     }
 
     pub fn memory_bytes(&self) -> usize {

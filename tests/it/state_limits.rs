@@ -120,25 +120,37 @@ fn groups_are_limited_after_a_warning_and_load_above_the_limit() {
 
 /// Sends one batch of each producer in `ids` (-1: not idempotent) to a partition of `t`.
 fn produce(port: u16, index: i32, ids: Range<i64>, sequence: i32) -> Vec<PartitionProduceResponse> {
+    produce_to_topic(port, "t", index, ids, sequence)
+}
+
+fn produce_to_topic(
+    port: u16,
+    topic: &str,
+    index: i32,
+    ids: Range<i64>,
+    sequence: i32,
+) -> Vec<PartitionProduceResponse> {
     let now = clock::unix_ms();
     let batch = |id| {
         let mut builder = RecordBatchBuilder::new();
         if id >= 0 {
             builder = builder.producer(id, 0, sequence);
         }
-        builder.push(now, None, Some(b"value"), &[]);
+        // Timestamps must not matter for expiry.
+        builder.push(now - 2 * 86_400_000, None, Some(b"value"), &[]);
         PartitionProduceData { index, records: Some(Records::from(builder.build().unwrap().into_bytes())) }
     };
     let partition_data = ids.map(batch).collect();
-    let topic_data = vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
+    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
     ask(port, 9, &request).responses.remove(0).partition_responses
 }
 
-/// [`produce`] to the partition's leader, repeated until no error is retriable.
+/// [`produce`] to the partition's leader, repeated until the only errors are those of the limit.
 fn produce_to_leader(cluster: &Cluster, index: i32, ids: Range<i64>, sequence: i32) -> Vec<PartitionProduceResponse> {
-    let is_final =
-        |response: &PartitionProduceResponse| ["NONE", "POLICY_VIOLATION"].contains(&name(response.error_code));
+    let is_final = |response: &PartitionProduceResponse| {
+        response.error_code == 0 || response.error_message.as_ref().is_some_and(|it| it.contains("producer.state"))
+    };
     cluster.until("the batches are accepted or refused", || {
         let mut live = (0..cluster.nodes.len()).filter(|node| cluster.not_ready(*node).is_none());
         live.find_map(|node| {
@@ -171,6 +183,20 @@ fn producer_ids_are_limited_and_expiry_releases_their_memory() {
     assert_eq!(accepted(&produce_to_leader(&cluster, 1, 0..2, 0)), 2, "known producers on another partition");
     assert_eq!(accepted(&produce_to_leader(&cluster, 1, -1..0, 0)), 1, "a producer without an id");
     assert_eq!(accepted(&produce_to_leader(&cluster, 1, 399..400, 0)), 0, "a new producer");
+    assert_eq!(name(responses[399].error_code), "NOT_ENOUGH_REPLICAS");
+
+    (2..8).for_each(|sequence| assert_eq!(accepted(&produce_to_leader(&cluster, 0, 0..50, sequence)), 50));
+    cluster.rookery(&["topic", "create", "other", "--partitions", "1", "--replication-factor", "1"], "");
+    let bytes = || metric(&cluster, 0, "rookery_memory_state_bytes{kind=\"producers\"}");
+    cluster.until("usage is above every reserve", || bytes().filter(|bytes| *bytes > 92_000.0));
+    let port = cluster.nodes[0].kafka;
+    let is_admitted = || (accepted(&produce_to_topic(port, "other", 0, 500..510, 0)) == 10).then_some(());
+    cluster.until("another topic accepts new producers", is_admitted);
+
+    cluster.rookery(&["config", "set", "broker", "all", "producer.state.max.bytes=1MiB"], "");
+    cluster.until("the new limit applies", || (accepted(&produce(port, 0, 398..399, 0)) == 1).then_some(()));
+    let in_order = [1, 0, 1].map(|sequence| accepted(&produce(port, 0, 399..400, sequence)));
+    assert_eq!(in_order, [0, 1, 1], "a batch cannot overtake one that was refused");
 
     assert!(cluster.terminate(0).success());
     let expiring =
@@ -181,6 +207,33 @@ fn producer_ids_are_limited_and_expiry_releases_their_memory() {
     assert!(metric(&cluster, 0, "rookery_memory_state_bytes{kind=\"producers\"}").unwrap() < 1000.0);
     assert!(!warns_of(&cluster, 0, SETTING));
     assert_eq!(accepted(&produce_to_leader(&cluster, 1, 399..400, 0)), 1);
+}
+
+#[test]
+fn a_moved_replica_knows_only_the_producers_that_have_not_expired() {
+    const IDS: &str = "rookery_replica_producer_ids";
+    let mut cluster = Cluster::planned(&[Role::Both, Role::Broker]);
+    let expiring = ["--set", "producer.id.expiration.ms=1", "--set", "log.retention.check.interval.ms=100"];
+    cluster.launch(0);
+    cluster.wait_ready(0);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
+    assert_eq!(accepted(&produce_to_leader(&cluster, 0, 0..300, 0)), 300);
+    for settings in [&expiring[..], &[]] {
+        assert!(cluster.terminate(0).success());
+        cluster.launch_with(0, settings);
+        cluster.wait_ready(0);
+        wait_for_metric(&cluster, 0, IDS, 0);
+    }
+    let live = produce_to_leader(&cluster, 0, 300..302, 0);
+
+    cluster.launch(1);
+    cluster.wait_ready(1);
+    let plan = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&plan, r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[2]}]}"#).unwrap();
+    cluster.admin_well(&["reassign", "apply", plan.path().to_str().unwrap()]);
+    let retry = || produce(cluster.nodes[1].kafka, 0, 301..302, 0).pop().filter(|response| response.error_code == 0);
+    assert_eq!(cluster.until("node 2 leads", retry).base_offset, live[1].base_offset, "recognised as a duplicate");
+    wait_for_metric(&cluster, 1, IDS, 2);
 }
 
 #[test]

@@ -25,7 +25,8 @@ use super::fetcher::{FetchEvent, FetchPosition, Fetcher, FetcherConfig};
 use crate::context::Clock;
 use crate::error::{OFFSET_OUT_OF_RANGE, ReplicaError};
 use crate::message::{
-    CompactionStates, ConsumedPartitions, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
+    CompactionStates, ConsumedPartitions, FetchedProducers, MessageError, ReplicaFetchRequest, ReplicaFetchResponse,
+    ReplicaProgress,
 };
 use crate::partition::Partition;
 use crate::partition::hold::REMOVAL_DEFERRED;
@@ -166,8 +167,23 @@ impl Drop for FetchTask {
     }
 }
 
+/// A fetch response and its prefixes.
+struct Fetched {
+    response: ReplicaFetchResponse,
+    states: CompactionStates,
+    producers: FetchedProducers,
+}
+
+impl Fetched {
+    fn decode(body: Bytes) -> Result<Self, MessageError> {
+        let (producers, body) = FetchedProducers::decode(body)?;
+        let (response, states) = CompactionStates::decode(body, ReplicaFetchResponse::decode)?;
+        Ok(Self { response, states, producers })
+    }
+}
+
 /// The error is the cause, for the operator.
-type FetchResult = Result<(ReplicaFetchResponse, CompactionStates), String>;
+type FetchResult = Result<Fetched, String>;
 
 fn replication(leader: NodeId, id: TopicIdPartition) -> Work {
     Work::new(Kind::Replication, "replicate").on(id).with_peer(leader)
@@ -226,7 +242,7 @@ impl Stream {
 
     fn report_refusals(&self, response: &FetchResult, stream: &mut StallGuard) {
         let response = match response {
-            Ok((response, _)) => response,
+            Ok(fetched) => &fetched.response,
             Err(cause) => return stream.failed(cause),
         };
         let refusal = |code| {
@@ -261,7 +277,7 @@ impl Stream {
         let states: CompactionStates = replicas.map(|replica| (replica.id(), replica.compaction_state())).collect();
         let body = consumed.encode(states.encode(vec![request.encode()]));
         match self.surroundings.pool.call(self.source, Lane::Replication, KIND_FETCH, body, patience).await {
-            Ok(body) => match CompactionStates::decode(body, ReplicaFetchResponse::decode) {
+            Ok(body) => match Fetched::decode(body) {
                 Ok(response) => Ok(response),
                 Err(error) => {
                     tracing::warn!(source = self.source.0, %error, "cannot decode a replica fetch response");
@@ -285,9 +301,11 @@ impl Stream {
         }
     }
 
-    async fn answered(&self, response: Option<(ReplicaFetchResponse, CompactionStates)>) {
+    async fn answered(&self, response: Option<Fetched>) {
         let now = self.surroundings.clock.now();
-        let Some((response, states)) = response else { return self.fetcher.lock().on_failure(now) };
+        let Some(Fetched { response, states, producers }) = response else {
+            return self.fetcher.lock().on_failure(now);
+        };
         let events = self.fetcher.lock().on_response(response, now);
         let has_records =
             |event: &FetchEvent| matches!(event, FetchEvent::Records { batches, .. } if !batches.is_empty());
@@ -295,7 +313,7 @@ impl Stream {
         let mut writing = Vec::new();
         let apply_all = async {
             for event in events {
-                writing.extend(self.apply(event, &states).await);
+                writing.extend(self.apply(event, &states, &producers).await);
             }
         };
         if self.may_block {
@@ -320,6 +338,7 @@ impl Stream {
         &self,
         event: FetchEvent,
         states: &CompactionStates,
+        producers: &FetchedProducers,
     ) -> Option<oneshot::Receiver<Result<(), StorageError>>> {
         let (id, leader_epoch) = match &event {
             FetchEvent::Records { id, leader_epoch, .. }
@@ -342,6 +361,12 @@ impl Stream {
         let applied = match event {
             FetchEvent::Records { asked, batches, high_watermark, log_start, .. } => {
                 let mut appended = partition.append_fetched(leader_epoch, asked, &batches, high_watermark, compaction);
+                if let (Ok(position), Some(ages)) = (&appended, producers.0.get(&id))
+                    && let Err(error) =
+                        partition.log().adopt_producer_ages(ages, position.end(), self.surroundings.clock.wall_ms())
+                {
+                    tracing::debug!(partition = %id, %error, "failed to store the leader's producer ages");
+                }
                 let is_catching_up = copied > 0 && partition.lag() > 0;
                 // The next fetch reports the log start, and the leader may then confirm a
                 // DeleteRecords request. So a new log start must be on disk first.

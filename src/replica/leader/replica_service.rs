@@ -19,12 +19,14 @@ use crate::consumer::answer_budget;
 use crate::context::ReplicaContext;
 use crate::error::ReplicaError;
 use crate::message::{
-    CompactionStates, ConsumedPartitions, DivergingEpoch, FetchPartition, FetchedPartition, ReplicaFetchRequest,
-    ReplicaFetchResponse, ReplicaProgress,
+    CompactionStates, ConsumedPartitions, DivergingEpoch, FetchPartition, FetchedPartition, FetchedProducers,
+    ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
 };
+use crate::partition::Role;
 use crate::partition::horizon::FollowerLog;
 use parking_lot::Mutex;
 use rookery_base::planted::planted;
+use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_storage::{self as storage, ReadLimit};
 use std::collections::BTreeMap;
@@ -381,6 +383,24 @@ impl ReplicaService {
         }
         slot.session.lock().set_read_in(asked.id, after);
         read.confirm(&replica).map(Some)
+    }
+
+    /// The ages of the producers in the partitions where `response` returns committed batches. An
+    /// in-sync follower needs none: it gets each batch as it is written.
+    pub(crate) fn producers_of(&self, response: &ReplicaFetchResponse) -> FetchedProducers {
+        let ages_in = |fetched: &FetchedPartition| {
+            let headers = || fetched.batches.iter().filter_map(|batch| RecordBatchHeader::parse(batch).ok());
+            if headers().next()?.base_offset >= fetched.high_watermark || !self.context.sends_producer_ages() {
+                return None;
+            }
+            let replica = self.replicas.replica(fetched.id)?;
+            let ids = headers().filter(RecordBatchHeader::has_producer_id).map(|header| header.producer_id);
+            let ages = replica.log().producer_ages(ids, self.context.clock.wall_ms());
+            // A former leader may have lost live producers in a truncation.
+            let still_leads = replica.role() == (Role::Leader, fetched.leader_epoch);
+            (still_leads && !ages.is_empty()).then_some((fetched.id, ages))
+        };
+        FetchedProducers(response.partitions.iter().filter_map(ages_in).collect())
     }
 
     /// Records the offsets that a follower has synced while its fetch is parked. A message without

@@ -45,8 +45,8 @@ impl Partition {
         Ok(role.log.begin_verification(producer_id, producer_epoch, role.leader_epoch)?)
     }
 
-    /// Records that a batch could not be verified. If `error` is retriable, the batches that its
-    /// producer has pipelined behind it get the same error.
+    /// Records that a batch was not verified or admitted. If `error` is retriable, the batches that
+    /// its producer has pipelined behind it get the same error.
     #[doc(hidden)]
     pub fn note_unverified(&self, batch: &RecordBatchHeader, error: &ReplicaError) {
         // As in an append, a retry of the refused batch starts a new count of those behind it.

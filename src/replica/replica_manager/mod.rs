@@ -54,6 +54,7 @@ pub(super) mod links;
 mod logs;
 mod maintenance;
 mod open_transactions;
+pub(crate) mod producer_expiry;
 #[cfg(test)]
 mod read_ahead_tests;
 pub(super) mod reconcile;
@@ -477,9 +478,10 @@ impl ReplicaManager {
         self.maintenance.checkpoint();
     }
 
-    /// Expires producers, and trims the state of those idle for `idle_ms`. **Blocks.**
-    pub(super) fn shrink_producer_state(&self, idle_ms: i64) {
-        self.maintenance.retention.shrink_producer_state(idle_ms);
+    /// Expires producers, early too if their memory is near `limit` bytes. **Blocks.**
+    pub(super) fn shrink_producer_state(&self, limit: usize) {
+        self.maintenance.retention.expire_producers();
+        producer_expiry::shrink(&self.directory(), limit, self.context.clock.wall_ms());
     }
 
     /// Counts the known damage.

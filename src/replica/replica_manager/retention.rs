@@ -45,14 +45,7 @@ impl Retention {
         let image = self.table.image.load_full();
         self.traffic.forget_deleted(&image);
         let now_ms = self.context.clock.wall_ms();
-        let expiration_ms = self.broker_configs.number(&image, "producer.id.expiration.ms");
-        let since_ms = now_ms.abs_diff(self.producers_expired_ms.load(Ordering::Relaxed));
-        if since_ms >= expiration_ms.unsigned_abs() / EXPIRY_CHECKS {
-            self.producers_expired_ms.store(now_ms, Ordering::Relaxed);
-            for partition in self.table.load().values() {
-                partition.log().expire_producers(now_ms, expiration_ms);
-            }
-        }
+        self.expire_producers();
         let retention_of = |topic_id| {
             if image.cluster.history().is_recovering() {
                 return None;
@@ -96,15 +89,19 @@ impl Retention {
         }
     }
 
-    /// Expires producers without waiting for the next retention pass, and keeps only the last batch
-    /// of those that have been idle for `idle_ms`. **Blocks.**
-    pub fn shrink_producer_state(&self, idle_ms: i64) {
+    /// Applies `producer.id.expiration.ms`, unless that was just done. **Blocks.**
+    pub fn expire_producers(&self) {
         let now_ms = self.context.clock.wall_ms();
         let table = self.table.load_full();
         let expiration_ms = self.broker_configs.number(&self.table.image.load(), "producer.id.expiration.ms");
-        for (_, partition) in table.iter() {
-            partition.log().expire_producers(now_ms, expiration_ms);
-            partition.log().trim_idle_producers(now_ms, idle_ms);
+        let since_ms = now_ms.abs_diff(self.producers_expired_ms.load(Ordering::Relaxed));
+        if table.is_empty() || since_ms < expiration_ms.unsigned_abs() / EXPIRY_CHECKS {
+            return;
+        }
+        self.producers_expired_ms.store(now_ms, Ordering::Relaxed);
+        for log in table.values().map(|partition| partition.log()) {
+            log.expire_producers(now_ms, expiration_ms);
+            super::producer_expiry::checkpoint(&log);
         }
     }
 

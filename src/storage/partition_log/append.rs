@@ -234,8 +234,8 @@ impl PartitionLog {
         }
         let changed_epochs = matches!(epochs, Cow::Owned(_)).then(|| epochs.into_owned());
         let is_transactional = batches.iter().any(|(header, _)| header.is_transactional());
-        let due = state.bytes_since_snapshot >= self.config.producer_snapshot_bytes
-            || (is_transactional && state.snapshots.is_empty());
+        let has_grown = state.since_snapshot.appended_bytes >= self.config.producer_snapshot_bytes;
+        let due = (has_grown && state.has_outgrown_snapshot(0)) || (is_transactional && state.snapshots.is_empty());
         let snapshot = due.then(|| state.producer_snapshot());
         ops.extend(snapshot.iter().flat_map(|s| s.ops.iter().cloned()));
         let log_end = batches.last().map_or(state.log_end, |(header, _)| header.last_offset() + 1);
@@ -249,9 +249,9 @@ impl PartitionLog {
         if let Some(snapshot) = snapshot {
             state.take_snapshot(snapshot);
         }
-        state.bytes_since_snapshot += bytes;
+        state.since_snapshot.appended_bytes += bytes;
         changed.aborted.iter().for_each(|entry| state.aborted.push(*entry, state.synced_end));
-        state.producers.apply(changed);
+        state.change_producers(|producers| producers.apply(changed));
         if let Some(epochs) = changed_epochs {
             state.epochs = epochs;
         }

@@ -1,10 +1,22 @@
 //! Occasional writes: the high watermark, producer snapshots, config changes, and the creation and
 //! deletion of a log.
+//!
+//! A snapshot holds all producers, so it waits for an amount of work that matches its size:
+//!
+//! | written by | when |
+//! |---|---|
+//! | an append | the log has grown by `producer_snapshot_bytes`, and by eight times the snapshot |
+//! | a checkpoint | the log has grown by eight times the part of the snapshot above 8 KiB |
+//! | a checkpoint, or expiry | a quarter of the snapshot was added or removed, or one was requested |
+//!
+//! A replay counts its batches as just written. So a snapshot is requested after a replay, and when
+//! a producer expires that a replay would bring back.
 
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_store::{Durability, StoreOp};
 use super::super::partition_meta::Extent;
+use super::super::producer_state::ProducerState;
 use super::{LogState, PartitionLog, notify};
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
@@ -13,6 +25,21 @@ use std::sync::Arc;
 /// The log keeps one snapshot at or below the high watermark, which survives truncation, and a few
 /// newer ones.
 const SNAPSHOTS_KEPT: usize = 4;
+/// Bytes of batches that justify one byte of a snapshot.
+const GROWTH_PER_SNAPSHOT_BYTE: u64 = 8;
+/// A snapshot of this size adds little to the cost of a checkpoint.
+const SMALL_SNAPSHOT_BYTES: u64 = 8 << 10;
+/// A superseded snapshot of this size is not worth a write to delete it.
+const NEGLIGIBLE_SNAPSHOT_BYTES: usize = 512;
+
+/// What has happened since the newest producer snapshot.
+#[derive(Default)]
+pub(super) struct SinceSnapshot {
+    pub appended_bytes: u64,
+    /// The sum of all increases and decreases of the snapshot's size.
+    pub changed_bytes: usize,
+    pub is_requested: bool,
+}
 
 /// A snapshot about to be written, and the older ones it replaces.
 pub(super) struct ProducerSnapshot {
@@ -23,6 +50,32 @@ pub(super) struct ProducerSnapshot {
 }
 
 impl LogState {
+    /// Changes the producers, and counts that towards the next snapshot.
+    pub(super) fn change_producers(&mut self, change: impl FnOnce(&mut ProducerState)) {
+        let before = self.producers.snapshot_bytes();
+        change(&mut self.producers);
+        self.since_snapshot.changed_bytes += self.producers.snapshot_bytes().abs_diff(before);
+    }
+
+    /// Whether the appended bytes justify a snapshot, of which `free_bytes` do not count.
+    pub(super) fn has_outgrown_snapshot(&self, free_bytes: u64) -> bool {
+        let size = (self.producers.snapshot_bytes() as u64).saturating_sub(free_bytes);
+        self.since_snapshot.appended_bytes > size * GROWTH_PER_SNAPSHOT_BYTE
+    }
+
+    pub(super) fn have_many_producers_changed(&self) -> bool {
+        self.since_snapshot.changed_bytes > self.producers.snapshot_bytes() / 4
+    }
+
+    fn is_snapshot_outdated(&self) -> bool {
+        self.since_snapshot.is_requested || self.have_many_producers_changed()
+    }
+
+    /// Requests a snapshot, unless the newest one includes the batch at `offset`.
+    pub(super) fn request_snapshot_of(&mut self, offset: i64) {
+        self.since_snapshot.is_requested |= self.snapshots.back().map_or(0, |newest| newest.0) <= offset;
+    }
+
     /// Snapshots the producer state at the log end offset, and picks the older snapshots to delete.
     pub(super) fn producer_snapshot(&self) -> ProducerSnapshot {
         let (offset, bytes) = (self.log_end, self.producers.encode());
@@ -42,12 +95,12 @@ impl LogState {
     pub(super) fn take_snapshot(&mut self, snapshot: ProducerSnapshot) {
         self.snapshots.retain(|s| s.0 != snapshot.offset && !snapshot.replaced.contains(&s.0));
         self.snapshots.push_back((snapshot.offset, snapshot.bytes));
-        self.bytes_since_snapshot = 0;
+        self.since_snapshot = SinceSnapshot::default();
     }
 }
 
 impl PartitionLog {
-    /// Queues the high watermark, and the producers if the log grew: call every few seconds and
+    /// Queues the high watermark, and a producer snapshot if due: call every few seconds and
     /// before a clean close. Does nothing if nothing changed.
     pub fn checkpoint(self: &Arc<Self>, high_watermark: i64) -> Result<(), StorageError> {
         let mut state = self.state.lock();
@@ -57,12 +110,13 @@ impl PartitionLog {
         // A lower one would let go of the producer snapshot that compaction relies on.
         let high_watermark = high_watermark.max(state.cleaner.stored.committed_end);
         let moved = high_watermark != state.high_watermark;
-        if !moved && state.bytes_since_snapshot == 0 {
+        let is_snapshot_due = state.has_outgrown_snapshot(SMALL_SNAPSHOT_BYTES) || state.is_snapshot_outdated();
+        if !moved && !is_snapshot_due {
             return Ok(());
         }
         let previous = std::mem::replace(&mut state.high_watermark, high_watermark);
         let mut ops: SmallVec<[StoreOp; 4]> = smallvec![StoreOp::PutMeta(self.meta(&state).encode())];
-        let snapshot = (state.bytes_since_snapshot > 0).then(|| state.producer_snapshot());
+        let snapshot = is_snapshot_due.then(|| state.producer_snapshot());
         ops.extend(snapshot.iter().flat_map(|s| s.ops.iter().cloned()));
         if let Err(error) = self.submit(&mut state, ops, None, None) {
             state.high_watermark = previous;
@@ -70,6 +124,28 @@ impl PartitionLog {
         }
         if let Some(snapshot) = snapshot {
             state.take_snapshot(snapshot);
+        }
+        Ok(())
+    }
+
+    /// Queues a snapshot if the newest is outdated, and deletes a superseded one whose producers
+    /// have mostly expired: a quiet log would cache it for ever. Call it after expiry.
+    #[doc(hidden)]
+    pub fn checkpoint_producers(self: &Arc<Self>) -> Result<(), StorageError> {
+        let mut state = self.state.lock();
+        state.check_online()?;
+        if state.is_snapshot_outdated() {
+            let snapshot = state.producer_snapshot();
+            self.submit(&mut state, snapshot.ops.clone(), None, None)?;
+            state.take_snapshot(snapshot);
+        }
+        while let Some((next_offset, next)) = state.snapshots.get(1)
+            && *next_offset <= state.high_watermark
+            && state.snapshots[0].1.len() > 2 * next.len() + NEGLIGIBLE_SNAPSHOT_BYTES
+        {
+            let offset = state.snapshots[0].0;
+            self.submit(&mut state, smallvec![StoreOp::DeleteProducerSnapshot { offset }], None, None)?;
+            state.snapshots.pop_front();
         }
         Ok(())
     }

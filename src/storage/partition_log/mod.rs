@@ -70,6 +70,8 @@ mod divergence;
 mod peer_repair;
 mod positions;
 mod producer_memory;
+#[cfg(test)]
+mod producer_tests;
 mod read;
 mod rebuild;
 #[cfg(test)]
@@ -119,6 +121,8 @@ pub use damage::{Damage, RepairError, Scrubbed};
 pub use divergence::{TailCopy, TailCopyError};
 #[doc(hidden)]
 pub use peer_repair::{PeerBatch, Repaired};
+#[doc(hidden)]
+pub use producer_memory::ProducerAges;
 pub use read::{LogRead, ReadLimit};
 pub use rookery_protocol::batch::TimestampType;
 pub(super) use state_lock::ProducerTotal;
@@ -192,7 +196,7 @@ struct LogState {
     fences: GuardFences,
     /// Stored and queued producer snapshots, ascending by offset.
     snapshots: VecDeque<(i64, Bytes)>,
-    bytes_since_snapshot: u64,
+    since_snapshot: checkpoint::SinceSnapshot,
     chunk: OpenChunk,
     arrivals: arrivals::Arrivals,
     first_kept: Option<retention::FirstKept>,
@@ -246,7 +250,7 @@ impl LogState {
             aborted: AbortedCache::default(),
             fences: GuardFences::default(),
             snapshots: VecDeque::new(),
-            bytes_since_snapshot: 0,
+            since_snapshot: checkpoint::SinceSnapshot::default(),
             chunk: OpenChunk::at_position(meta.start_position),
             arrivals: arrivals::Arrivals::default(),
             first_kept: None,
@@ -459,11 +463,6 @@ impl PartitionLog {
     /// Whether a producer has written here, and has not expired.
     pub fn knows_producer(&self, producer_id: i64) -> bool {
         self.state.lock().producers.producers().contains_key(&producer_id)
-    }
-
-    /// Removes producers that were idle for `producer.id.expiration.ms`, and returns their number.
-    pub fn expire_producers(&self, now_ms: i64, expiration_ms: i64) -> usize {
-        self.state.lock().expire_producers(now_ms, expiration_ms)
     }
 
     /// First offset of the oldest transaction that has no marker.

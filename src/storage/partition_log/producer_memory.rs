@@ -1,19 +1,38 @@
-//! The memory that a log uses for its producers: the live state and the cached snapshots.
+//! The memory that a log uses for its producers, and their expiry.
+//!
+//! A producer ages from its last write on the leader, whatever the timestamps of its records.
+//!
+//! # Invariants
+//!
+//! 1. A producer never counts as idle for longer than it is, unless the clock steps forward.
+//! 2. An expired producer stays expired. A replica that copies committed batches adopts its leader's
+//!    [`ProducerAges`], a truncation keeps the ages, and `checkpoint.rs` covers a restart.
 
-use super::super::producer_state::{ProducerState, USUAL_SNAPSHOTS};
+use super::super::error::StorageError;
+use super::super::leader_epoch_cache::OffsetAndEpoch;
+use super::super::producer_state::{ProducerClass, USUAL_SNAPSHOTS};
 use super::{LogState, PartitionLog, ProducerTotal};
 use rookery_base::state_budget::StateUsage;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Producers that expiry changes before it lets appends take the log's lock.
+const PRODUCERS_PER_TURN: usize = 1024;
+
+/// The milliseconds since each producer id last wrote, or `None` if it has expired.
+pub type ProducerAges = BTreeMap<i64, Option<i64>>;
 
 impl LogState {
-    /// Removes expired producers from the live state and from the cached snapshots, which a quiet
-    /// log never replaces. The store's snapshots keep them: after a restart they expire again.
-    pub(super) fn expire_producers(&mut self, now_ms: i64, expiration_ms: i64) -> usize {
-        let expired = self.producers.expire(now_ms, expiration_ms);
-        if expired > 0 {
-            self.fences.retain(|producer_id| self.producers.producers().contains_key(&producer_id));
-            self.shrink_snapshots(|_| {});
+    fn forget_producer(&mut self, id: i64) {
+        if let Some(offset) = self.producers.last_offset_of(id) {
+            self.request_snapshot_of(offset);
         }
-        expired
+        self.change_producers(|producers| producers.forget(id));
+        self.fences.forget(id);
+    }
+
+    fn trim_producer(&mut self, id: i64) {
+        self.change_producers(|producers| producers.trim(id));
     }
 
     pub(super) fn producer_usage(&self) -> StateUsage {
@@ -23,28 +42,82 @@ impl LogState {
         let transactions = self.aborted.memory_bytes() + self.fences.memory_bytes();
         StateUsage::new(self.producers.memory_bytes() + snapshots + transactions, entries, 0)
     }
-
-    fn shrink_snapshots(&mut self, shrink: impl Fn(&mut ProducerState)) {
-        for (_, bytes) in &mut self.snapshots {
-            if let Some(mut snapshot) = ProducerState::decode(bytes) {
-                snapshot.take_last_seen(&self.producers);
-                shrink(&mut snapshot);
-                *bytes = snapshot.encode();
-            }
-        }
-    }
 }
 
 impl PartitionLog {
-    /// Keeps only the last batch of each producer that has been idle for `idle_ms`.
+    /// Removes producers that were idle for `producer.id.expiration.ms`, and returns their number.
+    pub fn expire_producers(&self, now_ms: i64, expiration_ms: i64) -> usize {
+        self.change_each_producer(
+            |state| state.producers.next_expired(now_ms, expiration_ms),
+            LogState::forget_producer,
+        )
+    }
+
+    /// The idle time of the producer that [`shrink_producers`](Self::shrink_producers) takes first.
     #[doc(hidden)]
-    pub fn trim_idle_producers(&self, now_ms: i64, idle_ms: i64) {
+    pub fn longest_producer_idle_ms(&self, class: ProducerClass, now_ms: i64) -> Option<i64> {
+        let state = self.state.lock();
+        let (last_seen_ms, _) = state.producers.longest_idle(class, state.high_watermark)?;
+        Some(now_ms.saturating_sub(last_seen_ms))
+    }
+
+    /// Shrinks the producers of `class` that have been idle for `idle_ms`; returns their number.
+    #[doc(hidden)]
+    pub fn shrink_producers(&self, class: ProducerClass, now_ms: i64, idle_ms: i64) -> usize {
+        let next = |state: &LogState| {
+            let (last_seen_ms, id) = state.producers.longest_idle(class, state.high_watermark)?;
+            (now_ms.saturating_sub(last_seen_ms) >= idle_ms).then_some(id)
+        };
+        let is_trim = class == ProducerClass::SeveralBatches;
+        self.change_each_producer(next, if is_trim { LogState::trim_producer } else { LogState::forget_producer })
+    }
+
+    fn change_each_producer(&self, next: impl Fn(&LogState) -> Option<i64>, change: fn(&mut LogState, i64)) -> usize {
         let mut state = self.state.lock();
-        if state.producers.trim_idle(now_ms, idle_ms) {
-            state.shrink_snapshots(|snapshot| {
-                snapshot.trim_idle(now_ms, idle_ms);
-            });
+        let mut changed = 0_usize;
+        while let Some(id) = next(&state) {
+            change(&mut state, id);
+            changed += 1;
+            if changed.is_multiple_of(PRODUCERS_PER_TURN) {
+                state.unlocked(std::thread::yield_now);
+            }
         }
+        changed
+    }
+
+    /// The ages of these producers, for a follower that copies their batches.
+    #[doc(hidden)]
+    pub fn producer_ages(&self, ids: impl IntoIterator<Item = i64>, now_ms: i64) -> ProducerAges {
+        let mut ages: ProducerAges = ids.into_iter().map(|id| (id, None)).collect();
+        let state = self.state.lock();
+        for (id, age) in &mut ages {
+            *age = state.producers.producers().get(id).map(|entry| now_ms.saturating_sub(entry.last_seen_ms).max(0));
+        }
+        ages
+    }
+
+    /// Adopts the leader's `ages` for the batches that were just appended. Refused unless the log
+    /// ends at `expected`. An open transaction stays until its marker is copied.
+    #[doc(hidden)]
+    pub fn adopt_producer_ages(
+        self: &Arc<Self>,
+        ages: &ProducerAges,
+        expected: OffsetAndEpoch,
+        now_ms: i64,
+    ) -> Result<(), StorageError> {
+        let mut state = self.state.lock();
+        state.check_end(expected)?;
+        for (id, age) in ages {
+            if let Some(idle_ms) = age {
+                state.producers.set_last_seen(*id, now_ms.saturating_sub(*idle_ms));
+            } else if state.producers.producers().get(id).is_some_and(|it| it.transaction_first_offset.is_none()) {
+                state.forget_producer(*id);
+            }
+        }
+        // A smaller change waits for the next checkpoint.
+        let is_due = state.since_snapshot.is_requested && state.have_many_producers_changed();
+        drop(state);
+        if is_due { self.checkpoint_producers() } else { Ok(()) }
     }
 
     /// The number of known producers and their estimated memory, in constant time. Snapshots that
@@ -55,6 +128,6 @@ impl PartitionLog {
 
     /// Keeps [`producer_usage`](Self::producer_usage) included in `total`, and in no earlier one.
     pub(crate) fn count_producers_in(&self, total: Option<ProducerTotal>) {
-        self.state.count_in(total);
+        self.state.count_in(total, self.partition.topic_id);
     }
 }

@@ -75,7 +75,8 @@ impl LogState {
     pub(super) fn take_rebuilt(&mut self, rebuilt: Rebuilt) -> Vec<String> {
         self.chunk = rebuilt.chunk;
         self.producers = rebuilt.producers;
-        self.bytes_since_snapshot = rebuilt.replayed;
+        self.since_snapshot.appended_bytes = rebuilt.replayed;
+        self.since_snapshot.is_requested = rebuilt.replayed > 0;
         rebuilt.damaged.into_iter().filter_map(|(offset, what)| self.note(offset, &what).then_some(what)).collect()
     }
 }

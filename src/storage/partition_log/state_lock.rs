@@ -6,17 +6,26 @@
 use super::LogState;
 use parking_lot::{Mutex, MutexGuard};
 use rookery_base::state_budget::StateUsage;
+use rookery_raft::ids::TopicId;
+use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 /// The producer memory of several logs. Its lock is taken last.
-pub(crate) type ProducerTotal = Arc<Mutex<StateUsage>>;
+pub(crate) type ProducerTotal = Arc<Mutex<ProducerSums>>;
+
+#[derive(Default)]
+pub(crate) struct ProducerSums {
+    pub usage: StateUsage,
+    /// Has no zeros.
+    pub bytes_by_topic: BTreeMap<TopicId, usize>,
+}
 
 pub(super) struct StateLock(Mutex<Counted>);
 
 struct Counted {
     state: LogState,
-    total: Option<ProducerTotal>,
+    total: Option<(ProducerTotal, TopicId)>,
     /// This log's share of `total`.
     usage: StateUsage,
 }
@@ -24,11 +33,16 @@ struct Counted {
 impl Counted {
     fn set_usage(&mut self, usage: StateUsage) {
         if usage != self.usage
-            && let Some(total) = &self.total
+            && let Some((total, topic_id)) = &self.total
         {
             let mut total = total.lock();
-            total.bytes = total.bytes - self.usage.bytes + usage.bytes;
-            total.entries = total.entries - self.usage.entries + usage.entries;
+            total.usage.bytes = total.usage.bytes - self.usage.bytes + usage.bytes;
+            total.usage.entries = total.usage.entries - self.usage.entries + usage.entries;
+            let of_topic = total.bytes_by_topic.entry(*topic_id).or_default();
+            *of_topic = *of_topic - self.usage.bytes + usage.bytes;
+            if *of_topic == 0 {
+                total.bytes_by_topic.remove(topic_id);
+            }
             self.usage = usage;
         }
     }
@@ -47,10 +61,10 @@ impl StateLock {
         StateGuard { counted: self.0.lock(), is_changed: false }
     }
 
-    pub fn count_in(&self, total: Option<ProducerTotal>) {
+    pub fn count_in(&self, total: Option<ProducerTotal>, topic_id: TopicId) {
         let mut counted = self.0.lock();
         counted.set_usage(StateUsage::default());
-        counted.total = total;
+        counted.total = total.map(|total| (total, topic_id));
         counted.measure();
     }
 

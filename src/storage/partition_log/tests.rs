@@ -95,9 +95,11 @@ fn expired_producers_release_their_memory_and_the_others_survive_a_truncation() 
     assert_eq!(full.bytes / 100, super::super::producer_state::NEW_PRODUCER_BYTES);
     write(7, 1, 5000);
     assert_eq!(rig.log.expire_producers(5000, 1000), 99);
+    rig.log.checkpoint(101).unwrap();
+    rig.log.checkpoint_producers().unwrap();
     let left = rig.log.producer_usage();
     assert!(left.entries == 1 && left.bytes < full.bytes / 50, "{left:?}");
-    // Restores the state from a snapshot in which producer 7 was as old as the expired ones.
+    // Replays the batches of the expired producers.
     assert_eq!(rig.log.truncate_to(100, rig.log.end(), 5000), Ok(100));
     assert_eq!(rig.log.producer_usage().entries, 1);
     assert!(write(7, 0, 5000).duplicate);
@@ -115,7 +117,7 @@ fn an_idle_producer_is_trimmed_to_its_last_batch_and_still_never_writes_twice() 
     }
     rig.log.checkpoint(30).unwrap();
     let before = rig.log.producer_usage().bytes;
-    rig.log.trim_idle_producers(5000, 1000);
+    rig.log.shrink_producers(crate::producer_state::ProducerClass::SeveralBatches, 5000, 1000);
     assert!(rig.log.producer_usage().bytes < before * 2 / 3);
     assert!(matches!(write(1, 13, 5000), Err(AppendError::OutOfOrderSequence { .. })));
     assert_eq!([write(1, 14, 5000), write(1, 15, 5000), write(2, 0, 5000)], [Ok(true), Ok(false), Ok(true)]);

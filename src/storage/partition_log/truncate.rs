@@ -91,10 +91,11 @@ impl PartitionLog {
         let base = spanning.map(header_of).transpose()?;
         let end = base.map_or(offset, |header| header.base_offset.clamp(state.log_start, offset));
         let replay = state.replay_to(end);
-        let rebuilt = state.unlocked(|| self.rebuilt(&replay, now_ms))?;
+        let mut rebuilt = state.unlocked(|| self.rebuilt(&replay, now_ms))?;
         // The log may have grown or failed during the reads.
         state.check_online()?;
         state.check_end(expected)?;
+        rebuilt.producers.take_last_seen(&state.producers);
 
         let mut ops = state.delete_batches(end..i64::MAX);
         ops.push(StoreOp::DeleteTimeEntries(end..i64::MAX));
@@ -170,7 +171,8 @@ impl PartitionLog {
         state.damaged.clear();
         state.cleaner.reset();
         state.producers = super::ProducerState::default();
-        state.bytes_since_snapshot = 0;
+        state.fences = super::GuardFences::default();
+        state.since_snapshot = super::checkpoint::SinceSnapshot::default();
         state.chunk = OpenChunk::at_position(meta.start_position);
         state.tail.reset(offset);
         drop(state);
@@ -227,6 +229,10 @@ impl PartitionLog {
         let size_before = state.size_bytes();
         state.cleaner.stored = meta.cleaner;
         state.snapshots = snapshots;
+        // One snapshot at the log end spares the next deletions of this size their own.
+        if state.log_end - offset > offset - state.log_start && !state.producers.producers().is_empty() {
+            state.request_snapshot_of(offset);
+        }
         state.aborted.advance_log_start(offset);
         state.log_start = meta.log_start;
         state.damaged = state.damaged.split_off(&meta.log_start);

@@ -15,13 +15,16 @@
 //! [`ProducerUpdate`] collects the effect of one append and touches the state only when the append
 //! has been queued. Periodic snapshots bound the part of the log that is replayed at startup.
 
+mod expiry;
 mod snapshot;
 mod transactions;
 mod update;
 
+#[doc(hidden)]
+pub use expiry::ProducerClass;
 pub use update::{ChangedProducers, ProducerUpdate};
 
-use rookery_base::planted::planted;
+use expiry::ExpiryQueues;
 use rookery_base::state_budget::{allocation_bytes, map_entry_bytes};
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
 use snapshot::{SNAPSHOT_BATCH_BYTES, SNAPSHOT_PRODUCER_BYTES};
@@ -46,6 +49,7 @@ const NO_SEQUENCE: i32 = -1;
 pub(super) const USUAL_SNAPSHOTS: usize = 2;
 /// Memory of a producer without its batches, including the allocator's overhead for them.
 const PRODUCER_BYTES: usize = map_entry_bytes::<i64, ProducerEntry>()
+    + map_entry_bytes::<(i64, i64), ()>()
     + (allocation_bytes(size_of::<ProducerBatch>()) - size_of::<ProducerBatch>());
 /// Memory of a producer that has written one batch to a log, snapshots included.
 #[doc(hidden)]
@@ -103,6 +107,9 @@ impl ProducerEntry {
     fn last_sequence(&self) -> i32 {
         self.batches.back().map_or(NO_SEQUENCE, |b| b.last_sequence)
     }
+    fn last_offset(&self) -> Option<i64> {
+        self.batches.back().map(|batch| batch.last_offset)
+    }
     fn set_epoch(&mut self, epoch: i16) {
         if epoch != self.epoch {
             self.epoch = epoch;
@@ -118,6 +125,7 @@ pub struct ProducerState {
     /// The number of remembered batches of all producers.
     batches: usize,
     transactions: Transactions,
+    queues: ExpiryQueues,
 }
 
 impl ProducerState {
@@ -129,11 +137,7 @@ impl ProducerState {
     /// Applies the changes of a queued append.
     pub fn apply(&mut self, changed: ChangedProducers) {
         changed.transactions.into_iter().for_each(|change| self.transactions.apply(change));
-        for (id, mut entry) in changed.entries {
-            entry.batches.shrink_to_fit();
-            self.batches += entry.batches.len();
-            self.batches -= self.producers.insert(id, entry).map_or(0, |replaced| replaced.batches.len());
-        }
+        changed.entries.into_iter().for_each(|(id, entry)| self.insert(id, entry));
     }
 
     /// Estimated memory, in constant time.
@@ -171,30 +175,6 @@ impl ProducerState {
         })
     }
 
-    /// Forgets producers that have been idle for `expiration_ms` and have no open transaction.
-    /// Returns their number.
-    pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) -> usize {
-        let before = self.producers.len();
-        let idle = |e: &ProducerEntry| now_ms.saturating_sub(e.last_seen_ms) >= expiration_ms;
-        self.producers
-            .retain(|_, e| (e.transaction_first_offset.is_some() && !planted!(ExpireOpenTransaction)) || !idle(e));
-        self.producers_removed();
-        before - self.producers.len()
-    }
-
-    /// Forgets all but the last batch of each producer that has been idle for `idle_ms`, and
-    /// returns whether there were any. A retry of a forgotten batch is refused as out of order,
-    /// never stored twice.
-    pub(super) fn trim_idle(&mut self, now_ms: i64, idle_ms: i64) -> bool {
-        let before = self.batches;
-        let is_idle = |entry: &&mut ProducerEntry| now_ms.saturating_sub(entry.last_seen_ms) >= idle_ms;
-        for entry in self.producers.values_mut().filter(is_idle) {
-            self.batches -= entry.batches.drain(..entry.batches.len().saturating_sub(1)).len();
-            entry.batches.shrink_to_fit();
-        }
-        self.batches < before
-    }
-
     /// Copies from `newer` when each producer was last seen and when its transaction began. Forgets
     /// the producers that `newer` does not know, unless they have an open transaction.
     pub fn take_last_seen(&mut self, newer: &ProducerState) {
@@ -209,12 +189,8 @@ impl ProducerState {
             }
             known.is_some()
         });
-        self.producers_removed();
-    }
-
-    fn producers_removed(&mut self) {
-        self.batches = count_batches(&self.producers);
         self.transactions.last_markers.retain(|id, _| self.producers.contains_key(id));
+        self.reindex();
     }
 
     /// First offset of the oldest open transaction.
@@ -251,6 +227,7 @@ impl ProducerState {
     pub(super) fn forget_open_transactions(&mut self) {
         self.transactions.open.clear();
         self.producers.values_mut().for_each(|entry| entry.transaction_first_offset = None);
+        self.reindex();
     }
 
     /// Whether a new replica needs this batch's header to arrive at the same state: it is one of a
@@ -265,10 +242,6 @@ impl ProducerState {
                 .get(&header.producer_id)
                 .is_some_and(|marker| marker.offset == last_offset)
     }
-}
-
-fn count_batches(producers: &BTreeMap<i64, ProducerEntry>) -> usize {
-    producers.values().map(|entry| entry.batches.len()).sum()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! has finalized `transaction.version`.
 
 use super::transactions::{OngoingTransaction, TransactionChange, Transactions};
-use super::{BATCHES_PER_PRODUCER, ProducerBatch, ProducerEntry, ProducerState, count_batches};
+use super::{BATCHES_PER_PRODUCER, ProducerBatch, ProducerEntry, ProducerState};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 
@@ -86,6 +86,8 @@ impl ProducerState {
         if format == WITH_TRANSACTIONS {
             transactions.decode(input)?;
         }
-        input.is_empty().then_some(Self { batches: count_batches(&producers), producers, transactions })
+        let mut state = Self { producers, transactions, ..Self::default() };
+        state.reindex();
+        input.is_empty().then_some(state)
     }
 }

@@ -77,6 +77,10 @@ impl LogState {
     /// The cleanable end, before `min.compaction.lag.ms` is applied.
     pub(super) fn decided_end(&mut self, policy: &CleanerPolicy, bounds: CleanerBounds, now_ms: i64) -> i64 {
         let committed_end = self.committed_end(bounds);
+        if committed_end < self.log_end {
+            let overdue_end = self.arrivals.stored_for(policy.segment_ms.min(policy.max_lag_ms), now_ms);
+            self.request_snapshot_of(overdue_end.min(committed_end) - 1);
+        }
         // A pass can take a snapshot at the log end itself.
         let mut snapshots = self.snapshots.iter().map(|snapshot| snapshot.0).chain([self.log_end]);
         let mut end = snapshots.rfind(|offset| *offset <= committed_end).unwrap_or(0);
