@@ -88,6 +88,7 @@ mod log;
 mod memory_log;
 #[cfg(test)]
 mod mutations;
+mod packed_map;
 mod pending_writes;
 mod replica_log;
 mod runtime;

@@ -29,6 +29,7 @@
 
 use super::CoordinatorRecord;
 use super::batch::{BatchKind, LogBatch};
+use super::packed_map::PackedMap;
 use super::pending_writes::{PendingWrite, PendingWrites};
 use bytes::Bytes;
 use rookery_base::planted::planted;
@@ -40,6 +41,8 @@ use std::time::Duration;
 const LOG_BYTES_MIN: usize = 4 << 20;
 /// The dead records that a log keeps for its readers. They add to the time of a load.
 const GRACE_BYTES_MAX: usize = 4 << 20;
+/// An entry's position, and its part of a nearly empty block.
+const ENTRY_OVERHEAD_BYTES: usize = 66;
 
 /// When to rewrite, and how much at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +63,7 @@ impl Default for RewriteLimits {
     }
 }
 
-/// Where a live record is, and its size. The size fits into the enum's padding.
+/// Where a live record is, and its size.
 #[derive(Debug, Clone, Copy)]
 enum Position {
     /// Emitted, offset not known yet.
@@ -75,6 +78,20 @@ enum Position {
 }
 
 impl Position {
+    fn to_row(self) -> [i64; 3] {
+        match self {
+            Self::At { offset, bytes } => [offset, bytes.into(), 0],
+            Self::Emitted { sequence, bytes } => [sequence as i64, bytes.into(), 1],
+        }
+    }
+
+    fn from_row(row: [i64; 3]) -> Self {
+        match row {
+            [offset, bytes, 0] => Self::At { offset, bytes: bytes as u32 },
+            [sequence, bytes, _] => Self::Emitted { sequence: sequence as u64, bytes: bytes as u32 },
+        }
+    }
+
     fn bytes(self) -> usize {
         let (Self::Emitted { bytes, .. } | Self::At { bytes, .. }) = self;
         bytes as usize
@@ -89,7 +106,7 @@ fn live_size(record: &CoordinatorRecord) -> Option<u32> {
 /// Where the newest record of each key lies, keys whose newest record is a tombstone left out.
 #[derive(Debug, Default)]
 pub struct LiveKeys {
-    positions: BTreeMap<Box<[u8]>, Position>,
+    positions: PackedMap<3>,
     /// The records of open transactions; `None` for a tombstone.
     pending: PendingWrites<Bytes, Option<Position>>,
     /// The first offset of each producer's open transaction.
@@ -101,9 +118,14 @@ pub struct LiveKeys {
 }
 
 impl LiveKeys {
-    /// The memory of one entry whose key has `key_bytes`.
+    /// The memory of one entry whose key has `key_bytes`, at most: similar keys need far less.
     pub(super) fn entry_bytes(key_bytes: usize) -> usize {
-        map_entry_bytes::<Box<[u8]>, Position>() + allocation_bytes(key_bytes)
+        ENTRY_OVERHEAD_BYTES + allocation_bytes(key_bytes)
+    }
+
+    #[cfg(test)]
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.positions.memory_bytes()
     }
 
     /// The memory of one record of an open transaction, whose key has `key_bytes`.
@@ -126,11 +148,10 @@ impl LiveKeys {
     /// An emitted record came to lie at `offset`. Without effect if its key has a newer one.
     pub(super) fn placed(&mut self, key: &Bytes, sequence: u64, offset: i64) {
         self.counted_from.get_or_insert(offset);
-        if let Some(position) = self.positions.get_mut(&key[..])
-            && let Position::Emitted { sequence: newest, bytes } = *position
+        if let Some(Position::Emitted { sequence: newest, bytes }) = self.position(key)
             && newest == sequence
         {
-            *position = Position::At { offset, bytes };
+            self.positions.insert(key, Position::At { offset, bytes }.to_row());
         }
     }
 
@@ -156,14 +177,17 @@ impl LiveKeys {
         }
     }
 
+    fn position(&self, key: &[u8]) -> Option<Position> {
+        self.positions.get(key).map(Position::from_row)
+    }
+
     fn set(&mut self, key: &[u8], position: Option<Position>) {
-        let replaced = match (position, self.positions.get_mut(key)) {
-            (Some(position), Some(known)) => Some(std::mem::replace(known, position)),
-            (Some(position), None) => self.positions.insert(key.into(), position),
-            (None, _) => self.positions.remove(key),
+        let replaced = match position {
+            Some(position) => self.positions.insert(key, position.to_row()),
+            None => self.positions.remove(key),
         };
         self.live_bytes += position.map_or(0, Position::bytes);
-        self.live_bytes -= replaced.map_or(0, Position::bytes);
+        self.live_bytes -= replaced.map(Position::from_row).map_or(0, Position::bytes);
     }
 
     /// Whether the log's first batch may be replaced by copies of its live records.
@@ -208,7 +232,7 @@ impl LiveKeys {
 
     /// Whether the record at `offset` is the newest of its key.
     pub fn is_live(&self, key: &Bytes, offset: i64) -> bool {
-        matches!(self.positions.get(&key[..]), Some(Position::At { offset: newest, .. }) if *newest == offset)
+        matches!(self.position(key), Some(Position::At { offset: newest, .. }) if newest == offset)
     }
 
     /// Keys that have a value.
