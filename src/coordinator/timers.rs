@@ -39,6 +39,11 @@ impl<K: Ord + Clone> Timers<K> {
         self.by_key.get(key).copied()
     }
 
+    /// All deadlines, the earliest first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &(Duration, K)> {
+        self.by_deadline.iter()
+    }
+
     /// Moves every deadline: for as long as `by` no time has passed for them. O(n log n).
     pub fn postpone(&mut self, by: Duration) {
         self.by_key.values_mut().for_each(|at| *at += by);

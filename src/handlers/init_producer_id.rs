@@ -43,12 +43,5 @@ async fn transactional(handlers: &Handlers, id: &str, request: &InitProducerIdRe
         return Err(ErrorCode::InvalidRequest);
     }
     let expected = (producer != Producer::NONE).then_some(producer);
-    let coordinator = handlers.transactions()?;
-    if let Some(producers) = handlers.producers.as_ref().filter(|producers| producers.is_near_limit())
-        && coordinator.describe(id).await == Err(ErrorCode::TransactionalIdNotFound)
-        && !producers.admit_transactional_id(id)
-    {
-        return Err(ErrorCode::PolicyViolation);
-    }
-    coordinator.init_producer(id, request.transaction_timeout_ms, expected).await
+    handlers.transactions()?.init_producer(id, request.transaction_timeout_ms, expected).await
 }

@@ -268,15 +268,14 @@ async fn internal_topics_are_fsynced_once_transactions_are_enabled() {
 }
 
 #[tokio::test]
-async fn a_broker_at_its_producer_limit_refuses_only_new_transactional_ids() {
+async fn a_broker_at_its_producer_limit_accepts_new_transactional_ids() {
     let mut f = Fixture::with_transactions().await;
     assert_eq!(produce(&f, 12, init(&f, 5).await).await, OK);
     let budget = StateBudget::new(StateKind::Producers, 100);
     let producers = rookery_replica::ProducerAdmission::new(&budget, &f.handlers.replicas.directory());
     f.handlers.producers = Some(Arc::new(producers));
     let new = InitProducerIdRequest { transactional_id: Some("new".into()), ..init_request() };
-    assert_eq!(f.ask(5, &new).await.unwrap().error_code, ErrorCode::PolicyViolation.code());
-    until(async || f.ask(5, &init_request()).await.unwrap().error_code == OK).await;
+    until(async || f.ask(5, &new).await.unwrap().error_code == OK).await;
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ use crate::positions::list_offsets;
 use futures_util::future::join_all;
 use rookery_api::{BlockingTransaction, BlockingTransactions, Ownership, Transaction};
 use rookery_client::{ClientError, IsolationLevel, LATEST, check};
+use rookery_coordinator::transaction::TransactionState;
 use rookery_protocol::messages::describe_producers::TopicRequest;
 use rookery_protocol::messages::{DescribeProducersRequest, ListTransactionsRequest};
 use rookery_raft::ids::{NodeId, TopicPartition};
@@ -85,7 +86,8 @@ async fn on_leader(kafka: &Kafka, leader: NodeId, led: &[TopicPartition]) -> Opt
         } else if is_recheck || transactions.is_empty() {
             break;
         }
-        let owners = step(owners(kafka, &transactions)).await;
+        // There can be millions of idle ids, and only a hanging transaction can belong to one.
+        let owners = step(owners(kafka, &transactions, is_recheck)).await;
         let later = step(oldest_open(kafka, leader, &unstable)).await?;
         let still_open: BTreeSet<_> = later.iter().map(start).collect();
         transactions.retain(|found| still_open.contains(&start(found)));
@@ -120,9 +122,16 @@ async fn step<T>(request: impl Future<Output = Result<T, ClientError>>) -> Optio
 }
 
 /// The transactional ids of the producers, by producer id.
-async fn owners(kafka: &Kafka, open: &[BlockingTransaction]) -> Result<BTreeMap<i64, Transaction>, ClientError> {
+async fn owners(
+    kafka: &Kafka,
+    open: &[BlockingTransaction],
+    with_idle: bool,
+) -> Result<BTreeMap<i64, Transaction>, ClientError> {
     let producer_id_filters = open.iter().map(|found| found.producer_id).collect();
-    let ids = coordinators::list(kafka, ListTransactionsRequest { producer_id_filters, ..Default::default() }).await?;
+    let states: &[_] = if with_idle { &TransactionState::ALL } else { &TransactionState::RUNNING };
+    let state_filters = states.iter().map(|state| state.name().into()).collect();
+    let request = ListTransactionsRequest { producer_id_filters, state_filters, ..Default::default() };
+    let ids = coordinators::list(kafka, request).await?;
     let described = coordinators::describe(kafka, Vec::from_iter(ids)).await?;
     Ok(described.into_iter().map(|transaction| (transaction.producer_id, transaction)).collect())
 }

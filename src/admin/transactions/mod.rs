@@ -18,7 +18,7 @@ use crate::extract::{JsonBody, Path, Query};
 use axum::Json;
 use rookery_api::{BlockingTransaction, BlockingTransactions, Ownership, Transaction};
 use rookery_client::{ClientError, check};
-use rookery_protocol::codec::SmolStr;
+use rookery_coordinator::transaction::{ListQuery, TransactionState};
 use rookery_protocol::messages::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
 use rookery_protocol::messages::{ListTransactionsRequest, WriteTxnMarkersRequest};
 use rookery_raft::ids::TopicPartition;
@@ -68,10 +68,10 @@ async fn list_transactions(
     caller: Caller,
     Query(TransactionQuery { open, after, limit }): Query<TransactionQuery>,
 ) -> Result<Json<TransactionPage>, Problem> {
-    let mut request = ListTransactionsRequest::default();
-    if open == Some(true) {
-        request.state_filters.extend(["Ongoing", "PrepareCommit", "PrepareAbort"].map(SmolStr::new));
-    }
+    let states = if open == Some(true) { TransactionState::RUNNING.to_vec() } else { TransactionState::ALL.to_vec() };
+    // One more id shows whether another page follows.
+    let query = ListQuery { states, after: after.clone().unwrap_or_default(), limit: named::limit(limit)? + 1 };
+    let request = ListTransactionsRequest { state_filters: query.to_state_filters(), ..Default::default() };
     let (ids, next) =
         PageQuery { after, limit }.cut(coordinators::list(caller.kafka(), request).await?, String::clone)?;
     let mut transactions = coordinators::describe(caller.kafka(), ids).await?;

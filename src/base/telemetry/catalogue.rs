@@ -114,6 +114,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_coordinator_transaction_marker_seconds", Histogram, "", "time from the decision to commit or abort until all markers are replicated"),
     metric("rookery_coordinator_transaction_verify_seconds", Histogram, "", "time that a transaction's first write to a partition waits for the coordinator"),
     metric("rookery_coordinator_transactional_ids", Gauge, "", "transactional ids that this broker coordinates"),
+    metric("rookery_coordinator_transactional_ids_evicted_total", Counter, "", "idle transactional ids that expired early because transaction.state.max.bytes was reached"),
     metric("rookery_coordinator_transactions_total", Counter, "result", "completed transactions: `commit` or `abort`"),
     metric("rookery_coordinator_unknown_records_total", Counter, "topic", "coordinator records of a type unknown to this version"),
     metric("rookery_fetch_read_seconds", Histogram, "", "time that a fetch spent reading records from cache or disk, including waiting for memory"),

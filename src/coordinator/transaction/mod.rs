@@ -7,6 +7,8 @@
 //! |---|---|
 //! | `transitions.rs` | what each request does to one transactional id; pure functions |
 //! | `shard.rs` | the ids of one partition: timers, parked requests, memory |
+//! | `idle_ids.rs`, `shard/expiry.rs` | the compact form of idle ids, and their expiry |
+//! | `listing.rs` | ListTransactions and its pages |
 //! | `records.rs` | Kafka's record format |
 //! | `transaction_coordinator.rs` | what the handlers call |
 //! | `verification.rs` | a partition leader's check of a transaction's first write |
@@ -26,7 +28,7 @@
 //! | Ongoing | timeout, InitProducerId | PrepareAbort | + 1 |
 //! | idle | version 2 abort | PrepareAbort | + 1 |
 //! | Prepare | all markers are replicated | CompleteCommit, CompleteAbort | |
-//! | idle | `transactional.id.expiration.ms` | unknown | |
+//! | idle | `transactional.id.expiration.ms`, or the memory limit | unknown | |
 //!
 //! EndTxn returns once Prepare is committed. A request for the next transaction is *parked* until
 //! the markers are written, and its record shares a batch with Complete.
@@ -55,6 +57,8 @@
 
 mod channel;
 mod config;
+mod idle_ids;
+mod listing;
 mod marker_fence;
 mod marker_sender;
 mod marker_writer;
@@ -73,6 +77,7 @@ mod verification;
 
 pub use channel::TransactionService;
 pub use config::TransactionConfig;
+pub use listing::ListQuery;
 pub use marker_writer::MarkerWriter;
 pub use transaction_coordinator::TransactionCoordinator;
 pub use types::{Marker, Producer, Refusal, TransactionMetadata, TransactionState, TransactionVersion};

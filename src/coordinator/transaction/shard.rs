@@ -1,8 +1,13 @@
 //! The shard of one partition of `__transaction_state`.
 //!
-//! After the load, an id in Prepare has exactly one running marker effect and no timer. Every other
-//! id has a timer (its timeout if Ongoing, else its expiry) and no parked request.
+//! After the load, an id in Prepare has exactly one running marker effect and no timer. An Ongoing id
+//! has a timer for its timeout. Both kinds are in `running`, and all other ids are in `idle`. Only
+//! an id in Prepare has parked requests.
 
+mod expiry;
+
+use super::idle_ids::IdleIds;
+use super::listing::Snapshot;
 use super::records::{self, KEY_OVERHEAD_BYTES, TransactionChange};
 use super::transitions::{Step, step};
 use super::types::TransactionState::{Ongoing, PrepareCommit};
@@ -11,10 +16,11 @@ use super::types::{
     TransactionalId,
 };
 use crate::{CoordinatorRecord, CoordinatorShard, DecodeError, Effects, LiveKeys, Now, RequestId, ShardOutput, Timers};
+use expiry::Expiry;
 use futures_util::future::BoxFuture;
 use rookery_base::planted::planted;
 use rookery_base::state_budget::{
-    Growth, StateAccount, StateBudget, StateUsage, allocation_bytes, map_entry_bytes, shared_text_bytes,
+    Growth, Holder, StateAccount, StateBudget, StateUsage, allocation_bytes, map_entry_bytes, shared_text_bytes,
 };
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicPartition;
@@ -30,51 +36,62 @@ pub(super) const PARKED_MAX: usize = 256;
 pub(super) type SendMarkers = Box<dyn Fn(Marker, Partitions) -> BoxFuture<'static, ()> + Send>;
 type Out = ShardOutput<TransactionShard>;
 
-struct Entry {
-    metadata: TransactionMetadata,
+#[derive(Clone)]
+pub(super) struct Entry {
+    pub metadata: TransactionMetadata,
     /// The newest client connection that added partitions. Not stored.
-    connection: Option<u64>,
+    pub connection: Option<u64>,
 }
 
 pub struct TransactionShard {
-    entries: BTreeMap<TransactionalId, Entry>,
+    running: BTreeMap<TransactionalId, Entry>,
+    idle: IdleIds,
     timers: Timers<TransactionalId>,
     /// In order of arrival. The requests of one id share the first one's deadline.
     parked: BTreeMap<TransactionalId, Vec<(RequestId, TransactionRequest)>>,
     park_timers: Timers<TransactionalId>,
     effects: Effects<Self>,
     send_markers: SendMarkers,
-    id_expiration: Duration,
+    expiry: Expiry,
     account: StateAccount,
 }
 
 impl TransactionShard {
     pub(super) fn new(id_expiration: Duration, budget: &StateBudget, send_markers: SendMarkers) -> Self {
         Self {
-            entries: BTreeMap::new(),
+            running: BTreeMap::new(),
+            idle: IdleIds::default(),
             timers: Timers::default(),
             parked: BTreeMap::new(),
             park_timers: Timers::default(),
             effects: Effects::default(),
             send_markers,
-            id_expiration,
+            expiry: Expiry::new(id_expiration),
             account: budget.account(),
         }
     }
 
-    pub(super) fn get(&self, id: &str) -> Option<&TransactionMetadata> {
-        self.entries.get(id).map(|entry| &entry.metadata)
+    pub(super) fn get(&self, id: &str) -> Option<TransactionMetadata> {
+        self.entry(id).map(|entry| entry.metadata)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&TransactionalId, &TransactionMetadata)> {
-        self.entries.iter().map(|(id, entry)| (id, &entry.metadata))
+    fn entry(&self, id: &str) -> Option<Entry> {
+        self.running.get(id).cloned().or_else(|| self.idle.get(&Holder::of_id(id), id))
+    }
+
+    pub(super) fn snapshot(&self, with_idle: bool) -> Snapshot {
+        Snapshot {
+            running: self.running.iter().map(|(id, entry)| (id.clone(), entry.metadata.clone())).collect(),
+            idle: if with_idle { self.idle.snapshot() } else { Vec::new() },
+        }
     }
 
     /// Runs a request. `None` if it has to be parked.
     fn execute(&mut self, now: Now, request: &TransactionRequest, out: &mut Out) -> Result<Option<Accepted>, Refusal> {
         let id = &request.id;
-        let step = step(self.get(id), request, now.unix_ms)?;
-        self.check_origin(request, out)?;
+        let current = self.entry(id);
+        let step = step(current.as_ref().map(|entry| &entry.metadata), request, now.unix_ms)?;
+        Self::check_origin(current.as_ref(), request, out)?;
         let (producer, missing) = match step {
             Step::Park => return Ok(None),
             Step::Fence(aborted) => {
@@ -84,14 +101,24 @@ impl TransactionShard {
             }
             Step::Respond { producer, missing } => (producer, missing),
             Step::Write(next) => {
-                self.admit(id, &next)?;
+                let (growth, bytes) = match &current {
+                    None => (Growth::New, IdleIds::new_id_bytes(id)),
+                    Some(Entry { metadata, .. }) => {
+                        (Growth::Existing, running_bytes(id, &next).saturating_sub(running_bytes(id, metadata)))
+                    }
+                };
+                // An abort while idle also grows, but EndTxn is never refused.
+                if !next.state.is_prepared() && !self.reserve(now, id, growth, bytes, out) {
+                    // Every client retries on this code.
+                    return Err(ErrorCode::CoordinatorLoadInProgress.into());
+                }
                 let producer = next.next_producer();
                 self.transition(now, id, next, out);
                 (producer, BTreeSet::new())
             }
         };
         if let Operation::Add { connection, .. } = request.operation
-            && let Some(entry) = self.entries.get_mut(id)
+            && let Some(entry) = self.running.get_mut(id)
         {
             entry.connection = entry.connection.max(connection);
         }
@@ -99,8 +126,8 @@ impl TransactionShard {
     }
 
     /// Invariant 6, and the defence against a delayed EndTxn.
-    fn check_origin(&self, request: &TransactionRequest, out: &Out) -> Result<(), Refusal> {
-        let is_replaced = |connection| self.entries.get(&request.id).is_some_and(|e| e.connection > Some(connection));
+    fn check_origin(current: Option<&Entry>, request: &TransactionRequest, out: &Out) -> Result<(), Refusal> {
+        let is_replaced = |connection| current.is_some_and(|e| e.connection > Some(connection));
         match request.operation {
             Operation::Add { coordinator_epoch, .. } if coordinator_epoch != out.coordinator_epoch() => {
                 Err(ErrorCode::CoordinatorLoadInProgress.into())
@@ -112,13 +139,6 @@ impl TransactionShard {
             }
             _ => Ok(()),
         }
-    }
-
-    fn admit(&self, id: &str, next: &TransactionMetadata) -> Result<(), ErrorCode> {
-        let current = self.get(id);
-        let growth = if current.is_some() { Growth::Existing } else { Growth::New };
-        let bytes = entry_bytes(id, Some(next)).saturating_sub(entry_bytes(id, current));
-        self.account.budget().admit(growth, bytes, &id).then_some(()).ok_or(ErrorCode::PolicyViolation)
     }
 
     fn park(&mut self, now: Now, request_id: RequestId, request: TransactionRequest, out: &mut Out) {
@@ -134,18 +154,17 @@ impl TransactionShard {
 
     fn transition(&mut self, now: Now, id: &TransactionalId, mut next: TransactionMetadata, out: &mut Out) {
         next.update_unix_ms = now.unix_ms;
-        let is_running = next.state == Ongoing || next.state.is_prepared();
-        let continues = is_running && self.get(id).is_some_and(|current| current.state == next.state);
+        let continues = self.running.get(id).is_some_and(|current| current.metadata.state == next.state);
         if !continues {
             self.enter_state(now, id, &next, out);
         }
-        self.write(TransactionChange { id: id.clone(), value: Some(next) }, out);
+        self.write(now, TransactionChange { id: id.clone(), value: Some(next) }, out);
     }
 
     /// Starts the state's markers or its timer.
     fn enter_state(&mut self, now: Now, id: &TransactionalId, metadata: &TransactionMetadata, out: &Out) {
         // Timers share the table's copy of the id.
-        let id = self.entries.get_key_value(id).map_or(id, |(stored, _)| stored).clone();
+        let id = self.running.get_key_value(id).map_or(id, |(stored, _)| stored).clone();
         if metadata.state.is_prepared() {
             self.timers.cancel(&id);
             let marker = Marker {
@@ -156,14 +175,10 @@ impl TransactionShard {
             };
             let sending = (self.send_markers)(marker, metadata.partitions.clone());
             self.effects.after_commit(sending, move |shard: &mut Self, now, (), out| shard.complete(now, &id, out));
-            return;
+        } else if metadata.state == Ongoing {
+            let elapsed = millis(now.unix_ms.saturating_sub(metadata.start_unix_ms));
+            self.timers.schedule(id, now.monotonic + millis(metadata.timeout_ms.into()).saturating_sub(elapsed));
         }
-        let (since_ms, duration) = match metadata.state {
-            Ongoing => (metadata.start_unix_ms, millis(metadata.timeout_ms.into())),
-            _ => (metadata.update_unix_ms, self.id_expiration),
-        };
-        let elapsed = millis(now.unix_ms.saturating_sub(since_ms));
-        self.timers.schedule(id, now.monotonic + duration.saturating_sub(elapsed));
     }
 
     /// All markers are replicated.
@@ -179,21 +194,36 @@ impl TransactionShard {
         }
     }
 
-    fn write(&mut self, change: TransactionChange, out: &mut Out) {
-        let usage = self.apply(&change);
+    fn write(&mut self, now: Now, change: TransactionChange, out: &mut Out) {
+        let usage = self.apply(&change, Some(self.expiry.clock_ms(now)));
         self.account.set(usage);
+        self.expiry.uncommitted_tombstones += usize::from(change.value.is_none());
         out.write(change);
     }
 
-    /// Changes the table, and returns its new memory usage.
-    fn apply(&mut self, TransactionChange { id, value }: &TransactionChange) -> StateUsage {
-        let bytes = self.account.usage().bytes - entry_bytes(id, self.get(id)) + entry_bytes(id, value.as_ref());
-        let connection = self.entries.get(id).and_then(|entry| entry.connection);
-        match value.clone() {
-            Some(metadata) => self.entries.insert(id.clone(), Entry { metadata, connection }),
-            None => self.entries.remove(id),
+    /// Changes the tables, and returns their new memory usage. For an idle id, `idle_since_ms`
+    /// replaces the time in the record.
+    fn apply(&mut self, TransactionChange { id, value }: &TransactionChange, idle_since_ms: Option<i64>) -> StateUsage {
+        let holder = Holder::of_id(id);
+        let held = |shard: &Self| {
+            shard.idle.bytes_of(&holder) + shard.running.get(id).map_or(0, |entry| running_bytes(id, &entry.metadata))
         };
-        StateUsage::new(bytes, self.entries.len(), 0)
+        let before = held(self);
+        let (stored_id, previous) = self.running.remove_entry(id).unzip();
+        let connection = previous.or_else(|| self.idle.remove(&holder, id)).and_then(|entry| entry.connection);
+        match value.clone() {
+            Some(metadata) if metadata.state.is_running() => {
+                self.running.insert(stored_id.unwrap_or_else(|| id.clone()), Entry { metadata, connection });
+            }
+            Some(mut metadata) => {
+                metadata.update_unix_ms = idle_since_ms.unwrap_or(metadata.update_unix_ms);
+                self.idle.insert(&holder, id, &Entry { metadata, connection });
+            }
+            None => {}
+        }
+        let after = held(self);
+        self.account.attribute(&holder, before, after);
+        StateUsage::new(self.account.usage().bytes - before + after, self.running.len() + self.idle.count(), 0)
     }
 }
 
@@ -220,13 +250,14 @@ impl CoordinatorShard for TransactionShard {
     }
 
     fn replay(&mut self, change: &TransactionChange) {
-        let usage = self.apply(change);
+        let usage = self.apply(change, None);
         self.account.set_loaded(usage);
     }
 
     fn loaded(&mut self, now: Now, out: &mut Out) {
-        for id in self.entries.keys().cloned().collect::<Vec<_>>() {
-            let metadata = self.entries[&id].metadata.clone();
+        self.start_expiry(now);
+        for id in self.running.keys().cloned().collect::<Vec<_>>() {
+            let metadata = self.running[&id].metadata.clone();
             if !planted!(ForgetLoadedTransactions) {
                 self.enter_state(now, &id, &metadata, out);
             }
@@ -246,7 +277,12 @@ impl CoordinatorShard for TransactionShard {
         }
     }
 
-    fn committed(&mut self, _: Now, _: &TransactionChange, _: &mut Out) {}
+    fn committed(&mut self, _: Now, change: &TransactionChange, _: &mut Out) {
+        if change.value.is_none() {
+            // Loaded tombstones were not counted.
+            self.expiry.uncommitted_tombstones = self.expiry.uncommitted_tombstones.saturating_sub(1);
+        }
+    }
 
     fn tick(&mut self, now: Now, out: &mut Out) {
         while let Some(id) = self.park_timers.pop_due(now.monotonic) {
@@ -255,25 +291,22 @@ impl CoordinatorShard for TransactionShard {
             }
         }
         while let Some(id) = self.timers.pop_due(now.monotonic) {
-            match self.get(&id).filter(|metadata| metadata.state == Ongoing) {
-                Some(_) if planted!(IgnoreTransactionTimeout) => {}
-                Some(open) => {
-                    tracing::info!(transactional_id = ?id, timeout_ms = open.timeout_ms, "transaction timed out; aborting");
-                    count_forced_abort("timeout");
-                    self.transition(now, &id, open.aborted(), out);
-                }
-                None => self.write(TransactionChange { id, value: None }, out),
-            }
+            let Some(open) = self.get(&id).filter(|_| !planted!(IgnoreTransactionTimeout)) else { continue };
+            tracing::info!(transactional_id = ?id, timeout_ms = open.timeout_ms, "transaction timed out; aborting");
+            count_forced_abort("timeout");
+            self.transition(now, &id, open.aborted(), out);
             out.allow_split();
         }
+        self.expire_due(now, out);
     }
 
     fn resumed(&mut self, _: Now, stopped: Duration, _: &mut Out) {
         self.timers.postpone(stopped);
+        self.expiry.postpone(stopped);
     }
 
     fn next_deadline(&self) -> Option<Duration> {
-        self.timers.next_deadline().into_iter().chain(self.park_timers.next_deadline()).min()
+        [self.timers.next_deadline(), self.park_timers.next_deadline(), self.next_expiry()].into_iter().flatten().min()
     }
 
     fn effects(&mut self) -> Option<&mut Effects<Self>> {
@@ -282,7 +315,7 @@ impl CoordinatorShard for TransactionShard {
 }
 
 /// A negative value counts as zero: the previous coordinator's clock may have been ahead.
-fn millis(ms: i64) -> Duration {
+pub(super) fn millis(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
@@ -290,9 +323,11 @@ fn count_forced_abort(reason: &'static str) {
     metrics::counter!("rookery_coordinator_transaction_forced_aborts_total", "reason" => reason).increment(1);
 }
 
-/// The memory of an id: its entry, timer, live key and partitions.
-fn entry_bytes(id: &str, metadata: Option<&TransactionMetadata>) -> usize {
-    let Some(metadata) = metadata else { return 0 };
+/// The memory of a running id: its entry, timer, live key and partitions. 0 for an idle id.
+fn running_bytes(id: &str, metadata: &TransactionMetadata) -> usize {
+    if !metadata.state.is_running() {
+        return 0;
+    }
     let partition_bytes = |p: &TopicPartition| map_entry_bytes::<TopicPartition, ()>() + shared_text_bytes(&p.topic);
     map_entry_bytes::<TransactionalId, Entry>()
         + shared_text_bytes(id)

@@ -1,5 +1,7 @@
 //! The shard, one behaviour at a time.
 
+mod idle_ids;
+
 use super::records::decode;
 use super::shard::{PARK_TIMEOUT, PARKED_MAX};
 use super::testing::{Batch, DrivenShard, EXPIRATION_MS, at, partition, record};
@@ -234,8 +236,8 @@ fn partitions_from_an_image_of_another_coordinator_epoch_are_refused() {
 #[test]
 fn at_the_memory_limit_new_ids_are_refused_and_existing_ones_commit() {
     let mut f = Fixture::new(0);
-    let full = Some(ErrorCode::PolicyViolation.into());
-    let refusal = (0..100).find_map(|n| {
+    let full = Some(ErrorCode::CoordinatorLoadInProgress.into());
+    let refusal = (0..5_000).find_map(|n| {
         f.id = format!("id-{n}");
         f.run(init(None)).err()
     });

@@ -1,6 +1,7 @@
 //! [`TransactionCoordinator`]: checks each request and routes it to the shard of its id.
 
 use super::config::TransactionConfig;
+use super::listing::{ListQuery, Listing};
 use super::marker_sender::MarkerSender;
 use super::marker_writer::MarkerWriter;
 use super::records::ID_BYTES_MAX;
@@ -19,6 +20,8 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_storage::blocking;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,11 +29,14 @@ use std::time::Duration;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Small, so that the shards of a failed broker load side by side within their share of memory.
 const LOAD_BYTES: usize = 256 << 10;
+/// A list may take as much memory as `transaction.state.max.bytes`, and at least this.
+const LIST_BYTES_MIN: usize = 8 << 20;
 
 /// One broker's part in transactions: as a coordinator, and as a partition leader.
 pub struct TransactionCoordinator {
     runtime: CoordinatorRuntime<TransactionShard, ReplicaLog>,
     config: TransactionConfig,
+    budget: StateBudget,
     pub(super) broker: Arc<Broker>,
     /// For verifications. They may wait for markers, so the two never share a connection.
     pub(super) pool: PeerPool,
@@ -43,16 +49,19 @@ impl TransactionCoordinator {
         let markers = Arc::new(markers);
         let sender = Arc::new(MarkerSender::new(broker.clone(), markers.clone(), pool.dedicated("markers")));
         let id_expiration = config.id_expiration;
+        let shard_budget = budget.clone();
+        // The series must exist before the first eviction, or `increase` misses that one.
+        metrics::counter!("rookery_coordinator_transactional_ids_evicted_total").increment(0);
         let factory = move |shard| {
             let sender = sender.clone();
             let send: SendMarkers =
                 Box::new(move |marker, partitions| sender.clone().send(shard, marker, partitions).boxed());
-            TransactionShard::new(id_expiration, &budget, send)
+            TransactionShard::new(id_expiration, &shard_budget, send)
         };
         let memory = broker.config.limits.memory.transaction_coordinator();
         let runtime = RuntimeConfig { load_bytes: LOAD_BYTES, ..RuntimeConfig::new(TRANSACTION_STATE_TOPIC, memory) };
         let runtime = CoordinatorRuntime::new(factory, runtime);
-        Self { runtime, config, broker, pool: pool.dedicated("verifications"), markers }
+        Self { runtime, config, budget, broker, pool: pool.dedicated("verifications"), markers }
     }
 
     /// Begins to create `__transaction_state`. Does not wait.
@@ -121,33 +130,32 @@ impl TransactionCoordinator {
     async fn read(&self, id: &str, access: Access) -> Result<TransactionMetadata, ErrorCode> {
         let partition = self.partition_of(id)?;
         let id = id.to_owned();
-        let found = self.runtime.call(partition, access, move |shard, _, _| shard.get(&id).cloned());
+        let found = self.runtime.call(partition, access, move |shard, _, _| shard.get(&id));
         found.await?.ok_or(ErrorCode::TransactionalIdNotFound)
     }
 
-    /// The transactional id, producer id and state of each id on this broker that passes `filter`.
-    /// The filter's second argument is the current Unix time in milliseconds.
+    /// The producer id and state of this broker's ids that match `query` and `filter`. The filter
+    /// runs on a blocking thread, and its error fails the call.
     pub async fn list(
         &self,
-        filter: impl Fn(&TransactionMetadata, i64) -> bool + Send + Sync + 'static,
-    ) -> Result<Vec<(Arc<str>, i64, TransactionState)>, ErrorCode> {
-        let filter = Arc::new(filter);
-        let mut listed = Vec::new();
+        query: ListQuery,
+        filter: impl FnMut(&str, &TransactionMetadata) -> Result<bool, ErrorCode> + Send + 'static,
+    ) -> Result<BTreeMap<Arc<str>, (i64, TransactionState)>, ErrorCode> {
+        let with_idle = query.states.iter().any(|state| !state.is_running());
+        let mut listing = Listing::new(query, self.budget.limit().max(LIST_BYTES_MIN), filter);
         // By the metadata, so that a shard that is not loaded yet fails the request.
         let Some(topic) = self.broker.image().topics.by_name(TRANSACTION_STATE_TOPIC).cloned() else {
-            return Ok(listed);
+            return Ok(listing.found);
         };
         let led: Vec<_> = topic.iter().filter(|(_, p)| p.leader == self.broker.config.node_id).collect();
         for (partition, _) in led {
-            let filter = filter.clone();
-            let found = self.runtime.call(partition, Access::StableRead, move |shard, now, _| {
-                let matching = shard.iter().filter(|(_, metadata)| filter(metadata, now.unix_ms));
-                matching.map(|(id, metadata)| (id.clone(), metadata.producer.id, metadata.state)).collect::<Vec<_>>()
-            });
+            let snapshot =
+                self.runtime.call(partition, Access::StableRead, move |shard, _, _| shard.snapshot(with_idle));
             // The one error on which Kafka's admin client repeats the request.
-            listed.extend(found.await.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?);
+            let snapshot = snapshot.await.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?;
+            listing = blocking(move || listing.with(snapshot)).await.ok_or(ErrorCode::CoordinatorNotAvailable)??;
         }
-        Ok(listed)
+        Ok(listing.found)
     }
 
     fn partition_of(&self, id: &str) -> Result<i32, ErrorCode> {

@@ -72,6 +72,13 @@ impl TransactionState {
         }
     }
 
+    /// The states of a transaction that has not ended. In any other, the id is idle.
+    pub const RUNNING: [Self; 3] = [Self::Ongoing, Self::PrepareCommit, Self::PrepareAbort];
+
+    pub(super) fn is_running(self) -> bool {
+        Self::RUNNING.contains(&self)
+    }
+
     pub(super) fn is_prepared(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }

@@ -111,6 +111,19 @@ pub fn may_describe_topic(context: &RequestContext, image: &MetadataImage, name:
     Caller::new(context, image).is_none_or(|caller| if is_named { caller.may(action) } else { caller.sees(action) })
 }
 
+/// The filter of ListTransactions. It applies before a page is cut, or hidden ids would end a list.
+pub fn visible_transactional_ids(
+    handlers: &Handlers,
+    context: &RequestContext,
+) -> impl Fn(&str) -> bool + Send + use<> {
+    let session = context.session.clone();
+    let image = handlers.broker.image();
+    move |id: &str| {
+        let action = Action::transactional_id(Describe, id);
+        session.access.as_deref().is_none_or(|access| access.allows_silently(&image.acls, action))
+    }
+}
+
 /// Whether an ACL shows the caller a delegation token of `owner` (`User:NAME`). The log-only mode
 /// does not apply, because the description includes the token's password.
 pub fn may_describe_token(context: &RequestContext, image: &MetadataImage, token_id: &str, owner: &str) -> bool {

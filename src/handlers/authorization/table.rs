@@ -83,7 +83,6 @@ rules! {
         ListGroups => group_admin::list_groups,
         ListOffsets => partitions::list_offsets,
         ListPartitionReassignments => cluster::list_partition_reassignments,
-        ListTransactions => transactions::list_transactions,
         Metadata => topics::metadata,
         OffsetCommit => offsets::offset_commit,
         OffsetDelete => offsets::offset_delete,
@@ -106,6 +105,7 @@ rules! {
     in_handler {
         DescribeDelegationToken,
         Fetch,
+        ListTransactions,
         Produce,
     }
     // No ACL applies. The controller checks that the caller may renew or expire the token.

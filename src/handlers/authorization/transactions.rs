@@ -143,11 +143,3 @@ pub(super) fn describe_transactions(
         response.transaction_states.extend(denied);
     })
 }
-
-pub(super) fn list_transactions(_: &Caller<'_>, _: &ListTransactionsRequest) -> Ruling<ListTransactionsResponse> {
-    Ruling::amend(|caller, response: &mut ListTransactionsResponse| {
-        response
-            .transaction_states
-            .retain(|state| caller.sees(Action::transactional_id(Describe, &state.transactional_id)));
-    })
-}
