@@ -117,7 +117,8 @@ clients. Each limit can be raised ([memory](../operate/memory.md)).
 | offsets in one OffsetCommit: 16 MiB by default | `memory.budget` | INVALID_COMMIT_OFFSET_SIZE |
 | groups, members and offsets | `group.state.max.bytes` | INVALID_COMMIT_OFFSET_SIZE or GROUP_MAX_SIZE_REACHED |
 | producer ids | `producer.state.max.bytes` | POLICY_VIOLATION |
-| transactional ids | `transaction.state.max.bytes` | POLICY_VIOLATION |
+| transactional ids | `transaction.state.max.bytes` | idle ids expire early; else COORDINATOR_LOAD_IN_PROGRESS |
+| one ListTransactions response | `transaction.state.max.bytes` | POLICY_VIOLATION |
 
 ### Internal topics
 

@@ -1,8 +1,8 @@
 //! The shard of one partition of `__transaction_state`.
 //!
-//! After the load, an id in Prepare has exactly one running marker effect and no timer. An Ongoing id
-//! has a timer for its timeout. Both kinds are in `running`, and all other ids are in `idle`. Only
-//! an id in Prepare has parked requests.
+//! After the load, an id in Prepare has exactly one running marker effect and no timer. An Ongoing
+//! id has a timer for its timeout. Both kinds are in `running`, and all other ids are in `idle`.
+//! Only an id in Prepare has parked requests.
 
 mod expiry;
 
