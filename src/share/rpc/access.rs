@@ -2,17 +2,21 @@
 
 use super::{LocalBroker, RpcError};
 use crate::dead_letter::DeadLetters;
+use parking_lot::Mutex;
 use rookery_base::principal::Principal;
 use rookery_client::envelope::Origin;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
-use rookery_raft::image::MetadataImage;
+use rookery_raft::image::{AclsRevision, MetadataImage};
 use rookery_raft::record::AclOperation::{AlterConfigs, Read, Write};
 use rookery_raft::record::{ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel};
 use rookery_security::acl::{Access, Action, Authorizer, distinct_clients};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use tokio::sync::OnceCell;
+
+const READER_CHECKS_MAX: usize = 1024;
 
 impl LocalBroker {
     fn authorizer(&self, image: &MetadataImage) -> Option<Arc<Authorizer>> {
@@ -62,10 +66,7 @@ impl LocalBroker {
             return Err(RpcError::new(ErrorCode::InvalidConfig, "the group's dead-letter configs have just changed"));
         }
         let Some(owner) = image.cluster.dead_letter_owner(&letters.group) else {
-            // This takes one decision per user and address range that the ACLs name.
-            let (image, letters, source) = (image.clone(), letters.clone(), source.to_owned());
-            let checked = rookery_storage::blocking(move || check_readers(&authorizer, &image, &letters, &source));
-            return checked.await.ok_or(ErrorCode::NotLeaderOrFollower)?;
+            return self.reader_checks.check(authorizer, &image, letters, source).await;
         };
         if owner.is_suspended() {
             let message = format!(
@@ -93,28 +94,88 @@ impl LocalBroker {
     }
 }
 
-/// Fails if a client could read the dead letters but not their source. Before `metadata.version` 7
-/// an admin cannot approve such a reader, so only one that may configure the group counts.
-fn check_readers(
+/// The results for dead letters without an owner, until the ACLs or the authorizer change.
+#[derive(Default)]
+pub(super) struct ReaderChecks(Mutex<BTreeMap<CopyPath, ReaderCheck>>);
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct CopyPath {
+    source: String,
+    topic: Arc<str>,
+    /// Only readers that may configure this group count. Set before `metadata.version` 7, when an
+    /// admin cannot approve a reader.
+    group: Option<Arc<str>>,
+}
+
+#[derive(Clone)]
+struct ReaderCheck {
+    authorizer: Arc<Authorizer>,
+    acls: AclsRevision,
+    /// The partitions of a topic share one search.
+    reader: Arc<OnceCell<Option<Principal>>>,
+}
+
+impl ReaderChecks {
+    /// Fails if a client could read the dead letters but not their source.
+    async fn check(
+        &self,
+        authorizer: Arc<Authorizer>,
+        image: &Arc<MetadataImage>,
+        letters: &DeadLetters,
+        source: &str,
+    ) -> Result<(), RpcError> {
+        let group = (!image.features.is_finalized(FeatureLevel::METADATA_7)).then(|| letters.group.clone());
+        let path = CopyPath { source: source.to_owned(), topic: letters.topic.clone(), group };
+        let reader = self.entry(&authorizer, image.acls.revision(), &path);
+        let image = image.clone();
+        let search = move || outside_reader(&authorizer, &image, &path.topic, &path.source, path.group.as_deref());
+        let search = || async { rookery_storage::blocking(search).await.ok_or(ErrorCode::NotLeaderOrFollower) };
+        let Some(principal) = reader.get_or_try_init(search).await? else { return Ok(()) };
+        let message = format!(
+            "it has no owner, and {principal} may read it but not topic `{source}`; change those ACLs, or finalize \
+             any upgrade and set {} again",
+            DeadLetterOwner::TOPIC_CONFIG
+        );
+        Err(RpcError::new(ErrorCode::TopicAuthorizationFailed, message))
+    }
+
+    fn entry(
+        &self,
+        authorizer: &Arc<Authorizer>,
+        acls: &AclsRevision,
+        path: &CopyPath,
+    ) -> Arc<OnceCell<Option<Principal>>> {
+        let mut checks = self.0.lock();
+        let known = checks.get(path).filter(|check| Arc::ptr_eq(&check.authorizer, authorizer) && check.acls == *acls);
+        if let Some(check) = known {
+            return check.reader.clone();
+        }
+        if checks.len() >= READER_CHECKS_MAX {
+            checks.pop_first();
+        }
+        let check = ReaderCheck { authorizer: authorizer.clone(), acls: acls.clone(), reader: Arc::default() };
+        checks.insert(path.clone(), check.clone());
+        check.reader
+    }
+}
+
+/// A client that may read `topic` but not `source` and, with `group`, may configure that group.
+/// **Blocks:** it takes one decision per user and address range that the ACLs name.
+pub fn outside_reader(
     authorizer: &Authorizer,
     image: &MetadataImage,
-    letters: &DeadLetters,
+    topic: &str,
     source: &str,
-) -> Result<(), RpcError> {
-    let stores_owners = image.features.is_finalized(FeatureLevel::METADATA_7);
-    for (principal, address) in distinct_clients(&image.acls, [&*letters.topic, source]) {
+    group: Option<&str>,
+) -> Option<Principal> {
+    for (principal, address) in distinct_clients(&image.acls, [topic, source]) {
         let may = |action: Action<'_>| authorizer.decide(&image.acls, &principal, address, action).is_allowed();
-        if may(Action::topic(Read, &letters.topic))
+        if may(Action::topic(Read, topic))
             && !may(Action::topic(Read, source))
-            && (stores_owners || may(Action::group(AlterConfigs, &letters.group)))
+            && group.is_none_or(|group| may(Action::group(AlterConfigs, group)))
         {
-            let message = format!(
-                "it has no owner, and {principal} may read it but not topic `{source}`; change those ACLs, or \
-                 finalize any upgrade and set {} again",
-                DeadLetterOwner::TOPIC_CONFIG
-            );
-            return Err(RpcError::new(ErrorCode::TopicAuthorizationFailed, message));
+            return Some(principal);
         }
     }
-    Ok(())
+    None
 }

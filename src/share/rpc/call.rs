@@ -1,6 +1,7 @@
 //! What both ends of a call agree on. Kinds and serde names are a format between nodes.
 
 use super::RpcError;
+use super::access::ReaderChecks;
 use crate::manager::ShareManager;
 use bytes::Bytes;
 use rookery_broker::Broker;
@@ -51,6 +52,7 @@ pub(crate) struct LocalBroker {
     pub groups: Arc<GroupCoordinator<ReplicaLog>>,
     pub replicas: Arc<ReplicaManager>,
     pub(super) authorizer: Option<Arc<ClusterAuthorizer>>,
+    pub(super) reader_checks: ReaderChecks,
 }
 
 impl LocalBroker {

@@ -34,6 +34,7 @@ mod service;
 mod state;
 mod watch;
 
+pub use access::outside_reader;
 pub use acknowledge::Disposition;
 pub(super) use call::{Blob, Call, LocalBroker, Traffic};
 pub use error::RpcError;

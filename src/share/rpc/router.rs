@@ -123,7 +123,8 @@ impl ShareRouter {
         replicas: Arc<ReplicaManager>,
         authorizer: Option<Arc<ClusterAuthorizer>>,
     ) {
-        let local = LocalBroker { manager: Arc::downgrade(manager), broker, groups, replicas, authorizer };
+        let manager = Arc::downgrade(manager);
+        let local = LocalBroker { manager, broker, groups, replicas, authorizer, reader_checks: Default::default() };
         assert!(self.local.set(local).is_ok(), "a node starts its broker role once");
     }
 
