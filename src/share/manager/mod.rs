@@ -20,7 +20,7 @@
 //! |---|---|---|
 //! | none | Loading | a request needs it, and this broker leads the partition |
 //! | Loading | Active | the coordinator has committed a new fencing token |
-//! | any | Closed | the leader epoch ends, the coordinator refuses a request, or it is unused |
+//! | any | Closed | the leadership ends, the coordinator refuses a request, or it is unused |
 //!
 //! A closed slot is never reopened, and no change is rolled back: the next request loads the
 //! committed state into a new slot.

@@ -178,7 +178,7 @@ impl Slot {
         }
         let max_bytes = max_bytes.min(cache.lock().plan_read(offset));
         let fetch =
-            ConsumerFetch { offset, current_leader_epoch: self.leader_epoch.0, last_fetched_epoch: -1, max_bytes };
+            ConsumerFetch { offset, current_leader_epoch: self.current_epoch()?.0, last_fetched_epoch: -1, max_bytes };
         let limit = ReadLimit { max_bytes, at_least_one: true };
         if let ReadOutcome::Ready(read) = self.replica.try_consumer_read(&fetch, limit, isolation)? {
             return Chunk::new(offset, read);

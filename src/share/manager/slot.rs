@@ -1,4 +1,4 @@
-//! One share-partition in one leader epoch: its state, and what follows each change of it.
+//! One share-partition under one leader: its state, and what follows each change of it.
 
 use super::admin::count_records;
 use super::barrier::Barrier;
@@ -14,8 +14,10 @@ use rookery_base::state_budget::{Holder, StateAccount, StateUsage};
 use rookery_coordinator::group::share::{FencingToken, SharePartitionKey, StateMemory};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::LeaderEpoch;
-use rookery_replica::{IsolationLevel, Partition, VisibleOffsets};
-use std::sync::Arc;
+use rookery_replica::{IsolationLevel, Partition, ReplicaError, Role, VisibleOffsets};
+use rookery_storage::PartitionLog;
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -29,13 +31,21 @@ pub(super) struct Slot {
     /// The group, as the memory budget knows it.
     pub holder: Holder,
     pub replica: Arc<Partition>,
+    /// Of the load. See [`Slot::current_epoch`].
     pub leader_epoch: LeaderEpoch,
+    leadership: Leadership,
     /// Of the request that started the load.
     pub purpose: Purpose,
     pub state: Mutex<State>,
     pub reader: Reader,
     pub signals: Signals,
     policy: Arc<PolicyCache>,
+}
+
+/// The latest of this broker's consecutive leader epochs, and the log that it has led in them.
+struct Leadership {
+    epoch: AtomicI32,
+    log: Weak<PartitionLog>,
 }
 
 /// Each wakes one loop of the slot's task.
@@ -132,18 +142,33 @@ impl Slot {
         account.set(usage(&key, 0));
         let state = Mutex::new(State { phase: Phase::Loading, waiters: Waiters::default(), account });
         let reader = Reader::default();
+        let leadership = Leadership { epoch: leader_epoch.0.into(), log: Arc::downgrade(&replica.log()) };
         Self {
             context,
             key,
             holder,
             replica,
             leader_epoch,
+            leadership,
             purpose,
             state,
             reader,
             signals: Signals::default(),
             policy,
         }
+    }
+
+    /// The leader epoch, if this broker has led the same log ever since the load. Removing a
+    /// follower raises the epoch. After a gap, another broker may have led and truncated the log.
+    pub fn current_epoch(&self) -> Result<LeaderEpoch, ReplicaError> {
+        let (role, epoch) = self.replica.role();
+        let known = self.leadership.epoch.load(Ordering::SeqCst);
+        let is_next = || epoch.0 - 1 == known && self.leadership.log.ptr_eq(&Arc::downgrade(&self.replica.log()));
+        if role != Role::Leader || (epoch.0 > known && !is_next()) {
+            return Err(ReplicaError::NotLeaderOrFollower);
+        }
+        self.leadership.epoch.fetch_max(epoch.0, Ordering::SeqCst);
+        Ok(epoch)
     }
 
     pub fn policy(&self) -> Arc<SharePolicy> {
@@ -208,7 +233,7 @@ impl Slot {
             active.records.set_policy(SharePolicy::clone(&policy), now);
         }
         active.records.tick(now);
-        active.offsets = self.replica.visible_offsets(self.leader_epoch, isolation(&policy))?;
+        active.offsets = self.replica.visible_offsets(self.current_epoch()?, isolation(&policy))?;
         active.records.set_log_start(active.offsets.log_start);
         Ok(())
     }

@@ -89,7 +89,7 @@ impl Table {
         Err(ReplicaError::NotLeaderOrFollower)
     }
 
-    /// The slot of the current leader epoch. If there is none, starts to load one.
+    /// The current slot. If there is none, starts to load one.
     pub fn open(
         self: &Arc<Self>,
         group: &str,
@@ -99,7 +99,7 @@ impl Table {
         let (replica, leader_epoch) = self.led(partition)?;
         let mut groups = self.groups.lock();
         let known = groups.get(group).and_then(|group| group.slots.get(&partition));
-        if let Some(slot) = known.filter(|slot| slot.leader_epoch >= leader_epoch && !slot.is_closed()) {
+        if let Some(slot) = known.filter(|slot| slot.current_epoch().is_ok() && !slot.is_closed()) {
             return Ok(slot.clone());
         }
         if !self.context.parts.budget.admit_for(

@@ -54,15 +54,23 @@ async fn serve(slot: &Slot) -> Ended {
     }
 }
 
-/// Wakes a fetch when records are committed. Ends with the leader epoch.
+/// Wakes a fetch when records are committed. Ends when this broker stops leading.
 async fn follow_log(slot: &Slot) -> Ended {
-    let mut high_watermark = slot.replica.watch_high_watermark(slot.leader_epoch)?;
-    let mut seen = *high_watermark.borrow();
     loop {
-        let moved = high_watermark.wait_for(|offset| *offset != seen).await.map(|offset| *offset);
-        seen = moved.map_err(|_| ErrorCode::NotLeaderOrFollower)?;
-        // While the slot is loading there is nothing to update.
-        let _ = slot.update(|active, now| slot.refresh(active, now));
+        let epoch = slot.current_epoch()?;
+        if let Ok(mut high_watermark) = slot.replica.watch_high_watermark(epoch) {
+            let mut seen = None;
+            loop {
+                let moved = high_watermark.wait_for(|offset| Some(*offset) != seen).await.map(|offset| *offset);
+                let Ok(offset) = moved else { break };
+                seen = Some(offset);
+                // While the slot is loading there is nothing to update.
+                let _ = slot.update(|active, now| slot.refresh(active, now));
+            }
+        }
+        if slot.current_epoch()? == epoch {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
     }
 }
 
@@ -164,7 +172,7 @@ async fn run_timers(slot: &Slot) -> Ended {
 
 /// Fails if the slot must be unloaded.
 fn tick(slot: &Slot) -> Result<(), RpcError> {
-    slot.replica.log_as_leader(slot.leader_epoch)?;
+    slot.current_epoch()?;
     slot.reader.expire_cache();
     let mut state = slot.state.lock();
     let has_waiters = !state.waiters.is_empty();

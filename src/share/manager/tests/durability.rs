@@ -57,12 +57,30 @@ pub(super) async fn a_new_session_sees_a_reset_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn locks_and_waits_survive_consecutive_epochs_of_one_leader() {
+    let leader = Leader::start();
+    leader.set("share.record.lock.duration.ms", "43200000");
+    leader.produce("a");
+    assert_eq!(leader.fetch("m").await, [0]);
+    let poll = parked(leader.poll("n")).await;
+    for epoch in 1..=3 {
+        leader.apply(testing::change_of(epoch, ME));
+        sleep(100 * SECOND).await;
+    }
+    assert_eq!(leader.replica().role().1, LeaderEpoch(3));
+    leader.produce("b");
+    assert_eq!(at_once(poll).await, Ok(vec![1]));
+    assert_eq!(leader.accept("m", &[0]).await, Ok(()));
+    assert_eq!(leader.backend.0.lock().loads, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_receipt_from_an_earlier_load_is_refused() {
     let leader = Leader::start();
     leader.produce("a");
     let receive = || leader.acquire(ShareFetch { holder: Holder::Receiver("r".into()), ..leader.request("") });
     let old = receive().await;
-    leader.apply(testing::change_of(1, ME));
+    leader.reelect(1);
     let new = receive().await;
     assert_eq!(old.acquisition, new.acquisition);
     leader.manager.cancel(GROUP, P, &old);
@@ -99,7 +117,7 @@ pub(super) async fn a_rejected_record_is_kept_until_its_dead_letter_is_written()
     assert_eq!((leader.backend.unfinished(), leader.manager.stalled().len()), (vec![0, 1], 1), "archived early");
     assert_eq!(leader.manager.revive(GROUP, P, &[0]).await, Ok(vec![Revival::Archiving]));
 
-    leader.apply(testing::change_of(1, ME));
+    leader.reelect(1);
     assert_eq!(leader.inspect().await.unwrap().inspection.counts.archiving, 2);
     leader.backend.0.lock().refuses_dead_letters = false;
     sleep(3 * SECOND).await;
@@ -228,14 +246,14 @@ async fn a_log_that_was_emptied_neither_repeats_nor_skips_records_after_a_leader
     let leader = Leader::start();
     leader.produce("a");
     assert_eq!(leader.consume("m").await, [0]);
-    leader.apply(testing::change_of(1, ME));
+    leader.reelect(1);
     leader.produce("bc");
     leader.replica().delete_records(3).unwrap();
     leader.store.commit();
-    for epoch in [2, 3] {
+    for election in [2, 3] {
         assert_eq!(leader.fetch("m").await, NONE);
         sleep(2 * SECOND).await;
-        leader.apply(testing::change_of(epoch, ME));
+        leader.reelect(election);
     }
     leader.produce("d");
     assert_eq!(leader.consume("m").await, [3]);

@@ -84,6 +84,12 @@ impl Leader {
         self.metadata.lock().tell(&self.replicas, &[record]);
     }
 
+    /// Loses and regains the leadership of [`P`], for the `n`th time.
+    fn reelect(&self, n: i32) {
+        self.apply(testing::change_of(2 * n - 1, rookery_raft::ids::NodeId::NONE));
+        self.apply(testing::change_of(2 * n, ME));
+    }
+
     fn set(&self, name: &str, value: &str) {
         let resource = ConfigResource { kind: ConfigResourceType::Group, name: GROUP.into() };
         self.apply(MetadataRecord::Config { resource, name: name.into(), value: Some(value.into()) });

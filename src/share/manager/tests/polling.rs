@@ -142,7 +142,7 @@ async fn members_finish_every_record_once_despite_cancellations_and_reloads() {
         for round in 1..=RECORDS as i32 / 2 {
             leader.produce("ab");
             if round % 20 == 0 {
-                leader.apply(testing::change_of(round / 20, ME));
+                leader.reelect(round / 20);
             }
             sleep(pause()).await;
         }
