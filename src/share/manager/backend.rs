@@ -3,9 +3,9 @@
 use crate::dead_letter::DeadLetters;
 use crate::rpc::{RpcError, ShareRouter};
 use futures_util::future::BoxFuture;
-use rookery_coordinator::group::share::{
-    FencingToken, LoadState, LoadedState, SharePartitionKey, StateMemory, WriteState,
-};
+use rookery_coordinator::group::share::{FencingToken, LoadState, LoadedState, StateMemory, WriteState};
+use rookery_raft::ids::TopicIdPartition;
+use std::sync::Arc;
 
 pub(super) type Reply<'a, T> = BoxFuture<'a, Result<T, RpcError>>;
 
@@ -16,8 +16,12 @@ pub trait StateBackend: Send + Sync {
     fn load(&self, request: LoadState) -> Reply<'_, LoadedState>;
     /// Returns after the commit. A write that is repeated applies once.
     fn write(&self, request: WriteState) -> Reply<'_, StateMemory>;
-    /// Succeeds if `token` is the newest that the coordinator knows. Writes nothing.
-    fn check(&self, key: SharePartitionKey, token: FencingToken) -> Reply<'_, StateMemory>;
+    /// A result for each token: `None` if the coordinator knows a newer one. Writes nothing.
+    fn check(
+        &self,
+        group: Arc<str>,
+        tokens: Vec<(TopicIdPartition, FencingToken)>,
+    ) -> Reply<'_, Vec<Option<StateMemory>>>;
     /// Returns how many records, from the first on, are durable in the dead-letter topic.
     fn dead_letter(&self, letters: DeadLetters) -> Reply<'_, usize>;
 }
@@ -31,8 +35,12 @@ impl StateBackend for ShareRouter {
         Box::pin(self.write_state(request))
     }
 
-    fn check(&self, key: SharePartitionKey, token: FencingToken) -> Reply<'_, StateMemory> {
-        Box::pin(self.check_state(key, token))
+    fn check(
+        &self,
+        group: Arc<str>,
+        tokens: Vec<(TopicIdPartition, FencingToken)>,
+    ) -> Reply<'_, Vec<Option<StateMemory>>> {
+        Box::pin(self.check_states(group, tokens))
     }
 
     fn dead_letter(&self, letters: DeadLetters) -> Reply<'_, usize> {

@@ -20,6 +20,8 @@ use tokio::time::Instant;
 
 /// How often a quiet share-partition is checked, so that a deleted group frees its memory.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The same while receivers use it: at about every tick.
+const RECEIVER_CHECK_INTERVAL: Duration = Duration::from_millis(900);
 /// The memory of a member's entry and its parked fetch.
 const MEMBER_BYTES: usize = 128;
 
@@ -77,17 +79,17 @@ impl Barrier {
         self.committed
     }
 
-    pub fn request_check(&mut self, arrived: Arrival) {
+    /// Whether the request needs another check than those already requested.
+    pub fn request_check(&mut self, arrived: Arrival) -> bool {
+        let is_new = arrived > self.check_for;
         self.check_for = self.check_for.max(arrived);
-    }
-
-    pub fn needs_check(&self) -> bool {
-        self.check_for > self.checked
+        is_new
     }
 
     /// Whether to check although no request waits for it. Receivers do not prevent a reset.
     pub fn is_check_due(&self, is_in_use: bool) -> bool {
-        (is_in_use && self.members.is_empty()) || self.checked_at.elapsed() >= CHECK_INTERVAL
+        let interval = if is_in_use && self.members.is_empty() { RECEIVER_CHECK_INTERVAL } else { CHECK_INTERVAL };
+        self.check_for <= self.checked && self.checked_at.elapsed() >= interval
     }
 
     pub fn check_passed(&mut self, began: Arrival) {

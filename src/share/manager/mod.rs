@@ -9,6 +9,7 @@
 //! | `load`, `task` | loading; state writes, timers, dead letters and unloading |
 //! | `memory` | each group's part of `share.state.max.bytes` |
 //! | `fetch`, `poll`, `barrier` | a fetch over several partitions; its wait; stale state |
+//! | `checks` | confirms the fencing tokens of a group in one call |
 //! | `acquire`, `reader`, `batches` | one partition's part of it; log reads; re-encoding |
 //! | `acknowledge`, `admin` | acknowledgements; inspection, redrive and metrics |
 //! | `recovery` | resumes dead-lettering after a failover, without a consumer |
@@ -49,6 +50,7 @@ mod admin;
 mod backend;
 mod barrier;
 mod batches;
+mod checks;
 mod context;
 mod fetch;
 mod load;

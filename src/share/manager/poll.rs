@@ -1,5 +1,6 @@
 //! A request's wait until one of its partitions has records and has passed the barrier.
 
+use super::checks::Unchecked;
 use super::context::Arrival;
 use super::load::Purpose;
 use super::slot::{Active, Phase, Slot, State};
@@ -165,9 +166,10 @@ impl<'a> LongPoll<'a> {
 
     fn survey(&mut self, max_records: usize) -> Survey {
         let mut survey = Survey::default();
+        let mut unchecked = Unchecked::new();
         let mut missing = max_records;
         for target in &mut self.targets {
-            match target.visit(self.table, self.group, self.requester, &self.waiter) {
+            match target.visit(self.table, self.group, self.requester, &self.waiter, &mut unchecked) {
                 Ok((slot, offer)) => {
                     self.max_wait = self.max_wait.min(offer.max_wait.unwrap_or(Duration::MAX));
                     survey.awaiting_coordinator.extend(offer.needs_coordinator.then_some(target.id));
@@ -182,6 +184,7 @@ impl<'a> LongPoll<'a> {
                 break;
             }
         }
+        self.table.check(self.group, unchecked);
         survey
     }
 }
@@ -212,11 +215,12 @@ impl Target {
         group: &str,
         requester: Requester<'_>,
         waiter: &Waiter,
+        unchecked: &mut Unchecked,
     ) -> Result<(Arc<Slot>, Offer), ErrorCode> {
         let purpose = requester.purpose();
         loop {
             let slot = self.slot.as_ref().map_err(|error| error.code)?.clone();
-            let error = match self.offer(&slot, requester, waiter) {
+            let error = match self.offer(&slot, requester, waiter, unchecked) {
                 Ok(offer) => return Ok((slot, offer)),
                 Err(error) => error,
             };
@@ -232,7 +236,13 @@ impl Target {
     }
 
     /// Registers the request unless it can acquire now. One lock covers the test and the wait.
-    fn offer(&mut self, slot: &Slot, requester: Requester<'_>, waiter: &Waiter) -> Result<Offer, RpcError> {
+    fn offer(
+        &mut self,
+        slot: &Arc<Slot>,
+        requester: Requester<'_>,
+        waiter: &Waiter,
+        unchecked: &mut Unchecked,
+    ) -> Result<Offer, RpcError> {
         let State { phase, waiters, .. } = &mut *slot.state.lock();
         waiters.remove(waiter);
         if matches!(phase, Phase::Loading) {
@@ -253,7 +263,7 @@ impl Target {
         if needs_write {
             slot.request_write(active, waiter.arrived);
         } else if needs_check {
-            slot.request_check(active, waiter.arrived);
+            slot.request_check(active, waiter.arrived, unchecked);
         }
         let needs_coordinator = needs_write || needs_check;
         let mut max_wait = None;

@@ -2,6 +2,7 @@
 
 use super::admin::count_records;
 use super::barrier::Barrier;
+use super::checks::Unchecked;
 use super::context::{Arrival, Context, PolicyCache};
 use super::load::Purpose;
 use super::reader::Reader;
@@ -52,7 +53,6 @@ struct Leadership {
 #[derive(Default)]
 pub(super) struct Signals {
     pub write: Notify,
-    pub check: Notify,
     pub timer: Notify,
     pub dead_letter: Notify,
 }
@@ -192,6 +192,8 @@ impl Slot {
             Phase::Loading => {}
         }
         state.phase = Phase::Closed(cause);
+        // Ends the task.
+        self.signals.timer.notify_one();
         state.account.set(StateUsage::default());
         state.waiters.wake_all();
     }
@@ -246,10 +248,11 @@ impl Slot {
         }
     }
 
-    /// Has the task confirm the fencing token for a request that `arrived`.
-    pub fn request_check(&self, active: &mut Active, arrived: Arrival) {
-        active.barrier.request_check(arrived);
-        self.signals.check.notify_one();
+    /// Adds this slot to `unchecked`, unless a check is on its way for a request that `arrived`.
+    pub fn request_check(self: &Arc<Self>, active: &mut Active, arrived: Arrival, unchecked: &mut Unchecked) {
+        if active.barrier.request_check(arrived) {
+            unchecked.insert((self.key.partition, active.token), Arc::downgrade(self));
+        }
     }
 
     /// Has the task commit a write, even an empty one, that begins after a request `arrived`.

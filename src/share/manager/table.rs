@@ -1,5 +1,6 @@
 //! The slots of one broker, by group and partition.
 
+use super::checks::{Checks, Unchecked};
 use super::context::{Context, PolicyCache};
 use super::load::Purpose;
 use super::memory::out_of_memory;
@@ -24,6 +25,7 @@ pub(super) struct Table {
 #[derive(Default)]
 struct GroupSlots {
     policy: Arc<PolicyCache>,
+    checks: Arc<Checks>,
     /// Never empty.
     slots: BTreeMap<TopicIdPartition, Arc<Slot>>,
 }
@@ -51,7 +53,7 @@ impl Drop for Registration {
 
 impl Registration {
     async fn run(self) {
-        self.table.context.parts.stop.run_until_cancelled(task::run(&self.slot)).await;
+        self.table.context.parts.stop.run_until_cancelled(task::run(&self.table, &self.slot)).await;
     }
 }
 
@@ -75,6 +77,24 @@ impl Table {
 
     pub fn all(&self) -> Vec<Arc<Slot>> {
         self.groups.lock().values().flat_map(|group| group.slots.values().cloned()).collect()
+    }
+
+    /// Has the coordinator confirm the tokens of `slots`. The caller holds no slot's state.
+    pub fn check(&self, group: &str, slots: Unchecked) {
+        if !slots.is_empty() {
+            let checks = self.groups.lock().get(group).map(|group| group.checks.clone());
+            checks.unwrap_or_default().add(self.context.clone(), group.into(), slots);
+        }
+    }
+
+    /// Checks all slots of a group, so that their periodic checks share one call.
+    pub fn check_group(&self, group: &str) {
+        let now = self.context.arrival();
+        let mut unchecked = Unchecked::new();
+        for slot in self.of_group(group) {
+            let _ = slot.with(|active| slot.request_check(active, now, &mut unchecked));
+        }
+        self.check(group, unchecked);
     }
 
     /// The local replica and its leader epoch, if this broker leads the partition.
@@ -111,7 +131,7 @@ impl Table {
             return Err(out_of_memory());
         }
         let key = SharePartitionKey { group_id: group.into(), partition };
-        let GroupSlots { policy, slots } = groups.entry(key.group_id.clone()).or_default();
+        let GroupSlots { policy, slots, .. } = groups.entry(key.group_id.clone()).or_default();
         let slot = Arc::new(Slot::new(self.context.clone(), key, replica, leader_epoch, policy.clone(), purpose));
         slots.insert(partition, slot.clone());
         drop(groups);

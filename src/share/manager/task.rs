@@ -1,9 +1,10 @@
-//! The task of one slot: a load, and then five loops, of which the first error closes the slot.
+//! The task of one slot: a load, and then four loops, of which the first error closes the slot.
 
 use super::admin::count_records;
 use super::backend::Reply;
 use super::load::load;
 use super::slot::{Active, Slot};
+use super::table::Table;
 use crate::dead_letter::{DeadLetter, DeadLetters};
 use crate::partition::{self, StateWrite};
 use crate::rpc::RpcError;
@@ -18,17 +19,17 @@ use tokio::time::{Instant, sleep, timeout_at};
 const TICK: Duration = Duration::from_secs(1);
 /// How long a slot stays loaded without requests or work.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(60);
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const DEAD_LETTER_BACKOFF_MAX: Duration = Duration::from_secs(2);
 const DEAD_LETTERS_PER_WRITE: usize = 500;
 
 type Ended = Result<Infallible, RpcError>;
 
-pub(super) async fn run(slot: &Slot) {
+pub(super) async fn run(table: &Table, slot: &Slot) {
     let Err(mut cause) = tokio::select! {
         biased;
         ended = follow_log(slot) => ended,
-        ended = serve(slot) => ended,
+        ended = serve(table, slot) => ended,
     };
     let (group, partition) = (&slot.key.group_id, slot.key.partition);
     tracing::debug!(%group, %partition, %cause, "unloading a share-partition");
@@ -39,7 +40,7 @@ pub(super) async fn run(slot: &Slot) {
     slot.close(cause);
 }
 
-async fn serve(slot: &Slot) -> Ended {
+async fn serve(table: &Table, slot: &Slot) -> Ended {
     let began = Instant::now();
     let active = load(slot).await?;
     metrics::histogram!("rookery_share_load_seconds").record(began.elapsed());
@@ -48,8 +49,7 @@ async fn serve(slot: &Slot) -> Ended {
     tokio::select! {
         biased;
         ended = write_state(slot, token) => ended,
-        ended = check_token(slot, token) => ended,
-        ended = run_timers(slot) => ended,
+        ended = run_timers(table, slot) => ended,
         ended = write_dead_letters(slot) => ended,
     }
 }
@@ -121,22 +121,6 @@ fn report_refused_write(slot: &Slot, error: &RpcError) {
     }
 }
 
-/// Detects a reset or deletion of the group. Requests that arrive together share one check.
-async fn check_token(slot: &Slot, token: FencingToken) -> Ended {
-    loop {
-        slot.signals.check.notified().await;
-        if slot.with(|active| active.barrier.needs_check())? {
-            let began = slot.context.arrival();
-            let memory = until_known(|| slot.context.parts.backend.check(slot.key.clone(), token)).await?;
-            slot.with(|active| {
-                active.coordinator_memory = memory;
-                active.barrier.check_passed(began);
-            })?;
-            slot.state.lock().waiters.wake_confirmed(began);
-        }
-    }
-}
-
 /// Repeats a request for as long as the group has no coordinator. Locks and acknowledgements
 /// therefore survive its failover.
 async fn until_known<'a>(send: impl Fn() -> Reply<'a, StateMemory>) -> Result<StateMemory, RpcError> {
@@ -149,7 +133,7 @@ async fn until_known<'a>(send: impl Fn() -> Reply<'a, StateMemory>) -> Result<St
 }
 
 /// Expires locks and makes due records available.
-async fn run_timers(slot: &Slot) -> Ended {
+async fn run_timers(table: &Table, slot: &Slot) -> Ended {
     let mut tick_at = Instant::now() + TICK;
     loop {
         let timer_at = slot.with(|active| active.timer_at)?;
@@ -158,7 +142,7 @@ async fn run_timers(slot: &Slot) -> Ended {
         }
         if Instant::now() >= tick_at {
             tick_at = Instant::now() + TICK;
-            tick(slot)?;
+            tick(table, slot)?;
         }
         let leads = slot.update(|active, now| {
             active.timer_at = tick_at;
@@ -171,7 +155,7 @@ async fn run_timers(slot: &Slot) -> Ended {
 }
 
 /// Fails if the slot must be unloaded.
-fn tick(slot: &Slot) -> Result<(), RpcError> {
+fn tick(table: &Table, slot: &Slot) -> Result<(), RpcError> {
     slot.current_epoch()?;
     slot.reader.expire_cache();
     let mut state = slot.state.lock();
@@ -186,7 +170,8 @@ fn tick(slot: &Slot) -> Result<(), RpcError> {
         return Err(RpcError { code: ErrorCode::FencedStateEpoch, message: "the share-partition is unused".into() });
     }
     if active.barrier.is_check_due(is_in_use) {
-        slot.request_check(active, slot.context.arrival());
+        drop(state);
+        table.check_group(&slot.key.group_id);
     }
     Ok(())
 }

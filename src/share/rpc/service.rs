@@ -3,7 +3,7 @@
 use super::acknowledge::Acknowledge;
 use super::admin::{EndOffsets, Inspect, ListStalled, Revive};
 use super::receive::Acquire;
-use super::state::CheckState;
+use super::state::{CheckState, CheckStates};
 use super::watch::AwaitRecords;
 use super::{Call, ShareRouter, kind};
 use crate::dead_letter::AppendDeadLetters;
@@ -22,6 +22,7 @@ impl PeerService for ShareRouter {
             kind::LOAD_STATE => Box::pin(self.serve_peer::<LoadState>(body)),
             kind::WRITE_STATE => Box::pin(self.serve_peer::<WriteState>(body)),
             kind::CHECK_STATE => Box::pin(self.serve_peer::<CheckState>(body)),
+            kind::CHECK_STATES => Box::pin(self.serve_peer::<CheckStates>(body)),
             kind::AWAIT_RECORDS => Box::pin(self.serve_peer::<AwaitRecords>(body)),
             kind::ACQUIRE => Box::pin(self.serve_peer::<Acquire>(body)),
             kind::ACKNOWLEDGE => Box::pin(self.serve_peer::<Acknowledge>(body)),

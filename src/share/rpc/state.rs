@@ -4,11 +4,15 @@
 //! abandoned attempt may arrive late; the fencing token and the sequence number make it harmless.
 
 use super::{Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};
+use futures_util::future::try_join_all;
 use rookery_coordinator::group::share::{
     FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, StateMemory, WriteState,
 };
 use rookery_protocol::error::ErrorCode;
+use rookery_raft::ids::TopicIdPartition;
+use rookery_raft::record::FeatureLevel;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Covers a failover of the coordinator, so that consumers keep their locks through it.
@@ -17,12 +21,19 @@ const PATIENCE: Duration = Duration::from_secs(15);
 const RANGE_BYTES: usize = 40;
 
 #[derive(Clone, Serialize, Deserialize)]
+pub(super) struct CheckStates {
+    group: Arc<str>,
+    tokens: Vec<(TopicIdPartition, FencingToken)>,
+}
+
+/// Replaced by [`CheckStates`] from `metadata.version` 7 on.
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct CheckState {
     key: SharePartitionKey,
     token: FencingToken,
 }
 
-/// For all three calls, COORDINATOR_NOT_AVAILABLE means that the outcome is unknown.
+/// For all these calls, COORDINATOR_NOT_AVAILABLE means that the outcome is unknown.
 impl ShareRouter {
     pub async fn load_state(&self, request: LoadState) -> Result<LoadedState, RpcError> {
         self.call_coordinator(&request.key.group_id, &request).await
@@ -33,10 +44,29 @@ impl ShareRouter {
         self.call_coordinator(&request.key.group_id, &request).await
     }
 
-    /// Checks that `token` is not fenced. Changes no state.
-    pub async fn check_state(&self, key: SharePartitionKey, token: FencingToken) -> Result<StateMemory, RpcError> {
-        let request = CheckState { key, token };
-        self.call_coordinator(&request.key.group_id, &request).await
+    /// A result for each token: `None` if it is fenced. Changes no state.
+    pub async fn check_states(
+        &self,
+        group: Arc<str>,
+        tokens: Vec<(TopicIdPartition, FencingToken)>,
+    ) -> Result<Vec<Option<StateMemory>>, RpcError> {
+        if self.metadata.image().features.is_finalized(FeatureLevel::METADATA_7) {
+            return self.call_coordinator(&group, &CheckStates { group: group.clone(), tokens }).await;
+        }
+        let mut checks = Vec::new();
+        for (partition, token) in tokens {
+            checks.push(
+                self.check_state(CheckState { key: SharePartitionKey { group_id: group.clone(), partition }, token }),
+            );
+        }
+        try_join_all(checks).await
+    }
+
+    async fn check_state(&self, request: CheckState) -> Result<Option<StateMemory>, RpcError> {
+        match self.call_coordinator(&request.key.group_id, &request).await {
+            Err(error) if error.code == ErrorCode::FencedStateEpoch => Ok(None),
+            checked => checked.map(Some),
+        }
     }
 
     async fn call_coordinator<C: Call>(&self, group: &str, call: &C) -> Result<C::Response, RpcError> {
@@ -86,6 +116,18 @@ impl Call for CheckState {
     type Response = StateMemory;
 
     async fn serve(self, local: &LocalBroker) -> Result<StateMemory, RpcError> {
-        Ok(local.groups.check_share_state(self.key, self.token).await?)
+        let mut results =
+            local.groups.check_share_states(self.key.group_id, vec![(self.key.partition, self.token)]).await?;
+        Ok(results.pop().flatten().ok_or(ErrorCode::FencedStateEpoch)?)
+    }
+}
+
+impl Call for CheckStates {
+    const KIND: u16 = kind::CHECK_STATES;
+    const TRAFFIC: Traffic = Traffic::State;
+    type Response = Vec<Option<StateMemory>>;
+
+    async fn serve(self, local: &LocalBroker) -> Result<Self::Response, RpcError> {
+        Ok(local.groups.check_share_states(self.group, self.tokens).await?)
     }
 }

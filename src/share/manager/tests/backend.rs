@@ -16,6 +16,7 @@ pub(super) struct Stored {
     pub states: BTreeMap<SharePartitionKey, State>,
     pub loads: u64,
     pub writes: usize,
+    pub checks: usize,
     pub dead_letters: Vec<i64>,
     /// Requests apply, but their responses are lost.
     pub loses_responses: bool,
@@ -101,13 +102,19 @@ impl StateBackend for Backend {
         })
     }
 
-    fn check(&self, key: SharePartitionKey, token: FencingToken) -> Reply<'_, StateMemory> {
+    fn check(
+        &self,
+        group: Arc<str>,
+        tokens: Vec<(TopicIdPartition, FencingToken)>,
+    ) -> Reply<'_, Vec<Option<StateMemory>>> {
         self.reply(move |stored| {
-            if stored.has_stale_reads {
-                Ok(stored.memory)
-            } else {
-                stored.current(&key, token).map(drop).map(|()| stored.memory)
-            }
+            stored.checks += 1;
+            let check = |(partition, token)| {
+                let is_current =
+                    stored.current(&SharePartitionKey { group_id: group.clone(), partition }, token).is_ok();
+                (is_current || stored.has_stale_reads).then_some(stored.memory)
+            };
+            Ok(tokens.into_iter().map(check).collect())
         })
     }
 

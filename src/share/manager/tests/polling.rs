@@ -153,3 +153,19 @@ async fn members_finish_every_record_once_despite_cancellations_and_reloads() {
     assert_eq!(*delivered.lock(), BTreeSet::from_iter(0..RECORDS));
     assert_eq!(leader.backend.unfinished(), NONE);
 }
+
+#[tokio::test(start_paused = true)]
+async fn empty_partitions_share_one_check_that_fences_only_those_that_were_reset() {
+    let leader = Leader::start();
+    let holder = || Holder::Receiver("r".into());
+    let receive = || leader.send(ShareFetch { holder: holder(), partitions: &[P, Q], ..leader.request("") });
+    let checks = || std::mem::take(&mut leader.backend.0.lock().checks);
+    receive().await.unwrap();
+    assert_eq!((receive().await, checks()), (Ok(vec![]), 1));
+    assert!(!leader.manager.ready(GROUP, &[P, Q], 7 * SECOND / 2).await);
+    assert_eq!(checks(), 4, "one on arrival, and one a second");
+
+    leader.backend.0.lock().states.retain(|key, _| key.partition == P);
+    assert_eq!((receive().await, checks()), (Ok(vec![]), 1));
+    assert_eq!(leader.backend.0.lock().loads, 3);
+}

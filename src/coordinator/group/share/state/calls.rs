@@ -3,11 +3,13 @@
 use super::ranges;
 use super::types::{FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, StateMemory, WriteState};
 use crate::group::share::group::ShareGroup;
+use crate::group::types::GroupId;
 use crate::group::{GroupCoordinator, GroupShard};
 use crate::{Access, CoordinatorLog, Now, ShardOutput};
 use futures_util::future::join_all;
 use rookery_base::state_budget::{Growth, Holder};
 use rookery_protocol::error::ErrorCode;
+use rookery_raft::ids::TopicIdPartition;
 
 type Out = ShardOutput<GroupShard>;
 
@@ -44,16 +46,16 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         self.call(&id, WRITE, move |shard, now, out| shard.write_share_state(now, &write, out)).await?
     }
 
-    /// FENCED_STATE_EPOCH unless the token is current. It writes nothing, so a deposed coordinator
-    /// may accept an old token until its lease ends.
+    /// A result for each token: `None` unless it is current. It writes nothing, so a deposed
+    /// coordinator may accept an old token until its lease ends.
     #[doc(hidden)]
-    pub async fn check_share_state(
+    pub async fn check_share_states(
         &self,
-        key: SharePartitionKey,
-        token: FencingToken,
-    ) -> Result<StateMemory, ErrorCode> {
-        let id = key.group_id.clone();
-        self.call(&id, Access::Read, move |shard, _, _| shard.check_share_state(&key, token)).await?
+        group_id: GroupId,
+        tokens: Vec<(TopicIdPartition, FencingToken)>,
+    ) -> Result<Vec<Option<StateMemory>>, ErrorCode> {
+        let id = group_id.clone();
+        self.call(&id, Access::Read, move |shard, _, _| Ok(shard.check_share_states(&group_id, &tokens))).await?
     }
 
     /// The share-partitions with records that await their dead-letter topic, in all shards of this
@@ -69,6 +71,21 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
 }
 
 impl GroupShard {
+    fn check_share_states(
+        &self,
+        id: &GroupId,
+        tokens: &[(TopicIdPartition, FencingToken)],
+    ) -> Vec<Option<StateMemory>> {
+        let group = self.modern::<ShareGroup>(id).ok();
+        let mut memory = None;
+        let results = tokens.iter().map(|&(partition, token)| {
+            group.filter(|group| group.state.is_current(partition, token))?;
+            let key = || SharePartitionKey { group_id: id.clone(), partition };
+            *memory.get_or_insert_with(|| self.check_share_state(&key(), token).ok())
+        });
+        results.collect()
+    }
+
     pub(in crate::group::share) fn archiving_share_partitions(&self) -> Vec<SharePartitionKey> {
         let mut keys = Vec::new();
         for group in self.share_groups() {
