@@ -7,9 +7,9 @@ use rookery_base::text::escape_bytes;
 use rookery_client::configs;
 use rookery_client::share_groups::DEAD_LETTER_TOPIC;
 use rookery_protocol::error::ErrorCode;
-use rookery_raft::ids::{TopicIdPartition, TopicPartition};
+use rookery_raft::ids::{TopicId, TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
-use rookery_share::manager::{PartitionReport, RecordQuery};
+use rookery_share::manager::{PartitionReport, RecordQuery, RetentionRisk, Threat};
 use rookery_share::partition::{Holder, ORDERING_KEY_HEADER, Stall};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 pub const CONCURRENCY: usize = 16;
 /// A leader that hangs must not hide the other partitions.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
+pub const RETENTION_REMEDY: &str = "start more consumers, raise the topic's retention, or delete an unused queue";
 /// Bytes of a key in a sentence.
 const KEY_BYTES_MAX: usize = 64;
 
@@ -64,6 +65,24 @@ pub fn describe_stall(stall: Stall) -> &'static str {
         Stall::WaitingLimit => "too many records are waiting (rookery.share.max.waiting.records)",
         Stall::Memory => "memory for waiting records is used up (share.state.max.bytes or group.state.max.bytes)",
         Stall::GroupDelay => "the next records are not due yet (rookery.share.delivery.delay.ms)",
+    }
+}
+
+pub fn topic_name(image: &MetadataImage, id: TopicId) -> &str {
+    image.topics.by_id(id).map_or("(deleted)", |topic| &topic.name)
+}
+
+pub fn describe_risk(risk: &RetentionRisk, image: &MetadataImage) -> String {
+    let topic = topic_name(image, risk.topic_id);
+    let near = |percent: u8, limit: &str| {
+        format!("unfinished records in topic {topic} have reached {percent}% of {limit}, at which they are deleted")
+    };
+    match risk.threat {
+        Threat::Age { percent } => near(percent, "retention.ms"),
+        Threat::Size { percent } => near(percent, "retention.bytes"),
+        Threat::Deleted { records } => {
+            format!("retention or an admin has deleted at least {records} of its unfinished records in topic {topic}")
+        }
     }
 }
 

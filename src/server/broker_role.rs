@@ -269,6 +269,7 @@ impl<'a> Wiring<'a> {
         });
         let authorizer = Some(node.security.cluster_authorizer.clone());
         node.share_router.open(&shares, broker.clone(), groups.clone(), self.replicas.clone(), authorizer);
+        node.tasks.spawn(shares.clone().monitor(groups.clone(), node.share_router.clone()));
         node.tasks.spawn(resume_dead_letters(groups.clone(), node.share_router.clone(), node.metadata.images()));
         shares
     }

@@ -5,7 +5,7 @@ use metrics::Gauge;
 use parking_lot::Mutex;
 use rookery_admin::segment;
 use rookery_base::state_budget::StateBudget;
-use rookery_base::telemetry::catalogue::{Metric, ON_REQUEST};
+use rookery_base::telemetry::catalogue::{METRICS, Metric, ON_REQUEST};
 use rookery_base::text::escape;
 use rookery_broker::{LocalMetadata, Metadata};
 use rookery_coordinator::group::{ListGroupsFilter, OffsetFetchRequest};
@@ -85,11 +85,19 @@ fn measure_voters(status: &QuorumStatus) {
     }
 }
 
-/// Lines of the metrics that are told on request, by name.
+/// Lines of the metrics that bypass the recorder, by name.
 #[derive(Default)]
 struct Lines(BTreeMap<&'static str, String>);
 
 impl Lines {
+    fn render(&self, catalogue: &[Metric], text: &mut String) {
+        for Metric { name, kind, help, .. } in catalogue {
+            if let Some(lines) = self.0.get(name) {
+                write!(text, "# HELP {name} {help}\n# TYPE {name} {}\n{lines}", kind.as_str()).expect("into a string");
+            }
+        }
+    }
+
     fn add(&mut self, name: &'static str, labels: &str, value: impl Display) {
         writeln!(self.0.entry(name).or_default(), "{name}{{{labels}}} {value}").expect("into a string");
     }
@@ -105,11 +113,19 @@ pub async fn of_partitions(view: &View, text: &mut String) {
     add_partitions(view, &mut lines);
     add_share_partitions(view, &mut lines);
     add_committed_offsets(view, &mut lines).await;
-    for Metric { name, kind, help, .. } in ON_REQUEST {
-        if let Some(lines) = lines.0.get(name) {
-            write!(text, "# HELP {name} {help}\n# TYPE {name} {}\n{lines}", kind.as_str()).expect("into a string");
-        }
+    lines.render(ON_REQUEST, text);
+}
+
+/// The gauges of each queue. They bypass the recorder, which would keep those of deleted queues.
+pub fn of_queues(view: &View, text: &mut String) {
+    let mut lines = Lines::default();
+    for queue in view.shares.get().map(|shares| shares.backlogs()).unwrap_or_default() {
+        let labels = of_group(&queue.group);
+        lines.add("rookery_queue_depth", &labels, queue.depth);
+        lines.add("rookery_queue_oldest_record_age_seconds", &labels, queue.oldest_age_ms as f64 / 1000.0);
+        lines.add("rookery_queue_retention_used_ratio", &labels, queue.retention_used);
     }
+    lines.render(METRICS, text);
 }
 
 fn add_partitions(view: &View, lines: &mut Lines) {

@@ -292,6 +292,7 @@ impl NodeView for View {
             process_metrics::measure();
             let mut text = rookery_base::telemetry::render_metrics(&self.prometheus);
             text += &process_metrics::render_cpu_time();
+            node_metrics::of_queues(self, &mut text);
             if of_partitions {
                 node_metrics::of_partitions(self, &mut text).await;
             }

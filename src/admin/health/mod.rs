@@ -61,11 +61,12 @@ fn assess(scene: &Scene, node: HealthCheck, partitions: HealthCheck, lagging_vot
 /// Get the health of the cluster: what has failed, and what would not survive a failure
 #[utoipa::path(get, path = "/admin/v1/health", responses((status = 200, body = ClusterHealth)))]
 async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
-    let (scene, blocking, stalled, queues, balancer) = tokio::join!(
+    let (scene, blocking, stalled, queues, retention, balancer) = tokio::join!(
         caller.view().scene(),
         blocking::in_cluster(caller.kafka()),
         ClusterStalls::in_cluster(&caller),
         queues::check(&caller),
+        queues::check_retention(&caller),
         balancer::check(&caller)
     );
     let node = availability::node(scene.node, &caller.view().not_ready(), &caller.view().warnings());
@@ -78,7 +79,15 @@ async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
     let health = assess(&scene, node, partitions, &caller.view().lagging_voters())
         .with(transactions::check(&blocking))
         .with(stalls::check(&stalled.without_held()));
-    Json(divergence.into_iter().chain(memory).chain(queues).chain(balancer).fold(health, ClusterHealth::with))
+    Json(
+        divergence
+            .into_iter()
+            .chain(memory)
+            .chain(queues)
+            .chain(retention)
+            .chain(balancer)
+            .fold(health, ClusterHealth::with),
+    )
 }
 
 /// The first [`NAMED_MAX`] items and the number of the others.

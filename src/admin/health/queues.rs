@@ -1,7 +1,8 @@
-//! Reports the share-partitions that their leaders consider stalled.
+//! Reports stalled share-partitions, and queues that lose records to retention.
 
 use super::{HealthCheck, HealthStatus};
 use crate::Caller;
+use crate::queues::{RETENTION_REMEDY, describe_risk, topic_name};
 use futures_util::future::join_all;
 use rookery_base::text::escape;
 use rookery_raft::image::MetadataImage;
@@ -26,7 +27,7 @@ pub async fn check(caller: &Caller) -> Option<HealthCheck> {
     let Some((found, first)) = warning(&stalled, &image).zip(stalled.first()) else {
         return Some(HealthCheck::new(NAME, HealthStatus::Healthy, format!("none is stalled{unchecked}")));
     };
-    let topics: BTreeSet<&str> = stalled.iter().map(|stalled| topic_name(stalled, &image)).collect();
+    let topics: BTreeSet<&str> = stalled.iter().map(|stalled| topic_name(&image, stalled.partition.topic_id)).collect();
     let check = HealthCheck::new(NAME, HealthStatus::AtRisk, found + &unchecked);
     Some(
         check.with_repair(format!("`rookery why queue {}`", escape(&first.group))).with_topics(&Vec::from_iter(topics)),
@@ -38,10 +39,22 @@ pub fn warning(stalled: &[Stalled], image: &MetadataImage) -> Option<String> {
     let (first, others) = stalled.split_first()?;
     let others =
         if others.is_empty() { String::new() } else { format!("; other stalled partitions: {}", others.len()) };
-    let partition = format!("{}-{}", topic_name(first, image), first.partition.partition);
+    let partition = format!("{}-{}", topic_name(image, first.partition.topic_id), first.partition.partition);
     Some(format!("queue {} is stalled in {partition}: {}{others}", escape(&first.group), escape(&first.reason)))
 }
 
-fn topic_name<'i>(stalled: &Stalled, image: &'i MetadataImage) -> &'i str {
-    image.topics.by_id(stalled.partition.topic_id).map_or("(deleted)", |topic| &topic.name)
+/// `None` unless retention is about to delete unfinished records, or has done so.
+pub async fn check_retention(caller: &Caller) -> Option<HealthCheck> {
+    let risks = caller.share_router().ok()?.retention_risks(None).await;
+    let worst = risks.first()?;
+    let image = caller.image();
+    let mut found = format!("queue {}: {}", escape(&worst.group), describe_risk(worst, &image));
+    let others: BTreeSet<_> =
+        risks.iter().filter(|risk| risk.group != worst.group).map(|risk| escape(&risk.group)).collect();
+    if !others.is_empty() {
+        found = format!("{found}; also at risk: {}", super::list(&Vec::from_iter(others)));
+    }
+    let topics: BTreeSet<&str> = risks.iter().map(|risk| topic_name(&image, risk.topic_id)).collect();
+    let check = HealthCheck::new("queue retention", HealthStatus::AtRisk, found);
+    Some(check.with_repair(RETENTION_REMEDY).with_topics(&Vec::from_iter(topics)))
 }

@@ -71,17 +71,21 @@ pub(crate) async fn share_group(
         partition.oldest_key = None;
         partition.hot_key = None;
     }
-    Ok(explain(scene, group, &partitions))
+    let risks = caller.share_router()?.retention_risks(Some(id.as_str())).await;
+    let risk = risks.first().map(|risk| queues::describe_risk(risk, &scene.image));
+    Ok(explain(scene, group, &partitions, risk.as_deref()))
 }
 
-fn explain(scene: &Scene, group: &GroupDescription, partitions: &[PartitionFacts]) -> Why {
+fn explain(scene: &Scene, group: &GroupDescription, partitions: &[PartitionFacts], risk: Option<&str>) -> Why {
     let unfinished: i64 = partitions.iter().map(PartitionFacts::unfinished).sum();
     let trouble = partitions.iter().find_map(|partition| Some((&partition.id, partition.trouble()?)));
     let state = match &trouble {
         Some((id, Trouble { label, cause, .. })) => format!("{label}: {id}: {cause}"),
+        None if risk.is_some() => "at risk".to_owned(),
         None if unfinished == 0 => "healthy: no record is waiting".to_owned(),
         None => "behind: no partition is stalled".to_owned(),
     };
+    let state = risk.map(|risk| format!("{state}; {risk}")).unwrap_or(state);
     let summary = format!("{state}; unfinished records: {unfinished}; members: {}", group.common.members.len());
     let mut chain = Chain::default();
     for partition in partitions.iter().take(PARTITIONS_MAX) {
@@ -91,7 +95,8 @@ fn explain(scene: &Scene, group: &GroupDescription, partitions: &[PartitionFacts
         chain.now("the group has no dead-letter topic, so it discards rejected and exhausted records");
     }
     let why = chain.answer(scene, format!("share group {}", escape(&group.common.group_id)), summary, None);
-    Why { healthy: trouble.is_none(), what_to_do: trouble.map(|(_, trouble)| trouble.remedy), ..why }
+    let what_to_do = trouble.map(|(_, trouble)| trouble.remedy).or(risk.map(|_| queues::RETENTION_REMEDY.to_owned()));
+    Why { healthy: what_to_do.is_none(), what_to_do, ..why }
 }
 
 impl PartitionFacts {

@@ -131,7 +131,7 @@ impl ShareManager {
         let mut stalled = 0;
         for slot in self.table.all() {
             let _ = slot.with(|active| {
-                count_records(&mut active.records);
+                count_records(&slot, &mut active.records);
                 stalled += u32::from(stall_reason(active).is_some());
                 for ((_, total), (_, count)) in totals.iter_mut().zip(labelled(active.records.counts())) {
                     *total += count;
@@ -173,10 +173,13 @@ fn labelled(counts: Counts) -> [(&'static str, usize); 6] {
 }
 
 /// Moves a share-partition's counters to the broker's.
-pub(super) fn count_records(records: &mut SharePartition) {
+pub(super) fn count_records(slot: &Slot, records: &mut SharePartition) {
     let counters = records.take_counters();
     if counters == Default::default() {
         return;
+    }
+    if counters.removed > 0 {
+        slot.context.note_loss(&slot.key, counters.removed);
     }
     for (event, count) in [
         ("acquired", counters.acquired),

@@ -1,6 +1,7 @@
 //! What all share-partitions of a broker share.
 
 use super::backend::StateBackend;
+use super::monitor::Monitor;
 use crate::partition::Now;
 use crate::policy::SharePolicy;
 use parking_lot::Mutex;
@@ -39,13 +40,14 @@ impl Arrival {
 
 pub(super) struct Context {
     pub parts: ShareManagerParts,
+    pub monitor: Monitor,
     arrivals: AtomicU64,
     started: Instant,
 }
 
 impl Context {
     pub fn new(parts: ShareManagerParts) -> Self {
-        Self { parts, arrivals: AtomicU64::new(1), started: Instant::now() }
+        Self { parts, monitor: Monitor::default(), arrivals: AtomicU64::new(1), started: Instant::now() }
     }
 
     pub fn arrival(&self) -> Arrival {

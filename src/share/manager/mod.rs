@@ -12,6 +12,7 @@
 //! | `checks` | confirms the fencing tokens of a group in one call |
 //! | `acquire`, `reader`, `batches` | one partition's part of it; log reads; re-encoding |
 //! | `acknowledge`, `admin` | acknowledgements; inspection, redrive and metrics |
+//! | `monitor` | depth, age and retention risks, also of queues that are not loaded |
 //! | `recovery` | resumes dead-lettering after a failover, without a consumer |
 //! | `context`, `backend` | what all slots share; their requests to other nodes |
 //!
@@ -55,6 +56,7 @@ mod context;
 mod fetch;
 mod load;
 mod memory;
+mod monitor;
 mod poll;
 mod reader;
 mod recovery;
@@ -70,6 +72,7 @@ pub use admin::{PartitionReport, RecordQuery, Revival, Stalled};
 pub(crate) use context::Arrival;
 pub use context::ShareManagerParts;
 pub use fetch::{Acquired, Fetched, ShareFetch};
+pub use monitor::{QueueBacklog, RetentionRisk, Threat};
 pub use recovery::resume_dead_letters;
 
 use crate::policy::SharePolicy;

@@ -188,7 +188,7 @@ impl Slot {
         let mut state = self.state.lock();
         match &mut state.phase {
             Phase::Closed(_) => return,
-            Phase::Active(active) => count_records(&mut active.records),
+            Phase::Active(active) => count_records(self, &mut active.records),
             Phase::Loading => {}
         }
         state.phase = Phase::Closed(cause);

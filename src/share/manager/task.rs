@@ -161,7 +161,7 @@ fn tick(table: &Table, slot: &Slot) -> Result<(), RpcError> {
     let mut state = slot.state.lock();
     let has_waiters = !state.waiters.is_empty();
     let active = state.phase.active()?;
-    count_records(&mut active.records);
+    count_records(slot, &mut active.records);
     let counts = active.records.counts();
     let is_in_use = has_waiters || counts.acquired + counts.archiving > 0 || active.writing_since.is_some();
     if is_in_use {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// For calls that a leader serves from memory. Covers a failover.
-const LOOKUP_PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const LOOKUP_PATIENCE: Duration = Duration::from_secs(3);
 /// For calls that may have to load the share-partition.
 const LOAD_PATIENCE: Duration = Duration::from_secs(8);
 

@@ -7,6 +7,7 @@
 //! | `receive.rs`, `watch.rs` | acquire records over HTTP, and wait for some | partition leaders |
 //! | `acknowledge.rs` | acknowledge by [`Receipt`] | partition leaders |
 //! | `admin.rs` | end offsets, inspect, revive, stalled share-partitions | partition leaders |
+//! | `backlog.rs` | measure backlogs, list retention risks | partition leaders, all brokers |
 //! | [`dead_letter`](super::dead_letter) | append dead letters | the dead-letter topic's leader |
 //!
 //! `router.rs` sends, `service.rs` serves, and `call.rs` is what they agree on.
@@ -25,6 +26,7 @@
 mod access;
 mod acknowledge;
 mod admin;
+mod backlog;
 mod call;
 mod error;
 mod receipt;
@@ -36,6 +38,7 @@ mod watch;
 
 pub use access::outside_reader;
 pub use acknowledge::Disposition;
+pub(super) use backlog::{BacklogStart, LogSample, Samples};
 pub(super) use call::{Blob, Call, LocalBroker, Traffic};
 pub use error::RpcError;
 pub use receipt::Receipt;

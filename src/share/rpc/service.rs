@@ -2,6 +2,7 @@
 
 use super::acknowledge::Acknowledge;
 use super::admin::{EndOffsets, Inspect, ListStalled, Revive};
+use super::backlog::{ListRetentionRisks, MeasureBacklogs};
 use super::receive::Acquire;
 use super::state::{CheckState, CheckStates};
 use super::watch::AwaitRecords;
@@ -30,6 +31,8 @@ impl PeerService for ShareRouter {
             kind::INSPECT => Box::pin(self.serve_peer::<Inspect>(body)),
             kind::REVIVE => Box::pin(self.serve_peer::<Revive>(body)),
             kind::LIST_STALLED => Box::pin(self.serve_peer::<ListStalled>(body)),
+            kind::MEASURE_BACKLOGS => Box::pin(self.serve_peer::<MeasureBacklogs>(body)),
+            kind::LIST_RETENTION_RISKS => Box::pin(self.serve_peer::<ListRetentionRisks>(body)),
             kind::APPEND_DEAD_LETTERS => Box::pin(self.serve_peer::<AppendDeadLetters>(body)),
             _ => Box::pin(async move { Err(PeerError::UnknownKind(kind)) }),
         }

@@ -88,6 +88,28 @@ impl PartitionLog {
         Ok(found)
     }
 
+    /// The largest timestamp of the first batch in `offsets` that is not a transaction marker.
+    /// **Blocks.**
+    #[doc(hidden)]
+    pub fn first_timestamp_in(&self, offsets: Range<i64>) -> Result<Option<i64>, StorageError> {
+        let mut found = None;
+        self.scan(offsets.start, offsets.end, |header, _| {
+            found = (!header.is_control()).then_some(header.max_timestamp);
+            found.is_none()
+        })?;
+        Ok(found)
+    }
+
+    /// The size of the log from the chunk with `offset` on. Reads no batch. **Blocks.**
+    #[doc(hidden)]
+    pub fn bytes_from(&self, offset: i64) -> Result<u64, StorageError> {
+        let before = self.noted(self.store.last_time_entry_before(self.id, offset))?;
+        let state = self.state.lock();
+        let position =
+            before.map_or(0, |entry| state.cleaner.stored.net_position(entry.end_position, entry.last_offset));
+        Ok(state.size_bytes().saturating_sub(position.saturating_sub(state.start_position)))
+    }
+
     /// The first batch below `upper_bound` with the largest timestamp (KIP-734). **Blocks.**
     pub fn find_batch_of_max_timestamp(&self, upper_bound: i64) -> Result<Option<Bytes>, StorageError> {
         let bounds = self.bounds(0..upper_bound)?;

@@ -6,6 +6,7 @@ use crate::group::summary::PartitionProgress;
 use crate::group::types::GroupId;
 use crate::group::{GroupCoordinator, GroupShard};
 use crate::{Access, CoordinatorLog, Now, ShardOutput};
+use futures_util::future::join_all;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsResponsePartition as AlteredPartition, AlterShareGroupOffsetsResponseTopic as AlteredTopic,
@@ -50,6 +51,14 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         Ok(self.call(group_id, Access::StableRead, move |shard, _, _| shard.share_offsets(&id)).await?)
     }
 
+    /// The progress of the share groups in those shards of this broker that respond.
+    #[doc(hidden)]
+    pub async fn all_share_offsets(&self) -> Vec<(GroupId, ShareOffsets)> {
+        let list = |partition| self.runtime.call(partition, Access::Read, |shard, _, _| shard.all_share_offsets());
+        let results = join_all(self.runtime.partitions().into_iter().map(list)).await;
+        results.into_iter().flatten().flatten().collect()
+    }
+
     /// AlterShareGroupOffsets. Creates the group if it is missing.
     #[doc(hidden)]
     pub async fn alter_share_offsets(
@@ -76,6 +85,10 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
 }
 
 impl GroupShard {
+    fn all_share_offsets(&self) -> Vec<(GroupId, ShareOffsets)> {
+        self.share_groups().map(|group| (group.id.clone(), self.share_offsets(&group.id))).collect()
+    }
+
     pub(super) fn share_offsets(&self, id: &str) -> ShareOffsets {
         let Ok(group) = self.modern::<ShareGroup>(id) else { return ShareOffsets::new() };
         let topics = group.state.topics().filter_map(|topic_id| self.image.topics.by_id(topic_id));

@@ -1,0 +1,285 @@
+//! The depth and age of queues, and what retention does to them, with or without consumers.
+//!
+//! Each coordinator compares the stored start offsets of its groups with the leaders' logs. That
+//! loads no share-partition, and its cost does not depend on the number of records. Scrapes and
+//! health checks only read the last result.
+//!
+//! A deletion of unfinished records has two witnesses, one after the other:
+//!
+//! | while the share-partition | reported by | for how long |
+//! |---|---|---|
+//! | starts below the log | the coordinator | until it is loaded, also across restarts |
+//! | has skipped the deleted records | the leader, from memory | [`LOSS_REPORTED`] |
+
+use super::ShareManager;
+use super::admin::count_records;
+use super::context::Context;
+use crate::rpc::{BacklogStart, LogSample, Samples, ShareRouter};
+use parking_lot::Mutex;
+use rookery_client::share_groups::CURSOR_PREFIX;
+use rookery_coordinator::ReplicaLog;
+use rookery_coordinator::group::GroupCoordinator;
+use rookery_coordinator::group::share::{ShareOffset, SharePartitionKey};
+use rookery_raft::ids::{TopicId, TopicIdPartition};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The pause between two rounds, and what each share-partition adds to it.
+const PAUSE: Duration = Duration::from_secs(5);
+const PAUSE_PER_PARTITION: Duration = Duration::from_millis(1);
+/// The used fraction of a retention limit from which a queue is at risk.
+const AT_RISK: f64 = 0.8;
+const LOSS_REPORTED: Duration = Duration::from_hours(1);
+/// Bounds a broker's metric series, and the losses that it remembers.
+const QUEUES_MAX: usize = 1000;
+const LISTED_RISKS_MAX: usize = 100;
+
+/// The unfinished records of one group.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct QueueBacklog {
+    pub group: Arc<str>,
+    pub depth: i64,
+    pub oldest_age_ms: i64,
+    /// From 0 to 1, in the worst partition.
+    pub retention_used: f64,
+}
+
+/// What retention does to a group's records in one topic. The serde names are a peer format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetentionRisk {
+    pub group: Arc<str>,
+    pub topic_id: TopicId,
+    pub threat: Threat,
+}
+
+/// Ordered by severity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Threat {
+    /// The oldest record has reached this much of `retention.ms`.
+    Age { percent: u8 },
+    /// The log from the oldest record on has reached this much of `retention.bytes`.
+    Size { percent: u8 },
+    /// A lower bound.
+    Deleted { records: u64 },
+}
+
+impl RetentionRisk {
+    /// The worst risks in descending order, at most one for a group and topic.
+    pub(crate) fn worst(mut risks: Vec<Self>) -> Vec<Self> {
+        risks.sort_by_key(|risk| Reverse(risk.threat));
+        let mut seen = BTreeSet::new();
+        risks.retain(|risk| seen.len() < LISTED_RISKS_MAX && seen.insert((risk.group.clone(), risk.topic_id)));
+        risks
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Monitor {
+    round: Mutex<Round>,
+    losses: Mutex<BTreeMap<(Arc<str>, TopicId), Loss>>,
+}
+
+#[derive(Default)]
+struct Round {
+    queues: Vec<QueueBacklog>,
+    risks: Vec<RetentionRisk>,
+}
+
+struct Loss {
+    records: u64,
+    last_at: Instant,
+}
+
+impl Context {
+    /// Remembers that a loaded share-partition has skipped deleted records.
+    pub(super) fn note_loss(&self, key: &SharePartitionKey, records: u64) {
+        let image = self.parts.replicas.image();
+        // In a compacted topic, a record is meant to replace the earlier ones of its key.
+        let topic = image.topics.by_id(key.partition.topic_id).filter(|topic| !image.is_compacted(&topic.name));
+        let Some(topic) = topic else { return };
+        let mut losses = self.monitor.losses.lock();
+        let loss = losses.entry((key.group_id.clone(), topic.id)).or_insert_with(|| {
+            tracing::warn!(
+                group = %key.group_id, topic = %topic.name, records,
+                "records were deleted before the share group finished them"
+            );
+            Loss { records: 0, last_at: Instant::now() }
+        });
+        *loss = Loss { records: loss.records.saturating_add(records), last_at: Instant::now() };
+        if losses.len() > QUEUES_MAX {
+            losses.pop_last();
+        }
+    }
+}
+
+impl ShareManager {
+    /// The deepest queues that this broker coordinates.
+    pub fn backlogs(&self) -> Vec<QueueBacklog> {
+        self.context.monitor.round.lock().queues.clone()
+    }
+
+    /// The risks that this broker knows of, for one group or all.
+    pub fn retention_risks(&self, group: Option<&str>) -> Vec<RetentionRisk> {
+        // An inspection may just have loaded the group.
+        for slot in group.map(|group| self.table.of_group(group)).unwrap_or_default() {
+            let _ = slot.with(|active| count_records(&slot, &mut active.records));
+        }
+        let mut risks = self.context.monitor.round.lock().risks.clone();
+        for ((group, topic_id), loss) in &*self.context.monitor.losses.lock() {
+            let threat = Threat::Deleted { records: loss.records };
+            risks.push(RetentionRisk { group: group.clone(), topic_id: *topic_id, threat });
+        }
+        let image = self.context.parts.replicas.image();
+        risks.retain(|risk| group.is_none_or(|id| id == &*risk.group) && image.topics.by_id(risk.topic_id).is_some());
+        RetentionRisk::worst(risks)
+    }
+
+    /// Measures the queues that this broker coordinates. Never returns.
+    pub async fn monitor(self: Arc<Self>, groups: Arc<GroupCoordinator<ReplicaLog>>, router: Arc<ShareRouter>) {
+        let monitor = &self.context.monitor;
+        let mut samples = Samples::new();
+        let mut pause = PAUSE;
+        loop {
+            sleep(std::mem::replace(&mut pause, PAUSE)).await;
+            monitor.losses.lock().retain(|_, loss| loss.last_at.elapsed() < LOSS_REPORTED);
+            if !router.measures_backlogs() {
+                continue;
+            }
+            let mut queues = groups.all_share_offsets().await;
+            queues.retain(|(group, _)| !group.starts_with(CURSOR_PREFIX));
+            let mut wanted = Samples::new();
+            for (start, _) in queues.iter().flat_map(|(_, offsets)| started(offsets)) {
+                wanted.insert(start, samples.get(&start).copied().flatten());
+                pause += PAUSE_PER_PARTITION;
+            }
+            samples = router.measure_backlogs(wanted).await;
+            let mut round = Round::default();
+            for (group, offsets) in queues {
+                let partitions = started(&offsets).map(|(start, offset)| {
+                    let sample = samples.get(&start).copied().flatten()?;
+                    Some(Measured { start, lag: offset.lag(sample.high_watermark), sample })
+                });
+                round.add(&group, partitions, self.context.now().wall_ms);
+            }
+            round.queues.sort_by_key(|queue| Reverse(queue.depth));
+            round.queues.truncate(QUEUES_MAX);
+            *monitor.round.lock() = round;
+        }
+    }
+}
+
+fn started(
+    offsets: &BTreeMap<TopicIdPartition, Option<ShareOffset>>,
+) -> impl Iterator<Item = (BacklogStart, ShareOffset)> {
+    offsets.iter().filter_map(|(&partition, at)| at.map(|at| (BacklogStart { partition, offset: at.start_offset }, at)))
+}
+
+struct Measured {
+    start: BacklogStart,
+    /// The unfinished offsets in the stored state, deleted or not.
+    lag: i64,
+    sample: LogSample,
+}
+
+impl Round {
+    /// A queue with an unmeasured partition gets no metrics, because they would be too low.
+    fn add(&mut self, group: &Arc<str>, partitions: impl Iterator<Item = Option<Measured>>, now_ms: i64) {
+        let mut queue = QueueBacklog { group: group.clone(), ..QueueBacklog::default() };
+        let mut threats = BTreeMap::<TopicId, Threat>::new();
+        let mut is_complete = true;
+        for measured in partitions {
+            is_complete &= measured.is_some();
+            let Some(Measured { start, lag, sample }) = measured else { continue };
+            let retained = lag.min(sample.high_watermark.saturating_sub(sample.log_start)).max(0);
+            let age_ms = sample.timestamp.filter(|ms| *ms >= 0).map_or(0, |ms| now_ms.saturating_sub(ms).max(0));
+            let by_age = fraction(age_ms as f64, sample.retention_ms);
+            let by_size = fraction(sample.bytes as f64, sample.retention_bytes);
+            let (used, threat) = if start.offset < sample.log_start {
+                (1.0, Threat::Deleted { records: lag.abs_diff(retained).max(1) })
+            } else if by_size > by_age {
+                (by_size, Threat::Size { percent: (by_size * 100.0) as u8 })
+            } else {
+                (by_age, Threat::Age { percent: (by_age * 100.0) as u8 })
+            };
+            queue.depth = queue.depth.saturating_add(if sample.timestamp.is_some() { retained } else { 0 });
+            queue.oldest_age_ms = queue.oldest_age_ms.max(age_ms);
+            queue.retention_used = queue.retention_used.max(used);
+            if used >= AT_RISK {
+                threats
+                    .entry(start.partition.topic_id)
+                    .and_modify(|known| *known = known.and(threat))
+                    .or_insert(threat);
+            }
+        }
+        self.queues.extend(is_complete.then_some(queue));
+        self.risks.extend(threats.into_iter().map(|(topic_id, threat)| RetentionRisk {
+            group: group.clone(),
+            topic_id,
+            threat,
+        }));
+    }
+}
+
+impl Threat {
+    /// Combines the threats to two partitions.
+    fn and(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Deleted { records }, Self::Deleted { records: more }) => {
+                Self::Deleted { records: records.saturating_add(more) }
+            }
+            _ => self.max(other),
+        }
+    }
+}
+
+fn fraction(used: f64, limit: i64) -> f64 {
+    if limit < 0 { 0.0 } else { (used / limit.max(1) as f64).min(1.0) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rookery_replica::testing::P;
+
+    const SAMPLE: LogSample = LogSample {
+        log_start: 0,
+        high_watermark: 30,
+        timestamp: Some(500),
+        retention_ms: 1000,
+        retention_bytes: -1,
+        bytes: 70,
+    };
+
+    /// The depth and the threat of a queue that has not read the offsets from 10 on.
+    fn assess(samples: &[Option<LogSample>]) -> (Option<i64>, Option<Threat>) {
+        let measured = |sample| Measured { start: BacklogStart { partition: P, offset: 10 }, lag: 20, sample };
+        let mut round = Round::default();
+        round.add(&"g".into(), samples.iter().map(|sample| sample.map(measured)), 1000);
+        (round.queues.pop().map(|queue| queue.depth), round.risks.pop().map(|risk| risk.threat))
+    }
+
+    #[test]
+    fn a_queue_is_at_risk_near_either_limit_and_after_a_deletion() {
+        for (sample, depth, threat) in [
+            (LogSample { log_start: 10, ..SAMPLE }, 40, None),
+            (LogSample { timestamp: Some(125), ..SAMPLE }, 40, Some(Threat::Age { percent: 87 })),
+            (LogSample { timestamp: Some(0), retention_ms: -1, ..SAMPLE }, 40, None),
+            (LogSample { timestamp: Some(-1), ..SAMPLE }, 40, None),
+            (LogSample { timestamp: None, ..SAMPLE }, 0, None),
+            (LogSample { retention_bytes: 80, ..SAMPLE }, 40, Some(Threat::Size { percent: 87 })),
+            (LogSample { log_start: 25, ..SAMPLE }, 10, Some(Threat::Deleted { records: 30 })),
+        ] {
+            assert_eq!(assess(&[Some(sample); 2]), (Some(depth), threat), "{sample:?}");
+        }
+    }
+
+    #[test]
+    fn an_unmeasured_partition_withholds_the_depth_but_no_warning() {
+        let deleted = LogSample { log_start: 11, ..SAMPLE };
+        assert_eq!(assess(&[None, Some(deleted)]), (None, Some(Threat::Deleted { records: 1 })));
+    }
+}
