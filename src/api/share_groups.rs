@@ -184,6 +184,27 @@ pub struct RedriveResponse {
     pub blocked: Option<EmbeddedProblem>,
 }
 
+/// The result of a purge.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct PurgeResponse {
+    /// The number of unfinished records that were discarded.
+    pub purged: i64,
+}
+
+/// What the deletion of a queue does with its topics.
+#[derive(Default, Serialize, Deserialize, ToSchema)]
+pub struct DeleteQueueResponse {
+    pub deleted_topics: Vec<String>,
+    pub kept_topics: Vec<KeptTopic>,
+}
+
+/// A topic that outlasts its queue.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct KeptTopic {
+    pub topic_name: String,
+    pub reason: String,
+}
+
 /// The server's `Problem` inside a successful response. That type is tied to axum, so it cannot be
 /// defined here.
 #[derive(Serialize, Deserialize, ToSchema)]

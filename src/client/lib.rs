@@ -17,6 +17,7 @@
 //! | [`configs`], `groups`, `group_description`, `partition` | common requests and responses |
 //! | `acls`, `users`, `quotas` | the requests that manage security |
 //! | `share_groups` | the start offsets and the lag of a share group |
+//! | `queue_setup` | the steps that create and configure a queue |
 //! | `offset_reset` | the new offsets of a group that is reset |
 //! | `recovery` | reads a node's metadata for a quorum recovery |
 //! | `isolation` | hides markers and aborted transactions |
@@ -43,6 +44,8 @@ pub mod offset_reset;
 mod partition;
 mod partitioner;
 mod pipeline;
+#[doc(hidden)]
+pub mod queue_setup;
 pub mod quotas;
 pub mod reassignment;
 pub mod recovery;

@@ -1,5 +1,6 @@
 //! Queues without a Kafka client: `rookery queue`, the HTTP routes, and the examples of the manual.
 
+mod lifecycle;
 mod redrive;
 
 use crate::harness::{Cluster, Role};
@@ -161,9 +162,14 @@ fn the_first_receive_gets_earlier_records_and_any_node_takes_its_receipts() {
     assert_eq!(queues.take("t", 1)[0]["delivery_count"], 3, "the lock expired");
     queues.fails(&format!("queue ack t {}", again["receipt"].as_str().unwrap()), 1, "INVALID_RECORD_STATE");
     assert_eq!(queues.json("queue receive t --wait 0"), json!([]));
+    assert_eq!(queues.lag("t"), 2);
+    assert_eq!(queues.acknowledge("t", &records[2..], "reject").0, 200);
+    assert_eq!(queues.cluster.until("the dead letter is written", || queues.cluster.consume("dlq.t").pop()), "c");
+
+    queues.run("config unset group t errors.deadletterqueue.topic.name");
+    queues.run("queue receive t --wait 0");
     assert_eq!(queues.json("queue configure t --backoff 0")["dead_letter_topic"], Value::Null);
     assert_eq!(queues.json("queue create t")["dead_letter_topic"], "dlq.t");
-    assert_eq!(queues.lag("t"), 2);
 }
 
 #[test]
@@ -197,6 +203,11 @@ fn bad_input_is_refused_with_its_cause_and_changes_nothing() {
         ("q/acknowledge", with("accept", "delay_ms", json!(5)), 400, "only for release"),
         ("q/acknowledge", with("release", "delay_ms", json!(u32::MAX)), 400, "backoff.max.ms"),
         ("q/acknowledge", with("reject", "reason", json!("x".repeat(257))), 400, "reason"),
+        ("q/purge", json!({ "dry_run": true }), 422, "dry_run"),
+        ("q/delete", json!({ "keep_topic": true }), 422, "keep_topic"),
+        ("q/delete?dry_run=true", json!({}), 400, "no query parameters"),
+        ("classic/delete", json!({}), 409, "not a share group"),
+        ("classic/purge", json!({}), 404, "not a share group"),
         ("q/redrive", json!({ "until": "x" }), 400, "until"),
         ("q/redrive", json!({ "republish_to": "dlq.q" }), 400, "republish_to"),
     ] {

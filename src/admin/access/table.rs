@@ -157,13 +157,15 @@ fn consumer_group(method: &str, route: &str) -> Option<Rule> {
     })
 }
 
-/// These routes bypass the Kafka handlers. They check Read on every topic that the body, a receipt,
-/// a dead letter or the group's config names.
+/// Most of these bypass the Kafka handlers. They check Read on every topic that the body, a
+/// receipt, a dead letter or the group's config names.
 fn share_group(method: &str, route: &str) -> Option<Rule> {
     Some(match (method, route) {
         ("GET", "" | "/partitions" | "/dead-letters") => AsCaller(&[Group(Describe)]),
         ("GET", "/topics/{topic_name}/partitions/{partition_id}/records") => AsCaller(&[Group(Describe), Topic(Read)]),
-        ("POST", "/receive" | "/acknowledge" | "/redrive") => AsCaller(&[Group(Read)]),
+        ("POST", "/receive" | "/acknowledge" | "/redrive" | "/purge") => AsCaller(&[Group(Read)]),
+        ("PUT" | "PATCH", "") => AsCaller(&[Group(Describe), Group(AlterConfigs)]),
+        ("POST", "/delete") => AsCaller(&[Group(Delete), Group(AlterConfigs)]),
         ("DELETE", "") => AsCaller(&[Group(Delete)]),
         _ => return None,
     })

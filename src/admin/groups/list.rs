@@ -149,6 +149,20 @@ pub async fn list_group_summaries(
     .await
 }
 
+/// Every group that subscribes to `topic` or has offsets in it, whatever the caller's ACLs. Fails
+/// if a coordinator does not respond.
+pub async fn consumers_of(api: &Api, caller: &Caller, topic: &str) -> Result<Vec<String>, Problem> {
+    let mut memory = api.memory.hold();
+    let mut ids = Vec::new();
+    for shard in read_shards(caller, Some(topic.into()), &mut memory).await?.0 {
+        let groups = shard.and_then(|response| rpc::decode(&response));
+        let groups =
+            groups.map_err(|error| Problem::unavailable(format!("cannot list the groups of {topic}: {error}")))?;
+        ids.extend(groups.iter().map(|group| group.id.to_string()));
+    }
+    Ok(ids)
+}
+
 /// The response of each shard, and the bytes of `memory` that are reserved to decode them.
 async fn read_shards(
     caller: &Caller,

@@ -16,6 +16,8 @@ mod list;
 mod reset;
 pub mod rpc;
 
+pub(super) use list::consumers_of;
+
 use super::{Api, Caller, Problem, named};
 use crate::extract::{NoQuery, Path};
 use axum::http::StatusCode;

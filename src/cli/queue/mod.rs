@@ -5,6 +5,7 @@
 //! others use the HTTP API, whose locks outlive the command.
 
 mod create;
+mod delete;
 mod inspect;
 mod receive;
 mod redrive;
@@ -16,13 +17,10 @@ use super::tries::NotThere;
 use crate::dual_address::DualAddress;
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use create::Mode;
+use rookery_client::queue_setup::{DELAY_HEADER_ENABLE, Mode};
 use rookery_raft::image::config_def::units;
 
-/// The group config that makes the broker honour per-record delays.
-const DELAY_HEADER_ENABLE: &str = "rookery.share.delay.header.enable";
-
-/// Create queues, and send, receive, inspect and redrive their records
+/// Manage queues, and send, receive, inspect and redrive their records
 #[derive(Args)]
 #[command(after_help = "\
 A queue is a share group with a topic and a dead-letter topic; see docs/develop/queues.md.
@@ -33,9 +31,11 @@ A queue is a share group with a topic and a dead-letter topic; see docs/develop/
   rookery queue acknowledge jobs RECEIPT      finish it, or --release or --reject it
   rookery queue inspect jobs                  show waiting, locked and dead-lettered records
   rookery queue redrive jobs                  deliver the dead-lettered records again
+  rookery queue purge jobs                    discard its unfinished records
+  rookery queue delete jobs                   delete it with its own topics
   rookery why queue jobs                      explain a stall
 
-`rookery group` describes, resets and deletes the share group.")]
+`rookery group` describes and resets the share group.")]
 pub struct QueueArguments {
     #[command(subcommand)]
     command: QueueCommand,
@@ -59,6 +59,8 @@ enum QueueCommand {
     Acknowledge(receive::AcknowledgeArguments),
     Inspect(inspect::InspectArguments),
     Redrive(redrive::RedriveArguments),
+    Purge(delete::PurgeArguments),
+    Delete(delete::DeleteArguments),
 }
 
 pub fn run(QueueArguments { command, output, address }: QueueArguments) -> Result<()> {
@@ -67,6 +69,8 @@ pub fn run(QueueArguments { command, output, address }: QueueArguments) -> Resul
         QueueCommand::Configure(arguments) => {
             block_on(create::run(arguments, Mode::Configure, address.kafka()?, output))
         }
+        QueueCommand::Purge(arguments) => delete::purge(&arguments, &address, output),
+        QueueCommand::Delete(arguments) => delete::delete(&arguments, &address, output),
         QueueCommand::List => inspect::list(&address, output),
         QueueCommand::Send(arguments) => block_on(send::run(arguments, address.kafka()?, output)),
         QueueCommand::Receive(arguments) => receive::receive(&arguments, &address, output),

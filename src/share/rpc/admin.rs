@@ -1,10 +1,11 @@
-//! Operators' calls to partition leaders: for lag, inspection, redrive and health.
+//! Operators' calls for lag, inspection, redrive, purging and health.
 
 use super::router::by_leader;
 use super::{Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};
 use crate::manager::{PartitionReport, RecordQuery, Revival, Stalled};
 use futures_util::future::join_all;
 use rookery_client::envelope::Origin;
+use rookery_coordinator::group::share::SharePartitionKey;
 use rookery_peer::Retry;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
@@ -39,6 +40,13 @@ pub(super) struct Revive {
     group: Arc<str>,
     partition: TopicIdPartition,
     offsets: Vec<i64>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Purge {
+    client: Origin,
+    key: SharePartitionKey,
+    end: i64,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -99,6 +107,24 @@ impl ShareRouter {
         self.call_once(Target::Leader(partition), &call).await
     }
 
+    /// Finishes every offset below `end`, and returns how many were unfinished. Needs
+    /// `metadata.version` 7.
+    pub async fn purge(
+        &self,
+        client: Origin,
+        group: &str,
+        partition: TopicIdPartition,
+        end: i64,
+    ) -> Result<i64, RpcError> {
+        let call = Purge { client, key: SharePartitionKey { group_id: group.into(), partition }, end };
+        let purged = self.call(Target::Coordinator(group), &call, LOAD_PATIENCE).await?;
+        // This makes the leader check its token, which the fetches of members do not.
+        match self.inspect(group, partition, RecordQuery::default()).await {
+            Err(error) if error.code != ErrorCode::GroupIdNotFound => Err(error),
+            _ => Ok(purged),
+        }
+    }
+
     /// The share-partitions of one broker that need an operator.
     pub async fn stalled(&self, broker: NodeId) -> Result<Vec<Stalled>, RpcError> {
         let response = timeout(LOOKUP_PATIENCE, self.call_once(Target::Broker(broker), &ListStalled {})).await;
@@ -138,6 +164,17 @@ impl Call for Revive {
     async fn serve(self, local: &LocalBroker) -> Result<Vec<Revival>, RpcError> {
         local.authorize(self.client.as_ref(), "redrive", &self.group, [self.partition])?;
         local.manager()?.revive(&self.group, self.partition, &self.offsets).await
+    }
+}
+
+impl Call for Purge {
+    const KIND: u16 = kind::PURGE;
+    const TRAFFIC: Traffic = Traffic::Commands;
+    type Response = i64;
+
+    async fn serve(self, local: &LocalBroker) -> Result<i64, RpcError> {
+        local.authorize(Some(&self.client), "purge", &self.key.group_id, [self.key.partition])?;
+        Ok(local.groups.purge_share_state(self.key, self.end).await?)
     }
 }
 

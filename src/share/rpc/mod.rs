@@ -6,7 +6,7 @@
 //! | `state.rs` | load, write and check the state of a share-partition | group coordinator |
 //! | `receive.rs`, `watch.rs` | acquire records over HTTP, and wait for some | partition leaders |
 //! | `acknowledge.rs` | acknowledge by [`Receipt`] | partition leaders |
-//! | `admin.rs` | end offsets, inspect, revive, stalled share-partitions | partition leaders |
+//! | `admin.rs` | end offsets, inspect, revive, stalls; purge | partition leaders; coordinator |
 //! | `backlog.rs` | measure backlogs, list retention risks | partition leaders, all brokers |
 //! | [`dead_letter`](super::dead_letter) | append dead letters | the dead-letter topic's leader |
 //!

@@ -1,7 +1,7 @@
 //! Serves the calls of other nodes, within the memory of each class of traffic.
 
 use super::acknowledge::Acknowledge;
-use super::admin::{EndOffsets, Inspect, ListStalled, Revive};
+use super::admin::{EndOffsets, Inspect, ListStalled, Purge, Revive};
 use super::backlog::{ListRetentionRisks, MeasureBacklogs};
 use super::receive::Acquire;
 use super::state::{CheckState, CheckStates};
@@ -30,6 +30,7 @@ impl PeerService for ShareRouter {
             kind::END_OFFSETS => Box::pin(self.serve_peer::<EndOffsets>(body)),
             kind::INSPECT => Box::pin(self.serve_peer::<Inspect>(body)),
             kind::REVIVE => Box::pin(self.serve_peer::<Revive>(body)),
+            kind::PURGE => Box::pin(self.serve_peer::<Purge>(body)),
             kind::LIST_STALLED => Box::pin(self.serve_peer::<ListStalled>(body)),
             kind::MEASURE_BACKLOGS => Box::pin(self.serve_peer::<MeasureBacklogs>(body)),
             kind::LIST_RETENTION_RISKS => Box::pin(self.serve_peer::<ListRetentionRisks>(body)),

@@ -91,11 +91,16 @@ fn resources(method: &str, route: &str) -> Option<Recording> {
         | ("POST", "share-groups/{share_group_id}/receive" | "share-groups/{share_group_id}/acknowledge") => NoChange,
         ("POST", "topics" | "topics/{topic_name}/records:delete" | "acls" | "acls:batch")
         | ("PATCH" | "DELETE", "topics/{topic_name}")
+        | ("PUT" | "PATCH", "share-groups/{share_group_id}")
+        | ("POST", "share-groups/{share_group_id}/delete")
         | ("DELETE", "acls" | "share-groups/{share_group_id}")
         | ("PUT" | "DELETE", "topics/{topic_name}/configs/{name}" | "groups/{group_id}/configs/{name}")
         | ("PUT" | "DELETE", "brokers/{broker_id}/configs/{name}" | "broker-configs/{name}")
         | ("POST", "topics/{topic_name}/configs:alter" | "groups/{group_id}/configs:alter")
         | ("POST", "brokers/{broker_id}/configs:alter" | "broker-configs:alter") => ByBroker,
+        ("POST", "share-groups/{share_group_id}/purge") => {
+            Recording::Change(Fields { request: &["share_group_id"], done: &["purged"], refused: None })
+        }
         ("POST", "share-groups/{share_group_id}/redrive") => Recording::Change(Fields {
             request: &["share_group_id", "skip", "republish_to", "max_records", "until"],
             done: &["redriven", "republished", "skipped"],

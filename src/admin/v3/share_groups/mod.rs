@@ -3,6 +3,7 @@
 //! | below `share-groups/{id}` | file | job |
 //! |---|---|---|
 //! | itself | this one | list, describe and delete groups |
+//! | itself; `purge`, `delete` | [`create`]; [`delete`] | manage a queue with its topics |
 //! | `receive`, `acknowledge` | [`receive`], [`acknowledge`] | consume without a Kafka client |
 //! | `partitions`, `topics/…/records` | [`inspect`] | show unfinished records without locking them |
 //! | `dead-letters`, `redrive` | [`dead_letters`], [`redrive`] | show and redeliver dead letters |
@@ -10,7 +11,9 @@
 //! The routes keep no state between requests, so any node serves any of them.
 
 mod acknowledge;
+mod create;
 mod dead_letters;
+mod delete;
 mod inspect;
 mod receive;
 mod redrive;
@@ -47,6 +50,9 @@ pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
         .routes(routes!(list_share_groups))
         .routes(routes!(get_share_group, delete_share_group))
+        .routes(routes!(create::create_queue, create::configure_queue))
+        .routes(routes!(delete::purge_queue))
+        .routes(routes!(delete::delete_queue))
         .routes(routes!(receive::receive))
         .routes(routes!(acknowledge::acknowledge))
         .routes(routes!(inspect::list_share_partitions))

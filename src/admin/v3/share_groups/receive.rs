@@ -54,6 +54,7 @@ pub struct ReceiveRequest {
 ///
 /// A record is delivered again unless it is acknowledged before its lock expires. The first receive
 /// creates the group, which starts at the earliest record unless it sets `share.auto.offset.reset`.
+/// It also creates the dead-letter topic, if the caller may.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/receive",
@@ -140,7 +141,9 @@ async fn topic_ids(scope: &Scope, group: &str, names: Option<Vec<String>>) -> Re
             "topics: `{own}` is this group's dead-letter topic: use another group"
         )));
     }
-    names.iter().map(|name| Ok(named::topic(&scope.image, name)?.id)).collect()
+    let ids = names.iter().map(|name| Ok(named::topic(&scope.image, name)?.id)).collect::<Result<_, Problem>>()?;
+    super::create::before_receive(scope, group, &names).await?;
+    Ok(ids)
 }
 
 async fn default_topics(scope: &Scope, group: &str) -> Result<Vec<String>, Problem> {

@@ -1,7 +1,9 @@
 //! The calls of partition leaders. After a coordinator error, repeat the same request.
 
 use super::ranges;
-use super::types::{FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, StateMemory, WriteState};
+use super::types::{
+    FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, StateEnd, StateMemory, StateRange, WriteState,
+};
 use crate::group::share::group::ShareGroup;
 use crate::group::types::GroupId;
 use crate::group::{GroupCoordinator, GroupShard};
@@ -46,6 +48,14 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         self.call(&id, WRITE, move |shard, now, out| shard.write_share_state(now, &write, out)).await?
     }
 
+    /// Finishes every offset below `end`, and returns how many were unfinished. Unlike a reset it
+    /// brings no record back, so the group may have members. It fences the partition's leader.
+    #[doc(hidden)]
+    pub async fn purge_share_state(&self, key: SharePartitionKey, end: i64) -> Result<i64, ErrorCode> {
+        let id = key.group_id.clone();
+        self.call(&id, WRITE, move |shard, now, out| shard.purge_share_state(now, key, end, out)).await?
+    }
+
     /// A result for each token: `None` unless it is current. It writes nothing, so a deposed
     /// coordinator may accept an old token until its lease ends.
     #[doc(hidden)]
@@ -71,6 +81,35 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
 }
 
 impl GroupShard {
+    /// A load and a write in one event.
+    fn purge_share_state(
+        &mut self,
+        now: Now,
+        key: SharePartitionKey,
+        end: i64,
+        out: &mut Out,
+    ) -> Result<i64, ErrorCode> {
+        let progress = |shard: &Self| shard.modern::<ShareGroup>(&key.group_id).ok()?.state.offset(key.partition);
+        let before = progress(self);
+        if end <= before.map_or(0, |at| at.start_offset) {
+            return Ok(0);
+        }
+        let known = self.image.topics.partition(key.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?.leader_epoch;
+        let leader_epoch = before.map_or(known, |at| at.leader_epoch.max(known));
+        let purged = StateEnd { offset: end, epoch: None };
+        let load = LoadState { key: key.clone(), leader_epoch, initial: Some(purged), create_group: false };
+        let loaded = self.load_share_state(now, &load, out)?;
+        let write = WriteState {
+            key: load.key,
+            token: loaded.token,
+            sequence: 1,
+            end: if loaded.end.offset < end { purged } else { loaded.end },
+            changes: vec![StateRange { first: 0, last: end - 1, state: None }],
+        };
+        self.write_share_state(now, &write, out)?;
+        Ok(before.zip(progress(self)).map_or(0, |(before, after)| before.lag(end) - after.lag(end)))
+    }
+
     fn check_share_states(
         &self,
         id: &GroupId,

@@ -1,0 +1,270 @@
+//! Creates and configures queues, with the steps of [`queue_setup`] and the caller's ACLs.
+
+use super::{Scope, group_id, in_range};
+use crate::blocking::off_runtime;
+use crate::extract::{JsonBody, NoQuery};
+use crate::kafka::refused;
+use crate::positions::list_offsets;
+use crate::v3::topics::CHANGE_MAX_MS;
+use crate::{Caller, Problem, named};
+use axum::Json;
+use axum::http::StatusCode;
+use rookery_client::group_description::GroupType;
+use rookery_client::queue_setup::{
+    self, Configs, DEAD_LETTER_ENABLE, DEAD_LETTER_PREFIX, DescribedConfigs, Mode, Queue, QueueAdmin, QueueGroup,
+    QueueSetup,
+};
+use rookery_client::share_groups::{self, DEAD_LETTER_TOPIC, WITHOUT_LAG};
+use rookery_client::{ClientError, IsolationLevel, check, configs};
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::create_topics::CreatableTopic;
+use rookery_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest};
+use rookery_raft::ids::{NodeId, TopicPartition};
+use rookery_raft::record::AclOperation::{AlterConfigs, Create, Describe, DescribeConfigs, Write};
+use rookery_raft::record::{ConfigResource, FeatureLevel};
+use rookery_security::acl::Action;
+use rookery_share::rpc::outside_reader;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use utoipa::ToSchema;
+
+/// How long a step waits for a new topic, its leaders or the group's coordinator.
+const PATIENCE: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The settings to apply. The others keep their values.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QueueRequest {
+    /// The topic that holds the records (default: the queue's topic, or else its name).
+    topic_name: Option<String>,
+    /// For a new topic (default: the cluster's).
+    partitions_count: Option<i32>,
+    /// For new topics (default: the cluster's).
+    replication_factor: Option<i16>,
+    /// Group configs by name, such as `share.record.lock.duration.ms`.
+    configs: Option<BTreeMap<String, String>>,
+}
+
+/// A queue that was created or configured.
+#[derive(Serialize, ToSchema)]
+pub struct QueueResponse {
+    topic_name: String,
+    dead_letter_topic: Option<String>,
+    /// What was not applied as requested.
+    warnings: Vec<String>,
+}
+
+/// Create a queue with its topic and dead-letter topic
+///
+/// Completes and updates a queue that exists, so it is safe to repeat after a failure.
+#[utoipa::path(
+    put,
+    path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}",
+    request_body = QueueRequest,
+    responses((status = 201, body = QueueResponse), (status = 200, body = QueueResponse))
+)]
+pub async fn create_queue(
+    scope: Scope,
+    _: NoQuery,
+    JsonBody(request): JsonBody<QueueRequest>,
+) -> Result<(StatusCode, Json<QueueResponse>), Problem> {
+    set_up(scope, request, Mode::Create).await
+}
+
+/// Change the settings of a queue
+///
+/// Creates its dead-letter topic if that is missing.
+#[utoipa::path(
+    patch,
+    path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}",
+    request_body = QueueRequest,
+    responses((status = 200, body = QueueResponse))
+)]
+pub async fn configure_queue(
+    scope: Scope,
+    _: NoQuery,
+    JsonBody(request): JsonBody<QueueRequest>,
+) -> Result<(StatusCode, Json<QueueResponse>), Problem> {
+    set_up(scope, request, Mode::Configure).await
+}
+
+async fn set_up(scope: Scope, request: QueueRequest, mode: Mode) -> Result<(StatusCode, Json<QueueResponse>), Problem> {
+    let QueueRequest { topic_name, partitions_count, replication_factor, configs } = request;
+    let setup = QueueSetup {
+        queue: group_id(&scope)?.to_owned(),
+        topic: topic_name,
+        partitions: partitions_count.map(|n| in_range("partitions_count", n, 1..=i32::MAX)).transpose()?,
+        replication_factor: replication_factor.map(|n| in_range("replication_factor", n, 1..=i16::MAX)).transpose()?,
+        configs: configs.into_iter().flatten().map(|(name, value)| (name.into(), value.into())).collect(),
+    };
+    let Queue { is_new, topic, dead_letter_topic, warnings } = setup.run(&mut Steps(scope.caller), mode).await?;
+    let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
+    Ok((status, Json(QueueResponse { topic_name: topic, dead_letter_topic, warnings })))
+}
+
+/// Gives a dead-letter topic to a group that a receive from `topics` is about to create. Fails only
+/// if a retry can help: a worker that may not do this still gets its records.
+pub async fn before_receive(scope: &Scope, group: &str, topics: &[String]) -> Result<(), Problem> {
+    let is_decided =
+        scope.image.configs.of(&configs::of_group(group)).is_some_and(|set| set.contains_key(DEAD_LETTER_TOPIC));
+    let is_possible = scope.image.features.is_finalized(FeatureLevel::SHARE_2)
+        && scope.caller.may(Action::group(AlterConfigs, group));
+    if is_decided || !is_possible || describe(&scope.caller, group).await?.is_some() {
+        return Ok(());
+    }
+    match add_dead_letter_topic(&scope.caller, group, topics).await {
+        Err(problem) if problem.status != StatusCode::SERVICE_UNAVAILABLE.as_u16() => {
+            tracing::warn!(group, cause = %problem.detail, "a receive creates a queue without a dead-letter topic");
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+/// The user has not requested it, so it changes no existing topic and exposes no record.
+async fn add_dead_letter_topic(caller: &Caller, group: &str, topics: &[String]) -> Result<(), Problem> {
+    let mut steps = Steps(caller.clone());
+    let prefix = steps.dead_letter_prefix().await?;
+    let name = format!("{prefix}{group}");
+    let may_create = caller.may(Action::topic(Create, &name)) || caller.may(Action::cluster(Create));
+    for topic in topics {
+        queue_setup::check_names(topic, &[], Some(&name), &prefix).map_err(Problem::bad_request)?;
+        if !(may_create && caller.may(Action::topic(Write, &name)) && caller.may(Action::topic(DescribeConfigs, topic)))
+        {
+            return Err(refused(ErrorCode::TopicAuthorizationFailed).into());
+        }
+        refuse_outside_readers(caller, name.clone(), topic.clone()).await?;
+    }
+    queue_setup::create_dead_letter_topic(&mut steps, &name, topics, None).await?;
+    let image = caller.image();
+    let enabled = image.configs.of(&ConfigResource::topic(name.as_str())).and_then(|set| set.get(DEAD_LETTER_ENABLE));
+    if enabled.is_none_or(|enabled| enabled != "true") {
+        return Err(Problem::conflict(format!("topic {name} exists and does not accept dead letters")));
+    }
+    let change = Configs::from([(DEAD_LETTER_TOPIC.into(), name.into())]);
+    steps.alter_configs(queue_setup::set(&configs::of_group(group), &change, false)).await
+}
+
+async fn refuse_outside_readers(caller: &Caller, topic: String, source: String) -> Result<(), Problem> {
+    let Some(authorizer) = caller.authorizer().ok().filter(|authorizer| authorizer.is_enforcing()).cloned() else {
+        return Ok(());
+    };
+    let image = caller.image();
+    let check = move || match outside_reader(&authorizer, &image, &topic, &source, None) {
+        Some(reader) => Err(Problem::conflict(format!("{reader} may read {topic} but not {source}"))),
+        None => Ok(()),
+    };
+    off_runtime(check).await?
+}
+
+/// The type and the member count of a group, if it exists.
+async fn describe(caller: &Caller, id: &str) -> Result<Option<(GroupType, usize)>, Problem> {
+    match retry(|| caller.kafka().describe_group(id)).await {
+        Ok((_, group)) => Ok(Some((group.group_type, group.common.members.len()))),
+        Err(error) if error.kafka() == Some(ErrorCode::GroupIdNotFound) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn retry<T, F: Future<Output = Result<T, ClientError>>>(attempt: impl Fn() -> F) -> Result<T, ClientError> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match attempt().await {
+            Err(error) if error.is_retriable() && Instant::now() < deadline => {}
+            result => return result,
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Sends the requests of a caller.
+pub struct Steps(pub Caller);
+
+impl QueueAdmin for Steps {
+    type Error = Problem;
+
+    fn invalid(message: String) -> Problem {
+        Problem::bad_request(message)
+    }
+
+    fn missing(queue: &str) -> Problem {
+        Problem::not_found(format!("there is no queue `{queue}`")).kafka(ErrorCode::GroupIdNotFound)
+    }
+
+    async fn group(&mut self, id: &str) -> Result<Option<QueueGroup>, Problem> {
+        let Some((group_type, members)) = describe(&self.0, id).await? else { return Ok(None) };
+        if group_type != GroupType::Share {
+            return Err(Problem::conflict(format!("group `{id}` is not a share group")));
+        }
+        let offsets = self.0.kafka().share_offsets(id, WITHOUT_LAG).await?;
+        Ok(Some(QueueGroup { members, topics: share_groups::topics(&offsets) }))
+    }
+
+    /// Needs no ACL on the cluster: the name of every dead-letter topic shows the prefix.
+    async fn dead_letter_prefix(&mut self) -> Result<SmolStr, Problem> {
+        let node = self.0.acting_as_node();
+        let image = node.image();
+        let brokers = || image.cluster.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id());
+        let broker = brokers().min_by_key(|id| *id != node.node_id());
+        let broker = broker.ok_or_else(|| Problem::unavailable("no broker is in service"))?;
+        let request = configs::describe(&ConfigResource::broker(broker), Some(DEAD_LETTER_PREFIX));
+        let mut found = configs::described(node.kafka().ask(broker, &request, i16::MAX).await?)?;
+        Ok(found.pop().and_then(|config| config.value).unwrap_or_default())
+    }
+
+    async fn configs(&mut self, resource: &ConfigResource) -> Result<DescribedConfigs, Problem> {
+        let request = configs::describe(resource, None);
+        Ok(retry(|| async { configs::described(self.0.kafka().ask_any(&request).await?) }).await?)
+    }
+
+    async fn alter_configs(&mut self, request: IncrementalAlterConfigsRequest) -> Result<(), Problem> {
+        Ok(retry(|| async { configs::altered(&self.0.kafka().ask_any(&request).await?) }).await?)
+    }
+
+    async fn create_topic(&mut self, topic: CreatableTopic) -> Result<bool, Problem> {
+        let name = topic.name.clone();
+        let exists = || self.0.image().topics.by_name(&name).is_some();
+        if exists() && self.0.may(Action::topic(Describe, &name)) {
+            return Ok(false);
+        }
+        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: CHANGE_MAX_MS, validate_only: false };
+        let result = self.0.kafka().ask_any(&request).await?.topics.pop();
+        let result = result.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+        let is_new = result.error_code != ErrorCode::TopicAlreadyExists.code();
+        if is_new {
+            check(result.error_code, result.error_message.as_ref())?;
+        }
+        retry(|| std::future::ready(exists().then_some(()).ok_or_else(|| refused(ErrorCode::RequestTimedOut)))).await?;
+        Ok(is_new)
+    }
+
+    async fn offsets(&mut self, topic: &str, timestamp: i64) -> Result<Vec<(i32, i64)>, Problem> {
+        let topic = named::topic(&self.0.image(), topic)?.clone();
+        let ids: Vec<_> =
+            topic.iter().map(|(partition, _)| TopicPartition { topic: topic.name.clone(), partition }).collect();
+        Ok(retry(|| offsets_of(&self.0, &ids, timestamp)).await?)
+    }
+
+    async fn start_at(&mut self, group: &str, topic: &str, offsets: &[(i32, i64)]) -> Result<(), Problem> {
+        let kafka = self.0.kafka();
+        // This creates `__consumer_offsets` in a new cluster.
+        let find = FindCoordinatorRequest { coordinator_keys: vec![group.into()], ..Default::default() };
+        let alter = share_groups::alter_offsets(group, topic, offsets);
+        let attempt = || async {
+            let found = kafka.ask_any(&find).await?.coordinators.pop();
+            let found = found.ok_or_else(|| ClientError::nothing_said_of("the coordinator"))?;
+            check(found.error_code, found.error_message.as_ref())?;
+            share_groups::altered(&kafka.ask(NodeId(found.node_id), &alter, i16::MAX).await?)
+        };
+        Ok(retry(attempt).await?)
+    }
+}
+
+async fn offsets_of(caller: &Caller, ids: &[TopicPartition], timestamp: i64) -> Result<Vec<(i32, i64)>, ClientError> {
+    let offsets = list_offsets(caller.kafka(), ids.iter(), timestamp, IsolationLevel::ReadUncommitted).await?;
+    offsets.into_iter().map(|(id, offset)| Ok((id.partition, offset?))).collect()
+}

@@ -1,0 +1,203 @@
+//! Purges and deletes queues. Both are safe to repeat after a failure.
+//!
+//! A deletion checks all ACLs first. It then removes the topics, the group and its configs in this
+//! order, because each is found through the next. It removes only topics that are named after the
+//! queue, and only if every coordinator confirms that no other group uses them.
+
+use super::create::Steps;
+use super::{Scope, authorize_topic_id, existing_group, group_id};
+use crate::extract::{JsonBody, NoQuery};
+use crate::kafka::coordinator;
+use crate::queues::{CONCURRENCY, dead_letter_topic};
+use crate::v3::topics::CHANGE_MAX_MS;
+use crate::{Api, Caller, Problem, groups, named};
+use axum::Json;
+use axum::extract::State;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use rookery_api::{DeleteQueueResponse, KeptTopic, PurgeResponse};
+use rookery_client::configs::{self, Change};
+use rookery_client::queue_setup::QueueAdmin;
+use rookery_client::share_groups::{CURSOR_PREFIX, DEAD_LETTER_TOPIC, WITHOUT_LAG};
+use rookery_client::{ClientError, check};
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::DeleteTopicsRequest;
+use rookery_protocol::messages::delete_topics::DeleteTopicState;
+use rookery_protocol::topics::is_internal;
+use rookery_raft::ids::{TopicId, TopicIdPartition};
+use rookery_raft::image::MetadataImage;
+use rookery_raft::record::AclOperation::{Delete, Describe};
+use rookery_raft::record::FeatureLevel;
+use rookery_security::acl::Action;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+/// How the group configs of share groups start.
+const CONFIG_PREFIXES: [&str; 3] = ["share.", "rookery.share.", "errors.deadletterqueue."];
+
+/// An empty object.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PurgeRequest {}
+
+/// How to delete a queue.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DeleteQueueRequest {
+    /// Delete no topic.
+    #[serde(default)]
+    keep_topics: bool,
+    /// Return the result without deleting anything.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Discard the unfinished records of a queue
+///
+/// Its consumers may keep running, but lose their locks. The records stay in the topic for other
+/// groups, and the dead letters stay too.
+#[utoipa::path(
+    post,
+    path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/purge",
+    request_body = PurgeRequest,
+    responses((status = 200, body = PurgeResponse))
+)]
+pub async fn purge_queue(scope: Scope, _: NoQuery, _: JsonBody<PurgeRequest>) -> Result<Json<PurgeResponse>, Problem> {
+    let Scope { caller, image, .. } = &scope;
+    if !image.features.is_finalized(FeatureLevel::METADATA_7) {
+        let detail = "a purge needs metadata.version 7: run `rookery cluster finalize-upgrade`";
+        return Err(Problem::bad_request(detail).kafka(ErrorCode::UnsupportedVersion));
+    }
+    existing_group(&scope).await?;
+    let queue = group_id(&scope)?;
+    // As the node, so that a topic that is hidden from the caller is refused instead of skipped.
+    let offsets = caller.acting_as_node().kafka().share_offsets(queue, WITHOUT_LAG).await?;
+    let mut partitions = Vec::new();
+    for id in offsets.into_keys() {
+        let topic_id = image
+            .topics
+            .id_of(&id.topic)
+            .ok_or_else(|| Problem::unavailable("the queue's topics have just changed"))?;
+        authorize_topic_id(&scope, topic_id)?;
+        partitions.push(TopicIdPartition { topic_id, partition: id.partition });
+    }
+    let router = caller.share_router()?;
+    let mut purges = Vec::new();
+    for (partition, end) in router.end_offsets(&partitions).await {
+        purges.push(router.purge(caller.origin(), queue, partition, end?));
+    }
+    let counts: Vec<i64> = stream::iter(purges).buffered(CONCURRENCY).try_collect().await?;
+    Ok(Json(PurgeResponse { purged: counts.into_iter().sum() }))
+}
+
+/// Delete a queue that has no members, with its configs and its own topics
+///
+/// Its own topics are `QUEUE` and `dlq.QUEUE`, unless another group uses them. If its topic stays,
+/// stop its HTTP receivers first: a receive creates the queue again.
+#[utoipa::path(
+    post,
+    path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/delete",
+    request_body = DeleteQueueRequest,
+    responses((status = 200, body = DeleteQueueResponse))
+)]
+pub async fn delete_queue(
+    State(api): State<Api>,
+    mut scope: Scope,
+    _: NoQuery,
+    JsonBody(request): JsonBody<DeleteQueueRequest>,
+) -> Result<Json<DeleteQueueResponse>, Problem> {
+    // Stale metadata could hide that another queue uses the dead-letter topic.
+    scope.caller.acting_as_node().kafka().catch_up().await?;
+    scope.refresh();
+    let Scope { caller, image, .. } = &scope;
+    let queue = group_id(&scope)?;
+    let mut steps = Steps(caller.clone());
+    let removals = config_removals(image, queue);
+    let topics = match steps.group(queue).await? {
+        Some(group) if group.members > 0 => {
+            let detail = format!("queue `{queue}` has members: stop its consumers first");
+            return Err(Problem::conflict(detail).kafka(ErrorCode::NonEmptyGroup));
+        }
+        None if removals.is_empty() => return Err(Steps::missing(queue)),
+        group => group.unwrap_or_default().topics,
+    };
+    let plan = plan(&api, &scope, topics, request.keep_topics).await?;
+    if !request.dry_run {
+        for name in &plan.deleted_topics {
+            delete_topic(caller, named::topic(image, name)?.id).await?;
+        }
+        // A redrive has created this group as the node.
+        delete_group(&caller.acting_as_node(), &format!("{CURSOR_PREFIX}{queue}")).await?;
+        delete_group(caller, queue).await?;
+        steps.alter_configs(configs::alter(&configs::of_group(queue), removals, false)).await?;
+    }
+    Ok(Json(plan))
+}
+
+fn config_removals(image: &MetadataImage, queue: &str) -> Vec<(SmolStr, Change)> {
+    let names = image.configs.of(&configs::of_group(queue)).into_iter().flat_map(|set| set.keys());
+    let names = names.filter(|name| CONFIG_PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
+    names.map(|name| (SmolStr::new(name), Change::Delete)).collect()
+}
+
+async fn plan(
+    api: &Api,
+    scope: &Scope,
+    consumed: Vec<String>,
+    keep_topics: bool,
+) -> Result<DeleteQueueResponse, Problem> {
+    let Scope { caller, image, .. } = scope;
+    let queue = group_id(scope)?;
+    let prefix = Steps(caller.clone()).dead_letter_prefix().await?;
+    let mut topics: Vec<(bool, String)> = consumed.into_iter().map(|name| (name == queue, name)).collect();
+    topics.extend(dead_letter_topic(image, queue).map(|name| (name == format!("{prefix}{queue}"), name.to_owned())));
+    topics.retain(|(_, name)| image.topics.by_name(name).is_some());
+    let mut plan = DeleteQueueResponse::default();
+    for (is_own, topic_name) in topics {
+        let reason = if keep_topics {
+            Some("as requested".to_owned())
+        } else if !is_own || is_internal(&topic_name) {
+            Some("it is not named after the queue".to_owned())
+        } else {
+            other_user(api, scope, queue, &topic_name).await?
+        };
+        if let Some(reason) = reason {
+            plan.kept_topics.push(KeptTopic { topic_name, reason });
+            continue;
+        }
+        if !caller.may(Action::cluster(Delete)) {
+            caller.authorize(Action::topic(Delete, &topic_name))?;
+        }
+        plan.deleted_topics.push(topic_name);
+    }
+    Ok(plan)
+}
+
+/// Names another group that consumes `topic` or writes its dead letters there.
+async fn other_user(api: &Api, scope: &Scope, queue: &str, topic: &str) -> Result<Option<String>, Problem> {
+    let mut users = groups::consumers_of(api, &scope.caller, topic).await?;
+    for (resource, set) in scope.image.configs.iter() {
+        users.extend(set.get(DEAD_LETTER_TOPIC).is_some_and(|name| name.trim() == topic).then_some(resource.name));
+    }
+    let other = users.iter().find(|id| id.strip_prefix(CURSOR_PREFIX).unwrap_or(id) != queue);
+    Ok(other.map(|id| match scope.caller.may(Action::group(Describe, id)) {
+        true => format!("group {id} uses it"),
+        false => "another group uses it".to_owned(),
+    }))
+}
+
+async fn delete_topic(caller: &Caller, id: TopicId) -> Result<(), ClientError> {
+    let topics = vec![DeleteTopicState { name: None, topic_id: id.0 }];
+    let request = DeleteTopicsRequest { topics, timeout_ms: CHANGE_MAX_MS, ..Default::default() };
+    let result = caller.kafka().ask_any(&request).await?.responses.pop();
+    let result = result.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+    check(result.error_code, result.error_message.as_ref())
+}
+
+async fn delete_group(caller: &Caller, id: &str) -> Result<(), Problem> {
+    let Some(coordinator) = coordinator(&caller.image(), id)? else { return Ok(()) };
+    match groups::delete(caller, coordinator, id).await {
+        Err(problem) if !problem.is(ErrorCode::GroupIdNotFound) => Err(problem),
+        _ => Ok(()),
+    }
+}
