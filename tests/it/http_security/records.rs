@@ -59,6 +59,33 @@ fn lists_and_queues_reveal_only_what_the_caller_may_see() {
 }
 
 #[test]
+fn a_first_receive_adds_dead_letters_only_if_its_caller_may_and_they_expose_nothing() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    admin.ok("POST", "~/topics", json!({ "topic_name": "t", "partitions_count": 1 }));
+    admin.ok("POST", "~/topics/t/records", record("k"));
+    for (queue, client, acls, expected) in [
+        ("reader", &alice, ["READ:GROUP:*", "READ:TOPIC:t"], Value::Null),
+        ("no-create", &alice, ["ALL:GROUP:*", "ALL:TOPIC:t"], Value::Null),
+        ("exposed", &admin, ["READ:GROUP:*", "READ:TOPIC:dlq.exposed"], Value::Null),
+        ("owner", &alice, ["ALL:GROUP:*", "ALL:TOPIC:*"], json!("dlq.owner")),
+    ] {
+        admin.grant(&acls);
+        let path = format!("~/share-groups/{queue}");
+        let received = client.ok("POST", &format!("{path}/receive"), json!({ "topics": ["t"], "wait_ms": 20_000 }));
+        assert_eq!(received["records"][0]["offset"], 0, "{queue}");
+        assert_eq!(admin.get(&path)["dead_letter_topic"], expected, "{queue}");
+    }
+
+    // A deletion sees the groups that its caller cannot, and does not name them.
+    admin.grant(&["ALL:GROUP:t", "ALL:TOPIC:*"]);
+    alice.ok("PUT", "~/share-groups/t", "{}");
+    let kept = alice.ok("POST", "~/share-groups/t/delete", "{}")["kept_topics"].take();
+    assert_eq!(kept, json!([{ "topic_name": "t", "reason": "another group uses it" }]));
+}
+
+#[test]
 fn deleting_with_a_wrong_topic_id_does_not_reveal_whether_the_topic_exists() {
     let cluster = secured_node(&[]);
     let admin = Client::admin(&cluster, 0);

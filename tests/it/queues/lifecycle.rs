@@ -117,7 +117,7 @@ fn a_queue_without_consumers_has_metrics_and_retention_warnings() {
     let health = queues.wait_for("health --cluster --output json", "% of retention.bytes");
     assert!(health.contains("queue large: ") && health.contains("also at risk: old"), "{health}");
 
-    let deletion = json!({ "partitions": [{ "partition_id": 0, "offset": 2 }] });
+    let deletion = json!({ "partitions": [{ "partition_id": 0, "before_offset": 2 }] });
     assert_eq!(queues.api.ask("POST", "/topics/old/records:delete", &deletion.to_string()).0, 200);
     queues.run("queue delete ahead");
     let loss = "deleted at least 2 of its unfinished records";

@@ -82,7 +82,7 @@ async fn keys_in_compressed_batches_keep_their_order_across_a_reload() {
     leader.append(P, batch("aab", 1, Compression::Zstd));
     leader.append(P, batch("ba", 1, Compression::Gzip));
     assert_eq!(leader.consume("m").await, [0, 2]);
-    leader.apply(testing::change_of(1, ME));
+    leader.reelect(1);
     assert_eq!(leader.consume("m").await, [1, 3]);
     assert_eq!(leader.consume("m").await, [4]);
 }
