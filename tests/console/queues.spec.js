@@ -1,4 +1,4 @@
-import { expect, test } from "./support/fixtures.js";
+import { expect, expectAccessible, test } from "./support/fixtures.js";
 
 const button = (page, name) => page.getByRole("button", { name, exact: true });
 
@@ -61,9 +61,46 @@ test("dead letters are redriven, and the queue is deleted", async ({ page, clust
 
   await button(page, "More actions").click();
   await button(page, "Delete queue").click();
+  await expect(page.getByRole("dialog")).toContainText(`Topic dlq.${queue} is deleted with all records`);
+  await page.getByLabel(`Type ${queue} to confirm`).fill(queue);
   await button(page.getByRole("dialog"), "Delete queue").click();
   await expect(page.getByRole("heading", { level: 1 })).toHaveText("Queues");
   await expect(cluster.api("GET", `/admin/v1/groups/${queue}`)).rejects.toThrow("404");
+  await expect(cluster.api("GET", `${cluster.v3}/topics/${queue}`)).rejects.toThrow("404");
+});
+
+test("a queue is created, purged, and deleted without its shared topic", async ({ page, cluster, open, unique }) => {
+  const queue = unique("mail");
+  const dialog = page.getByRole("dialog");
+  await open("/queues");
+  await button(page, "Create queue").click();
+  await dialog.getByLabel("Name").fill(queue);
+  await dialog.getByLabel("Lock").fill("13 h");
+  await button(dialog, "Create").click();
+  await expect(dialog.getByRole("alert")).toContainText("share.record.lock.duration.ms");
+  await expectAccessible(page);
+  await dialog.getByLabel("Lock").fill("5 min");
+  await button(dialog, "Create").click();
+  await expect(page.getByText("to redrive")).toBeVisible();
+  const lock = await cluster.api("GET", `${cluster.v3}/groups/${queue}/configs/share.record.lock.duration.ms`);
+  expect(lock.value).toBe("300000");
+
+  await cluster.produce(queue, ["a", "b"]);
+  await button(page, "More actions").click();
+  await button(page, "Purge queue").click();
+  await expect(dialog).toContainText("2 unfinished records");
+  await button(dialog, "Purge queue").click();
+  await expect(page.getByText("2 records purged")).toBeVisible();
+
+  const other = unique("audit");
+  await cluster.cli(["queue", "create", other, "--topic", queue]);
+  await button(page, "More actions").click();
+  await button(page, "Delete queue").click();
+  await expect(dialog).toContainText(`Topic ${queue} stays: group ${other} uses it`);
+  await dialog.getByLabel(`Type ${queue} to confirm`).fill(queue);
+  await button(dialog, "Delete queue").click();
+  await expect(page.getByRole("heading", { level: 1 })).toHaveText("Queues");
+  expect((await cluster.api("GET", `${cluster.v3}/share-groups/${other}`)).total_lag).toBe(2);
 });
 
 test("a redrive skips only deleted records, and only on request", async ({ page, cluster, open, unique }) => {

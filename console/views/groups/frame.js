@@ -8,6 +8,7 @@ import { mayOnCluster } from "../../lib/session.js";
 import { badge, button, confirmDestructive, empty, icon, menu, pageHeader, show, tabs, toast } from "../../lib/ui.js";
 import { whyHref } from "../../lib/why.js";
 import { configEditor } from "../configs/editor.js";
+import { queueActions } from "../queues/actions.js";
 import { membersTab } from "./members.js";
 import { groupHref, stateOf, typeOf } from "./parts.js";
 import { resetOffsets } from "./reset.js";
@@ -58,7 +59,7 @@ export function groupFrame(page, section, ownTabs) {
     actions: [
       whyButton(name),
       may("READ") ? button({ label: "Reset offsets", icon: "refresh", onClick: () => resetOffsets(group) }) : nothing,
-      may("DELETE") ? menu("More actions", [deletion(group, section)]) : nothing,
+      group.type === "SHARE" ? queueActions(group) : groupActions(group),
     ],
   });
 
@@ -84,35 +85,27 @@ function whyButton(group) {
   return html`<a class="button" href=${whyHref({ group })} aria-haspopup="dialog">${icon("help")}Why?</a>`;
 }
 
-/**
- * @param {Group} group
- * @param {string} section
- * @returns {Parameters<typeof menu>[1][number]}
- */
-function deletion(group, section) {
-  const noun = group.type === "SHARE" ? "queue" : "group";
+/** @param {Group} group */
+function groupActions(group) {
+  if (!group.authorized_operations.includes("DELETE")) return nothing;
   async function onConfirm() {
     await api.delete("/admin/v1/groups/{group}", { path: { group: group.name } });
-    toast(`Deleted ${noun} ${group.name}`);
-    navigate(href([section]));
+    toast(`Deleted group ${group.name}`);
+    navigate(href(["groups"]));
   }
-  const label = `Delete ${noun}`;
+  const label = "Delete group";
   function onClick() {
-    if (group.members.length > 0) throw new Error(`Stop the consumers of this ${noun} before you delete it.`);
+    if (group.members.length > 0) throw new Error("Stop the consumers of this group before you delete it.");
     return confirmDestructive({ title: `${label} ${group.name}?`, loses: losses(group), action: label, onConfirm });
   }
-  return { label, icon: "trash", danger: true, onClick };
+  return menu("More actions", [{ label, icon: "trash", danger: true, onClick }]);
 }
 
 /** @param {Group} group */
-function losses({ type, partitions }) {
+function losses({ partitions }) {
   const topics = [...new Set(partitions.map((row) => row.topic))];
   const names = topics.length > 5 ? format.plural(topics.length, "topic") : topics.join(", ");
   const where = names ? html` in <strong>${format.plural(partitions.length, "partition")} of ${names}</strong>` : "";
-  if (type === "SHARE") {
-    return html`The queue forgets which records are finished${where}. Its topics, dead letters and configs stay. Stop
-      its HTTP receivers first: a receive creates the queue again, and can get finished records again.`;
-  }
   return html`The group loses its committed offsets${where}. Consumers that join it later start according to
     <code>auto.offset.reset</code>, so they can skip or repeat records.`;
 }
