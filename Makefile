@@ -58,7 +58,7 @@ faults-table: ## Print the results of saved measurements (RUN="DIR ...")
 	@tests/faults/run table $(RUN)
 faults-check: ## Check a saved run for anomalies (RUN=)
 	@tests/faults/run check "$(RUN)"
-verify: setup ## Check formatting, lints, layers, Rust docs and licences
+verify: setup ## Check formatting, lints, layers, Rust docs, licences and alert rules
 	@scripts/verify
 fix: setup ## Format the code, apply the linters' fixes and regenerate the generated docs and types
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged && cargo fmt --all

@@ -1,7 +1,65 @@
-# Prometheus alerts, each with a suggested action. The `job` label identifies the cluster.
+# Prometheus alerts, each with a suggested action. Give each cluster a `job` of its own, with
+# any name. tests/alerts.py tests every rule.
 groups:
   - name: rookery
     rules:
+      # A job that has returned Rookery's metrics counts as a cluster for as long as it has targets.
+      - record: rookery:cluster:known
+        expr: group by (job) (rookery_quorum_applied_offset or (up and on (job) last_over_time(rookery:cluster:known[7d])))
+      - alert: RookeryClusterDown
+        expr: last_over_time(rookery:cluster:known[7d]) unless on (job) rookery_quorum_applied_offset
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.job }} responds to Prometheus"
+          what_to_do: "Start the nodes, or repair the scrape; if you deleted the cluster and its targets, silence this for 7 days"
+      - alert: RookeryNotScraped
+        expr: absent_over_time(rookery:cluster:known[7d])
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Prometheus has no metrics of any Rookery cluster"
+          what_to_do: "Scrape `/metrics` on every node; Prometheus's targets page shows why a scrape fails"
+      - alert: RookeryNodeDown
+        expr: up == 0 and on (job) rookery:cluster:known
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} does not respond to Prometheus"
+          what_to_do: "`rookery health --cluster` on another node shows whether it is down; if not, repair the scrape"
+      - alert: RookeryNodeMissing
+        expr: max by (job) (rookery_cluster_nodes) - count by (job) (up) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} nodes of {{ $labels.job }} are not among the targets of Prometheus"
+          what_to_do: "`rookery cluster` lists the nodes; start the missing ones or add them to the job"
+      - alert: RookeryNodeRestarts
+        expr: changes(process_start_time_seconds[30m]) > 3 and on (job) rookery:cluster:known
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times within 30 minutes"
+          what_to_do: "Check the node's log, and the kernel's for a kill at the memory limit"
+      - alert: RookeryOpenFilesNearLimit
+        expr: process_open_fds / process_max_fds > 0.8 and on (job) rookery:cluster:known
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
+          what_to_do: "Look for a client that leaks connections, or raise the limit (`LimitNOFILE`)"
+      # Only errors that point to the cluster. Others, such as a rebalance, occur in normal use.
+      - alert: RookeryRequestsFail
+        expr: >-
+          sum by (job, instance, api, error) (rate(rookery_net_request_errors_total{
+            error=~"UNKNOWN_SERVER_ERROR|KAFKA_STORAGE_ERROR|CORRUPT_MESSAGE|REQUEST_TIMED_OUT|NOT_ENOUGH_REPLICAS.*|.*_NOT_AVAILABLE|COORDINATOR_LOAD_IN_PROGRESS"
+          }[5m]))
+          / ignoring (error) group_left ()
+          sum by (job, instance, api) (rate(rookery_net_request_seconds_count[5m])) > 0.05
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the {{ $labels.api }} requests to {{ $labels.instance }} fail with {{ $labels.error }}"
+          what_to_do: "`rookery health --cluster` and the node's log show the cause"
       - alert: RookeryNoController
         expr: sum by (job) (rookery_quorum_is_controller) == 0
         for: 30s
@@ -104,7 +162,7 @@ groups:
           summary: "{{ $labels.job }} has elected a controller {{ $value }} times within 15 minutes"
           what_to_do: "Voters are missing the leader's heartbeats; check `rookery_quorum_write_seconds` and the network between them"
       - alert: RookeryMemorySpent
-        expr: rate(rookery_memory_spent_total[1m]) > 1
+        expr: rate(rookery_memory_spent_total[5m]) > 1
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -136,6 +194,28 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot fully compact {{ $value }} partitions"
           what_to_do: "`rookery health` on that node names the cause; docs/develop/compaction.md lists the remedies"
+      - alert: RookeryBalancerStalled
+        expr: max by (job) (rookery_balancer_stalled) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The balancer of {{ $labels.job }} cannot reach a goal"
+          what_to_do: "`rookery why balancer` shows the cause"
+      # The age includes a record's delay: raise the threshold for queues with long delays.
+      - alert: RookeryQueueBacklog
+        expr: max by (job, group) (rookery_queue_oldest_record_age_seconds) > 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The oldest unfinished record of queue {{ $labels.group }} is {{ $value | humanizeDuration }} old"
+          what_to_do: "`rookery queue inspect NAME` shows what waits; start or add consumers"
+      - alert: RookeryQueueNearRetention
+        expr: max by (job, group) (rookery_queue_retention_used_ratio) > 0.8
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Unfinished records of queue {{ $labels.group }} have used {{ $value | humanizePercentage }} of their retention"
+          what_to_do: "Raise the topic's `retention.ms` or `retention.bytes` before they are deleted, and add consumers"
       - alert: RookeryQueueStalled
         expr: rookery_share_partitions_stalled > 0
         for: 5m
@@ -170,14 +250,15 @@ groups:
           summary: "{{ $labels.instance }} cannot reload the {{ $labels.item }}"
           what_to_do: "`rookery health` shows why; fix the file, or the node's next start fails"
       - alert: RookerySlowCommits
-        expr: histogram_quantile(0.99, sum by (le, instance) (rate(rookery_storage_commit_seconds_bucket[5m]))) > 0.25
+        expr: histogram_quantile(0.99, sum by (le, job, instance) (rate(rookery_storage_commit_seconds_bucket[5m]))) > 0.25
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "The p99 commit latency of {{ $labels.instance }} is {{ $value }} s"
           what_to_do: "`rookery doctor` measures the disk; a slow disk on any in-sync replica delays acks=all"
   # Consumer lag in records. Leaders report high watermarks and coordinators report committed
-  # offsets, so scrape every broker with `params: { partitions: ["true"] }`.
+  # offsets, so scrape every broker with `params: { partitions: ["true"] }`. A partition without a
+  # committed offset has no series.
   - name: rookery-groups
     rules:
       - record: rookery:group_lag:records
@@ -187,3 +268,17 @@ groups:
             - on (job, topic, partition) group_right ()
             max by (job, group, topic, partition) (rookery_group_committed_offset),
             0)
+      # Measured in time, so that it suits any throughput. A transaction marker leaves a lag of 1.
+      - alert: RookeryGroupLagging
+        expr: >-
+          sum by (job, group, topic) (
+            rookery:group_lag:records > 1
+            and
+            max by (job, topic, partition) (max_over_time(rookery_partition_high_watermark[5m] offset 15m))
+            - on (job, topic, partition) group_right ()
+            max by (job, group, topic, partition) (rookery_group_committed_offset) > 1)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} is over 15 minutes and at least {{ $value }} records behind on {{ $labels.topic }}"
+          what_to_do: "`rookery why group ID` shows the cause, and any partitions without a commit; add consumers, or delete an unused group"

@@ -8,6 +8,7 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
+import confluent_kafka
 import kafka
 
 from checks import BOOTSTRAP, check, command, expect, wait_for
@@ -56,6 +57,24 @@ def use():
     consumer.close()
 
 
+def use_queues_and_transactions():
+    """A transaction fills a queue, and a worker accepts one record."""
+    addresses = {"ROOKERY_BOOTSTRAP": BOOTSTRAP, "ROOKERY_HTTP": NODES[0]}
+
+    def queue(*arguments):
+        subprocess.run([os.environ["ROOKERY"], "queue", *arguments], env=os.environ | addresses, check=True, capture_output=True)
+
+    name = f"{TOPIC}-jobs"
+    queue("create", name)
+    producer = confluent_kafka.Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": name})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    for number in range(10):
+        producer.produce(name, str(number))
+    producer.commit_transaction(60)
+    queue("receive", name, "--accept")
+
+
 def dashboard():
     """Every line of every panel shows something, and has the labels that it is named by."""
     panels = json.loads((DOCS / "grafana.json").read_text())["panels"]
@@ -98,7 +117,7 @@ def lag():
 
 def alerts():
     """A node that dies is noticed, and that it is back. An alert is pending until it has lasted for some minutes."""
-    of_a_dead_node = {"RookeryBrokerFenced", "RookeryUnderReplicated", "RookeryVoterBehind"}
+    of_a_dead_node = {"RookeryNodeDown", "RookeryBrokerFenced", "RookeryUnderReplicated", "RookeryVoterBehind"}
 
     def raised():
         return {alert["labels"]["alertname"]: alert["state"] for alert in ask("alerts")["alerts"]}
@@ -116,12 +135,14 @@ def alerts():
 SCRATCH.mkdir()
 config = SCRATCH / "prometheus.yml"
 config.write_text(json.dumps(settings()))  # which is YAML, too
-program = ["prometheus", f"--config.file={config}", f"--storage.tsdb.path={SCRATCH}/data", f"--web.listen-address={ADDRESS}"]
+tools = subprocess.check_output([DOCS.parent / "scripts/packages", "prometheus"], text=True).strip()
+program = [f"{tools}/prometheus", f"--config.file={config}", f"--storage.tsdb.path={SCRATCH}/data", f"--web.listen-address={ADDRESS}"]
 with open(SCRATCH / "log", "w") as log, subprocess.Popen(program, stdout=log, stderr=log) as prometheus:
     try:
         wait_for(30, "Prometheus", lambda: (SCRATCH / "log").read_text().count("Server is ready"))
         scraped()
         use()
+        use_queues_and_transactions()
         for name, step in {"dashboard": dashboard, "rules": rules, "lag": lag, "alerts": alerts}.items():
             check(name, step)
     finally:

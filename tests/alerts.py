@@ -1,0 +1,196 @@
+#!/usr/bin/env python3
+"""Tests docs/alerts.yml with `promtool test rules`.
+
+Every rule needs a case in which it fires (or records) and one in which it does not. A series is
+`NAME{LABELS} VALUES` in promtool's notation. Names lack the prefix `rookery_`, and the labels
+default to node 1 of the job `a`. By default, values are a minute apart and a case ends after 40.
+"""
+
+import json
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[1]
+RULES = ROOT / "docs/alerts.yml"
+DEFINITIONS = dict(re.findall(r"- (?:alert|record): (\S+)(.*?)(?=- alert:|- record:|\Z)", RULES.read_text(), re.DOTALL))
+CLUSTER, NODE = "job=a", "job=a,instance=1"
+cases = []
+
+
+def parse(labels):
+    return dict(label.split("=") for label in labels.split(",") if label)
+
+
+def selector(name, labels):
+    return name + "{" + ",".join(f'{key}="{value}"' for key, value in parse(labels).items()) + "}"
+
+
+def input_series(text):
+    name, labels, values = re.fullmatch(r"(\w+)(?:{(.*)})? (.*)", text).groups("")
+    prefix = "" if name == "up" or name.startswith("process_") else "rookery_"
+    return {"series": selector(prefix + name, f"{NODE},{labels}"), "values": values}
+
+
+def case(rule, query, samples, series, at="40m", step="1m"):
+    checks = [{"expr": query, "eval_time": time, "exp_samples": samples} for time in at.split()]
+    inputs = [input_series(text) for text in series]
+    test = {"name": f"{rule}: {series}", "interval": step, "input_series": inputs, "promql_expr_test": checks}
+    cases.append((rule, bool(samples), test))
+
+
+def firing(alert):
+    return f'ALERTS{{alertname="Rookery{alert}",alertstate="firing"}}'
+
+
+def fires(alert, labels, *series, **when):
+    """Exactly one alert fires, with these labels, and its text uses no others."""
+    used = set(re.findall(r"\$labels\.(\w+)", DEFINITIONS[f"Rookery{alert}"]))
+    assert used <= parse(labels).keys(), f"the text of {alert} uses {used}"
+    query = f"sum without (alertname, alertstate, severity) ({firing(alert)})"
+    case(f"Rookery{alert}", query, [{"labels": selector("", labels), "value": 1}], series, **when)
+
+
+def quiet(alert, *series, **when):
+    """The alert does not fire at any time."""
+    case(f"Rookery{alert}", f"max_over_time({firing(alert)}[1y])", [], series, **when)
+
+
+def records(rule, values, *series):
+    case(rule, rule, [{"labels": selector(rule, labels), "value": value} for labels, value in values.items()], series)
+
+
+def threshold(alert, labels, metric, bad="1x40", good="0x40", beside=()):
+    fires(alert, labels, f"{metric} {bad}", *beside)
+    quiet(alert, f"{metric} {good}", *beside)
+
+
+# The values of `up` and of the node's own metrics, which here are all 3.
+RUNS = "1x500", "3x500"
+DIES = "1x4 0x500", "3x4 stale"
+VANISHES = "1x4 stale", "3x4 stale"
+RESTARTS = "1x4 0 1x500", "3x4 stale 3x500"
+NEVER_STARTS = "0x500", "_"
+FOR_TWO_WEEKS = {"at": "1d 6d 14d", "step": "1h"}
+
+
+def cluster(*nodes, job="a"):
+    for instance, (up, own) in enumerate(nodes, 1):
+        for name, values in ("up", up), ("quorum_applied_offset", own), ("cluster_nodes", own):
+            yield f"{name}{{job={job},instance={instance}}} {values}"
+
+
+# A second cluster that stays up, and a job that is not Rookery and is down.
+OTHERS = [*cluster(RUNS, RUNS, RUNS, job="b"), "up{job=database} 1x4 0x500"]
+
+records("rookery:cluster:known", {CLUSTER: 1, "job=b": 1}, *cluster(DIES), *OTHERS)
+records("rookery:cluster:known", {}, "up{job=database} 1x40")
+for others in [], OTHERS:
+    for fate in DIES, VANISHES:
+        fires("ClusterDown", CLUSTER, *cluster(fate, fate, fate), *others, at="6m 19m 49m")
+fires("ClusterDown", CLUSTER, *cluster(DIES), *OTHERS, **FOR_TWO_WEEKS)
+fires("ClusterDown", CLUSTER, *cluster(VANISHES), *OTHERS, at="1d 7d", step="1h")
+quiet("ClusterDown", *cluster(DIES, VANISHES, RESTARTS), *OTHERS)
+fires("NotScraped", "", *cluster(NEVER_STARTS))
+fires("NotScraped", "", *cluster(VANISHES), at="8d 14d", step="1h")
+quiet("NotScraped", *cluster(RUNS))
+for fate in DIES, NEVER_STARTS:
+    fires("NodeDown", NODE, *cluster(fate, RUNS, RUNS), *OTHERS, at="7m 49m")
+fires("NodeDown", NODE, *cluster(DIES), **FOR_TWO_WEEKS)
+quiet("NodeDown", *cluster(RESTARTS, RUNS, RUNS), *OTHERS)
+fires("NodeMissing", CLUSTER, *cluster(VANISHES, RUNS, RUNS), *OTHERS, at="7m 49m")
+fires("NodeMissing", CLUSTER, *cluster(VANISHES, RUNS, RUNS), **FOR_TWO_WEEKS)
+# A scale-down from four nodes.
+quiet("NodeMissing", *cluster(*[("1x40", "4x5 3x40")] * 3, ("1x4 stale", "4x4 stale")))
+
+database = ["process_start_time_seconds{job=database} 0+1x40"]
+database += ["process_open_fds{job=database} 9x40", "process_max_fds{job=database} 9x40"]
+processes = [*cluster(RUNS), "process_max_fds 100x40", *database]
+threshold("NodeRestarts", NODE, "process_start_time_seconds", "1x20 2 3 4 5x20", "1x20 2 3 4x20", processes)
+threshold("OpenFilesNearLimit", NODE, "process_open_fds", "81x40", "80x40", processes)
+requests = ["net_request_seconds_count{api=Fetch} 0+100x40"]
+requests += ["net_request_errors_total{api=Fetch,error=OFFSET_OUT_OF_RANGE} 0+50x40"]
+error = "api=Fetch,error=KAFKA_STORAGE_ERROR"
+threshold("RequestsFail", f"{NODE},{error}", f"net_request_errors_total{{{error}}}", "0+6x40", "0+4x40", requests)
+
+# Shorter than any `for`.
+BLIP = "0x9 1 0x30"
+controllers = ["quorum_is_controller{instance=2} 0x40", "quorum_is_controller{job=b} 1x40"]
+threshold("NoController", CLUSTER, "quorum_is_controller", "1x4 stale", "1x9 0 1x30", controllers)
+threshold("PartitionsOffline", CLUSTER, "cluster_partitions_offline", good=BLIP)
+threshold("WritesRefused", CLUSTER, "replica_under_min_isr", good=BLIP)
+threshold("UnderReplicated", CLUSTER, "replica_under_replicated", good="1x9 0x30")
+threshold("Stalled", f"{NODE},kind=peer", "stalls{kind=peer}", good=BLIP)
+brokers = ["cluster_brokers{state=in service} 3x40", "cluster_brokers{state=retired} 1x40"]
+threshold("BrokerFenced", CLUSTER, "cluster_brokers{state=fenced}", good=BLIP, beside=brokers)
+offsets = ["quorum_applied_offset{instance=2} 200x40", "quorum_applied_offset{job=b} 9000x40"]
+threshold("NodeBehind", NODE, "quorum_applied_offset", "99x40", "100x40", offsets)
+threshold("VoterBehind", f"{CLUSTER},node=2", "quorum_voter_lag_entries{node=2}", good=BLIP)
+threshold("Elections", CLUSTER, "quorum_term", "1x34 2+1x5", "1x35 2+1x4")
+threshold("BalancerStalled", CLUSTER, "balancer_stalled", good="1x29 0x10")
+
+threshold("RecordsLost", CLUSTER, "storage_nowhere_sound_batches")
+threshold("DiskFull", NODE, "storage_space_level")
+threshold("DiskFullSoon", NODE, "storage_available_bytes", "1400-1x40", "1500-1x40")
+threshold("DirectoryOffline", NODE, "storage_offline", good=BLIP, beside=["quorum_offline 0x40"])
+threshold("DirectoryOffline", NODE, "quorum_offline", good=BLIP, beside=["storage_offline 0x40"])
+threshold("DiskHangs", NODE, "storage_oldest_unfinished_commit_seconds", "2x40", "1x40")
+for gauge in "writes_stopped", "delayed_write_bytes_per_second":
+    threshold("WritesStalled", f"{NODE},store=log", f"storage_{gauge}{{store=log}}", good=BLIP)
+commits = [f"storage_commit_seconds_bucket{{le={bound}}} 0+1000x40" for bound in ("0.5", "+Inf")]
+threshold("SlowCommits", NODE, "storage_commit_seconds_bucket{le=0.25}", "0+980x40", "0+995x40", commits)
+for blocked, other in ("uncleanable", "held_back"), ("held_back", "uncleanable"):
+    rest = [f"cleaner_{other}_partitions 0x40"]
+    threshold("CompactionBlocked", NODE, f"cleaner_{blocked}_partitions", good="1x29 0x10", beside=rest)
+
+# A counter that has just grown, and one that grew long ago.
+GROWS = "0x38 1 1", "7x40"
+threshold("MemorySpent", f"{NODE},part=requests", "memory_spent_total{part=requests}", "0+70x40", "0+50x40")
+limit = ["memory_state_limit_bytes{kind=groups} 100x40"]
+threshold("StateNearLimit", f"{NODE},kind=groups", "memory_state_bytes{kind=groups}", "81x40", "80x40", limit)
+threshold("StateRefused", f"{NODE},kind=groups", "memory_state_refused_total{kind=groups}", *GROWS)
+threshold("LongTransaction", NODE, "replica_oldest_transaction_age_seconds", "301x40", "300x40")
+expiry = "tls_certificate_expiry_timestamp_seconds{listener=x}"
+threshold("CertificateExpires", f"{NODE},listener=x", expiry, f"{13 * 86400}x40", f"{15 * 86400}x40")
+threshold("SecurityReloadFailed", f"{NODE},item=x", "security_reload_failed{item=x}", good=BLIP)
+
+threshold("QueueBacklog", f"{CLUSTER},group=q", "queue_oldest_record_age_seconds{group=q}", "3000+60x40", "3600x40")
+threshold("QueueNearRetention", f"{CLUSTER},group=q", "queue_retention_used_ratio{group=q}", "0.81x40", "0.79x40")
+threshold("QueueStalled", NODE, "share_partitions_stalled", good=BLIP)
+threshold("QueueStateRefused", NODE, "share_state_writes_refused_total", *GROWS)
+threshold("QueueRecordsRemoved", NODE, "share_records_removed_total", *GROWS)
+
+GROUP = f"{CLUSTER},group=g,topic=t"
+END = "partition_high_watermark{topic=t,partition=0}"
+COMMITTED = "group_committed_offset{instance=2,group=g,topic=t,partition=0}"
+for committed, lag in (400, 600), (1001, 0):
+    records("rookery:group_lag:records", {f"{GROUP},partition=0": lag}, f"{END} 1000x40", f"{COMMITTED} {committed}x40")
+records("rookery:group_lag:records", {}, f"{END} 1000x40")
+# Too slow, or steadily ten minutes behind.
+threshold("GroupLagging", GROUP, COMMITTED, "0+500x40", "0+1000x40", [f"{END} 10000+1000x40"])
+# Stopped, or only before a transaction marker.
+threshold("GroupLagging", GROUP, COMMITTED, "90x40", "99x40", [f"{END} 100x40"])
+# The topic is created again.
+quiet("GroupLagging", f"{END} 900x19 5x20", f"{COMMITTED} 900x19 5x20")
+
+
+def main():
+    tested = {(rule, has_result) for rule, has_result, _ in cases}
+    if lacking := [rule for rule in DEFINITIONS if not {(rule, True), (rule, False)} <= tested]:
+        sys.exit(f"tests/alerts.py needs a case that fires and one that does not for: {', '.join(lacking)}")
+    tools = subprocess.check_output([ROOT / "scripts/packages", "prometheus"], text=True).strip()
+    for step in sorted({test["interval"] for *_, test in cases}):
+        tests = [test for *_, test in cases if test["interval"] == step]
+        with tempfile.NamedTemporaryFile("w") as file:
+            json.dump({"rule_files": [str(RULES)], "evaluation_interval": step, "tests": tests}, file)
+            file.flush()
+            command = [f"{tools}/promtool", "test", "rules", file.name]
+            done = subprocess.run(command, capture_output=True, text=True, check=False)
+        if done.returncode != 0:
+            sys.exit(done.stdout + done.stderr)
+    print(f"alerts: {len(cases)} cases for {len(DEFINITIONS)} rules pass")
+
+
+main()
