@@ -8,7 +8,7 @@ import sys
 
 from checks import check
 
-from . import compaction, flink, kcat, settings, tool, transactions
+from . import compaction, flink, kcat, settings, state_limits, tool, transactions
 
 
 def main(client: str, command: list[str]) -> None:
@@ -17,7 +17,9 @@ def main(client: str, command: list[str]) -> None:
     elif client == "effects":
         settings.check_all()
     elif client == "flink":
-        flink.check_all(command)
+        check("exactly-once-sink", flink.check_recovery, command, client)
+    elif client == "flink-limited":
+        check("sink-at-state-limits", flink.check_recovery, command, client, state_limits.force_early_expiry)
     elif client == "kcat":
         check("compacted", compaction.check_read, kcat.READ)
         kcat.check_all()

@@ -10,9 +10,10 @@ java/flink/FlinkJob.java describes the job. Each check kills it twice, with tran
 
 import signal
 from collections import Counter
+from collections.abc import Callable
 from contextlib import closing, suppress
 
-from checks import Failure, check, expect, wait_for
+from checks import Failure, expect, wait_for
 from confluent import BASE
 from confluent_kafka import Producer
 
@@ -76,7 +77,7 @@ class Job:
         self.expect_committed()
         return uri
 
-    def crash_and_restore(self, kind: str) -> None:
+    def crash_and_restore(self, kind: str, while_down: Callable[[str], None] | None) -> None:
         """The broker that dies coordinates a transaction of the snapshot, and stays down meanwhile."""
         uri = self.snapshot(kind)
         covered = len(self.expected)
@@ -88,6 +89,9 @@ class Job:
         try:
             expect(self.program.process.returncode == -signal.SIGKILL, "the job ended before it was killed")
             self.expect_committed()
+            if while_down:
+                wait_for(PATIENCE, "the failover", lambda: not cluster.leads_any(node))
+                while_down(self.name)
             self.program = Program(*self.command, uri)
             self.program.expect_line(f"restored {uri}")
             self.committed = covered
@@ -97,14 +101,10 @@ class Job:
             cluster.start_node(node)
 
 
-def check_recovery(command: list[str]) -> None:
-    with closing(Job(command, "flink")) as job:
+def check_recovery(command: list[str], name: str, while_down: Callable[[str], None] | None = None) -> None:
+    with closing(Job(command, name)) as job:
         job.program.expect_line("started")
-        job.crash_and_restore("checkpoint")
-        job.crash_and_restore("savepoint")
+        job.crash_and_restore("checkpoint", while_down)
+        job.crash_and_restore("savepoint", while_down)
         aborted = len(job.output("read_uncommitted")) - len(job.expected)
         expect(aborted == 2 * RECORDS_PER_STEP, f"the kills left {aborted} aborted records")
-
-
-def check_all(command: list[str]) -> None:
-    check("exactly-once-sink", check_recovery, command)
