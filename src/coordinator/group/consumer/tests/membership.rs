@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::effects::Effect;
-use crate::group::consumer::pattern::compile;
+use crate::group::Pattern;
 
 #[test]
 fn a_partition_moves_only_after_its_owner_confirms_the_revocation() {
@@ -254,7 +254,7 @@ fn a_pattern_matches_whole_names() {
         (r"a\\Q?", r"a\", "a"),
         ("(?i)a[[:digit:]]", "A1", "xa1"),
     ] {
-        let regex = compile(pattern).unwrap();
+        let regex = Pattern::for_topics(pattern).unwrap();
         assert!(regex.is_match(matching) && !regex.is_match(other), "{pattern}");
     }
 }
