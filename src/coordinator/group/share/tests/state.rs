@@ -198,3 +198,18 @@ fn scattered_waiting_records_take_little_memory_and_do_not_enlarge_writes() {
     let expected = (0..COUNT).filter(|n| *n != COUNT / 2).map(|n| waiting(n * GAP));
     assert!(f.load_state(0, 0).unfinished.ranges().eq(expected));
 }
+
+#[test]
+fn a_queue_that_fills_the_limit_leaves_memory_for_other_groups() {
+    let mut f = Fixture::sharing(&[]);
+    f.bench.budget = StateBudget::new(StateKind::Groups, 100_000);
+    f.bench.fail_over(false);
+    let token = f.load_state(0, 0).token;
+    let is_exhausted = (1..1000).zip(1..).any(|(round, sequence)| {
+        let end = 100 * round;
+        f.write_state(token, sequence, end, (end - 100..end).map(waiting).collect()) == Ok(StateMemory::Exhausted)
+    });
+    assert!(is_exhausted);
+    assert_eq!(f.bench.budget.heaviest(1)[0].0.to_string(), GROUP);
+    f.bench.stable("billing", 1);
+}
