@@ -116,7 +116,7 @@ clients. Each limit can be raised ([memory](../operate/memory.md)).
 | `memory.budget` | the broker closes the connection and logs the cause |
 | offsets in one OffsetCommit: 16 MiB by default | `memory.budget` | INVALID_COMMIT_OFFSET_SIZE |
 | groups, members and offsets | `group.state.max.bytes` | INVALID_COMMIT_OFFSET_SIZE or GROUP_MAX_SIZE_REACHED; members of existing groups retry |
-| producer ids | `producer.state.max.bytes` | POLICY_VIOLATION |
+| producer ids | `producer.state.max.bytes` | idle ids expire early; then NOT_ENOUGH_REPLICAS |
 | transactional ids | `transaction.state.max.bytes` | idle ids expire early; else COORDINATOR_LOAD_IN_PROGRESS |
 | one ListTransactions response | `transaction.state.max.bytes` | POLICY_VIOLATION |
 

@@ -298,3 +298,30 @@ async fn at_the_producer_limit_a_marker_waits_only_where_its_producer_is_unknown
     until(async || describe(&f).await.transaction_state == "CompleteCommit").await;
     assert_eq!(f.producer_budget.usage().entries, 1);
 }
+
+#[tokio::test]
+async fn the_marker_of_a_deposed_coordinator_is_refused_where_its_producer_has_expired() {
+    use rookery_peer::PeerService;
+    use rookery_peer::message::{decode, to_bytes};
+    let f = Fixture::with_transactions().await;
+    // The log has no earlier marker of this producer, and so no coordinator epoch.
+    let producer = init(&f, 5).await;
+    assert_eq!(produce(&f, 12, producer).await, OK);
+    let service = rookery_coordinator::transaction::TransactionService::new(1 << 20);
+    service.open(f.handlers.transactions.clone().unwrap());
+    #[derive(serde::Serialize)]
+    struct Request {
+        generation: serde_json::Value,
+        marker: serde_json::Value,
+        partitions: Vec<(rookery_raft::ids::TopicIdPartition, i32)>,
+        shard: i32,
+    }
+    for (epoch, expected) in [(-1, ErrorCode::TransactionCoordinatorFenced.code()), (0, OK)] {
+        let generation = serde_json::json!({"broker_epoch": 2, "abandoned_calls": 0});
+        let marker =
+            serde_json::json!({"producer": producer, "commit": true, "coordinator_epoch": epoch, "version": "V1"});
+        let request = to_bytes(&Request { generation, marker, partitions: vec![(P, 0)], shard: 0 });
+        let response = service.call(peer(OTHER), rookery_peer::kind::MARKER, request).await.unwrap();
+        assert_eq!(decode::<Vec<i16>>(&response[0]).unwrap(), [expected]);
+    }
+}

@@ -143,18 +143,6 @@ impl ProducerAdmission {
             || self.ledger.lock().reserve(partition.id().topic_id, Growth::Member, producer_id)
     }
 
-    /// Whether this broker may coordinate a transactional id that does not exist yet.
-    #[doc(hidden)]
-    pub fn admit_transactional_id(&self, id: &str) -> bool {
-        self.budget.admit(Growth::New, NEW_PRODUCER_BYTES, &id)
-    }
-
-    /// Whether the usage is high enough for a warning.
-    #[doc(hidden)]
-    pub fn is_near_limit(&self) -> bool {
-        self.budget.warning().is_some()
-    }
-
     /// Measures the logs of `replicas` until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, replicas: Arc<ReplicaManager>, stop: CancellationToken) {
         let measuring = async {

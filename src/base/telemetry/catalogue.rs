@@ -172,6 +172,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_replica_oldest_transaction_age_seconds", Gauge, "", "age of the oldest open transaction in the partitions led by this broker"),
     metric("rookery_replica_partitions_with_late_transactions", Gauge, "", "partitions led by this broker with a transaction open for five minutes beyond transaction.max.timeout.ms"),
     metric("rookery_replica_producer_ids", Gauge, "", "producer ids known to the replicas on this broker, counted once per partition"),
+    metric("rookery_replica_producer_ids_evicted_total", Counter, "", "producer ids that expired early because of producer.state.max.bytes, counted once per partition"),
     metric("rookery_replica_purgatory_refused_total", Counter, "kind", "requests rejected because the purgatory was full"),
     metric("rookery_replica_purgatory_waiting", Gauge, "kind", "requests waiting in the purgatory"),
     metric("rookery_replica_replicas", Gauge, "", "replicas on this broker"),

@@ -5,7 +5,7 @@
 //! Transactions do not share calls, because one slow partition would delay them all; concurrent
 //! calls still share socket writes and fsyncs.
 
-use super::marker_fence::{Generation, MarkerFence};
+use super::marker_fence::{Generation, MarkerFence, coordinator_epoch};
 use super::transaction_coordinator::TransactionCoordinator;
 use super::types::Marker;
 use super::verification::{Verification, Verified};
@@ -37,6 +37,9 @@ pub(super) struct MarkerRequest {
     pub generation: Generation,
     pub marker: Marker,
     pub partitions: Vec<(TopicIdPartition, LeaderEpoch)>,
+    /// The sender's partition of `__transaction_state`. Release 0.2.0 omits and ignores it.
+    #[serde(default)]
+    pub shard: Option<i32>,
 }
 
 /// Serves other brokers, once this node's broker role has started.
@@ -68,7 +71,11 @@ impl TransactionService {
         from: NodeId,
         request: MarkerRequest,
     ) -> Vec<i16> {
-        let MarkerRequest { generation, marker, partitions } = request;
+        let MarkerRequest { generation, marker, partitions, shard } = request;
+        let current_epoch = shard.and_then(|shard| coordinator_epoch(&coordinator.broker.image(), shard));
+        if current_epoch > Some(marker.coordinator_epoch) {
+            return vec![ErrorCode::TransactionCoordinatorFenced.code(); partitions.len()];
+        }
         let writes = join_all(partitions.iter().map(|(id, epoch)| coordinator.markers.write(*id, *epoch, marker)));
         match self.fence.run(from, generation, writes).await {
             Some(errors) => errors.into_iter().map(ErrorCode::code).collect(),

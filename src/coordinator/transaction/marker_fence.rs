@@ -5,7 +5,7 @@
 //!
 //! | B was sent | A is refused by |
 //! |---|---|
-//! | in a later coordinator epoch | the log, which stores the coordinator epoch of B |
+//! | in a later coordinator epoch | the log, which stores the coordinator epoch of B; once the producer has expired there, the receiver's metadata |
 //! | to a later leader epoch | the partition, because A names its leader epoch |
 //! | otherwise, so between the same two processes | this fence |
 //!
@@ -15,13 +15,19 @@
 
 use parking_lot::{Mutex, RwLock};
 use rookery_base::planted::planted;
+use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
+use rookery_raft::image::MetadataImage;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
+
+pub(super) fn coordinator_epoch(image: &MetadataImage, shard: i32) -> Option<i32> {
+    Some(image.topics.by_name(TRANSACTION_STATE_TOPIC)?.partition(shard)?.leader_epoch.0)
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Generation {

@@ -1,7 +1,7 @@
 //! Sends a transaction's markers to the partition leaders, and retries until all are replicated.
 
 use super::channel::{CALL_TIMEOUT, MARKER, MarkerRequest};
-use super::marker_fence::Generations;
+use super::marker_fence::{Generations, coordinator_epoch};
 use super::marker_writer::MarkerWriter;
 use super::types::{Marker, Partitions};
 use futures_util::future::join_all;
@@ -11,7 +11,6 @@ use rookery_broker::Broker;
 use rookery_peer::message::error_code;
 use rookery_peer::{PeerError, PeerPool, Retry};
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
@@ -56,8 +55,9 @@ impl MarkerSender {
         let mut stall = self.pool.stalls().guard(Work::new(Kind::Coordinator, "end a transaction"));
         loop {
             let batches = by_leader(&retry.image(), pending).into_iter();
-            let failed =
-                join_all(batches.map(|(leader, batch)| self.attempt(&retry, leader, batch, marker))).await.concat();
+            let failed = join_all(batches.map(|(leader, batch)| self.attempt(&retry, leader, batch, shard, marker)))
+                .await
+                .concat();
             let Some((partition, error)) = failed.first() else { break };
             stall.failed(format_args!(
                 "the marker of producer {} fails on {partition} with {}",
@@ -85,13 +85,14 @@ impl MarkerSender {
         retry: &Retry,
         leader: NodeId,
         batch: LeaderBatch,
+        shard: i32,
         marker: Marker,
     ) -> Vec<(TopicPartition, ErrorCode)> {
         let LeaderBatch { names, targets } = batch;
         let has_moved = |image: &MetadataImage| {
             targets.iter().any(|(id, epoch)| image.partition(*id).is_none_or(|now| now.leader_epoch != *epoch))
         };
-        let errors = retry.unless(has_moved, self.write_at(leader, &targets, marker)).await.flatten();
+        let errors = retry.unless(has_moved, self.write_at(leader, &targets, shard, marker)).await.flatten();
         let errors = errors.unwrap_or_else(|| vec![ErrorCode::LeaderNotAvailable; names.len()]);
         let mut failed = Vec::new();
         for (partition, error) in names.into_iter().zip(errors) {
@@ -115,6 +116,7 @@ impl MarkerSender {
         &self,
         leader: NodeId,
         targets: &[(TopicIdPartition, LeaderEpoch)],
+        shard: i32,
         marker: Marker,
     ) -> Option<Vec<ErrorCode>> {
         let me = self.broker.config.node_id;
@@ -127,7 +129,8 @@ impl MarkerSender {
         let broker_epoch = self.broker.image().cluster.broker(me)?.epoch();
         let call = self.generations.begin(broker_epoch, leader);
         let marker = if planted!(RemoteMarkersAbort) { Marker { commit: false, ..marker } } else { marker };
-        let request = MarkerRequest { generation: call.generation, marker, partitions: targets.to_vec() };
+        let request =
+            MarkerRequest { generation: call.generation, marker, partitions: targets.to_vec(), shard: Some(shard) };
         let response = MARKER.call(&self.pool, leader, &request, CALL_TIMEOUT).await;
         if matches!(response, Ok(_) | Err(PeerError::Overloaded)) {
             call.finish();
@@ -135,10 +138,6 @@ impl MarkerSender {
         let codes = response.inspect_err(|error| tracing::debug!(%error, "marker request failed")).ok()?;
         (codes.len() == targets.len()).then(|| codes.into_iter().map(error_code).collect())
     }
-}
-
-fn coordinator_epoch(image: &MetadataImage, shard: i32) -> Option<i32> {
-    Some(image.topics.by_name(TRANSACTION_STATE_TOPIC)?.partition(shard)?.leader_epoch.0)
 }
 
 /// Leaves out the partitions of deleted topics, which need no marker.

@@ -7,7 +7,8 @@
 //!
 //! 1. A producer with an open transaction, or with a write that is not committed, loses nothing.
 //! 2. A forgotten transactional producer stays fenced: its next batch opens a transaction, which
-//!    its coordinator must verify (`storage::verification`).
+//!    its coordinator must verify (`storage::verification`). The metadata fences the markers of
+//!    a deposed coordinator.
 //! 3. An idempotent producer is forgotten only above the usage from which health warns.
 
 use rookery_storage::producer_state::ProducerClass;
