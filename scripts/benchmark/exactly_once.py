@@ -77,3 +77,10 @@ def group_state(load: Loads, count: int) -> Iterator[Figure]:
     for stored, members in (count // 10, 50), (count, 500):
         for request, cost in run(load, "group-state", keys=stored, clients=members, **flags).items():
             yield f"CPU per {request}, {stored:,} groups and {members} members", cost, "ms"
+
+
+def idle_producers(load: Loads) -> Iterator[Figure]:
+    pids = ",".join(map(str, load.cluster.pids()))
+    for count in 10_000, 100_000:
+        for unit, cost in run(load, "idle-producers", topic=create(load, 1), keys=count, pids=pids).items():
+            yield f"CPU per {unit} beside {count:,} idle producer ids", cost, "ms"

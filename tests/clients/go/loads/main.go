@@ -63,7 +63,7 @@ func main() {
 		"queue-throughput": queueThroughput, "queue-latency": queueLatency, "queue-failover": queueFailover,
 		"queue-memory": queueMemory, "small-latency": smallLatency, "small-throughput": smallThroughput,
 		"produce": bulkProduce, "consume": bulkConsume, "queue-fill": queueFill, "group-state": groupState,
-		"idle-ids": idleIDs, "known-ids": knownIDs,
+		"idle-ids": idleIDs, "known-ids": knownIDs, "idle-producers": idleProducers,
 	}
 	load, found := loads[flag.Arg(0)]
 	if !found {
