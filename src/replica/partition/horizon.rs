@@ -261,10 +261,11 @@ fn must_restart(
     ends_in_gap || lost_its_basis || !can_continue(follower, asked.wanted, leader)
 }
 
-/// Whether the follower has uncleaned records below the leader's horizon.
+/// Whether the follower's log reaches the leader's horizon, but is not clean up to there.
+/// [`can_continue`] judges shorter logs.
 fn may_hold_deleted_values(leader: CompactionState, asked: &FetchPartition, follower: CompactionState) -> bool {
     let resolved_end = follower.clean_offset.max(follower.horizon).max(asked.log_start);
-    resolved_end < leader.horizon.min(asked.wanted) && !planted!(KeepDeletedValues)
+    resolved_end < leader.horizon && leader.horizon <= asked.wanted && !planted!(KeepDeletedValues)
 }
 
 /// Whether a non-empty log has the leader's lineage, and would receive every tombstone and marker

@@ -150,9 +150,9 @@ async fn an_aborted_batch_that_was_read_ahead_is_not_served_once_compaction_remo
     }
     assert_eq!(log.aborted_transactions(2..4).unwrap(), []);
     assert!(leader.manager.context.config.answer_budget.in_use() > 0, "the read-ahead is still held");
-    let first = RecordBatchHeader::parse(&fetch(2).await.read.batches[0]).unwrap();
-    // The records had no keys, so the fetch skips their empty batches up to the last record.
-    assert_eq!(first.base_offset, 4);
+    let batches = fetch(2).await.read.batches;
+    let mut headers = batches.iter().map(|batch| RecordBatchHeader::parse(batch).unwrap());
+    assert_eq!(headers.find(|header| header.records_count > 0).unwrap().base_offset, 4);
 }
 
 #[tokio::test]

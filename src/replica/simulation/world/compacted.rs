@@ -17,7 +17,7 @@ use rand::{RngExt, SeedableRng};
 use rookery_protocol::batch::TransactionMarker;
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
-use rookery_storage::{AppendOrigin, CleanerPass, Repaired};
+use rookery_storage::{AppendOrigin, CleanerPass, CleanerPolicy, Repaired};
 use rookery_testing::invariants::{KeyedEntry, KeyedLog, Violation, same_table, stuck};
 use rookery_testing::{every_seed, seeds};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +31,7 @@ const DAMAGED_BYTE: usize = 30;
 struct Compacted {
     world: World,
     rng: StdRng,
+    policy: CleanerPolicy,
     passes: [Option<CleanerPass>; 3],
     /// The replica that neither fetches nor cleans.
     away: Option<usize>,
@@ -55,6 +56,8 @@ pub(crate) fn run(seed: u64) -> Result<BTreeSet<&'static str>, Violation> {
     let mut run = Compacted {
         world: World { has_own_workload: true, ..World::new(seed) },
         rng: StdRng::seed_from_u64(seed.rotate_left(32)),
+        // Shorter than a pass, or as long as several.
+        policy: CleanerPolicy { delete_retention_ms: if seed % 3 == 2 { 800 } else { 20 }, ..EAGER_POLICY },
         passes: Default::default(),
         away: None,
         histories: BTreeMap::new(),
@@ -138,11 +141,11 @@ impl Compacted {
             return;
         }
         let node = &mut self.world.nodes[at];
-        node.partition.start_delete_retention(&EAGER_POLICY).expect("the store is online");
+        node.partition.start_delete_retention(&self.policy).expect("the store is online");
         let Some(pass) = &mut self.passes[at] else {
             if self.rng.random_bool(0.2) {
                 node.partition.log().checkpoint(node.partition.high_watermark()).expect("the store is online");
-                self.passes[at] = node.partition.begin_cleaning(&EAGER_POLICY, 4096).expect("the log is intact");
+                self.passes[at] = node.partition.begin_cleaning(&self.policy, 4096).expect("the log is intact");
             }
             return;
         };
@@ -322,7 +325,7 @@ impl Compacted {
                 continue;
             }
             let now_ms = node.context.clock.wall_ms();
-            self.served.retain(|_, time_ms| now_ms - *time_ms < EAGER_POLICY.delete_retention_ms);
+            self.served.retain(|_, time_ms| now_ms - *time_ms < self.policy.delete_retention_ms);
             let protected = self.unprotected_end..log.last_stable_offset(node.partition.high_watermark());
             let mut newest = BTreeMap::new();
             for (offset, entry) in keyed::consume(&log) {
