@@ -64,16 +64,24 @@ fn resolve(
     pattern: Arc<str>,
     image: &MetadataImage,
     access: Option<Arc<Access>>,
-    previous: Option<(TopicsVersion, Arc<TopicNames>)>,
+    resolved_for: Option<TopicsVersion>,
+    stored: Option<Arc<TopicNames>>,
 ) -> Resolution {
     let fingerprint = image.topics.iter().fold(0u128, |sum, topic| sum.wrapping_add(topic.id.0.as_u128()));
     let acls = image.acls.revision().clone();
-    let topics = match previous {
+    let topics = match resolved_for.zip(stored.clone()) {
         Some((old, topics)) if old.fingerprint == fingerprint && old.acls == acls && old.access == access => topics,
         _ => {
             let regex = Pattern::for_topics(&pattern);
+            if regex.is_err() {
+                // Release 0.2.0 accepted some syntax beyond RE2's.
+                tracing::warn!(?pattern, "a stored subscription is not valid in RE2, and gains no topics");
+            }
             let names = image.topics.iter().map(|topic| &topic.name);
-            let matching = names.filter(|name| regex.as_ref().is_ok_and(|regex| regex.is_match(name)));
+            let matching = names.filter(|name| match &regex {
+                Ok(regex) => regex.is_match(name),
+                Err(_) => stored.as_ref().is_some_and(|topics| topics.contains(*name)),
+            });
             let visible = matching.filter(|name| {
                 let describe = Action::topic(AclOperation::Describe, name);
                 access.as_ref().is_none_or(|access| access.allows_silently(&image.acls, describe))
@@ -113,12 +121,13 @@ impl ConsumerGroup {
             .filter_map(|pattern| Some((pattern, &checks.subscribers.get(pattern)?.access, checks.last.get(pattern))));
         let due = patterns.filter(|(_, access, last)| last.is_none_or(|last| is_due(last, access)));
         let Some((pattern, access, last)) = due.min_by_key(|(.., last)| last.map(|last| last.at)) else { return };
-        let previous = last.and_then(|last| last.resolved_for.clone()).zip(self.roster.matches().get(pattern).cloned());
+        let resolved_for = last.and_then(|last| last.resolved_for.clone());
+        let stored = self.roster.matches().get(pattern).cloned();
         let pattern = pattern.clone();
         let access = access.clone();
         let image = cx.image.clone();
         checks.is_running = true;
-        cx.offload(move || resolve(pattern, &image, access, previous), Self::pattern_resolved);
+        cx.offload(move || resolve(pattern, &image, access, resolved_for, stored), Self::pattern_resolved);
     }
 
     fn pattern_resolved(&mut self, cx: &mut GroupContext<'_>, resolution: Resolution) {
@@ -149,5 +158,18 @@ impl ConsumerGroup {
         for pattern in unused.cloned().collect::<Vec<_>>() {
             self.delete_matches(cx, &pattern);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::group::modern::fixture::Fixture;
+
+    #[test]
+    fn a_stored_pattern_that_is_not_valid_keeps_its_topics() {
+        let image = Fixture::new(&[]).bench.image;
+        let stored = Arc::new(TopicNames::from(["a".into()]));
+        assert_eq!(resolve("(?x)a".into(), &image, None, None, Some(stored.clone())).topics, stored);
     }
 }
