@@ -624,6 +624,27 @@ export interface paths {
       responses: { 200: { content: { "application/json": unknown } } };
     };
   };
+  "/topics": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Array<string> } } };
+    };
+  };
+  "/topics/{topic_name}": {
+    post: {
+      parameters: { path: { topic_name: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["V2ProduceRequest"] } };
+      responses: { 200: { content: { "application/json": Schemas["V2ProduceResponse"] } } };
+    };
+  };
+  "/topics/{topic_name}/partitions/{partition_id}": {
+    post: {
+      parameters: { path: { topic_name: string; partition_id: number }; query?: never };
+      requestBody: { content: { "application/json": Schemas["V2ProduceRequest"] } };
+      responses: { 200: { content: { "application/json": Schemas["V2ProduceResponse"] } } };
+    };
+  };
   "/v3/clusters": {
     get: {
       parameters: { path?: never; query?: never };
@@ -927,10 +948,23 @@ export interface paths {
       requestBody?: never;
       responses: { 200: { content: { "application/json": Schemas["ShareGroupData"] } } };
     };
+    put: {
+      parameters: { path: { cluster_id: string; share_group_id: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["QueueRequest"] } };
+      responses: {
+        200: { content: { "application/json": Schemas["QueueResponse"] } };
+        201: { content: { "application/json": Schemas["QueueResponse"] } };
+      };
+    };
     delete: {
       parameters: { path: { cluster_id: string; share_group_id: string }; query?: never };
       requestBody?: never;
       responses: { 204: { content?: never } };
+    };
+    patch: {
+      parameters: { path: { cluster_id: string; share_group_id: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["QueueRequest"] } };
+      responses: { 200: { content: { "application/json": Schemas["QueueResponse"] } } };
     };
   };
   "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/acknowledge": {
@@ -953,6 +987,13 @@ export interface paths {
       responses: { 200: { content: { "application/json": Schemas["List_DeadLetterData"] } } };
     };
   };
+  "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/delete": {
+    post: {
+      parameters: { path: { cluster_id: string; share_group_id: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["DeleteQueueRequest"] } };
+      responses: { 200: { content: { "application/json": Schemas["DeleteQueueResponse"] } } };
+    };
+  };
   "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/partitions": {
     get: {
       parameters: {
@@ -961,6 +1002,13 @@ export interface paths {
       };
       requestBody?: never;
       responses: { 200: { content: { "application/json": Schemas["List_SharePartitionData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/purge": {
+    post: {
+      parameters: { path: { cluster_id: string; share_group_id: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["PurgeRequest"] } };
+      responses: { 200: { content: { "application/json": Schemas["PurgeResponse"] } } };
     };
   };
   "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/receive": {
@@ -1467,6 +1515,8 @@ interface Schemas {
     value?: Schemas["Data"] | null;
   };
   DeadLetterSource: { offset: Int64; partition_id: number; topic_name: string };
+  DeleteQueueRequest: { dry_run?: boolean; keep_topics?: boolean };
+  DeleteQueueResponse: { deleted_topics: Array<string>; kept_topics: Array<Schemas["KeptTopic"]> };
   DeletedAcls: { data: Array<Schemas["AclData"]> };
   DeletionBoundary: { before_offset: Int64; partition_id: number };
   DirectoryPart: { after?: string | null; before?: string | null; id: string };
@@ -1593,7 +1643,8 @@ interface Schemas {
   };
   HostedReplicaPage: { replicas: Array<Schemas["HostedReplica"]>; total: number };
   HostedReplicaRole: "offline" | "out_of_sync" | "copying" | "leader" | "follower";
-  JsonOperator: "EQUALS" | "NOT_EQUALS" | "CONTAINS" | "GREATER" | "LESS";
+  JsonOperator: "EQUALS" | "NOT_EQUALS" | "CONTAINS" | "GREATER" | "GREATER_OR_EQUAL" | "LESS" | "LESS_OR_EQUAL";
+  KeptTopic: { reason: string; topic_name: string };
   LeadersToElect: {
     broker?: number | null;
     partition?: number | null;
@@ -2090,6 +2141,15 @@ interface Schemas {
     value?: Schemas["ProduceResponseData"] | null;
   };
   ProduceResponseData: { size: number; type: Schemas["EmbeddedFormat"] };
+  PurgeRequest: Record<string, never>;
+  PurgeResponse: { purged: Int64 };
+  QueueRequest: {
+    configs?: Record<string, string> | null;
+    partitions_count?: number | null;
+    replication_factor?: number | null;
+    topic_name?: string | null;
+  };
+  QueueResponse: { dead_letter_topic?: string | null; topic_name: string; warnings: Array<string> };
   QuorumInfo: {
     high_watermark: Int64;
     leader: number;
@@ -2445,6 +2505,19 @@ interface Schemas {
   };
   User: { mechanisms: Record<string, number>; name: string };
   UserPage: { next?: string | null; users: Array<Schemas["User"]> };
+  V2Offset: {
+    error?: string | null;
+    error_code?: number | null;
+    offset?: Int64 | null;
+    partition?: number | null;
+  };
+  V2ProduceRequest: { records: Array<Schemas["V2Record"]> };
+  V2ProduceResponse: {
+    key_schema_id?: number | null;
+    offsets: Array<Schemas["V2Offset"]>;
+    value_schema_id?: number | null;
+  };
+  V2Record: { key?: unknown; partition?: number | null; value?: unknown };
   VerifiedAuditLog: {
     anchored_sequence?: Int64 | null;
     first_sequence?: Int64 | null;
