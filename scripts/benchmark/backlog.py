@@ -72,7 +72,18 @@ def batch_sizes(load: Loads) -> Iterator[Figure]:
         yield f"CPU per key-ordered delivery, batches of {batch:,}", queue.cost(200 * KEYS, KEYS), "ms"
 
 
+def partition_counts(load: Loads) -> Iterator[Figure]:
+    for partitions in 3, 30, 300:
+        queue = Queue(load, "--partitions", str(partitions))
+        # One key leaves all other partitions empty.
+        load.command("queue", "send", queue.name, "--http", address(1), "--key", "k", *["job"] * (DELIVERIES + 50))
+        queue.work(50)
+        yield f"CPU per HTTP delivery from one of {partitions} partitions", queue.cost(DELIVERIES), "ms"
+        load.delete_topic(queue.name)
+
+
 def suite(load: Loads, delayed: int) -> Iterator[Figure]:
+    yield from partition_counts(load)
     yield from batch_sizes(load)
     heavy = Queue(load)
     light = Queue(load)

@@ -61,6 +61,10 @@ impl Operation<'_> {
         for parameter in self.path.split(['{', '}']).skip(1).step_by(2) {
             for name in NAMES.into_iter().chain([long.as_str()]) {
                 let path = self.path_with(parameter, name);
+                // A number is a valid name for a new queue.
+                if parameter == "share_group_id" && self.method == "PUT" && name.parse::<f64>().is_ok() {
+                    continue;
+                }
                 // A group has configs whether it exists or not.
                 if parameter == "group_id" && self.method == "GET" {
                     answered(self.port, &self.method, &path, JSON, body);
@@ -100,7 +104,7 @@ impl Operation<'_> {
                 answered(self.port, &self.method, &path, JSON, body);
             }
             let fields = mistyped(document, &self.described["requestBody"]["content"][JSON]["schema"]);
-            assert!(fields.len() > 1, "{} {path} takes no field", self.method);
+            assert!(fields.len() > 1 || path.ends_with("/purge"), "{} {path} takes no field", self.method);
             for (place, body) in fields {
                 if let Some(field) = place.strip_prefix('.') {
                     self.is_refused_for(field, "", &body.to_string());
