@@ -3,7 +3,7 @@
 use super::{Scope, group_id, in_range};
 use crate::blocking::off_runtime;
 use crate::extract::{JsonBody, NoQuery};
-use crate::kafka::refused;
+use crate::kafka::{coordinator, refused};
 use crate::positions::list_offsets;
 use crate::v3::topics::CHANGE_MAX_MS;
 use crate::{Caller, Problem, named};
@@ -20,7 +20,7 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::CreatableTopic;
 use rookery_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest};
-use rookery_raft::ids::{NodeId, TopicPartition};
+use rookery_raft::ids::TopicPartition;
 use rookery_raft::record::AclOperation::{AlterConfigs, Create, Describe, DescribeConfigs, Write};
 use rookery_raft::record::{ConfigResource, FeatureLevel};
 use rookery_security::acl::Action;
@@ -251,14 +251,15 @@ impl QueueAdmin for Steps {
 
     async fn start_at(&mut self, group: &str, topic: &str, offsets: &[(i32, i64)]) -> Result<(), Problem> {
         let kafka = self.0.kafka();
-        // This creates `__consumer_offsets` in a new cluster.
         let find = FindCoordinatorRequest { coordinator_keys: vec![group.into()], ..Default::default() };
         let alter = share_groups::alter_offsets(group, topic, offsets);
         let attempt = || async {
-            let found = kafka.ask_any(&find).await?.coordinators.pop();
-            let found = found.ok_or_else(|| ClientError::nothing_said_of("the coordinator"))?;
-            check(found.error_code, found.error_message.as_ref())?;
-            share_groups::altered(&kafka.ask(NodeId(found.node_id), &alter, i16::MAX).await?)
+            let Some(node) = coordinator(&kafka.image(), group)? else {
+                // This creates `__consumer_offsets` in a new cluster.
+                kafka.ask_any(&find).await?;
+                return Err(refused(ErrorCode::CoordinatorNotAvailable));
+            };
+            share_groups::altered(&kafka.ask(node, &alter, i16::MAX).await?)
         };
         Ok(retry(attempt).await?)
     }
