@@ -170,6 +170,9 @@ impl Totals {
         };
         let small_holders = threshold(Growth::Member).min(full.saturating_add(self.holders.largest_bytes()));
         let threshold = threshold(growth).max(if held < self.limit / 16 { small_holders } else { 0 });
+        // Otherwise each restart would make space for more new state, without end.
+        let ceiling = self.limit.saturating_mul(2).saturating_add(self.holders.largest_bytes());
+        let threshold = if growth == Growth::New { threshold.min(ceiling) } else { threshold };
         threshold.saturating_sub(self.usage().bytes)
     }
 }

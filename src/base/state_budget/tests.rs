@@ -103,3 +103,15 @@ fn a_holder_that_has_filled_the_reserves_does_not_keep_out_a_new_one() {
     account.set(bytes(10_000));
     assert_eq!((budget.headroom_for(&heavy, Growth::Member), budget.headroom_for(&new, Growth::New)), (0, 1000));
 }
+
+#[test]
+fn restarts_do_not_admit_new_holders_without_end() {
+    let mut stored = 1;
+    for _restart in 0..50 {
+        let budget = StateBudget::new(StateKind::Groups, 8000);
+        let mut account = budget.account();
+        account.set_loaded(bytes(stored));
+        stored += budget.headroom_for(&Holder::named("new"), Growth::New);
+    }
+    assert_eq!(stored, 16_000);
+}
