@@ -132,3 +132,17 @@ fn a_queue_without_consumers_has_metrics_and_retention_warnings() {
     queues.wait_for("why queue large --output json", "% of retention.bytes");
     assert_eq!(queues.gauge("depth", "ahead"), None);
 }
+
+#[test]
+fn a_lock_survives_the_removal_of_a_follower() {
+    let queues = Queues::with_roles(&[Role::Both, Role::Broker]);
+    queues.run("queue create q --replication-factor 2");
+    queues.run("queue send q a");
+    let held = queues.json("queue receive q --lock 1h --wait 1m")[0].take();
+    let partition = || queues.json("topic describe q")["partitions"][0].take();
+    let before = partition();
+    queues.run(&format!("reassign move q:0 --to {}", before["leader"]));
+    queues.cluster.until("the epoch rises", || (partition()["leader_epoch"] != before["leader_epoch"]).then_some(()));
+    assert_eq!(queues.json("queue receive q --wait 1s"), json!([]));
+    assert_eq!(queues.acknowledge("q", &[held], "accept").0, 200);
+}

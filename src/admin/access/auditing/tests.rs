@@ -15,7 +15,8 @@ fn properties<'a>(document: &'a Value, body: &Value) -> BTreeSet<&'a str> {
     let Some(reference) = body["content"]["application/json"]["schema"]["$ref"].as_str() else {
         return BTreeSet::new();
     };
-    document.pointer(&reference[1..]).unwrap()["properties"].as_object().unwrap().keys().map(String::as_str).collect()
+    let properties = document.pointer(&reference[1..]).unwrap()["properties"].as_object();
+    properties.into_iter().flatten().map(|(name, _)| name.as_str()).collect()
 }
 
 #[test]
