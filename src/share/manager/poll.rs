@@ -103,6 +103,9 @@ impl<'a> LongPoll<'a> {
         let target = |&id| Target { id, slot: table.open(group, id, purpose), first_log_end: None, reloads: 0 };
         let mut targets: Vec<Target> = partitions.iter().map(target).collect();
         targets.rotate_left(arrived.scattered() % partitions.len().max(1));
+        // A survey ends when it has enough records, and then spends nothing on empty partitions.
+        let (empty, mut targets): (Vec<_>, Vec<_>) = targets.into_iter().partition(Target::touch_is_empty);
+        targets.extend(empty);
         let waiter = Waiter { arrived, wake: Arc::default() };
         Self { table, group, requester, waiter, targets, started: Instant::now(), max_wait }
     }
@@ -208,6 +211,15 @@ impl Drop for LongPoll<'_> {
 }
 
 impl Target {
+    /// Keeps the slot loaded, and returns whether it had no record at its last refresh.
+    fn touch_is_empty(&self) -> bool {
+        let touch = |active: &mut Active| {
+            active.used_at = Instant::now();
+            active.backlog() == 0
+        };
+        self.slot.as_ref().is_ok_and(|slot| slot.with(touch) == Ok(true))
+    }
+
     /// Gets the slot's offer, and replaces a slot that has closed.
     fn visit(
         &mut self,

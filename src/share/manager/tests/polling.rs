@@ -168,4 +168,11 @@ async fn empty_partitions_share_one_check_that_fences_only_those_that_were_reset
     leader.backend.0.lock().states.retain(|key, _| key.partition == P);
     assert_eq!((receive().await, checks()), (Ok(vec![]), 1));
     assert_eq!(leader.backend.0.lock().loads, 3);
+
+    leader.produce("abcdefgh");
+    sleep(Duration::from_millis(1)).await;
+    for offset in 0..8 {
+        let request = ShareFetch { holder: holder(), partitions: &[P, Q], max_records: 1, ..leader.request("") };
+        assert_eq!((leader.send(request).await, checks()), (Ok(vec![offset]), 0));
+    }
 }

@@ -115,12 +115,8 @@ impl GroupShard {
         id: &GroupId,
         tokens: &[(TopicIdPartition, FencingToken)],
     ) -> Vec<Option<StateMemory>> {
-        let group = self.modern::<ShareGroup>(id).ok();
-        let mut memory = None;
         let results = tokens.iter().map(|&(partition, token)| {
-            group.filter(|group| group.state.is_current(partition, token))?;
-            let key = || SharePartitionKey { group_id: id.clone(), partition };
-            *memory.get_or_insert_with(|| self.check_share_state(&key(), token).ok())
+            self.check_share_state(&SharePartitionKey { group_id: id.clone(), partition }, token).ok()
         });
         results.collect()
     }
