@@ -77,8 +77,8 @@ def committed_offset(group: str, topic: str) -> int:
 
 
 @contextmanager
-def raw_client() -> Iterator[Cluster]:
-    cluster = Cluster(BOOTSTRAP)
+def raw_client(bootstrap: str = BOOTSTRAP) -> Iterator[Cluster]:
+    cluster = Cluster(bootstrap)
     with closing(cluster.admin), closing(cluster.producer):
         yield cluster
 

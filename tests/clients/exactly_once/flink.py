@@ -22,6 +22,7 @@ from .program import PATIENCE, Program
 
 PARTITIONS = 3
 KEYS = 20
+START_SECONDS = 3 * PATIENCE
 RECORDS_PER_STEP = 200
 
 
@@ -93,7 +94,7 @@ class Job:
                 wait_for(PATIENCE, "the failover", lambda: not cluster.leads_any(node))
                 while_down(self.name)
             self.program = Program(*self.command, uri)
-            self.program.expect_line(f"restored {uri}")
+            self.program.expect_line(f"restored {uri}", START_SECONDS)
             self.committed = covered
             self.expect_committed()
             self.snapshot("checkpoint")
@@ -103,7 +104,7 @@ class Job:
 
 def check_recovery(command: list[str], name: str, while_down: Callable[[str], None] | None = None) -> None:
     with closing(Job(command, name)) as job:
-        job.program.expect_line("started")
+        job.program.expect_line("started", START_SECONDS)
         job.crash_and_restore("checkpoint", while_down)
         job.crash_and_restore("savepoint", while_down)
         aborted = len(job.output("read_uncommitted")) - len(job.expected)

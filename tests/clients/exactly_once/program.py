@@ -48,14 +48,14 @@ class Program:
     def send(self, line: str) -> None:
         print(line, file=self.process.stdin, flush=True)
 
-    def line(self, awaited: str) -> str:
+    def line(self, awaited: str, seconds: int = PATIENCE) -> str:
         try:
-            return self.lines.get(timeout=PATIENCE)
+            return self.lines.get(timeout=seconds)
         except queue.Empty:
-            raise Failure(f"{awaited}: not printed within {PATIENCE} s") from None
+            raise Failure(f"{awaited}: not printed within {seconds} s") from None
 
-    def expect_line(self, expected: str) -> None:
-        found = self.line(expected)
+    def expect_line(self, expected: str, seconds: int = PATIENCE) -> None:
+        found = self.line(expected, seconds)
         expect(found == expected, f"printed {found!r}, expected {expected!r}")
 
     def expect_rows(self, expected: list[Row]) -> None:

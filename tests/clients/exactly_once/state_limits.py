@@ -6,7 +6,7 @@ import time
 import urllib.request
 import uuid
 
-from checks import expect, wait_for
+from checks import BOOTSTRAP, expect, wait_for
 from kafka.protocol.producer import AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest
 
 from . import cluster
@@ -28,14 +28,14 @@ def metric(node: int, series: str) -> float:
 
 
 def force_early_expiry(name: str) -> None:
-    """Leaks transactional ids with the prefix NAME and producers of NAME-out, until both expire."""
-    node = cluster.coordinator(name)
+    """Another application leaks transactional ids and producers of NAME-out, until both expire."""
+    node = cluster.list_topics()["__transaction_state"].partitions[0].leader
     topic = f"{name}-out"
     topics = [(topic, list(cluster.list_topics()[topic].partitions))]
     before = {series: metric(node, series) for series in (EVICTED_IDS, EVICTED_PRODUCERS)}
 
     def new_producer(timeout_ms: int) -> dict[str, object]:
-        transactional_id = f"{name}-9-{uuid.uuid4()}"
+        transactional_id = f"leak-{uuid.uuid4()}"
         request = InitProducerIdRequest(transactional_id=transactional_id, transaction_timeout_ms=timeout_ms, max_version=2)
         deadline = time.monotonic() + PATIENCE
         while (response := raw.ask(request, node)).error_code:
@@ -62,6 +62,6 @@ def force_early_expiry(name: str) -> None:
         return metric(node, EVICTED_PRODUCERS) > before[EVICTED_PRODUCERS]
 
     limit = metric(node, 'rookery_memory_state_limit_bytes{kind="producers"}')
-    with cluster.raw_client() as raw:
+    with cluster.raw_client(BOOTSTRAP.split(",")[node - 1]) as raw:
         wait_for(PATIENCE, "transactional ids expire early", leak_ids)
         wait_for(PRODUCER_IDLE_SECONDS + PATIENCE, "producer ids expire early", leak_producer)
