@@ -69,6 +69,7 @@ mod changes;
 mod commit;
 #[cfg(test)]
 mod damage_tests;
+mod damaged_block;
 mod data_directory;
 mod database;
 mod errors;

@@ -29,7 +29,6 @@
 //! bound, and all nodes begin one when a leader applies retention, so it [pauses](Pauses) for
 //! appends.
 
-mod damaged_block;
 mod draining;
 mod illegible;
 mod moved_files;

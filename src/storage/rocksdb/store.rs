@@ -21,6 +21,7 @@ mod open;
 mod reads;
 
 use super::commit::CommitQueue;
+use super::damaged_block::is_well_formed;
 use super::data_directory::{COMPACTION_FORMAT, DataDirectory, DirectoryError, STAMP_FORMAT};
 use super::database::{Database, class_family, family_names};
 use super::errors::{damaged, directory_error, store_error};
@@ -298,15 +299,16 @@ impl LogStore for RocksDbStore {
         self.with_engine(|engine| {
             let db = engine.index.current()?;
             let family = class_family(db, class);
-            let read = |blocks| reads::batches(engine, &family, partition, last_offsets.clone(), max_bytes, blocks);
-            match read(Blocks::Checked) {
+            let read = |blocks, bytes| reads::batches(engine, &family, partition, last_offsets.clone(), bytes, blocks);
+            match read(Blocks::Checked, max_bytes) {
                 Err(StorageError::Corrupt(what)) => {
                     self.note_damaged_table(db, class.column_family(), &what);
                     // In the cleaned range, a damaged key could expose a replaced batch.
-                    if last_offsets.start < reads::cleaned_end(db, partition)? {
+                    if last_offsets.start < reads::cleaned_end(db, partition)? || !is_well_formed(db.path(), &what) {
                         return Err(StorageError::Corrupt(what));
                     }
-                    reads::check_alone(read(Blocks::Unchecked)?, last_offsets.start, &what)
+                    // Only one batch, because the next block may be damaged too.
+                    reads::check_alone(read(Blocks::Unchecked, 0)?, last_offsets.start, &what)
                 }
                 read => read,
             }
@@ -339,7 +341,9 @@ impl LogStore for RocksDbStore {
         };
         match read(Blocks::Checked) {
             // Most damage is in a batch, not in a key. It must not cost the whole log.
-            Err(StorageError::Corrupt(what)) => Ok(LastOffset { offset: read(Blocks::Unchecked)?, damage: Some(what) }),
+            Err(StorageError::Corrupt(what)) if self.read(|db| Ok(is_well_formed(db.path(), &what)))? => {
+                Ok(LastOffset { offset: read(Blocks::Unchecked)?, damage: Some(what) })
+            }
             read => Ok(LastOffset { offset: read?, damage: None }),
         }
     }

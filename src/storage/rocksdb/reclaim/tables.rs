@@ -24,10 +24,10 @@
 //! input first and leave damaged tables alone.
 
 use super::super::super::error::StorageError;
-use super::damaged_block::table_number;
 use super::selection::{AGE_MIN, FILE_GARBAGE_MIN};
 use super::walk::LiveKeys;
 use super::{MIB, PORTION, Pass, TABLE_BYTES};
+use crate::rocksdb::damaged_block::table_number;
 use crate::rocksdb::database::family_names;
 use crate::rocksdb::ffi::tables::{DropKey, Scope, TableFilter, compact_tables};
 use ::rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, ReadOptions, ReadTier};

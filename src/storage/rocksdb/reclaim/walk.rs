@@ -16,9 +16,10 @@
 //! so it is repaired from a replica like any other damaged batch.
 
 use super::super::super::error::StorageError;
-use super::{Pass, damaged_block};
+use super::Pass;
 use crate::fs::io_error;
 use crate::journal::{Location, SegmentId};
+use crate::rocksdb::damaged_block;
 use crate::rocksdb::ffi::tables::{Cursor, Scope, TableFilter};
 use std::ops::Range;
 use std::time::{Duration, Instant};

@@ -21,7 +21,7 @@ use std::sync::Arc;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Blocks {
     Checked,
-    /// The caller must validate each batch against its CRC and its key.
+    /// The block must be well formed. The caller validates each batch against its CRC and its key.
     Unchecked,
 }
 
@@ -61,12 +61,7 @@ pub(super) fn batches(
         if size > max_bytes && !found.is_empty() {
             break;
         }
-        let Some(last_offset) = keys::offset_of(partition, key) else {
-            match blocks {
-                Blocks::Unchecked if !found.is_empty() => break,
-                _ => return Err(damaged("a batch's key")),
-            }
-        };
+        let last_offset = keys::offset_of(partition, key).ok_or_else(|| damaged("a batch's key"))?;
         places.extend(location.map(|_| found.len()));
         locations.extend(location);
         let batch = if location.is_some() { Bytes::new() } else { Bytes::copy_from_slice(value) };
@@ -77,7 +72,8 @@ pub(super) fn batches(
         at.next();
     }
     match at.status().map_err(store_error) {
-        Err(StorageError::Corrupt(_)) if blocks == Blocks::Unchecked && !found.is_empty() => {}
+        // The next read begins at the damaged block, and reports it.
+        Err(StorageError::Corrupt(_)) if !found.is_empty() => {}
         ended => ended?,
     }
     for (place, batch) in places.into_iter().zip(reader.read(&locations).map_err(io_error)?) {
@@ -86,24 +82,19 @@ pub(super) fn batches(
     Ok(found)
 }
 
-/// Validates the keys of batches that were read from `start` on without block checksums. The log
-/// detects a damaged value by its CRC, but a damaged key could make a consumer silently skip a
-/// batch. So this returns only the batches before the first gap in the offsets.
+/// Validates the key of the one batch that was read at `start` without block checksums. The log
+/// detects a damaged value by its CRC, but a damaged key could make a consumer skip a batch.
 pub(super) fn check_alone(
-    mut found: Vec<StoredBatch>,
+    found: Vec<StoredBatch>,
     start: i64,
     what: &Arc<str>,
 ) -> Result<Vec<StoredBatch>, StorageError> {
-    let mut next = start;
-    let hole = found.iter().position(|StoredBatch { last_offset, batch }| {
+    let leaves_a_gap = found.first().is_none_or(|StoredBatch { last_offset, batch }| {
         // Computed from the key, because the CRC does not cover the base offset.
         let begins = checked(batch).map(|header| last_offset - i64::from(header.last_offset_delta));
-        let leaves_a_hole = *last_offset < next || begins.is_ok_and(|begins| begins > next);
-        next = last_offset + 1;
-        leaves_a_hole
+        *last_offset < start || begins.is_ok_and(|begins| begins > start)
     });
-    found.truncate(hole.unwrap_or(found.len()));
-    if found.is_empty() { Err(StorageError::Corrupt(what.clone())) } else { Ok(found) }
+    if leaves_a_gap { Err(StorageError::Corrupt(what.clone())) } else { Ok(found) }
 }
 
 /// Compaction has changed no batch of the partition from this offset on.
