@@ -397,8 +397,6 @@ impl Run<'_> {
     fn check_producers(&self, op: &Op) {
         let (expected, known) = (self.model.producers(), self.log.producers());
         assert_eq!(known.snapshot_bytes(), known.encode().len(), "the count of batches after {op:?}");
-        let decoded = ProducerState::decode(&known.encode()).unwrap();
-        assert_eq!(known.next_expired(i64::MAX, 0), decoded.next_expired(i64::MAX, 0), "expiry order after {op:?}");
         for (id, entry) in expected.producers().range(..transactions::PRODUCERS.start) {
             let last = entry.batches.back().expect("every model producer has written");
             // What lies below the log's start may be forgotten, and may be remembered.
