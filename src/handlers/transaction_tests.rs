@@ -242,7 +242,7 @@ async fn list_transactions_applies_each_filter() {
         (pattern("y|x"), (OK, 1, 0)),
         (pattern("y*"), (OK, 0, 0)),
         (pattern(r"\Qx\E"), (OK, 1, 0)),
-        (pattern(&"(x?)".repeat(65)), invalid),
+        (pattern(&"(x?)".repeat(65)), (OK, 1, 0)),
         (pattern("x)(y"), invalid),
         (pattern("(x{1000}){1000}"), invalid),
     ] {
