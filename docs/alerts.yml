@@ -12,7 +12,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "No node of {{ $labels.job }} responds to Prometheus"
-          what_to_do: "Start the nodes, or repair the scrape; if you deleted the cluster and its targets, silence this for 7 days"
+          what_to_do: "Start the nodes, or repair the scrape; if you deleted or renamed the job, silence this for 7 days"
       - alert: RookeryNotScraped
         expr: absent_over_time(rookery:cluster:known[7d])
         for: 5m
@@ -268,15 +268,18 @@ groups:
             - on (job, topic, partition) group_right ()
             max by (job, group, topic, partition) (rookery_group_committed_offset),
             0)
-      # Measured in time, so that it suits any throughput. A transaction marker leaves a lag of 1.
+      # Measured in time, so that it suits any throughput. A lag of up to 10 is ignored, because
+      # some clients do not commit past transaction markers. So is a log that retention has emptied.
       - alert: RookeryGroupLagging
         expr: >-
           sum by (job, group, topic) (
-            rookery:group_lag:records > 1
+            rookery:group_lag:records > 10
             and
             max by (job, topic, partition) (max_over_time(rookery_partition_high_watermark[5m] offset 15m))
             - on (job, topic, partition) group_right ()
-            max by (job, group, topic, partition) (rookery_group_committed_offset) > 1)
+            max by (job, group, topic, partition) (rookery_group_committed_offset) > 10
+            unless on (job, topic, partition)
+            rookery_partition_log_start_offset >= rookery_partition_high_watermark)
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -170,8 +170,11 @@ for committed, lag in (400, 600), (1001, 0):
 records("rookery:group_lag:records", {}, f"{END} 1000x40")
 # Too slow, or steadily ten minutes behind.
 threshold("GroupLagging", GROUP, COMMITTED, "0+500x40", "0+1000x40", [f"{END} 10000+1000x40"])
-# Stopped, or only before a transaction marker.
-threshold("GroupLagging", GROUP, COMMITTED, "90x40", "99x40", [f"{END} 100x40"])
+# Stopped, or only before transaction markers.
+threshold("GroupLagging", GROUP, COMMITTED, "89x40", "90x40", [f"{END} 100x40"])
+# Retention deletes some of the unread records, or all.
+START = "partition_log_start_offset{topic=t,partition=0}"
+threshold("GroupLagging", GROUP, START, "50x40", "100x40", [f"{END} 100x40", f"{COMMITTED} 0x40"])
 # The topic is created again.
 quiet("GroupLagging", f"{END} 900x19 5x20", f"{COMMITTED} 900x19 5x20")
 
