@@ -15,9 +15,12 @@ use rookery_replica::IsolationLevel;
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How much a fetch reads without sending it, before it responds or yields to other fetches.
 const SKIPPED_BYTES_MAX: usize = 4 << 20;
+/// The same in time: on a busy broker, decoding many small batches can outlast the request.
+const READ_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The capacity of one response.
 pub(super) struct Space {
@@ -112,7 +115,9 @@ impl<'a> Acquisition<'a> {
     async fn fill(&mut self, space: &mut Space) -> Result<(), RpcError> {
         let mut current: Option<Arc<Chunk>> = None;
         let mut read_bytes = 0;
+        let began = Instant::now();
         while space.refused.is_none()
+            && began.elapsed() < READ_TIME_MAX
             && let Some(from) = self.next_read()?
         {
             if let Some(cached) = self.slot.reader.decoded_at(from, self.isolation) {
