@@ -15,7 +15,6 @@
 //! - A shared length is the longest possible, and 0 in the first entry of a block.
 //! - No row's first column is below its block's `floor`.
 
-use rookery_base::state_budget::allocation_bytes;
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::ops::{ControlFlow, Range};
@@ -45,7 +44,7 @@ impl<const N: usize> PackedMap<N> {
         self.len == 0
     }
 
-    /// Heap memory, without the unused end of the list of blocks.
+    /// Heap memory. Each block counts its average unused capacity, so that every removal shows.
     pub fn memory_bytes(&self) -> usize {
         self.block_bytes + self.blocks.len() * size_of::<Block<N>>()
     }
@@ -138,7 +137,7 @@ impl<const N: usize> PackedMap<N> {
 
     fn recount(&mut self, index: usize) {
         let block = &mut self.blocks[index];
-        let bytes = allocation_bytes(block.data.capacity());
+        let bytes = block.data.len() + CAPACITY_STEP;
         self.block_bytes = self.block_bytes - block.counted_bytes as usize + bytes;
         block.counted_bytes = bytes as u32;
     }

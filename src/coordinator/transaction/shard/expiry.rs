@@ -126,7 +126,6 @@ impl TransactionShard {
         }
         let before = self.account.usage().bytes;
         for holder in &candidates {
-            // Blocks shrink in steps, so one batch may free nothing.
             while out.written() < BATCH_MAX && self.expire_early(now, holder, cutoff_ms, id, out) {
                 if self.account.usage().bytes + bytes <= before {
                     return true;
