@@ -82,5 +82,5 @@ def group_state(load: Loads, count: int) -> Iterator[Figure]:
 def idle_producers(load: Loads) -> Iterator[Figure]:
     pids = ",".join(map(str, load.cluster.pids()))
     for count in 10_000, 100_000:
-        for unit, cost in run(load, "idle-producers", topic=create(load, 1), keys=count, pids=pids).items():
+        for unit, cost in run(load, "idle-producers", topic=create(load, 1), keys=count, pids=pids, duration="10m").items():
             yield f"CPU per {unit} beside {count:,} idle producer ids", cost, "ms"

@@ -14,20 +14,11 @@ import (
 // milliseconds for a small record at 50 per second, and for a MB of bulk records.
 func idleProducers() figures {
 	const idsPerRequest, smallRecords, megabytes = 500, 750, 100
-	const unusedIDs = 1 << 40 // far above those that the cluster hands out
 	client := newClient(kgo.ProducerLinger(0))
 	send := func(bytes int) { check(client.ProduceSync(ctx, &kgo.Record{Value: make([]byte, bytes)}).FirstErr()) }
 	send(1)
-	leader := must(kadm.NewClient(client).Metadata(ctx, *topic)).Topics[*topic]
 	for first := 0; first < *keys; first += idsPerRequest {
-		data := kmsg.ProduceRequestTopic{Topic: *topic, TopicID: leader.ID}
-		for id := first; id < min(first+idsPerRequest, *keys); id++ {
-			data.Partitions = append(data.Partitions, kmsg.ProduceRequestTopicPartition{Records: firstBatch(unusedIDs + int64(id))})
-		}
-		request := kmsg.ProduceRequest{Acks: -1, TimeoutMillis: 30_000, Topics: []kmsg.ProduceRequestTopic{data}}
-		for _, result := range must(request.RequestWith(ctx, client.Broker(int(leader.Partitions[0].Leader)))).Topics[0].Partitions {
-			check(kerr.ErrorForCode(result.ErrorCode))
-		}
+		retry(func() (any, error) { return nil, writeFirstBatches(client, first, min(first+idsPerRequest, *keys)) })
 	}
 	time.Sleep(6 * time.Second) // for the snapshot of the new ids
 	start := brokerCPU()
@@ -40,6 +31,26 @@ func idleProducers() figures {
 		send(500_000)
 	}
 	return figures{"small record": 1000 * (middle - start) / smallRecords, "MB": 1000 * (brokerCPU() - middle) / megabytes}
+}
+
+func writeFirstBatches(client *kgo.Client, first, end int) error {
+	const unusedIDs = 1 << 40 // far above those that the cluster hands out
+	metadata := must(kadm.NewClient(client).Metadata(ctx, *topic)).Topics[*topic]
+	data := kmsg.ProduceRequestTopic{Topic: *topic, TopicID: metadata.ID}
+	for id := first; id < end; id++ {
+		data.Partitions = append(data.Partitions, kmsg.ProduceRequestTopicPartition{Records: firstBatch(unusedIDs + int64(id))})
+	}
+	request := kmsg.ProduceRequest{Acks: -1, TimeoutMillis: 30_000, Topics: []kmsg.ProduceRequestTopic{data}}
+	response, err := request.RequestWith(ctx, client.Broker(int(metadata.Partitions[0].Leader)))
+	if err != nil {
+		return err
+	}
+	for _, result := range response.Topics[0].Partitions {
+		if result.ErrorCode != 0 {
+			return kerr.ErrorForCode(result.ErrorCode)
+		}
+	}
+	return nil
 }
 
 func firstBatch(producerID int64) []byte {
