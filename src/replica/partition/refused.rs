@@ -59,13 +59,13 @@ use rookery_storage::producer_state::{BATCHES_IN_FLIGHT, is_after};
 use rookery_storage::{AppendError, PartitionLog};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The limit on batches in [`EarlyRefusals`]. Beyond it, the oldest is dropped.
 const EARLY_MAX: usize = 1000;
 
-/// The limit on entries per partition. Beyond it, the producer with the lowest id is dropped, and
+/// The limit on entries per partition. Beyond it, the oldest refusal is dropped, and its producer
 /// may get a sequence error.
 const PRODUCERS_MAX: usize = 1000;
 
@@ -101,12 +101,15 @@ impl ProducerBatch {
 pub struct RefusedProducers {
     any: AtomicBool,
     by_id: Mutex<BTreeMap<i64, Refused>>,
+    next_number: AtomicU64,
     /// Gaps that await confirmation, by producer id: batch, leader epoch and first arrival.
     doubts: Mutex<BTreeMap<i64, (ProducerBatch, LeaderEpoch, Duration)>>,
 }
 
 #[derive(Debug)]
 struct Refused {
+    /// Orders the entries by age. Producers that give up leave theirs behind.
+    number: u64,
     epoch: i16,
     /// The first sequence of the earliest rejected batch.
     first: i32,
@@ -181,12 +184,16 @@ impl RefusedProducers {
             Some(known) if is_after(sequence, known.first) => known.first = sequence,
             Some(_) => {}
             None => {
-                let refused = Refused { epoch, first: sequence, last: sequence, error: error.clone(), behind: 0 };
+                let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+                let refused =
+                    Refused { number, epoch, first: sequence, last: sequence, error: error.clone(), behind: 0 };
                 by_id.insert(producer_id, refused);
             }
         }
-        if by_id.len() > PRODUCERS_MAX {
-            by_id.pop_first();
+        if by_id.len() > PRODUCERS_MAX
+            && let Some((&oldest, _)) = by_id.iter().min_by_key(|(_, refused)| refused.number)
+        {
+            by_id.remove(&oldest);
         }
         self.any.store(true, Ordering::Release);
     }
@@ -307,6 +314,14 @@ mod tests {
             None,
             "it was taken up: the next may follow"
         );
+    }
+
+    #[test]
+    fn abandoned_refusals_do_not_displace_a_new_one_with_a_lower_producer_id() {
+        let (refused, log) = (RefusedProducers::default(), log());
+        (2..).take(PRODUCERS_MAX).for_each(|id| refused.note(batch(id, 0, 0), &WHY));
+        refused.note(batch(1, 0, 0), &WHY);
+        assert_eq!(refused.refusal_before(batch(1, 0, 1), || log.clone()), Some(WHY));
     }
 
     #[test]
