@@ -147,9 +147,9 @@ fn damage_near_the_last_key_never_moves_the_end_of_a_log_that_stays_online() {
     let table = File::options().write(true).open(temp.join(&image.table)).unwrap();
     let mut offline = 0;
     // The last entry's lengths, key and value, and the restart points of its block.
-    for at in value - 16..value + last.len() + 12 {
+    for (at, &byte) in intact.iter().enumerate().take(value + last.len() + 12).skip(value - 16) {
         for bit in 0..8 {
-            table.write_all_at(&[intact[at] ^ (1 << bit)], at as u64).unwrap();
+            table.write_all_at(&[byte ^ (1 << bit)], at as u64).unwrap();
             let directory = logs(&store);
             assert_eq!(directory.get(&image.other).unwrap().failure(), None);
             let log = directory.get(&image.hit).unwrap();
@@ -160,7 +160,7 @@ fn damage_near_the_last_key_never_moves_the_end_of_a_log_that_stays_online() {
                 assert_eq!(log.offsets().log_end, BATCHES as i64, "bit {bit} of byte {at}, value at {value}");
             }
         }
-        table.write_all_at(&[intact[at]], at as u64).unwrap();
+        table.write_all_at(&[byte], at as u64).unwrap();
     }
     assert!(offline > 0);
 }
