@@ -71,8 +71,13 @@ impl SharePartition {
         self.records.starting_at(self.unkeyed_from?.max(self.log_start)).next().map(|(offset, _)| offset)
     }
 
+    /// The memory limit does not apply while all records wait and one is due: no delivery would
+    /// free memory before a delay ends.
     pub(super) fn can_restore_keys(&self) -> bool {
-        self.records.keyed() < RESTORED_KEYS_MIN || self.memory_bytes() < self.memory_limit
+        let counts = self.counts();
+        let waiting = counts.blocked + counts.delayed + counts.backing_off + counts.archiving;
+        let is_stuck = counts.blocked > 0 && waiting == self.records.len();
+        is_stuck || self.records.keyed() < RESTORED_KEYS_MIN || self.memory_bytes() < self.memory_limit
     }
 
     /// Whether a later fetch will probably read the batch. Delayed and blocked records count only

@@ -132,3 +132,24 @@ fn a_loaded_state_without_memory_for_its_keys_drains_in_order() {
         f.confirm("a", first..=first + 99, AckKind::Accept);
     }
 }
+
+#[test]
+fn delayed_records_do_not_block_a_loaded_state_without_memory() {
+    let mut f = Fixture::new(|policy| {
+        policy.key_ordering = true;
+        policy.max_header_delay_ms = Some(HOUR_MS);
+    });
+    let later = (f.now.wall_ms + HOUR_MS).to_string();
+    (0..1100).for_each(|_| produce_with(&mut f, Some("late"), &[(rookery_base::DELIVER_AT_HEADER, later.as_str())]));
+    (0..10).for_each(|_| produce_with(&mut f, Some("due"), &[]));
+    assert_eq!(f.fetch("a"), [1100]);
+    f.confirm("a", 1100..=1100, AckKind::Accept);
+    f.reload();
+    f.partition.set_memory_limit(0);
+    assert_eq!(f.fetch("a"), [1101]);
+    f.partition.acknowledge(Claim::Member("a"), &[ack(1101..=1101, AckKind::Accept)], f.now).unwrap();
+    assert!(f.fetch("a").is_empty());
+    assert_eq!(f.partition.records.keyed(), 1101, "no key is read during a commit");
+    f.commit();
+    assert_eq!(f.fetch("a"), [1102]);
+}
