@@ -16,6 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const NAME_BYTES_MAX: usize = 256;
 const VALUE_BYTES_MAX: usize = 64 << 10;
+const MAX_WAITING: &str = "rookery.share.max.waiting.records";
+/// The largest value of [`MAX_WAITING`] before `metadata.version` 7.
+const UNPACKED_WAITING_MAX: i64 = 1_000_000;
 
 pub(super) struct ConfigControl<'c> {
     pub(super) cluster: &'c ClusterControl,
@@ -89,7 +92,7 @@ impl ConfigControl<'_> {
                 return Err(ControllerError::InvalidConfig("a config name or value is too long".into()));
             }
             config_def::validate(resource, name, value)?;
-            check_finalized(batch.image(), name)?;
+            check_finalized(batch.image(), name, value)?;
             set(name, Some(value));
         }
         for name in present.keys().filter(|name| !wanted.contains_key(*name) && *name != SUSPENDED) {
@@ -142,14 +145,23 @@ impl ConfigControl<'_> {
     }
 }
 
-/// Refuses a config that a node of an earlier release would not know.
-pub(super) fn check_finalized(image: &MetadataImage, name: &str) -> Result<(), ControllerError> {
+/// Refuses a config or a value that a node of an earlier release would not know.
+pub(super) fn check_finalized(image: &MetadataImage, name: &str, value: &str) -> Result<(), ControllerError> {
     let gates = [("rookery.share.", FeatureLevel::METADATA_4), (config_def::BALANCER_PREFIX, FeatureLevel::METADATA_5)];
     let limits = config_def::state_limits::CONFIGS.iter().map(|def| (def.name, FeatureLevel::METADATA_7));
     let mut gates = gates.into_iter().chain(limits);
     if gates.any(|(prefix, level)| name.starts_with(prefix) && !image.features.is_finalized(level)) {
         return Err(ControllerError::InvalidConfig(format!(
             "{name} is not available yet: upgrade all nodes, then run `rookery cluster finalize-upgrade`"
+        )));
+    }
+    if name == MAX_WAITING
+        && value.trim().parse::<i64>().is_ok_and(|records| records > UNPACKED_WAITING_MAX)
+        && !image.features.is_finalized(FeatureLevel::METADATA_7)
+    {
+        return Err(ControllerError::InvalidConfig(format!(
+            "{name} cannot exceed {UNPACKED_WAITING_MAX} yet: upgrade all nodes, then run \
+             `rookery cluster finalize-upgrade`"
         )));
     }
     Ok(())
@@ -217,5 +229,19 @@ fn check_resource(image: &MetadataImage, resource: &ConfigResource) -> Result<()
             Err(ControllerError::InvalidRequest("The resource name is too long.".into()))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn over_a_million_waiting_records_need_a_finalized_upgrade() {
+        let mut image = (*MetadataImage::empty()).clone();
+        for (level, value, is_allowed) in [(6, "1000000", true), (6, "1000001", false), (7, "12000000", true)] {
+            image.features.levels.insert_mut(FeatureLevel::METADATA_7.name.to_owned(), level);
+            assert_eq!(check_finalized(&image, MAX_WAITING, value).is_ok(), is_allowed, "{value} at level {level}");
+        }
     }
 }

@@ -69,7 +69,7 @@ impl TopicControl<'_> {
             let Some(value) = value else { continue };
             let value = &config_def::normalize(resource.kind, name, value);
             config_def::validate(&resource, name, value)?;
-            super::config_control::check_finalized(&image, name)?;
+            super::config_control::check_finalized(&image, name, value)?;
             configs.push(MetadataRecord::Config {
                 resource: resource.clone(),
                 name: name.clone(),
