@@ -81,7 +81,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
 }
 
 impl GroupShard {
-    /// A load and a write in one event.
+    /// Fences the leader and writes, in one event.
     fn purge_share_state(
         &mut self,
         now: Now,
@@ -98,12 +98,14 @@ impl GroupShard {
         let leader_epoch = before.map_or(known, |at| at.leader_epoch.max(known));
         let purged = StateEnd { offset: end, epoch: None };
         let load = LoadState { key: key.clone(), leader_epoch, initial: Some(purged), create_group: false };
-        let loaded = self.load_share_state(now, &load, out)?;
+        let (token, stored_end) = self
+            .with_share_group(now, &key.group_id, false, out, |group, cx| group.state.fence(cx, &load))
+            .map_err(|error| error.code)?;
         let write = WriteState {
             key: load.key,
-            token: loaded.token,
+            token,
             sequence: 1,
-            end: if loaded.end.offset < end { purged } else { loaded.end },
+            end: if stored_end.offset < end { purged } else { stored_end },
             changes: vec![StateRange { first: 0, last: end - 1, state: None }],
         };
         self.write_share_state(now, &write, out)?;

@@ -129,6 +129,16 @@ impl DeliveryState {
     }
 
     pub fn load(&mut self, cx: &mut GroupContext<'_>, load: &LoadState) -> Result<LoadedState, GroupError> {
+        let (token, end) = self.fence(cx, load)?;
+        Ok(LoadedState { token, end, unfinished: self.partitions[&load.key.partition].pages.ranges() })
+    }
+
+    /// Stores a new fencing token, and returns it with the state's end.
+    pub fn fence(
+        &mut self,
+        cx: &mut GroupContext<'_>,
+        load: &LoadState,
+    ) -> Result<(FencingToken, StateEnd), GroupError> {
         let partition = load.key.partition;
         let old = self.head(partition).or(load.initial.map(Head::starting_at)).ok_or(ErrorCode::GroupIdNotFound)?;
         let may_consume = load.create_group || self.tracks(partition.topic_id);
@@ -149,7 +159,7 @@ impl DeliveryState {
             partition,
             Head { token: Some(token), sequence: 0, leader_epoch: load.leader_epoch, ..old },
         );
-        Ok(LoadedState { token, end: old.end, unfinished: self.partitions[&partition].pages.ranges() })
+        Ok((token, old.end))
     }
 
     /// Applies a write whose ranges are valid.
