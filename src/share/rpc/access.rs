@@ -161,7 +161,7 @@ impl ReaderChecks {
 
 /// A client that may read `topic` but not `source` and, with `group`, may configure that group.
 /// **Blocks:** it takes one decision per user and address range that the ACLs name.
-pub fn outside_reader(
+fn outside_reader(
     authorizer: &Authorizer,
     image: &MetadataImage,
     topic: &str,

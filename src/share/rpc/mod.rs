@@ -36,7 +36,6 @@ mod service;
 mod state;
 mod watch;
 
-pub use access::outside_reader;
 pub use acknowledge::Disposition;
 pub(super) use backlog::{BacklogStart, LogSample, Samples};
 pub(super) use call::{Blob, Call, LocalBroker, Traffic};

@@ -59,23 +59,18 @@ fn lists_and_queues_reveal_only_what_the_caller_may_see() {
 }
 
 #[test]
-fn a_first_receive_adds_dead_letters_only_if_its_caller_may_and_they_expose_nothing() {
+fn a_first_receive_adds_no_dead_letters_under_acls() {
     let cluster = secured_node(&[]);
     let admin = Client::admin(&cluster, 0);
     let alice = admin.create_alice();
     admin.ok("POST", "~/topics", json!({ "topic_name": "t", "partitions_count": 1 }));
     admin.ok("POST", "~/topics/t/records", record("k"));
-    for (queue, client, acls, expected) in [
-        ("reader", &alice, ["READ:GROUP:*", "READ:TOPIC:t"], Value::Null),
-        ("no-create", &alice, ["ALL:GROUP:*", "ALL:TOPIC:t"], Value::Null),
-        ("exposed", &admin, ["READ:GROUP:*", "READ:TOPIC:dlq.exposed"], Value::Null),
-        ("owner", &alice, ["ALL:GROUP:*", "ALL:TOPIC:*"], json!("dlq.owner")),
-    ] {
-        admin.grant(&acls);
+    admin.grant(&["ALL:GROUP:*", "ALL:TOPIC:*"]);
+    for (queue, client) in [("of-admin", &admin), ("of-alice", &alice)] {
         let path = format!("~/share-groups/{queue}");
         let received = client.ok("POST", &format!("{path}/receive"), json!({ "topics": ["t"], "wait_ms": 20_000 }));
         assert_eq!(received["records"][0]["offset"], 0, "{queue}");
-        assert_eq!(admin.get(&path)["dead_letter_topic"], expected, "{queue}");
+        assert_eq!(admin.get(&path)["dead_letter_topic"], Value::Null, "{queue}");
     }
 
     // A deletion sees the groups that its caller cannot, and does not name them.

@@ -1,7 +1,6 @@
 //! Creates and configures queues, with the steps of [`queue_setup`] and the caller's ACLs.
 
 use super::{Scope, group_id, in_range};
-use crate::blocking::off_runtime;
 use crate::extract::{JsonBody, NoQuery};
 use crate::kafka::{coordinator, refused};
 use crate::positions::list_offsets;
@@ -21,10 +20,9 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::CreatableTopic;
 use rookery_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest};
 use rookery_raft::ids::TopicPartition;
-use rookery_raft::record::AclOperation::{AlterConfigs, Create, Describe, DescribeConfigs, Write};
+use rookery_raft::record::AclOperation::Describe;
 use rookery_raft::record::{ConfigResource, FeatureLevel};
 use rookery_security::acl::Action;
-use rookery_share::rpc::outside_reader;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -107,12 +105,14 @@ async fn set_up(scope: Scope, request: QueueRequest, mode: Mode) -> Result<(Stat
 }
 
 /// Gives a dead-letter topic to a group that a receive from `topics` is about to create. Fails only
-/// if a retry can help: a worker that may not do this still gets its records.
+/// if a retry can help.
+///
+/// Does nothing with an authorizer. The group may later receive from any topic, whose failed
+/// records would then reach other readers, or stall on the ACLs of the first worker.
 pub async fn before_receive(scope: &Scope, group: &str, topics: &[String]) -> Result<(), Problem> {
     let is_decided =
         scope.image.configs.of(&configs::of_group(group)).is_some_and(|set| set.contains_key(DEAD_LETTER_TOPIC));
-    let is_possible = scope.image.features.is_finalized(FeatureLevel::SHARE_2)
-        && scope.caller.may(Action::group(AlterConfigs, group));
+    let is_possible = scope.image.features.is_finalized(FeatureLevel::SHARE_2) && scope.caller.authorizer().is_err();
     if is_decided || !is_possible || describe(&scope.caller, group).await?.is_some() {
         return Ok(());
     }
@@ -125,19 +125,13 @@ pub async fn before_receive(scope: &Scope, group: &str, topics: &[String]) -> Re
     }
 }
 
-/// The user has not requested it, so it changes no existing topic and exposes no record.
+/// The user has not requested it, so it changes no existing topic.
 async fn add_dead_letter_topic(caller: &Caller, group: &str, topics: &[String]) -> Result<(), Problem> {
     let mut steps = Steps(caller.clone());
     let prefix = steps.dead_letter_prefix().await?;
     let name = format!("{prefix}{group}");
-    let may_create = caller.may(Action::topic(Create, &name)) || caller.may(Action::cluster(Create));
     for topic in topics {
         queue_setup::check_names(topic, &[], Some(&name), &prefix).map_err(Problem::bad_request)?;
-        if !(may_create && caller.may(Action::topic(Write, &name)) && caller.may(Action::topic(DescribeConfigs, topic)))
-        {
-            return Err(refused(ErrorCode::TopicAuthorizationFailed).into());
-        }
-        refuse_outside_readers(caller, name.clone(), topic.clone()).await?;
     }
     queue_setup::create_dead_letter_topic(&mut steps, &name, topics, None).await?;
     let image = caller.image();
@@ -147,18 +141,6 @@ async fn add_dead_letter_topic(caller: &Caller, group: &str, topics: &[String]) 
     }
     let change = Configs::from([(DEAD_LETTER_TOPIC.into(), name.into())]);
     steps.alter_configs(queue_setup::set(&configs::of_group(group), &change, false)).await
-}
-
-async fn refuse_outside_readers(caller: &Caller, topic: String, source: String) -> Result<(), Problem> {
-    let Some(authorizer) = caller.authorizer().ok().filter(|authorizer| authorizer.is_enforcing()).cloned() else {
-        return Ok(());
-    };
-    let image = caller.image();
-    let check = move || match outside_reader(&authorizer, &image, &topic, &source, None) {
-        Some(reader) => Err(Problem::conflict(format!("{reader} may read {topic} but not {source}"))),
-        None => Ok(()),
-    };
-    off_runtime(check).await?
 }
 
 /// The type and the member count of a group, if it exists.

@@ -54,7 +54,7 @@ pub struct ReceiveRequest {
 ///
 /// A record is delivered again unless it is acknowledged before its lock expires. The first receive
 /// creates the group, which starts at the earliest record unless it sets `share.auto.offset.reset`.
-/// It also creates the dead-letter topic, if the caller may.
+/// It also creates the dead-letter topic, unless the cluster has an authorizer.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/receive",
