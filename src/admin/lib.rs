@@ -228,6 +228,7 @@ struct Api {
     filter_threads: Arc<Semaphore>,
     /// Held for each step of a redrive, so that a retried request does not overlap the first.
     redrive: Arc<Mutex<()>>,
+    known_groups: Arc<v3::KnownGroups>,
     bounds: Bounds,
     memory: Memory,
     unpackers: Unpackers,
@@ -286,6 +287,7 @@ fn router(
         tails: Arc::new(Slots::with_reserve(bounds.tails())),
         filter_threads: Arc::new(Semaphore::new(FILTER_THREADS_MAX)),
         redrive: Arc::default(),
+        known_groups: Arc::default(),
         memory: memory.clone(),
         unpackers: config.unpackers,
         topic_configs,

@@ -34,6 +34,7 @@ mod v2;
 mod writer;
 
 pub(super) use groups::screaming;
+pub(super) use share_groups::KnownGroups;
 
 use super::{Api, Problem};
 use axum::extract::Request;

@@ -5,9 +5,10 @@ use crate::extract::{JsonBody, NoQuery};
 use crate::kafka::{coordinator, refused};
 use crate::positions::list_offsets;
 use crate::v3::topics::CHANGE_MAX_MS;
-use crate::{Caller, Problem, named};
+use crate::{Api, Caller, Problem, named};
 use axum::Json;
 use axum::http::StatusCode;
+use parking_lot::Mutex;
 use rookery_client::group_description::GroupType;
 use rookery_client::queue_setup::{
     self, Configs, DEAD_LETTER_ENABLE, DEAD_LETTER_PREFIX, DescribedConfigs, Mode, Queue, QueueAdmin, QueueGroup,
@@ -32,6 +33,9 @@ use utoipa::ToSchema;
 /// How long a step waits for a new topic, its leaders or the group's coordinator.
 const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(50);
+/// Longer than a receive can wait, so that a polling worker keeps its group known.
+const KNOWN_FOR: Duration = Duration::from_secs(30);
+const KNOWN_GROUPS_MAX: usize = 1024;
 
 /// The settings to apply. The others keep their values.
 #[derive(Deserialize, ToSchema)]
@@ -104,16 +108,39 @@ async fn set_up(scope: Scope, request: QueueRequest, mode: Mode) -> Result<(Stat
     Ok((status, Json(QueueResponse { topic_name: topic, dead_letter_topic, warnings })))
 }
 
+/// The groups that were found to exist without a dead-letter config, and their latest receives.
+/// One that is deleted while its workers poll is created again as it was, without dead letters.
+#[derive(Default)]
+pub struct KnownGroups(Mutex<BTreeMap<String, Instant>>);
+
+impl KnownGroups {
+    fn contains(&self, group: &str, now: Instant) -> bool {
+        self.0.lock().get(group).is_some_and(|latest| now < *latest + KNOWN_FOR)
+    }
+
+    fn insert(&self, group: &str, now: Instant) {
+        let mut groups = self.0.lock();
+        if groups.len() >= KNOWN_GROUPS_MAX && !groups.contains_key(group) {
+            groups.clear();
+        }
+        groups.insert(group.to_owned(), now);
+    }
+}
+
 /// Gives a dead-letter topic to a group that a receive from `topics` is about to create. Fails only
 /// if a retry can help.
 ///
 /// Does nothing with an authorizer. The group may later receive from any topic, whose failed
 /// records would then reach other readers, or stall on the ACLs of the first worker.
-pub async fn before_receive(scope: &Scope, group: &str, topics: &[String]) -> Result<(), Problem> {
+pub async fn before_receive(api: &Api, scope: &Scope, group: &str, topics: &[String]) -> Result<(), Problem> {
     let is_decided =
         scope.image.configs.of(&configs::of_group(group)).is_some_and(|set| set.contains_key(DEAD_LETTER_TOPIC));
     let is_possible = scope.image.features.is_finalized(FeatureLevel::SHARE_2) && scope.caller.authorizer().is_err();
-    if is_decided || !is_possible || describe(&scope.caller, group).await?.is_some() {
+    if is_decided || !is_possible {
+        return Ok(());
+    }
+    if api.known_groups.contains(group, Instant::now()) || describe(&scope.caller, group).await?.is_some() {
+        api.known_groups.insert(group, Instant::now());
         return Ok(());
     }
     match add_dead_letter_topic(&scope.caller, group, topics).await {
@@ -250,4 +277,19 @@ impl QueueAdmin for Steps {
 async fn offsets_of(caller: &Caller, ids: &[TopicPartition], timestamp: i64) -> Result<Vec<(i32, i64)>, ClientError> {
     let offsets = list_offsets(caller.kafka(), ids.iter(), timestamp, IsolationLevel::ReadUncommitted).await?;
     offsets.into_iter().map(|(id, offset)| Ok((id.partition, offset?))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Instant, KNOWN_FOR, KNOWN_GROUPS_MAX, KnownGroups};
+
+    #[test]
+    fn known_groups_expire_and_are_bounded() {
+        let (known, now) = (KnownGroups::default(), Instant::now());
+        known.insert("q", now);
+        assert!(known.contains("q", now) && !known.contains("other", now));
+        assert!(!known.contains("q", now + KNOWN_FOR));
+        (0..KNOWN_GROUPS_MAX).for_each(|n| known.insert(&n.to_string(), now));
+        assert!(known.0.lock().len() <= KNOWN_GROUPS_MAX);
+    }
 }

@@ -41,6 +41,8 @@ use std::time::Duration;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+pub use create::KnownGroups;
+
 /// The most records that one request receives, acknowledges, lists or redrives.
 const RECORDS_MAX: usize = 500;
 /// Up to 12 hours. The leader also applies its own maximum.

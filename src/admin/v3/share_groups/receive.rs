@@ -120,7 +120,7 @@ async fn validate(api: &Api, scope: &Scope, request: ReceiveRequest) -> Result<R
         max_bytes: BYTES_MAX,
         wait: duration("wait_ms", wait_ms, 0..=WAIT_MAX_MS)?.unwrap_or(Duration::from_secs(5)),
         lock: duration("lock_ms", lock_ms, LOCK_MS)?,
-        topics: topic_ids(scope, group, topics).await?,
+        topics: topic_ids(api, scope, group, topics).await?,
         batch_bytes_max: 0,
     };
     let topics = receive.topics.iter().filter_map(|id| scope.image.topics.by_id(*id));
@@ -128,7 +128,7 @@ async fn validate(api: &Api, scope: &Scope, request: ReceiveRequest) -> Result<R
     Ok(receive)
 }
 
-async fn topic_ids(scope: &Scope, group: &str, names: Option<Vec<String>>) -> Result<Vec<TopicId>, Problem> {
+async fn topic_ids(api: &Api, scope: &Scope, group: &str, names: Option<Vec<String>>) -> Result<Vec<TopicId>, Problem> {
     let names = match names {
         Some(names) => names,
         None => default_topics(scope, group).await?,
@@ -142,7 +142,7 @@ async fn topic_ids(scope: &Scope, group: &str, names: Option<Vec<String>>) -> Re
         )));
     }
     let ids = names.iter().map(|name| Ok(named::topic(&scope.image, name)?.id)).collect::<Result<_, Problem>>()?;
-    super::create::before_receive(scope, group, &names).await?;
+    super::create::before_receive(api, scope, group, &names).await?;
     Ok(ids)
 }
 
