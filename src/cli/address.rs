@@ -9,6 +9,7 @@ use super::http::HttpAddress;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use rookery_client::Bootstrap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Implements [`Args`] for a type that has `fn resolve(flags, &ArgMatches) -> Self`. A derived
@@ -92,10 +93,15 @@ impl ClusterAddress {
 struct AdminFlags {
     /// Kafka addresses of brokers; without --http, use the admin API of the first that responds
     #[arg(short, long, alias = "bootstrap-server", global = true, value_name = "HOST:PORT,...")]
-    #[arg(env = super::BOOTSTRAP_VARIABLE)]
+    #[arg(env = unless_empty(super::BOOTSTRAP_VARIABLE))]
     bootstrap: Option<Bootstrap>,
     #[command(flatten)]
     config: ConfigFlag,
+}
+
+/// Lets an empty variable count as unset.
+fn unless_empty(variable: &'static str) -> Option<&'static str> {
+    std::env::var_os(variable).is_none_or(|value| !value.is_empty()).then_some(variable)
 }
 
 /// The same flags for commands that use the admin API.
@@ -111,7 +117,11 @@ impl DiscoveryFlags {
     fn resolve(flags: AdminFlags, matches: &ArgMatches) -> Self {
         let properties = flags.config.command_config.unwrap_or_default();
         let is_other_cluster = properties.bootstrap.is_some() && properties.bootstrap != flags.bootstrap;
-        let variable_yields = std::env::var_os(super::HTTP_VARIABLE).is_some()
+        // `health --local`, and `doctor` with a node's own configuration file.
+        let is_local = matches!(matches.try_get_one::<bool>("local"), Ok(Some(true)))
+            || matches!(matches.try_get_one::<PathBuf>("config"), Ok(Some(_)));
+        let variable_yields = is_local
+            || std::env::var_os(super::HTTP_VARIABLE).is_some()
             || (is_flag(matches, "command_config") && properties.names_cluster())
             || (properties.http_url.is_some() && !is_other_cluster);
         Self { bootstrap: flags.bootstrap.filter(|_| is_flag(matches, "bootstrap") || !variable_yields), properties }

@@ -24,6 +24,9 @@ pub struct HealthArguments {
     /// Also require that the node's replicas have rejoined their ISRs since it started
     #[arg(long, conflicts_with = "cluster")]
     in_sync: bool,
+    /// Ignore ROOKERY_BOOTSTRAP, to check the node on this machine
+    #[arg(id = "local", long = "local")]
+    _local: bool,
     /// Check the quorum, all brokers and all partitions
     #[arg(long)]
     cluster: bool,

@@ -107,6 +107,14 @@ fn admin_commands_follow_the_bootstrap_variable_instead_of_the_local_node() {
     }
     assert_eq!(run("health", &[unreachable, ("ROOKERY_HTTP", &local_http)]).0, 0);
     assert_eq!(run(&format!("health --http {local_http}"), &[unreachable]).0, 0);
+    assert_eq!(run("health --local", &[unreachable]).0, 0);
+    assert_eq!(run("health", &[("ROOKERY_BOOTSTRAP", "")]).0, 0);
+    let settings = local.data_dir(0).with_extension("doctor.properties");
+    let ports = free_ports::<2>();
+    let listeners = format!("listeners=PLAINTEXT://127.0.0.1:{}\npeer.listener=127.0.0.1:{}", ports[0], ports[1]);
+    std::fs::write(&settings, format!("log.dirs={}\n{listeners}\n", local.data_dir(0).display())).unwrap();
+    let (_, text) = run(&format!("doctor --config {}", settings.display()), &[unreachable]);
+    assert!(text.contains("open files"), "{text}");
 
     // The variable overrides the addresses of a file from the environment, but not from a flag.
     let config = named.client_config("admin", &named.admin_password());
