@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_frame_lists_each_error_code_once() {
-        for (error_code, of_partitions, expected) in [(0, [0; 4], &[][..]), (70, [6, 0, 1, 6], &[70, 6, 1])] {
+        for (error_code, of_partitions, expected) in [(0, [0; 4], &[][..]), (70, [6, 0, 1, 6], &[6, 1, 70])] {
             let partitions = of_partitions.map(|error_code| PartitionData { error_code, ..Default::default() });
             let topic = FetchableTopicResponse { partitions: partitions.to_vec(), ..Default::default() };
             let response = FetchResponse { error_code, responses: vec![topic], ..Default::default() };
