@@ -1,7 +1,8 @@
 //! Frees the state of idle producers before `producer.id.expiration.ms`, when memory is short.
 //!
-//! Leaders and followers do the same. [`STEPS`] run in order, from the most harmless. Each takes the
-//! longest idle producers of the heaviest topics first, and stops as soon as usage is low enough.
+//! Leaders and followers do the same. [`STEPS`] run in order, from the most harmless. Each takes
+//! the longest idle producers of the heaviest topics first, and stops as soon as usage is low
+//! enough.
 //!
 //! # Invariants
 //!

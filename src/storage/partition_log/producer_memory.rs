@@ -5,8 +5,8 @@
 //! # Invariants
 //!
 //! 1. A producer never counts as idle for longer than it is, unless the clock steps forward.
-//! 2. An expired producer stays expired. A replica that copies committed batches adopts its leader's
-//!    [`ProducerAges`], a truncation keeps the ages, and `checkpoint.rs` covers a restart.
+//! 2. An expired producer stays expired. A replica that copies committed batches adopts its
+//!    leader's [`ProducerAges`], a truncation keeps the ages, and `checkpoint.rs` covers a restart.
 
 use super::super::error::StorageError;
 use super::super::leader_epoch_cache::OffsetAndEpoch;

@@ -21,8 +21,8 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 /**
  * `FlinkJob NAME [SNAPSHOT]` runs a job in a mini cluster, for exactly_once/flink.py.
  *
- * <p>The job reads values `KEY AMOUNT` from NAME-in, and writes each key's running total to NAME-out
- * exactly once. It prints `started` or `restored SNAPSHOT`. For each line `checkpoint` or
+ * <p>The job reads values `KEY AMOUNT` from NAME-in, and writes each key's running total to
+ * NAME-out exactly once. It prints `started` or `restored SNAPSHOT`. For each line `checkpoint` or
  * `savepoint` on stdin, it takes one and prints its URI. If the job fails, it prints `error CAUSE`.
  */
 public class FlinkJob {
