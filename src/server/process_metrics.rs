@@ -2,8 +2,7 @@
 //! need `/proc` are absent without it.
 
 use metrics::gauge;
-use rustix::process::{Resource, getrlimit};
-use rustix::time::{ClockId, clock_gettime};
+use rookery_storage::open_files::{process_cpu_time, soft_limit};
 use std::fs;
 
 /// Sets the gauges, before a scrape.
@@ -18,7 +17,7 @@ pub fn measure() {
         ("process_virtual_memory_bytes", field("VmSize:").map(|kibibytes| kibibytes << 10)),
         ("process_threads", field("Threads:")),
         ("process_open_fds", open_files()),
-        ("process_max_fds", getrlimit(Resource::Nofile).current),
+        ("process_max_fds", soft_limit()),
     ] {
         if let Some(value) = value {
             gauge!(name).set(value as f64);
@@ -29,11 +28,8 @@ pub fn measure() {
 /// The CPU time in the text format. The recorder's counters hold only integers.
 pub fn render_cpu_time() -> String {
     let name = "process_cpu_seconds_total";
-    let time = clock_gettime(ClockId::ProcessCPUTime);
-    format!(
-        "# HELP {name} user and system CPU time\n# TYPE {name} counter\n{name} {}.{:09}\n",
-        time.tv_sec, time.tv_nsec
-    )
+    let seconds = process_cpu_time().as_secs_f64();
+    format!("# HELP {name} user and system CPU time\n# TYPE {name} counter\n{name} {seconds}\n")
 }
 
 /// Since Linux 6.2 the directory's size is the count, which saves listing every connection.
