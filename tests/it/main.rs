@@ -106,6 +106,7 @@ mod history;
 mod http;
 #[cfg(feature = "rocksdb")]
 mod http_security;
+#[cfg(feature = "rocksdb")]
 mod http_tools;
 #[cfg(feature = "rocksdb")]
 mod kafka_requests;
@@ -120,6 +121,7 @@ mod manual;
 mod manual_links;
 #[cfg(feature = "rocksdb")]
 mod memory;
+#[cfg(feature = "rocksdb")]
 mod metrics;
 #[cfg(feature = "rocksdb")]
 mod no_quorum;
