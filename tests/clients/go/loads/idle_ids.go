@@ -96,7 +96,8 @@ func knownIDs() figures {
 	if *killNode != "" {
 		kill(1)
 	}
-	described := must(kadm.NewClient(newClient()).DescribeTransactions(ctx, sample...))
+	admin := kadm.NewClient(newClient())
+	described := retry(func() (kadm.DescribedTransactions, error) { return admin.DescribeTransactions(ctx, sample...) })
 	for _, id := range sample {
 		if found, ok := described[id]; !ok || found.Err != nil {
 			log.Fatalf("%s is not known: %v", id, found.Err)
