@@ -50,10 +50,11 @@ Takes the arguments of `rookery server` and checks that a node could run with th
   rookery doctor --config server.toml
   rookery doctor --data-dir /data --http 127.0.0.1:8090")]
 pub struct DoctorArguments {
-    #[command(flatten)]
-    server: ServerArguments,
+    // First, because it reads `--config`: clap removes each value as it fills a field.
     #[command(flatten)]
     discovery: super::address::DiscoveryFlags,
+    #[command(flatten)]
+    server: ServerArguments,
     #[command(flatten)]
     output: OutputArgument,
 }

@@ -24,9 +24,6 @@ pub struct HealthArguments {
     /// Also require that the node's replicas have rejoined their ISRs since it started
     #[arg(long, conflicts_with = "cluster")]
     in_sync: bool,
-    /// Ignore ROOKERY_BOOTSTRAP, to check the node on this machine
-    #[arg(id = "local", long = "local")]
-    _local: bool,
     /// Check the quorum, all brokers and all partitions
     #[arg(long)]
     cluster: bool,
@@ -37,6 +34,10 @@ pub struct HealthArguments {
     output: OutputArgument,
     #[command(flatten)]
     address: HttpAddress,
+    // After `address`, which reads this flag: clap removes each value as it fills a field.
+    /// Ignore ROOKERY_BOOTSTRAP, to check the node on this machine
+    #[arg(id = "local", long = "local")]
+    _local: bool,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
