@@ -158,9 +158,12 @@ impl Admission {
                 clients.full_since.get_or_insert_with(Instant::now);
                 clients.crowd().map(|(_, _, from)| from)
             };
-            // Above the bound, an evicted login has yet to close.
-            let login = self.logins.next_victim_began().filter(|_| count == max).map(|began| began + LOGIN_GRACE);
-            let evictable = login.into_iter().chain(crowded.filter(|_| count - max < CROWD_MIN)).min();
+            // Above the bound, an evicted connection has yet to close. Logins make way first: a
+            // flood of them must not get the valid clients of the same address refused.
+            let evictable = match self.logins.next_victim_began() {
+                Some(began) => (count == max).then_some(began + LOGIN_GRACE),
+                None => crowded.filter(|_| count - max < CROWD_MIN),
+            };
             if evictable.is_some_and(|at| at <= Instant::now()) {
                 return;
             }
@@ -217,8 +220,7 @@ impl Place {
             }
         } else if is_node_full {
             let crowd = clients.crowd().filter(|(_, _, from)| *from <= Instant::now());
-            let has_stalled_login = logins.next_victim_began().is_some_and(|began| began.elapsed() >= LOGIN_GRACE);
-            match crowd.filter(|_| !has_stalled_login) {
+            match crowd.filter(|_| logins.next_victim_began().is_none()) {
                 Some((_, most, _)) if 2 * count >= most => return Err(ConnectionRefusal::NodeFull(count)),
                 Some((busiest, _, _)) => {
                     if let Some((_, newest)) = clients.by_address.get_mut(&busiest).and_then(BTreeMap::pop_last) {
