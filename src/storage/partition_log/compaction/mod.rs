@@ -168,7 +168,7 @@ impl PartitionLog {
         let mut state = self.state.lock();
         state.check_online()?;
         let CompactionState { clean_offset, horizon, .. } = state.compaction_state();
-        let ignores_horizon = planted!(RetainFromOwnPass) || planted!(ExpireAboveHorizon);
+        let ignores_horizon = [planted!(RetainFromOwnPass), planted!(ExpireAboveHorizon)].contains(&true);
         let end = if ignores_horizon { clean_offset } else { clean_offset.min(horizon) };
         if end <= state.cleaner.stored.retention_started_end() {
             return Ok(());
