@@ -170,6 +170,6 @@ mod tests {
     fn a_stored_pattern_that_is_not_valid_keeps_its_topics() {
         let image = Fixture::new(&[]).bench.image;
         let stored = Arc::new(TopicNames::from(["a".into()]));
-        assert_eq!(resolve("(?x)a".into(), &image, None, None, Some(stored.clone())).topics, stored);
+        assert_eq!(resolve("(?=a)".into(), &image, None, None, Some(stored.clone())).topics, stored);
     }
 }

@@ -3,11 +3,13 @@
 //!
 //! Rust's dialect refuses some of that syntax (`[\w-.]`, `{env}`, `\Q`) and gives some another
 //! meaning (`[a&&b]`, `\<`). So `parser` and `classes` read it, and `regex_automata` only matches.
+//! A pattern that RE2 refuses may still be valid with `extensions`.
 //!
 //! Every pattern compiles in bounded time, memory and stack. Matching takes time linear in the name
 //! and in the compiled size.
 
 mod classes;
+mod extensions;
 mod parser;
 #[cfg(test)]
 mod tests;
@@ -30,7 +32,13 @@ enum Alphabet {
 /// A compiled pattern. The constructors fail with INVALID_REGULAR_EXPRESSION.
 #[derive(Debug)]
 #[doc(hidden)]
-pub struct Pattern(Regex);
+pub struct Pattern(Matcher);
+
+#[derive(Debug)]
+enum Matcher {
+    Re2(Regex),
+    Extended(regex_lite::Regex),
+}
 
 impl Pattern {
     /// A pattern for any text.
@@ -43,10 +51,18 @@ impl Pattern {
     }
 
     pub fn is_match(&self, name: &str) -> bool {
-        self.0.is_match(name)
+        match &self.0 {
+            Matcher::Re2(regex) => regex.is_match(name),
+            Matcher::Extended(regex) => regex.is_match(name),
+        }
     }
 
     fn compile(pattern: &str, alphabet: Alphabet) -> Result<Self, GroupError> {
+        Self::compile_re2(pattern, alphabet)
+            .or_else(|error| extensions::compile(pattern).map(Matcher::Extended).map(Self).ok_or(error))
+    }
+
+    fn compile_re2(pattern: &str, alphabet: Alphabet) -> Result<Self, GroupError> {
         let invalid = |why: String| {
             let message = format!("SubscribedTopicRegex is not a valid regular expression: {why}.");
             GroupError::new(ErrorCode::InvalidRegularExpression, message)
@@ -59,7 +75,7 @@ impl Pattern {
         let whole = Hir::concat(vec![Hir::look(Look::Start), parsed, Hir::look(Look::End)]);
         let config = Regex::config().nfa_size_limit(Some(COMPILED_BYTES_MAX)).dfa(false).onepass(false);
         match Regex::builder().configure(config).build_from_hir(&whole) {
-            Ok(regex) => Ok(Self(regex)),
+            Ok(regex) => Ok(Self(Matcher::Re2(regex))),
             Err(_) => Err(invalid(format!("it exceeds {COMPILED_BYTES_MAX} bytes when compiled"))),
         }
     }

@@ -1,6 +1,6 @@
 //! Compares patterns with the recorded results of RE2/J, and checks the limits.
 
-use super::Pattern;
+use super::{Alphabet, Pattern};
 
 /// `tests/fixtures/re2/Corpus.java` describes the file, and generates larger ones for `RE2_CORPUS`.
 #[test]
@@ -13,7 +13,9 @@ fn patterns_are_accepted_and_match_as_in_re2j() {
     let mut differences = Vec::new();
     for (text, expected) in cases.lines().map(|line| line.split_once('\t').unwrap()) {
         let mut actual = "refused".to_owned();
-        if let (Ok(general), Ok(for_topics)) = (Pattern::new(text), Pattern::for_topics(text)) {
+        if let (Ok(general), Ok(for_topics)) =
+            (Pattern::compile_re2(text, Alphabet::Unicode), Pattern::for_topics(text))
+        {
             let mut matches = 0u64;
             for (bit, name) in names.split('\t').enumerate() {
                 let is_match = general.is_match(name);
@@ -27,6 +29,15 @@ fn patterns_are_accepted_and_match_as_in_re2j() {
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+fn released_syntax_beyond_re2_still_matches_whole_names() {
+    for text in ["(?x) a a", "a*+", r"\u0061\Qa\E"] {
+        let pattern = Pattern::for_topics(text).unwrap();
+        assert!(pattern.is_match("aa") && !pattern.is_match("aab"), "{text}");
+    }
+    assert!(Pattern::for_topics("a)|(b").is_err());
 }
 
 #[test]
