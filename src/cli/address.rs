@@ -9,7 +9,6 @@ use super::http::HttpAddress;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use rookery_client::Bootstrap;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Implements [`Args`] for a type that has `fn resolve(flags, &ArgMatches) -> Self`. A derived
@@ -108,6 +107,7 @@ fn unless_empty(variable: &'static str) -> Option<&'static str> {
 #[derive(Clone)]
 pub struct DiscoveryFlags {
     bootstrap: Option<Bootstrap>,
+    is_bootstrap_flag: bool,
     properties: Arc<ClientProperties>,
 }
 
@@ -117,14 +117,16 @@ impl DiscoveryFlags {
     fn resolve(flags: AdminFlags, matches: &ArgMatches) -> Self {
         let properties = flags.config.command_config.unwrap_or_default();
         let is_other_cluster = properties.bootstrap.is_some() && properties.bootstrap != flags.bootstrap;
-        // `health --local`, and `doctor` with a node's own configuration file.
-        let is_local = matches!(matches.try_get_one::<bool>("local"), Ok(Some(true)))
-            || matches!(matches.try_get_one::<PathBuf>("config"), Ok(Some(_)));
-        let variable_yields = is_local
-            || std::env::var_os(super::HTTP_VARIABLE).is_some()
+        let variable_yields = std::env::var_os(super::HTTP_VARIABLE).is_some()
             || (is_flag(matches, "command_config") && properties.names_cluster())
             || (properties.http_url.is_some() && !is_other_cluster);
-        Self { bootstrap: flags.bootstrap.filter(|_| is_flag(matches, "bootstrap") || !variable_yields), properties }
+        Self { bootstrap: flags.bootstrap, is_bootstrap_flag: is_flag(matches, "bootstrap"), properties }
+            .without_variable_if(variable_yields)
+    }
+
+    /// Ignores ROOKERY_BOOTSTRAP if `condition` holds.
+    pub fn without_variable_if(self, condition: bool) -> Self {
+        Self { bootstrap: self.bootstrap.filter(|_| self.is_bootstrap_flag || !condition), ..self }
     }
 
     pub fn properties(&self) -> Arc<ClientProperties> {

@@ -50,7 +50,6 @@ Takes the arguments of `rookery server` and checks that a node could run with th
   rookery doctor --config server.toml
   rookery doctor --data-dir /data --http 127.0.0.1:8090")]
 pub struct DoctorArguments {
-    // First, because it reads `--config`: clap removes each value as it fills a field.
     #[command(flatten)]
     discovery: super::address::DiscoveryFlags,
     #[command(flatten)]
@@ -95,7 +94,8 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
     let client = &arguments.discovery.properties().security;
     let named = named.map(|url| checked_url(&url).map(|url| HttpAddress::new(&url, client)));
     let named = named.transpose().map_err(|why| WrongUsage(format!("{}: {why}", super::HTTP_VARIABLE)))?;
-    let named = arguments.discovery.admin_api().filter(|_| !arguments.server.names_http()).or(named);
+    let discovery = arguments.discovery.clone().without_variable_if(arguments.server.names_config());
+    let named = discovery.admin_api().filter(|_| !arguments.server.names_http()).or(named);
     named.iter().try_for_each(HttpAddress::discover)?;
     let expects_node = named.is_some();
     let is_https = config.settings.node().boolean("http.ssl.enable")?;

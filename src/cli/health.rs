@@ -1,7 +1,7 @@
 //! `rookery health`: the readiness of a node, or the health of the whole cluster.
 
 use super::exit::{Failure, WrongUsage};
-use super::http::HttpAddress;
+use super::http::{HttpAddress, HttpAddresses};
 use super::output::{OutputArgument, say, table};
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
@@ -33,11 +33,18 @@ pub struct HealthArguments {
     #[command(flatten)]
     output: OutputArgument,
     #[command(flatten)]
-    address: HttpAddress,
-    // After `address`, which reads this flag: clap removes each value as it fills a field.
+    addresses: HttpAddresses,
     /// Ignore ROOKERY_BOOTSTRAP, to check the node on this machine
-    #[arg(id = "local", long = "local")]
-    _local: bool,
+    #[arg(long)]
+    local: bool,
+}
+
+impl HealthArguments {
+    /// A list in ROOKERY_BOOTSTRAP names no single node, so a check of one node ignores it.
+    fn address(&self) -> &HttpAddress {
+        let HttpAddresses { usual, local } = &self.addresses;
+        if self.local || (!self.cluster && usual.is_ambiguous()) { local } else { usual }
+    }
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -56,15 +63,18 @@ pub fn show(arguments: &HealthArguments) -> Result<()> {
         return show_cluster(arguments);
     }
     // Falling back to the next address would report another node as ready while this one is down.
-    if arguments.address.is_ambiguous() {
+    if arguments.address().is_ambiguous() {
         bail!(WrongUsage(
             "health checks one node, but there are several bootstrap addresses: pass one --bootstrap address, \
              --http or --cluster"
                 .to_owned()
         ));
     }
+    if !arguments.local && arguments.addresses.usual.is_ambiguous() {
+        say(format!("ROOKERY_BOOTSTRAP names several nodes; checking {} instead", arguments.address()));
+    }
     let path = if arguments.in_sync { "/health/in-sync" } else { "/health/ready" };
-    let (is_ready, json) = arguments.address.status(path).map_err(explain_missing_route)?;
+    let (is_ready, json) = arguments.address().status(path).map_err(explain_missing_route)?;
     // A refused request returns a problem document, whose status is the HTTP status code.
     let health = Health::deserialize(&json).unwrap_or_else(|_| Health::of(&json["status"].to_string()));
     arguments.output.show(&json, || health.status.clone())?;
@@ -89,7 +99,7 @@ fn explain_missing_route(error: anyhow::Error) -> anyhow::Error {
 }
 
 fn show_cluster(arguments: &HealthArguments) -> Result<()> {
-    let health = cluster_health(&arguments.address).map_err(explain_missing_route)?;
+    let health = cluster_health(arguments.address()).map_err(explain_missing_route)?;
     // A closed pipe (`| head -1`) must not turn a failed check into success.
     let shown = arguments.output.show(&health, || report(&health));
     let threshold = match arguments.fail_on {

@@ -47,7 +47,7 @@ pub struct Refusal {
     pub detail: String,
 }
 
-#[derive(Args)]
+#[derive(Args, Clone)]
 struct HttpFlags {
     /// HTTP admin API of any node: HOST:PORT, or an http or https URL
     #[arg(long, global = true, env = super::HTTP_VARIABLE, default_value = "http://127.0.0.1:8090", value_name = "URL", value_parser = checked_url)]
@@ -74,6 +74,23 @@ enum Target {
 }
 
 args_from_flags!(HttpAddress, HttpFlags);
+
+/// For a command that can address either a cluster or the node on this machine.
+pub struct HttpAddresses {
+    pub usual: HttpAddress,
+    /// What the flags select without ROOKERY_BOOTSTRAP.
+    pub local: HttpAddress,
+}
+
+args_from_flags!(HttpAddresses, HttpFlags);
+
+impl HttpAddresses {
+    fn resolve(flags: HttpFlags, matches: &ArgMatches) -> Self {
+        let usual = HttpAddress::resolve(flags.clone(), matches);
+        let flags = HttpFlags { discovery: flags.discovery.without_variable_if(true), ..flags };
+        Self { usual, local: HttpAddress::resolve(flags, matches) }
+    }
+}
 
 impl fmt::Display for HttpAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -107,6 +107,11 @@ impl ServerArguments {
     pub fn names_http(&self) -> bool {
         self.http.is_some()
     }
+
+    /// Whether a configuration file is among the arguments.
+    pub(crate) fn names_config(&self) -> bool {
+        self.config.is_some()
+    }
 }
 
 /// Run a node until it is told to stop.

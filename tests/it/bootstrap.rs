@@ -108,6 +108,10 @@ fn admin_commands_follow_the_bootstrap_variable_instead_of_the_local_node() {
     assert_eq!(run("health", &[unreachable, ("ROOKERY_HTTP", &local_http)]).0, 0);
     assert_eq!(run(&format!("health --http {local_http}"), &[unreachable]).0, 0);
     assert_eq!(run("health --local", &[unreachable]).0, 0);
+    let list = format!("{closed},127.0.0.1:{}", free_ports::<1>()[0]);
+    let (code, text) = run("health", &[("ROOKERY_BOOTSTRAP", &list)]);
+    assert!(code == 0 && text.contains(&local_http), "{text}");
+    assert_eq!(run("health --cluster", &[("ROOKERY_BOOTSTRAP", &list)]).0, 4);
     assert_eq!(run("health", &[("ROOKERY_BOOTSTRAP", "")]).0, 0);
     let settings = local.data_dir(0).with_extension("doctor.properties");
     let ports = free_ports::<2>();
