@@ -4,7 +4,7 @@
 //! them refuses to run, and the runtime leaves enough for the others.
 
 use parking_lot::RwLock;
-use rookery_storage::open_files::user_processes_max;
+use rookery_storage::process::user_processes_max;
 use std::num::NonZero;
 use std::{fs, io, thread};
 use tokio::runtime::{Builder, Runtime};

@@ -2,7 +2,8 @@
 //! need `/proc` are absent without it.
 
 use metrics::gauge;
-use rookery_storage::open_files::{process_cpu_time, soft_limit};
+use rookery_storage::open_files::soft_limit;
+use rookery_storage::process::process_cpu_time;
 use std::fs;
 
 /// Sets the gauges, before a scrape.

@@ -78,6 +78,8 @@ mod mutations;
 pub mod open_files;
 pub mod partition_log;
 mod partition_meta;
+#[doc(hidden)]
+pub mod process;
 pub mod producer_state;
 pub mod restore_marker;
 #[cfg(feature = "rocksdb")]

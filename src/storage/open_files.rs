@@ -1,9 +1,7 @@
-//! The process's resources, above all the file descriptors that the store and connections share.
+//! The process's limit on file descriptors, which the store's files and all connections share.
 
-use rustix::process::{Resource, Rlimit, getrlimit, getuid, setrlimit};
-use rustix::time::{ClockId, clock_gettime};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io;
-use std::time::Duration;
 
 /// The hard limit on open files, or `None` if it is unlimited.
 pub fn most() -> Option<u64> {
@@ -14,18 +12,6 @@ pub fn most() -> Option<u64> {
 #[doc(hidden)]
 pub fn soft_limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
-}
-
-/// The user and system CPU time of this process.
-#[doc(hidden)]
-pub fn process_cpu_time() -> Duration {
-    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
-}
-
-/// The limit on the processes and threads of this user; `None` if none applies.
-#[doc(hidden)]
-pub fn user_processes_max() -> Option<u64> {
-    getrlimit(Resource::Nproc).current.filter(|_| !getuid().is_root())
 }
 
 /// Raises the soft limit on open files to the hard limit.
