@@ -32,9 +32,9 @@
 mod holders;
 
 #[doc(hidden)]
-pub use holders::Holder;
+pub use holders::{Holder, Ranking};
 
-use holders::{Holdings, Ranking};
+use holders::Holdings;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

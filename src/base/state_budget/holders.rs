@@ -103,19 +103,20 @@ impl Holdings {
     }
 }
 
-/// [`Holdings`] that are also ordered by size.
+/// The bytes of each holder, or any other amount such as its sessions, ordered by size.
 #[derive(Debug, Default)]
-pub(super) struct Ranking {
+#[doc(hidden)]
+pub struct Ranking {
     holdings: Holdings,
     by_bytes: BTreeSet<(usize, Holder)>,
 }
 
 impl Ranking {
-    pub(super) fn of(&self, holder: &Holder) -> usize {
+    pub fn of(&self, holder: &Holder) -> usize {
         self.holdings.of(holder)
     }
 
-    pub(super) fn replace(&mut self, holder: &Holder, old: usize, new: usize) {
+    pub fn replace(&mut self, holder: &Holder, old: usize, new: usize) {
         let (before, after) = self.holdings.replace(holder, old, new);
         // Keeps the stored name, which `holdings` shares.
         let ranked = self.by_bytes.take(&(before, holder.clone()));
@@ -128,7 +129,7 @@ impl Ranking {
         self.by_bytes.last().map_or(0, |(bytes, _)| *bytes)
     }
 
-    pub(super) fn heaviest(&self, count: usize) -> Vec<(Holder, usize)> {
+    pub fn heaviest(&self, count: usize) -> Vec<(Holder, usize)> {
         self.by_bytes.iter().rev().take(count).map(|(bytes, holder)| (holder.clone(), *bytes)).collect()
     }
 }

@@ -20,7 +20,7 @@
 use parking_lot::Mutex;
 use rookery_base::memory;
 use rookery_base::principal::Principal;
-use rookery_base::state_budget::{Holder, margin};
+use rookery_base::state_budget::{Holder, Ranking, margin};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
@@ -74,13 +74,8 @@ struct SessionTable {
     sessions: BTreeMap<SessionKey, ShareSession>,
     by_connection: BTreeSet<(u64, SessionKey)>,
     bytes: usize,
-    by_holder: BTreeMap<Holder, SessionUsage>,
-}
-
-#[derive(Default)]
-struct SessionUsage {
-    sessions: usize,
-    bytes: usize,
+    sessions_by_holder: Ranking,
+    bytes_by_holder: Ranking,
 }
 
 struct ShareSession {
@@ -110,7 +105,7 @@ impl ShareSessions {
             }
             table.remove(key);
             let holder = Holder::of_id(&key.group);
-            let held = table.by_holder.get(&holder).map_or(0, |usage| usage.sessions);
+            let held = table.sessions_by_holder.of(&holder);
             if table.sessions.len() >= self.sessions_max.saturating_add(margin(self.sessions_max, held)) {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
@@ -130,7 +125,7 @@ impl ShareSessions {
             return Ok(fetch);
         }
         let holder = session.holder.clone();
-        let held = table.resize(holder, old_bytes, bytes);
+        let held = table.resize(&holder, old_bytes, bytes);
         let is_full = table.bytes > self.bytes_max.saturating_add(margin(self.bytes_max, held));
         // One session must leave memory for the others.
         if bytes > self.bytes_max / 2 || bytes > old_bytes && is_full {
@@ -174,7 +169,7 @@ impl ShareSessions {
 
 impl SessionTable {
     fn insert(&mut self, key: &SessionKey, update: &SessionUpdate<'_>, holder: Holder) {
-        self.by_holder.entry(holder.clone()).or_default().sessions += 1;
+        self.sessions_by_holder.replace(&holder, 0, 1);
         let connection = update.connection;
         let session = ShareSession {
             owner: update.principal.clone(),
@@ -193,22 +188,17 @@ impl SessionTable {
     fn remove(&mut self, key: &SessionKey) {
         if let Some(session) = self.sessions.remove(key) {
             self.by_connection.remove(&(session.connection, key.clone()));
-            self.resize(session.holder.clone(), session.bytes, 0);
-            let usage = self.by_holder.entry(session.holder.clone()).or_default();
-            usage.sessions -= 1;
-            if usage.sessions == 0 {
-                self.by_holder.remove(&session.holder);
-            }
+            self.resize(&session.holder, session.bytes, 0);
+            self.sessions_by_holder.replace(&session.holder, 1, 0);
             self.report();
         }
     }
 
     /// Counts the new size of a session, and returns the bytes of all sessions of its holder.
-    fn resize(&mut self, holder: Holder, old_bytes: usize, new_bytes: usize) -> usize {
+    fn resize(&mut self, holder: &Holder, old_bytes: usize, new_bytes: usize) -> usize {
         self.bytes = self.bytes - old_bytes + new_bytes;
-        let usage = self.by_holder.entry(holder).or_default();
-        usage.bytes = usage.bytes - old_bytes + new_bytes;
-        usage.bytes
+        self.bytes_by_holder.replace(holder, old_bytes, new_bytes);
+        self.bytes_by_holder.of(holder)
     }
 
     fn check_owner(&self, key: &SessionKey, principal: &Principal) -> Result<(), ErrorCode> {

@@ -75,7 +75,10 @@ fn a_closed_connection_ends_only_the_sessions_that_it_still_has() {
     sessions.connection_closed(2);
     assert_eq!(*released.lock(), [(key("b"), false), (key("a"), false), (key("b"), true)]);
     let table = sessions.table.lock();
-    assert_eq!((table.bytes, table.by_holder.len()), (0, 0));
+    assert_eq!(
+        (table.bytes, table.sessions_by_holder.heaviest(1), table.bytes_by_holder.heaviest(1)),
+        (0, vec![], vec![])
+    );
 }
 
 #[test]

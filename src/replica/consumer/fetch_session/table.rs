@@ -7,11 +7,11 @@
 //!    session's holder would have, so that two holders do not evict each other in turn;
 //! 3. if only a slot is missing, the smallest session of the same holder, if it is smaller.
 //!
-//! Invariant: `by_holder` and `partitions` are the sums over `sessions`.
+//! Invariant: the rankings and `partitions` are the sums over `sessions`.
 
 use super::Session;
 use rookery_base::principal::Principal;
-use rookery_base::state_budget::Holder;
+use rookery_base::state_budget::{Holder, Ranking};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,15 +29,10 @@ pub(super) struct Slot {
 }
 
 #[derive(Debug, Default)]
-struct HolderUsage {
-    sessions: usize,
-    partitions: usize,
-}
-
-#[derive(Debug, Default)]
 pub(super) struct SessionTable {
     sessions: BTreeMap<i32, Slot>,
-    by_holder: BTreeMap<Holder, HolderUsage>,
+    sessions_by_holder: Ranking,
+    partitions_by_holder: Ranking,
     partitions: usize,
     slots: usize,
     partitions_max: usize,
@@ -59,9 +54,8 @@ impl SessionTable {
 
     /// `id` must be unused.
     pub fn insert(&mut self, id: i32, slot: Slot) {
-        let usage = self.by_holder.entry(slot.holder.clone()).or_default();
-        usage.sessions += 1;
-        usage.partitions += slot.size;
+        self.sessions_by_holder.replace(&slot.holder, 0, 1);
+        self.partitions_by_holder.replace(&slot.holder, 0, slot.size);
         self.partitions += slot.size;
         self.sessions.insert(id, slot);
     }
@@ -69,19 +63,17 @@ impl SessionTable {
     pub fn remove(&mut self, id: i32) -> Option<Slot> {
         let slot = self.sessions.remove(&id)?;
         self.partitions -= slot.size;
-        let usage = self.by_holder.get_mut(&slot.holder)?;
-        usage.sessions -= 1;
-        usage.partitions -= slot.size;
-        if usage.sessions == 0 {
-            self.by_holder.remove(&slot.holder);
-        }
+        self.sessions_by_holder.replace(&slot.holder, 1, 0);
+        self.partitions_by_holder.replace(&slot.holder, slot.size, 0);
         Some(slot)
     }
 
     /// Records a session's new size, and returns whether all sessions still fit.
     pub fn resize(&mut self, id: i32, size: usize) -> bool {
-        if let Some(slot) = self.remove(id) {
-            self.insert(id, Slot { size, ..slot });
+        if let Some(slot) = self.sessions.get_mut(&id).filter(|slot| slot.size != size) {
+            self.partitions_by_holder.replace(&slot.holder, slot.size, size);
+            self.partitions = self.partitions - slot.size + size;
+            slot.size = size;
         }
         self.partitions <= self.partitions_max
     }
@@ -110,11 +102,11 @@ impl SessionTable {
             return Some(*id);
         }
         let lacks_memory = self.partitions + size > self.partitions_max;
-        let weight = |usage: &HolderUsage| if lacks_memory { usage.partitions } else { usage.sessions };
-        let own = self.by_holder.get(holder).map_or(0, weight) + weight(&HolderUsage { sessions: 1, partitions: size });
-        let (heaviest, usage) = self.by_holder.iter().max_by_key(|(_, usage)| weight(usage))?;
-        let victim = if weight(usage) > 2 * own {
-            self.sessions.iter().filter(|(_, slot)| slot.holder == *heaviest).min_by_key(|(_, slot)| slot.last_used)
+        let (ranking, added) =
+            if lacks_memory { (&self.partitions_by_holder, size) } else { (&self.sessions_by_holder, 1) };
+        let (heaviest, most) = ranking.heaviest(1).pop()?;
+        let victim = if most > 2 * (ranking.of(holder) + added) {
+            self.sessions.iter().filter(|(_, slot)| slot.holder == heaviest).min_by_key(|(_, slot)| slot.last_used)
         } else if lacks_memory {
             None
         } else {
