@@ -156,20 +156,22 @@ impl Admission {
                     return;
                 }
                 clients.full_since.get_or_insert_with(Instant::now);
-                clients.crowd().map(|(_, _, from)| from)
+                // Not `count - max`, which stays large after an operator lowers the bound.
+                let closing = count.saturating_sub(clients.by_address.values().map(BTreeMap::len).sum());
+                clients.crowd().map(|(_, _, from)| from).filter(|_| closing < CROWD_MIN)
             };
             // Above the bound, an evicted connection has yet to close. Logins make way first: a
             // flood of them must not get the valid clients of the same address refused.
             let evictable = match self.logins.next_victim_began() {
                 Some(began) => (count == max).then_some(began + LOGIN_GRACE),
-                None => crowded.filter(|_| count - max < CROWD_MIN),
+                None => crowded,
             };
             if evictable.is_some_and(|at| at <= Instant::now()) {
                 return;
             }
-            // Both senders live as long as this future.
+            // Both senders live as long as this future. Neither signals the end of a login.
             tokio::select! {
-                () = sleep_until(evictable.unwrap_or_else(Instant::now)), if evictable.is_some() => {}
+                () = sleep_until(evictable.unwrap_or_else(|| Instant::now() + LOGIN_GRACE)) => {}
                 _ = open.changed() => {}
                 _ = bounds.changed() => {}
             }
@@ -317,6 +319,15 @@ mod tests {
         assert_eq!(connect(1).await.err(), Some(ConnectionRefusal::NodeFull(19)));
         assert!(leaked.iter().chain([&other]).all(|(_, close)| !close.is_cancelled()));
         assert_eq!(began.elapsed(), CROWDED_AFTER);
+
+        // Also far above a lowered bound, and after a login that ends without closing.
+        admission.bound(ConnectionBounds { connections: 2, ..Default::default() });
+        let login = admission.begin_login([10, 0, 0, 2].into());
+        let mut third = Box::pin(connect(3));
+        assert!(third.as_mut().now_or_never().is_none());
+        drop(login);
+        third.await.unwrap();
+        assert!(leaked.pop().unwrap().1.is_cancelled() && began.elapsed() <= CROWDED_AFTER + LOGIN_GRACE);
     }
 
     #[tokio::test]

@@ -51,9 +51,20 @@ fn is_let_in(port: u16, address: [u8; 4]) -> bool {
     socket.bind(&SocketAddr::from((address, 0)).into()).unwrap();
     socket.connect(&SocketAddr::from(([127, 0, 0, 1], port)).into()).unwrap();
     let mut stream = TcpStream::from(socket);
+    stream.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
     // ApiVersions 0, correlation id 0, no client id.
     let asked = stream.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 0, 255, 255]);
     asked.is_ok() && stream.read_exact(&mut [0; 4]).is_ok()
+}
+
+#[test]
+fn an_address_that_leaks_connections_does_not_lock_out_another() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.launch_with(0, &["--set", "max.connections=20"]);
+    cluster.wait_ready(0);
+    let port = cluster.nodes[0].kafka;
+    let _leaked: Vec<_> = (0..40).map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap()).collect();
+    assert!(is_let_in(port, [127, 0, 0, 2]));
 }
 
 #[test]
