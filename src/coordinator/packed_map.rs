@@ -18,6 +18,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 /// A block is split above either limit, because each operation scans and moves one block.
 const BLOCK_ENTRIES_MAX: usize = 64;
@@ -29,7 +30,8 @@ type Entry<const N: usize> = (Vec<u8>, [i64; N]);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PackedMap<const N: usize> {
-    blocks: Vec<Block<N>>,
+    /// Shared with clones, so that a write during a listing copies only its own block.
+    blocks: Vec<Arc<Block<N>>>,
     len: usize,
     /// The sum of the blocks' `counted_bytes`.
     block_bytes: usize,
@@ -46,7 +48,7 @@ impl<const N: usize> PackedMap<N> {
 
     /// Heap memory. Each block counts its average unused capacity, so that every removal shows.
     pub fn memory_bytes(&self) -> usize {
-        self.block_bytes + self.blocks.len() * size_of::<Block<N>>()
+        self.block_bytes + self.blocks.len() * (size_of::<Block<N>>() + 3 * size_of::<usize>())
     }
 
     pub fn get(&self, key: &[u8]) -> Option<[i64; N]> {
@@ -58,8 +60,8 @@ impl<const N: usize> PackedMap<N> {
     /// Returns the row that the key had.
     pub fn insert(&mut self, key: &[u8], row: [i64; N]) -> Option<[i64; N]> {
         let index = self.block_of(key);
-        let Some(block) = self.blocks.get_mut(index) else {
-            self.blocks = vec![Block::new(&[(key.to_vec(), row)])];
+        let Some(block) = self.blocks.get_mut(index).map(Arc::make_mut) else {
+            self.blocks = vec![Arc::new(Block::new(&[(key.to_vec(), row)]))];
             self.len = 1;
             self.recount(0);
             return None;
@@ -75,11 +77,11 @@ impl<const N: usize> PackedMap<N> {
 
     pub fn remove(&mut self, key: &[u8]) -> Option<[i64; N]> {
         let index = self.block_of(key);
-        let removed = self.blocks.get_mut(index)?.remove(key)?;
+        let removed = Arc::make_mut(self.blocks.get_mut(index)?).remove(key)?;
         self.len -= 1;
         self.recount(index);
-        let is_sparse = |blocks: &[Block<N>]| {
-            blocks.iter().map(Block::len).sum::<usize>() <= BLOCK_ENTRIES_MAX * 3 / 4
+        let is_sparse = |blocks: &[Arc<Block<N>>]| {
+            blocks.iter().map(|block| block.len()).sum::<usize>() <= BLOCK_ENTRIES_MAX * 3 / 4
                 && blocks.iter().map(|block| block.data.len()).sum::<usize>() <= BLOCK_BYTES_MAX / 2
         };
         let mut pairs = [index.saturating_sub(1), index].into_iter().map(|first| first..first + 2);
@@ -110,7 +112,7 @@ impl<const N: usize> PackedMap<N> {
             {
                 floors.pop();
                 let entries = self.blocks[index].entries();
-                self.blocks[index].floor = floor_of(&entries);
+                Arc::make_mut(&mut self.blocks[index]).floor = floor_of(&entries);
                 decoded.extend(entries.into_iter().map(|(key, row)| Reverse((row, key))));
             }
             decoded.pop().map(|Reverse((row, key))| (key, row))
@@ -125,10 +127,10 @@ impl<const N: usize> PackedMap<N> {
     fn rebuild(&mut self, range: Range<usize>, parts: usize) {
         let old = &self.blocks[range.clone()];
         self.block_bytes -= old.iter().map(|block| block.counted_bytes as usize).sum::<usize>();
-        let entries: Vec<_> = old.iter().flat_map(Block::entries).collect();
+        let entries: Vec<_> = old.iter().flat_map(|block| block.entries()).collect();
         let chunks = entries.chunks(entries.len().div_ceil(parts).max(1));
         let new = range.start..range.start + chunks.len();
-        self.blocks.splice(range, chunks.map(Block::new));
+        self.blocks.splice(range, chunks.map(Block::new).map(Arc::new));
         new.for_each(|index| self.recount(index));
         if self.blocks.capacity() > 3 * self.blocks.len() {
             self.blocks.shrink_to_fit();
@@ -136,7 +138,7 @@ impl<const N: usize> PackedMap<N> {
     }
 
     fn recount(&mut self, index: usize) {
-        let block = &mut self.blocks[index];
+        let block = Arc::make_mut(&mut self.blocks[index]);
         let bytes = block.data.len() + CAPACITY_STEP;
         self.block_bytes = self.block_bytes - block.counted_bytes as usize + bytes;
         block.counted_bytes = bytes as u32;
