@@ -10,7 +10,7 @@ from loads import Loads
 from processes import cpu_seconds, resident_mb
 
 CONNECTIONS = 500  # to each broker
-PAGES = 20
+PAGES = 500  # so that background work after the writes is a small part of the CPU time
 COUNTED = 'rookery_memory_state_bytes{kind="transactions"}'
 
 
