@@ -213,7 +213,13 @@ impl Slot {
         let active = phase.active()?;
         let now = self.context.now();
         let result = change(active, now);
-        account.set(usage(&self.key, active.records.memory_bytes() + active.barrier.memory_bytes()));
+        let used = usage(&self.key, active.records.memory_bytes() + active.barrier.memory_bytes());
+        // Restored keys belong to the load, and must leave the reserves to other queues.
+        if active.records.take_key_overdraft() {
+            account.set_loaded(used);
+        } else {
+            account.set(used);
+        }
         self.limit_memory(&mut active.records, active.coordinator_memory);
         if active.writing_since.is_none() {
             self.signals.write.notify_one();

@@ -90,6 +90,7 @@ pub(crate) struct SharePartition {
     /// One lock duration after a record was last finished, on the monotonic clock.
     working_until_ms: Option<i64>,
     memory_limit: usize,
+    has_key_overdraft: bool,
     last_acquisition: u64,
     jitter: StdRng,
     counters: Counters,
@@ -117,6 +118,7 @@ impl SharePartition {
             reasons: BTreeMap::new(),
             working_until_ms: None,
             memory_limit: usize::MAX,
+            has_key_overdraft: false,
             last_acquisition: 0,
             jitter: StdRng::seed_from_u64(seed),
             counters: Counters::default(),

@@ -131,6 +131,12 @@ impl SharePartition {
                 _ => this.records.put(offset, record),
             }
         });
+        self.has_key_overdraft |= self.records.keyed() > RESTORED_KEYS_MIN && self.memory_bytes() > self.memory_limit;
+    }
+
+    /// Whether keys were restored beyond the memory limit since the last call.
+    pub(crate) fn take_key_overdraft(&mut self) -> bool {
+        std::mem::take(&mut self.has_key_overdraft)
     }
 
     /// Adds the batch's records from the end offset on, as far as the limits allow.

@@ -147,6 +147,8 @@ fn delayed_records_do_not_block_a_loaded_state_without_memory() {
     f.reload();
     f.partition.set_memory_limit(0);
     assert_eq!(f.fetch("a"), [1101]);
+    assert!(f.partition.take_key_overdraft());
+    assert!(!f.partition.take_key_overdraft());
     f.partition.acknowledge(Claim::Member("a"), &[ack(1101..=1101, AckKind::Accept)], f.now).unwrap();
     assert!(f.fetch("a").is_empty());
     assert_eq!(f.partition.records.keyed(), 1101, "no key is read during a commit");
