@@ -14,6 +14,7 @@
 use super::ShareManager;
 use super::admin::count_records;
 use super::context::Context;
+use crate::policy::OffsetReset;
 use crate::rpc::{BacklogStart, LogSample, Samples, ShareRouter};
 use parking_lot::Mutex;
 use rookery_client::share_groups::CURSOR_PREFIX;
@@ -151,17 +152,22 @@ impl ShareManager {
             }
             let mut queues = groups.all_share_offsets().await;
             queues.retain(|(group, _)| !group.starts_with(CURSOR_PREFIX));
+            for (group, offsets) in &mut queues {
+                // A partition that no consumer has read yet, such as an added one, is owed whole.
+                let owes_unread = self.policy(group).offset_reset == Some(OffsetReset::Earliest);
+                offsets.retain(|_, offset| owes_unread || offset.is_some());
+            }
             let mut wanted = Samples::new();
-            for (start, _) in queues.iter().flat_map(|(_, offsets)| started(offsets)) {
+            for (start, _) in queues.iter().flat_map(|(_, offsets)| starts(offsets)) {
                 wanted.insert(start, samples.get(&start).copied().flatten());
                 pause += PAUSE_PER_PARTITION;
             }
             samples = router.measure_backlogs(wanted).await;
             let mut round = Round::default();
             for (group, offsets) in queues {
-                let partitions = started(&offsets).map(|(start, offset)| {
+                let partitions = starts(&offsets).map(|(start, offset)| {
                     let sample = samples.get(&start).copied().flatten()?;
-                    Some(Measured { start, lag: offset.lag(sample.high_watermark), sample })
+                    Some(Measured { start, lag: offset.map(|at| at.lag(sample.high_watermark)), sample })
                 });
                 round.add(&group, partitions, self.context.now().wall_ms);
             }
@@ -172,16 +178,16 @@ impl ShareManager {
     }
 }
 
-fn started(
+fn starts(
     offsets: &BTreeMap<TopicIdPartition, Option<ShareOffset>>,
-) -> impl Iterator<Item = (BacklogStart, ShareOffset)> {
-    offsets.iter().filter_map(|(&partition, at)| at.map(|at| (BacklogStart { partition, offset: at.start_offset }, at)))
+) -> impl Iterator<Item = (BacklogStart, Option<ShareOffset>)> {
+    offsets.iter().map(|(&partition, &at)| (BacklogStart { partition, offset: at.map_or(0, |at| at.start_offset) }, at))
 }
 
 struct Measured {
     start: BacklogStart,
-    /// The unfinished offsets in the stored state, deleted or not.
-    lag: i64,
+    /// The unfinished offsets in the stored state, deleted or not. `None` without such state.
+    lag: Option<i64>,
     sample: LogSample,
 }
 
@@ -194,11 +200,11 @@ impl Round {
         for measured in partitions {
             is_complete &= measured.is_some();
             let Some(Measured { start, lag, sample }) = measured else { continue };
-            let retained = lag.min(sample.high_watermark.saturating_sub(sample.log_start)).max(0);
+            let retained = lag.unwrap_or(i64::MAX).min(sample.high_watermark.saturating_sub(sample.log_start)).max(0);
             let age_ms = sample.timestamp.filter(|ms| *ms >= 0).map_or(0, |ms| now_ms.saturating_sub(ms).max(0));
             let by_age = fraction(age_ms as f64, sample.retention_ms);
             let by_size = fraction(sample.bytes as f64, sample.retention_bytes);
-            let (used, threat) = if start.offset < sample.log_start {
+            let (used, threat) = if let Some(lag) = lag.filter(|_| start.offset < sample.log_start) {
                 (1.0, Threat::Deleted { records: lag.abs_diff(retained).max(1) })
             } else if by_size > by_age {
                 (by_size, Threat::Size { percent: (by_size * 100.0) as u8 })
@@ -256,7 +262,7 @@ mod tests {
 
     /// The depth and the threat of a queue that has not read the offsets from 10 on.
     fn assess(samples: &[Option<LogSample>]) -> (Option<i64>, Option<Threat>) {
-        let measured = |sample| Measured { start: BacklogStart { partition: P, offset: 10 }, lag: 20, sample };
+        let measured = |sample| Measured { start: BacklogStart { partition: P, offset: 10 }, lag: Some(20), sample };
         let mut round = Round::default();
         round.add(&"g".into(), samples.iter().map(|sample| sample.map(measured)), 1000);
         (round.queues.pop().map(|queue| queue.depth), round.risks.pop().map(|risk| risk.threat))
@@ -275,6 +281,15 @@ mod tests {
         ] {
             assert_eq!(assess(&[Some(sample); 2]), (Some(depth), threat), "{sample:?}");
         }
+    }
+
+    #[test]
+    fn an_unread_partition_counts_from_its_log_start() {
+        let sample = LogSample { log_start: 5, timestamp: Some(125), ..SAMPLE };
+        let start = starts(&[(P, None)].into()).next().unwrap().0;
+        let mut round = Round::default();
+        round.add(&"g".into(), [Some(Measured { start, lag: None, sample })].into_iter(), 1000);
+        assert_eq!((round.queues[0].depth, round.risks[0].threat), (25, Threat::Age { percent: 87 }));
     }
 
     #[test]
