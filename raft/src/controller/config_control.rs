@@ -155,12 +155,13 @@ pub(super) fn check_finalized(image: &MetadataImage, name: &str, value: &str) ->
             "{name} is not available yet: upgrade all nodes, then run `rookery cluster finalize-upgrade`"
         )));
     }
-    if name == MAX_WAITING
-        && value.trim().parse::<i64>().is_ok_and(|records| records > UNPACKED_WAITING_MAX)
+    let old_maxima = [(MAX_WAITING, UNPACKED_WAITING_MAX), ("share.record.lock.duration.ms", 3_600_000)];
+    if let Some((_, max)) = old_maxima.into_iter().find(|(limited, _)| name == *limited)
+        && value.trim().parse::<i64>().is_ok_and(|value| value > max)
         && !image.features.is_finalized(FeatureLevel::METADATA_7)
     {
         return Err(ControllerError::InvalidConfig(format!(
-            "{name} cannot exceed {UNPACKED_WAITING_MAX} yet: upgrade all nodes, then run \
+            "{name} cannot exceed {max} yet: upgrade all nodes, then run \
              `rookery cluster finalize-upgrade`"
         )));
     }

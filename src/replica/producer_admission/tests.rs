@@ -67,7 +67,7 @@ impl Broker {
     fn wait(&mut self, ms: i64) {
         self.now_ms += ms;
         self.directory.logs().iter().for_each(|log| log.checkpoint(log.offsets().log_end).unwrap());
-        producer_expiry::shrink(&self.directory, LIMIT, self.now_ms);
+        producer_expiry::shrink(&self.directory, LIMIT, self.now_ms, true);
         self.store.commit();
         self.admission.ledger.lock().measure(&self.directory, &self.image);
     }
@@ -104,6 +104,17 @@ async fn a_topic_far_above_the_limit_is_refused_alone_until_its_producers_cannot
     broker.wait(MINUTE_MS);
     assert!(broker.admits(LEAK, Growth::New));
     assert!(broker.log(OTHER, 0).knows_producer(1));
+}
+
+#[tokio::test]
+async fn transactional_producers_are_forgotten_only_after_finalization() {
+    let mut broker = Broker::new();
+    broker.transaction(SINK, 0, 1, 1);
+    broker.wait(2 * MINUTE_MS);
+    for is_finalized in [false, true] {
+        producer_expiry::shrink(&broker.directory, 0, broker.now_ms, is_finalized);
+        assert_eq!(broker.log(SINK, 0).knows_producer(1), !is_finalized);
+    }
 }
 
 #[test]

@@ -481,7 +481,8 @@ impl ReplicaManager {
     /// Expires producers, early too if their memory is near `limit` bytes. **Blocks.**
     pub(super) fn shrink_producer_state(&self, limit: usize) {
         self.maintenance.retention.expire_producers();
-        producer_expiry::shrink(&self.directory(), limit, self.context.clock.wall_ms());
+        let is_finalized = self.context.sends_producer_ages();
+        producer_expiry::shrink(&self.directory(), limit, self.context.clock.wall_ms(), is_finalized);
     }
 
     /// Counts the known damage.

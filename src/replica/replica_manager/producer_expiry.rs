@@ -9,7 +9,7 @@
 //! 1. A producer with an open transaction, or with a write that is not committed, loses nothing.
 //! 2. A forgotten transactional producer stays fenced: its next batch opens a transaction, which
 //!    its coordinator must verify (`storage::verification`). The metadata fences the markers of
-//!    a deposed coordinator.
+//!    a deposed coordinator. That needs `metadata.version` 7, so none is forgotten before it.
 //! 3. An idempotent producer is forgotten only above the usage from which health warns.
 
 use rookery_storage::producer_state::ProducerClass;
@@ -70,10 +70,10 @@ fn exceeds(directory: &LogDirectory, limit: usize, percent: usize) -> bool {
 }
 
 /// Runs the steps against a `limit` in bytes. **Blocks.**
-pub(crate) fn shrink(directory: &LogDirectory, limit: usize, now_ms: i64) {
+pub(crate) fn shrink(directory: &LogDirectory, limit: usize, now_ms: i64, is_finalized: bool) {
     for step in &STEPS {
         let is_needed = || exceeds(directory, limit, step.above_percent);
-        if !is_needed() {
+        if !is_needed() || (step.class == ProducerClass::EndedTransaction && !is_finalized) {
             continue;
         }
         let topics = directory.producer_bytes_by_topic();

@@ -135,7 +135,9 @@ impl KnownGroups {
 pub async fn before_receive(api: &Api, scope: &Scope, group: &str, topics: &[String]) -> Result<(), Problem> {
     let is_decided =
         scope.image.configs.of(&configs::of_group(group)).is_some_and(|set| set.contains_key(DEAD_LETTER_TOPIC));
-    let is_possible = scope.image.features.is_finalized(FeatureLevel::SHARE_2) && scope.caller.authorizer().is_err();
+    let is_possible = scope.image.features.is_finalized(FeatureLevel::SHARE_2)
+        && scope.image.features.is_finalized(FeatureLevel::METADATA_7)
+        && scope.caller.authorizer().is_err();
     if is_decided || !is_possible {
         return Ok(());
     }
