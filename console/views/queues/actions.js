@@ -63,6 +63,8 @@ export function queueActions({ name, authorized_operations: allowed }) {
       { label: "Delete queue, keep topics", ...style, onClick: () => deleteQueue(name, true) },
       { label: "Delete queue", ...style, onClick: () => deleteQueue(name, false) },
     );
+  } else if (allowed.includes("DELETE")) {
+    items.push({ label: "Delete queue", ...style, onClick: () => deleteState(name) });
   }
   return items.length > 0 ? menu("More actions", items) : nothing;
 }
@@ -102,6 +104,23 @@ async function deleteQueue(name, keep_topics) {
     typeName: deleted.length > 0 ? name : "",
     async onConfirm() {
       await api.post(DELETE, { path, body: { keep_topics: deleted.length === 0 } });
+      toast(`Deleted queue ${name}`);
+      navigate(href(["queues"]));
+    },
+  });
+}
+
+/**
+ * For a user who may not remove the queue's configs.
+ * @param {string} name
+ */
+function deleteState(name) {
+  return confirmDestructive({
+    title: `Delete queue ${name}?`,
+    loses: html`The queue loses its delivery state. Its topics and configs stay.`,
+    action: "Delete queue",
+    async onConfirm() {
+      await api.delete("/admin/v1/groups/{group}", { path: { group: name } });
       toast(`Deleted queue ${name}`);
       navigate(href(["queues"]));
     },
