@@ -287,7 +287,8 @@ impl SimulatedNode {
         let log_config = settings::logs(&context.config);
         let parts = BrokerParts {
             cluster_id,
-            logs: LogDirectory::open(start.store.clone(), log_config.clone(), 0).expect("the store opens"),
+            logs: LogDirectory::open(start.store.clone(), log_config.clone(), rookery_base::clock::unix_ms())
+                .expect("the store opens"),
             log_config,
             space: start.room.clone(),
             scrub_progress: None,
