@@ -59,12 +59,15 @@ class Cluster:
 
     def clean(self):
         """Kills the nodes first: the last one would wait for a quorum to shut down."""
+        self.kill()
+        self.run("clean")
+
+    def kill(self) -> None:
         for line in self.run("pids").splitlines():
             node, pid = line.split()
             with open(os.pidfd_open(int(pid)), "rb", buffering=0) as exited:
                 self.run("signal", node, "KILL")
                 select.select([exited], [], [], 30)  # the next cluster may need its ports
-        self.run("clean")
 
     def restart(self, node):
         """Seconds until a node that was shut down is ready again."""

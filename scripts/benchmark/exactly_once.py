@@ -6,7 +6,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 
-from loads import Loads
+from loads import REPLICAS, Loads
 
 # Name, value and unit.
 Figure = tuple[str, float, str]
@@ -17,21 +17,24 @@ FAILOVER = "next commit after kill -9 of the transaction coordinator"
 JOIN = "50 members own their share of 1,000 partitions"
 
 
-def create(load: Loads, partitions: int, *more: str) -> str:
+def create(load: Loads, partitions: int, *more: str, replicas: int = REPLICAS) -> str:
     topic: str = load.topic()
-    load.command("topic", "create", topic, *load.creating(partitions), *more)
+    load.command("topic", "create", topic, *load.creating(partitions, replicas), *more)
     return topic
 
 
-def run(load: Loads, name: str, **flags: object) -> dict[str, float]:
-    """Runs one load and returns its figures."""
+def load_command(load: Loads, name: str, **flags: object) -> list[str]:
+    """The first call builds the program."""
     program = os.path.join(os.path.dirname(load.cluster.folder), "loads")
     if not os.path.exists(program):
         subprocess.run(["go", "build", "-o", program, "./loads"], cwd="tests/clients/go", check=True)
     arguments = [f"-{flag.replace('_', '-')}={value}" for flag, value in flags.items()]
-    figures: dict[str, float] = json.loads(
-        subprocess.check_output([program, f"-bootstrap={load.cluster.bootstrap}", *arguments, name])
-    )
+    return [program, f"-bootstrap={load.cluster.bootstrap}", *arguments, name]
+
+
+def run(load: Loads, name: str, **flags: object) -> dict[str, float]:
+    """Runs one load and returns its figures."""
+    figures: dict[str, float] = json.loads(subprocess.check_output(load_command(load, name, **flags)))
     return figures
 
 

@@ -55,8 +55,8 @@ class Loads:
             raise LoadError(f"{' '.join(line)} ended with {done.returncode}")
         return {**json.loads(done.stdout), "exit_code": done.returncode}
 
-    def creating(self, partitions):
-        args = ["--partitions", partitions, "--replication-factor", REPLICAS, "--config", "min.insync.replicas=2"]
+    def creating(self, partitions, replicas=REPLICAS):
+        args = ["--partitions", partitions, "--replication-factor", replicas, "--config", "min.insync.replicas=2"]
         for config in self.configs:
             args += ["--config", config]
         return args

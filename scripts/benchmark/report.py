@@ -10,6 +10,7 @@ import exactly_once
 import queues
 import security
 import small
+import storage
 from operations import CLOSED_LOOP, LARGE, OPEN_LOOP, SMALL
 from retention import LIVE_MAX, MIXED
 
@@ -123,6 +124,18 @@ def goals(bulk_loads, on_tmpfs):
         yield figure, None, ALWAYS_AT_MOST, 2.0
     yield compaction.P99, None, AT_MOST, 1.5
     yield f"{compaction.DISK}, maximum", None, AT_MOST, 2.0
+    yield f"{storage.TOPIC_REPLAY}: throughput", "peer", AT_LEAST, 1.2
+    yield f"{storage.PARTITION_REPLAY}: device reads", None, AT_MOST, 8000.0
+    yield storage.BANDWIDTH, None, AT_LEAST, 90.0
+    for replay in storage.TOPIC_REPLAY, storage.PARTITION_REPLAY:
+        yield f"{replay}: CPU", "peer", AT_MOST, 0.7
+    yield f"{storage.WRITTEN}, {storage.SMALL}", None, AT_MOST, 3.6
+    yield f"{storage.WRITTEN}, {storage.LARGE}", None, AT_MOST, 1.1
+    yield f"{storage.SLOW_DISK}: {storage.P99}", None, AT_MOST, 2.0
+    for figure in storage.BESIDE.values():
+        yield f"{figure}: {storage.P99}", None, AT_MOST, 1.5
+    yield f"{storage.COMPACTED} at 5 MB/s: maximum", None, AT_MOST, 1.6
+    yield f"{storage.COMPACTED} at 20 MB/s: maximum", None, AT_MOST, 2.5
     yield queues.THROUGHPUT, "peer", AT_LEAST, 1.5
     yield queues.THROUGHPUT, "rabbitmq", AT_LEAST, 3.0
     for kind in "peer", "rabbitmq":

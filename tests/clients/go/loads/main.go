@@ -29,7 +29,7 @@ var (
 	output     = flag.String("output", "", "output topic of `transform`")
 	partitions = flag.Int("partitions", 1, "partition count of the topics")
 	clients    = flag.Int("clients", 1, "number of producers or members")
-	keys       = flag.Int("keys", 1, "number of keys of `updates` and `queue-fill`; groups of `group-state`")
+	keys       = flag.Int("keys", 1, "number of keys of `updates`, `keyed` and `queue-fill`; groups of `group-state`")
 	rate       = flag.Int("rate", 1000, "records per second of an open loop")
 	warmUp     = flag.Duration("warm-up", 0, "time before the measurement")
 	duration   = flag.Duration("duration", 0, "length of the measurement")
@@ -54,6 +54,12 @@ var (
 	codec      = flag.String("codec", "none", "their compression")
 )
 
+// The flags of the keyed loads.
+var (
+	batch         = flag.Int("batch", 1, "records per batch of `keyed` with -rate=0")
+	onlyPartition = flag.Int("partition", -1, "the partition that `replay` reads; -1 for all")
+)
+
 type figures map[string]float64
 
 func main() {
@@ -64,6 +70,8 @@ func main() {
 		"queue-memory": queueMemory, "small-latency": smallLatency, "small-throughput": smallThroughput,
 		"produce": bulkProduce, "consume": bulkConsume, "queue-fill": queueFill, "group-state": groupState,
 		"idle-ids": idleIDs, "known-ids": knownIDs, "idle-producers": idleProducers,
+		"keyed": keyed, "steady": steady, "replay": replay, "move": move, "await-leaders": awaitLeaders,
+		"await-compaction": awaitCompaction, "await-retention": awaitRetention,
 	}
 	load, found := loads[flag.Arg(0)]
 	if !found {
@@ -139,6 +147,7 @@ func measureRate(counter *atomic.Int64) figures {
 type openLoop struct {
 	start     time.Time
 	count     int
+	stopped   atomic.Bool
 	mutex     sync.Mutex
 	latencies []float64
 }
@@ -153,7 +162,7 @@ func (loop *openLoop) due(number int) time.Time {
 
 func (loop *openLoop) run(send func(number int)) {
 	timer := newPreciseTimer()
-	for number := range loop.count {
+	for number := 0; number < loop.count && !loop.stopped.Load(); number++ {
 		timer.sleepUntil(loop.due(number))
 		send(number)
 	}

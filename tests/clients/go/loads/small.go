@@ -96,12 +96,12 @@ func smallThroughput() figures {
 // A partitionStream is partition 0 of the topic.
 type partitionStream struct {
 	producer *kgo.Client
-	batches  atomic.Int64
+	batches  batchCounter
 }
 
 func newPartitionStream(received func(number int)) *partitionStream {
 	s := &partitionStream{}
-	s.producer = newClient(kgo.ProducerLinger(0), kgo.WithHooks(s))
+	s.producer = newClient(kgo.ProducerLinger(0), kgo.WithHooks(&s.batches))
 	start := map[string]map[int32]kgo.Offset{*topic: {0: kgo.NewOffset().At(storedRecords(s.producer))}}
 	consumer := newClient(kgo.ConsumePartitions(start), kgo.FetchIsolationLevel(kgo.ReadUncommitted()))
 	go func() {
@@ -114,10 +114,6 @@ func newPartitionStream(received func(number int)) *partitionStream {
 		}
 	}()
 	return s
-}
-
-func (s *partitionStream) OnProduceBatchWritten(kgo.BrokerMetadata, string, int32, kgo.ProduceBatchMetrics) {
-	s.batches.Add(1)
 }
 
 func (s *partitionStream) send(number int) {
