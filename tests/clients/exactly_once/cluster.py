@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager, suppress
 
 from checks import BOOTSTRAP, Failure, command, expect, wait_for
 from confluent import BASE, admin
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic, TopicMetadata
 from effects import Cluster
 from kafka.protocol.metadata import FindCoordinatorRequest
@@ -72,8 +72,12 @@ def read(topic: str, partitions: int = 1, isolation: str = "read_committed") -> 
 
 def committed_offset(group: str, topic: str) -> int:
     """Of partition 0; negative if there is none. Does not wait for pending offsets."""
-    wanted = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0)])
-    return admin.list_consumer_group_offsets([wanted])[group].result(PATIENCE).topic_partitions[0].offset
+    # librdkafka's admin client can crash if the coordinator has just moved.
+    config = {"group.id": group, "enable.auto.commit": False, "isolation.level": "read_uncommitted"}
+    with closing(Consumer({**BASE, **config})) as consumer:
+        [committed] = consumer.committed([TopicPartition(topic, 0)], PATIENCE)
+    expect(committed.error is None, f"the offset of {group}: {committed.error}")
+    return committed.offset
 
 
 @contextmanager
