@@ -96,8 +96,18 @@ func knownIDs() figures {
 	if *killNode != "" {
 		kill(1)
 	}
-	admin := kadm.NewClient(newClient())
-	described := retry(func() (kadm.DescribedTransactions, error) { return admin.DescribeTransactions(ctx, sample...) })
+	described := retry(func() (kadm.DescribedTransactions, error) {
+		// A client keeps dialling a dead coordinator for this request.
+		admin := kadm.NewClient(newClient(kgo.RequestRetries(1)))
+		defer admin.Close()
+		found, err := admin.DescribeTransactions(ctx, sample...)
+		for _, transaction := range found {
+			if kerr.IsRetriable(transaction.Err) {
+				return nil, transaction.Err
+			}
+		}
+		return found, err
+	})
 	for _, id := range sample {
 		if found, ok := described[id]; !ok || found.Err != nil {
 			log.Fatalf("%s is not known: %v", id, found.Err)
