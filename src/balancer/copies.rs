@@ -3,6 +3,9 @@
 //! A receiving broker copies at a fraction of the configured rate. The fraction halves after each
 //! poll in which a broker of one of its moves is strained, and otherwise grows by an eighth. The
 //! partitions' produce rate comes on top, so that a busy partition catches up too.
+//!
+//! A receiver keeps the full rate while it repairs a partition that has one in-sync replica left,
+//! or fewer than `min.insync.replicas`.
 
 use super::RunningMove;
 use super::admission::{FIRST_FETCH_BYTES, receivers};
@@ -25,6 +28,8 @@ struct Running {
     mark: MoveMark,
     /// The receivers that are not in sync yet.
     behind: Vec<NodeId>,
+    /// Whether the copy outranks the producers' latency.
+    is_urgent: bool,
     progress: BTreeMap<NodeId, CopyProgress>,
     progressed_at: Duration,
     cancelled_at: Option<Duration>,
@@ -67,11 +72,15 @@ impl Copies {
             let mut running = known.unwrap_or_else(|| Running {
                 mark,
                 behind: Vec::new(),
+                is_urgent: false,
                 progress: BTreeMap::new(),
                 progressed_at: now,
                 cancelled_at: None,
             });
             running.behind = receivers(&partition.isr, &partition.adding).collect();
+            let topic = image.topics.by_id(id.topic_id);
+            let min_isr = topic.map_or(1, |topic| image.min_isr(&topic.name, partition.replication_factor()));
+            running.is_urgent = running.mark.reason == MoveReason::Repair && partition.isr.len() < min_isr.max(2);
             // A receiver is not at fault while there is nothing to copy, or no leader to copy from.
             if running.behind.is_empty() || !partition.has_leader() {
                 running.progressed_at = now;
@@ -117,7 +126,12 @@ impl Copies {
         }
         let is_strained = |broker| reports.get(broker).is_some_and(|report: &Report| report.is_strained);
         let strained = self.running.values().filter(|running| running.brokers().any(is_strained));
-        let slowed: BTreeSet<NodeId> = strained.flat_map(|running| running.behind.iter().copied()).collect();
+        let mut slowed: BTreeSet<NodeId> = strained.flat_map(|running| running.behind.iter().copied()).collect();
+        let urgent = self.running.values().filter(|running| running.is_urgent && !planted!(SlowUrgentRepair));
+        for broker in urgent.flat_map(|running| &running.behind) {
+            slowed.remove(broker);
+            self.eighths.remove(broker);
+        }
         self.eighths.retain(|broker, eighths| {
             *eighths += u64::from(!slowed.contains(broker));
             *eighths < FULL_RATE_EIGHTHS

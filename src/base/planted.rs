@@ -357,6 +357,10 @@ mod switch {
         NoBackOff,
         /// The balancer never cancels a copy that makes no progress.
         KeepStuckCopy,
+        /// The planner skips a partition whose reassignment waits for a dead broker.
+        ReassignmentBlocksHealing,
+        /// The balancer slows the copy of the last in-sync replica of a partition.
+        SlowUrgentRepair,
         /// The balancer starts moves from a plan that predates a broker's change of state.
         KeepPlanAfterBrokerChange,
         /// A follower does not throttle the balancer's copies.

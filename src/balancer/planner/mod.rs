@@ -24,8 +24,9 @@
 //!   outside the tolerance. With "ordered", the costs fall lexicographically, so there is no cycle.
 //! - **Stable.** A step must gain a margin, so noise below that margin cannot reverse it. An idle
 //!   cluster is not balanced, except to fill a nearly empty broker.
-//! - **The operator wins.** Running reassignments count as finished and are never changed. Cordoned
-//!   brokers receive nothing. Held partitions move only off dead brokers and full disks.
+//! - **The operator wins.** Running reassignments count as finished. Only a dead broker that keeps
+//!   one from restoring a lost replica is replaced in its target. Cordoned brokers receive nothing.
+//!   Held partitions move only off dead brokers and full disks.
 
 mod balance;
 mod forecast;

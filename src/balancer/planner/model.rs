@@ -99,6 +99,10 @@ fn part_of(disk: DiskLoad, percent: u8) -> f64 {
 }
 
 impl Partition<'_> {
+    pub(super) fn id(&self) -> TopicIdPartition {
+        TopicIdPartition { topic_id: self.topic.id, partition: self.index }
+    }
+
     pub(super) fn name(&self) -> TopicPartition {
         TopicPartition { topic: self.topic.name.clone(), partition: self.index }
     }
@@ -238,11 +242,11 @@ impl<'a> Model<'a> {
         let first_steps = self.steps.iter().filter(|(index, _)| !std::mem::replace(&mut seen[*index], true));
         let moves = first_steps.map(|&(index, reason)| {
             let partition = &self.partitions[index];
-            let from = partition.state.replicas.to_vec();
+            let from = partition.state.target().to_vec();
             let to: Vec<NodeId> = self.replicas(index).iter().map(|broker| self.brokers[*broker].id).collect();
             let copies = to.iter().filter(|broker| !from.contains(broker)).count();
             Move {
-                partition: TopicIdPartition { topic_id: partition.topic.id, partition: partition.index },
+                partition: partition.id(),
                 topic: partition.topic.name.clone(),
                 partition_epoch: partition.state.partition_epoch,
                 bytes: partition.size as u64 * copies as u64,

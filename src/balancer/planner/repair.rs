@@ -5,6 +5,8 @@ use super::ranking::Ranking;
 use super::shares::Shares;
 use super::{Blocker, Metric, Obstacle, Reason};
 use rookery_base::planted::planted;
+use rookery_raft::controller::balancer_control::running_move;
+use rookery_raft::ids::NodeId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -60,7 +62,7 @@ impl Repair<'_, '_> {
         let model = &*self.model;
         let is_damaged = |partition: &usize| {
             model.replicas(*partition).iter().any(|broker| model.brokers[*broker].is_dead)
-                && !model.partitions[*partition].state.is_reassigning()
+                && (!model.partitions[*partition].state.is_reassigning() || self.blocks_healing(*partition))
         };
         let mut damaged: Vec<usize> = (0..model.partitions.len()).filter(is_damaged).collect();
         damaged.sort_by_cached_key(|partition| self.in_sync(*partition).count());
@@ -69,6 +71,22 @@ impl Repair<'_, '_> {
                 self.block(partition, cause);
             }
         }
+    }
+
+    /// Whether the partition has lost a replica, and an operator's reassignment of it cannot
+    /// complete without a dead broker. The balancer's own stuck moves are cancelled instead.
+    fn blocks_healing(&self, index: usize) -> bool {
+        let model = &*self.model;
+        let partition = &model.partitions[index];
+        let state = partition.state;
+        let is_dead = |id: &NodeId| model.brokers.iter().any(|broker| broker.id == *id && broker.is_dead);
+        let is_stuck = state.adding.iter().any(is_dead)
+            || state.adding.len() < state.removing.len()
+            || state.target().iter().filter(|id| !is_dead(id)).count() < partition.min_isr;
+        is_stuck
+            && state.replicas.iter().any(|id| is_dead(id) && !state.adding.contains(id))
+            && running_move(model.input.image, partition.id()).is_none()
+            && !planted!(ReassignmentBlocksHealing)
     }
 
     fn heal(&mut self, index: usize) -> Result<(), Blocker> {
@@ -202,7 +220,8 @@ impl Repair<'_, '_> {
         let state = self.model.partitions[partition].state;
         self.model.replicas(partition).iter().copied().filter(move |broker| {
             let broker = &self.model.brokers[*broker];
-            broker.is_up && (state.isr.contains(&broker.id) || !state.replicas.contains(&broker.id))
+            let is_new = state.adding.contains(&broker.id) || !state.replicas.contains(&broker.id);
+            broker.is_up && (is_new || state.isr.contains(&broker.id))
         })
     }
 

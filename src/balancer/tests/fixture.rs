@@ -156,7 +156,10 @@ impl Cluster {
         for (n, old) in before.into_iter().enumerate() {
             let new = self.partition(n);
             let is_operators = old.is_reassigning() && running_move(&image, self.id(n)).is_none();
-            assert!(new == old || (!is_operators && old.has_leader()), "{old:?} became {new:?}");
+            let is_down = |id: &NodeId| !image.cluster.is_active(*id);
+            let is_repair = old.replicas.iter().any(|id| is_down(id) && !old.adding.contains(id))
+                && old.target().iter().zip(&new.target()).all(|(before, after)| before == after || is_down(before));
+            assert!(new == old || ((!is_operators || is_repair) && old.has_leader()), "{old:?} became {new:?}");
             assert!(new.isr.len() >= old.isr.len().min(2) && new.target().len() == 3, "{old:?} became {new:?}");
         }
     }

@@ -24,6 +24,8 @@ pub(crate) fn run_scenario(index: u64) {
         operator::a_cancelled_repair_stays_cancelled_until_the_cooldown_ends,
         operator::a_stale_or_invalid_plan_changes_nothing,
         operator::maintenance_moves_leaders_and_defers_healing_until_its_deadline,
+        operator::a_reassignment_to_a_dead_broker_is_redirected_once_a_replica_is_lost,
+        the_last_in_sync_replica_is_copied_at_the_full_rate,
     ];
     scenarios[index as usize % scenarios.len()]();
 }
@@ -99,6 +101,17 @@ fn the_copy_rate_halves_while_producers_suffer_and_then_recovers() {
     cluster.traffic.fill(MIB);
     cluster.run(8);
     assert_eq!(cluster.rates[&NodeId(4)], Some(RATE + 2 * MIB), "new records are not throttled");
+}
+
+#[test]
+fn the_last_in_sync_replica_is_copied_at_the_full_rate() {
+    let mut cluster = healing(4, 1);
+    cluster.strained.insert(NodeId(1));
+    cluster.run(4);
+    assert_eq!(cluster.rates[&NodeId(4)], Some(RATE / 8));
+    cluster.scenario.kill(2);
+    cluster.run(2);
+    assert_eq!(cluster.rates[&NodeId(4)], Some(RATE), "urgent repair");
 }
 
 #[test]

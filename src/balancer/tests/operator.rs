@@ -55,6 +55,35 @@ fn an_operator_takes_a_move_over_by_naming_the_same_target() {
 }
 
 #[test]
+pub(super) fn a_reassignment_to_a_dead_broker_is_redirected_once_a_replica_is_lost() {
+    let mut cluster = Cluster::new(6, 1);
+    cluster.reassign(0, Some(&[4, 2, 5]));
+    cluster.scenario.kill(5);
+    cluster.run(2 * HEAL_DELAY);
+    let drops_live_broker = ProposedMove { reason: MoveReason::Repair, ..cluster.proposal(0, &[6, 2, 5]) };
+    cluster.command(BalancerCommand::Start(vec![drops_live_broker])).unwrap();
+    assert_eq!(cluster.partition(0).target()[..], nodes(&[4, 2, 5]), "no replica is lost");
+    cluster.scenario.kill(3);
+    cluster.run(2 * HEAL_DELAY);
+    let healed = cluster.partition(0);
+    assert!(!healed.is_reassigning() && healed.isr.len() == 3, "healing is blocked: {healed:?}");
+    assert_eq!(healed.replicas[..2], nodes(&[4, 2]));
+}
+
+#[test]
+fn a_redirected_reassignment_gets_its_target_back_if_the_broker_returns_early() {
+    let mut cluster = Cluster::new(6, 1);
+    cluster.reassign(0, Some(&[1, 2, 5]));
+    cluster.scenario.kill(3);
+    cluster.scenario.kill(5);
+    cluster.run(HEAL_DELAY + 3);
+    assert_eq!(cluster.replicas_on(5), 0);
+    cluster.scenario.beat(5, false);
+    cluster.run(20);
+    assert_eq!(cluster.partition(0).replicas[..], nodes(&[1, 2, 5]));
+}
+
+#[test]
 fn an_operators_layout_is_not_balanced_until_the_cooldown_ends() {
     let mut cluster = skewed(3);
     cluster.set("cooldown.ms", 30_000);

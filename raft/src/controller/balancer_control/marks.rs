@@ -48,7 +48,7 @@ pub struct MoveMark {
     pub state: MarkState,
     /// The goal that the move serves.
     pub reason: MoveReason,
-    /// The replicas before the move.
+    /// The replicas before the move, or the target of the reassignment that it repairs.
     pub from: ReplicaList,
     /// The replicas after it.
     pub to: ReplicaList,

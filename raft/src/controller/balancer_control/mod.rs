@@ -18,8 +18,9 @@
 //! # Invariants
 //!
 //! - A move is accepted only at the partition epoch that its plan assumed.
-//! - The balancer never changes or cancels an operator's reassignment, and does not restart a move
-//!   that an operator has overridden.
+//! - The balancer never cancels an operator's reassignment. A repair may replace brokers that are
+//!   down in its target; cancelling that repair restores the target.
+//! - The balancer does not restart a move that an operator has overridden.
 //! - A move keeps the replication factor, needs a leader, and never elects uncleanly.
 //! - Unless one was forced, all brokers in maintenance could stop together when the last of them
 //!   entered it, and leave `min.insync.replicas` and a majority of the voters.

@@ -1,7 +1,7 @@
 //! Checks, starts and cancels marked moves.
 
 use super::marks::{queue_removals, removal};
-use super::{MarkState, MoveMark, ProposedMove, is_opted_out, running_move};
+use super::{MarkState, MoveMark, MoveReason, ProposedMove, is_opted_out, running_move};
 use crate::controller::partition_control::PartitionControl;
 use crate::controller::reassignment::checked_replicas;
 use crate::controller::{Batch, ControllerError, Election, Fitness};
@@ -67,14 +67,22 @@ impl PartitionControl<'_> {
             return Err(conflict(topic, id, "has changed since the plan was made"));
         }
         let to = ReplicaList::from_slice(&proposed.target);
-        let mark = MoveMark { state, reason: proposed.reason, from: partition.replicas.clone(), to };
+        let mark = MoveMark { state, reason: proposed.reason, from: partition.target(), to };
         self.check_move(image, id, &mark)?;
         Ok(mark)
     }
 
     fn check_move(&self, image: &MetadataImage, id: TopicIdPartition, mark: &MoveMark) -> Result<(), ControllerError> {
         let (topic, partition) = find(image, id)?;
-        if partition.is_reassigning() || partition.replicas != mark.from {
+        let is_down = |id: &NodeId| {
+            image.cluster.broker(*id).is_none_or(|broker| self.cluster.fitness(image, broker) == Fitness::Inactive)
+        };
+        let repairs_target = || {
+            mark.reason == MoveReason::Repair
+                && running_move(image, id).is_none()
+                && mark.from.iter().all(|broker| mark.to.contains(broker) || is_down(broker))
+        };
+        if partition.target() != mark.from || (partition.is_reassigning() && !repairs_target()) {
             return Err(conflict(topic, id, "has another reassignment"));
         }
         if mark.to.len() != mark.from.len() {
