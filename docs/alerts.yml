@@ -113,6 +113,12 @@ groups:
         annotations:
           summary: "A disk write on {{ $labels.instance }} has been pending for {{ $value }} s; leadership is moving away"
           what_to_do: "Check the disk's health, and whether other processes write to it"
+      - alert: RookerySlowDisk
+        expr: rookery_broker_slow_disk == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is much slower than the others; its replicas have left their ISRs"
+          what_to_do: "Check the disk's health and I/O limits, and whether other processes write to it"
       - alert: RookeryWritesStalled
         expr: rookery_storage_writes_stopped == 1 or rookery_storage_delayed_write_bytes_per_second > 0
         for: 1m

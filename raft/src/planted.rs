@@ -130,6 +130,8 @@ mod switch {
         StopCheckIgnoresMaintenance,
         /// A broker in maintenance is elected like any other.
         MaintenanceKeepsLeaders,
+        /// A replica on a slow disk stays outside an ISR that is below min ISR.
+        ExcludeNeededSlowReplica,
     }
 
     impl Mutation {

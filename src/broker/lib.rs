@@ -10,6 +10,7 @@
 //! - [`FailureWatch`]: detects dead brokers while this node is the active controller
 //! - [`Lifecycle`]: registration, heartbeats and controlled shutdown
 //! - `links`, `connectivity`: partial network failures, and what an isolated broker advertises
+//! - `slow_disk`: detects that this broker's disk is much slower than its peers'
 //! - [`ProducerIds`]: blocks of producer ids
 //! - [`topics`]: internal topics and automatic topic creation
 
@@ -26,6 +27,8 @@ mod producer_ids;
 mod quorum_admin;
 mod quorum_lane;
 mod service;
+#[doc(hidden)]
+pub mod slow_disk;
 pub mod topics;
 
 pub use channel::{ChannelError, ControllerChannel};

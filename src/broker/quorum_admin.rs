@@ -252,7 +252,7 @@ impl QuorumAdmin {
         refusal
     }
 
-    async fn transfer_here(&self) -> Result<NodeId, QuorumChangeError> {
+    pub(crate) async fn transfer_here(&self) -> Result<NodeId, QuorumChangeError> {
         let quorum = self.active_here()?;
         if quorum.image().cluster.voters().len() < 2 {
             return Err(QuorumChangeError::Failed("there is no other voter".to_owned()));

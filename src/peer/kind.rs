@@ -51,5 +51,6 @@ pub const AUDIT: u16 = 0x600;
 pub const HISTORY: u16 = 0x700;
 pub const GROUP_SUMMARIES: u16 = 0x720;
 pub const STALLS: u16 = 0x740;
+pub const DISK_PROBE: u16 = 0x760;
 pub const IMAGE: u16 = 0x7c1;
 pub const UNKNOWN_LOGS: u16 = 0x7c2;

@@ -8,6 +8,7 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
     ("compacted", |seed| crate::simulation::compacted::run(seed).map(drop)),
     ("diverged", |seed| crate::simulation::rollback::run(seed).map(drop)),
     ("lives", crate::simulation::run_lives),
+    ("slow_disks", crate::simulation::run_slow_disks),
 ];
 
 #[test]

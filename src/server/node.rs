@@ -15,6 +15,7 @@ use super::view::View;
 use super::{endpoints, first_admin, recovery_guard, security_tasks, sockets};
 use metrics_exporter_prometheus::PrometheusHandle;
 use rookery_base::config::ServerConfig;
+use rookery_broker::slow_disk::SlowDiskMonitor;
 use rookery_gossip::Gossip;
 use rookery_peer::{PeerIdentity, PeerPool, PeerServer};
 use rookery_raft::ids::{BrokerEpoch, IncarnationId};
@@ -152,6 +153,14 @@ impl Node {
             let broker = self.broker.insert(BrokerRole::start(context, parts)?);
             self.view.show_broker(broker);
             broker.wait_until_registered(context).await;
+            let monitor = SlowDiskMonitor::new(
+                context.config.clone(),
+                context.metadata.clone(),
+                context.quorum_admin.clone(),
+                &context.pool,
+                broker.replicas.directory().store().clone(),
+            );
+            context.tasks.spawn_on_control(monitor.run());
             endpoints::serve_kafka(context, sockets.listeners, broker)?;
             self.view.is_listening.store(true, Ordering::Release);
             let history = context.history.clone();

@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, Role, ask, expected};
 use crate::settings::{TOPIC, alter};
-use crate::small_disk::SmallDisk;
+use crate::small_disk::{SmallDisk, Throttle};
 use bytes::Bytes;
 use rookery::storage::{DataDirectory, QuorumLog};
 use rookery_protocol::batch::RecordBatchBuilder;
@@ -404,6 +404,41 @@ fn a_node_whose_disk_hangs_gives_everything_away_and_comes_back_when_it_moves() 
         cluster.until("it leads again", || of_hung(&cluster, "leads").filter(|n| *n > 0));
     }
     let written = stream.finish();
+    assert_eq!(cluster.consume("t"), expected(written));
+}
+
+#[test]
+fn a_slow_disk_leaves_the_isr_until_it_is_needed_or_detection_is_off() {
+    let Some(disk) = SmallDisk::new(512) else { return };
+    let Some(throttle) = Throttle::new(&disk) else { return };
+    // In memory, so that other tests cannot make these disks slow too.
+    let fast = [SmallDisk::growable(512), SmallDisk::growable(512)].map(Option::unwrap);
+    let mut cluster = Cluster::planned(&[Role::Both; 3]);
+    disk.place(&cluster.data_dir(0));
+    cluster.launch_by(0, &[], throttle.command(env!("CARGO_BIN_EXE_rookery")));
+    for (i, disk) in (1..).zip(&fast) {
+        disk.place(&cluster.data_dir(i));
+        cluster.launch(i);
+    }
+    (0..3).for_each(|i| cluster.wait_ready(i));
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1"], "");
+    let is_in_sync = |cluster: &Cluster| cluster.describe("t", "0")[3].contains('1');
+    let stream = cluster.stream("t");
+    throttle.limit(20);
+    cluster.until("it is marked", || cluster.metrics(0).contains("\nrookery_broker_slow_disk 1").then_some(()));
+    cluster.until("it has left the ISR", || (!is_in_sync(&cluster)).then_some(()));
+    cluster.until("another is the controller", || cluster.controller(1).filter(|node| *node != 0));
+    cluster.until("health shows it", || {
+        cluster.get(1, "/admin/v1/health").filter(|health| health.to_string().contains("slow disks"))
+    });
+
+    // The mark outlasts the limit by the probation time.
+    throttle.limit(0);
+    cluster.kill(2);
+    cluster.until("min ISR brings it back", || is_in_sync(&cluster).then_some(()));
+    let written = stream.finish();
+    cluster.rookery(&["config", "set", "broker", "all", "slow.disk.threshold.ms=0"], "");
+    cluster.until("the mark ends", || cluster.metrics(0).contains("\nrookery_broker_slow_disk 0").then_some(()));
     assert_eq!(cluster.consume("t"), expected(written));
 }
 

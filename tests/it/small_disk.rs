@@ -189,3 +189,40 @@ fn run(command: &mut Command) {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
+
+/// A control group (version 1) that limits its processes' writes to one disk.
+pub struct Throttle {
+    group: PathBuf,
+    device: String,
+}
+
+impl Throttle {
+    pub fn new(disk: &SmallDisk) -> Option<Throttle> {
+        let device = Command::new("mountpoint").arg("-d").arg(disk.mount()).output().unwrap().stdout;
+        let group = Path::new("/sys/fs/cgroup/blkio").join(disk.dir.path().file_name().unwrap());
+        if std::fs::create_dir(&group).is_err() {
+            skip("root, and the blkio controller of control groups version 1");
+            return None;
+        }
+        Some(Throttle { group, device: String::from_utf8(device).unwrap().trim().to_owned() })
+    }
+
+    /// A command that runs `program` in the group.
+    pub fn command(&self, program: &str) -> Command {
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"echo $$ > "$0/cgroup.procs" && exec "$@""#]).arg(&self.group).arg(program);
+        command
+    }
+
+    /// 0 lifts the limit.
+    pub fn limit(&self, writes_per_second: u32) {
+        let rule = format!("{} {writes_per_second}", self.device);
+        std::fs::write(self.group.join("blkio.throttle.write_iops_device"), rule).unwrap();
+    }
+}
+
+impl Drop for Throttle {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir(&self.group);
+    }
+}

@@ -9,7 +9,7 @@ use super::log_election::ElectionCommand;
 use super::recovery_control::RecoveryCommand;
 use super::security_control::{NAME_BYTES_MAX, SecurityCommand, SecurityResponse};
 use super::{Batch, Controller, ControllerError, ControllerRequest, ControllerResponse, StampedRequest};
-use crate::ids::NodeId;
+use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
 use crate::record::{DeadLetterOwner, FeatureLevel, InternalRecord, NodePolicy};
 use serde::{Deserialize, Serialize};
@@ -44,6 +44,9 @@ pub enum ControllerCommand {
     /// AlterConfigs or IncrementalAlterConfigs, with the client that sent it.
     #[doc(hidden)]
     Configs { client: DeadLetterOwner, request: Box<ControllerRequest> },
+    /// Reports that a broker's disk is much slower than its peers', or that it has recovered.
+    #[doc(hidden)]
+    SlowDisk { broker: NodeId, epoch: BrokerEpoch, is_slow: bool },
 }
 
 /// The result of the [`ControllerCommand`] with the same name.
@@ -78,6 +81,7 @@ impl ControllerCommand {
         match self {
             Self::Stamped(stamped) => stamped.request.speaker(),
             Self::DedicatedController(node) | Self::Policy { node, .. } => Some(*node),
+            Self::SlowDisk { broker, .. } => Some(*broker),
             Self::Election(command) => command.speaker(),
             Self::Security(_) | Self::Balancer(_) | Self::Recovery(_) | Self::Configs { .. } => None,
         }
@@ -89,7 +93,7 @@ impl ControllerCommand {
             // A stamp proves that the level was finalized, even if the image was rolled back.
             Self::Stamped(_) => return Ok(()),
             Self::DedicatedController(_) | Self::Recovery(_) | Self::Election(_) => FeatureLevel::METADATA_7,
-            Self::Policy { .. } | Self::Configs { .. } => FeatureLevel::METADATA_7,
+            Self::Policy { .. } | Self::Configs { .. } | Self::SlowDisk { .. } => FeatureLevel::METADATA_7,
             Self::Security(SecurityCommand::EndSessions { .. }) => FeatureLevel::METADATA_7,
             Self::Security(_) | Self::Balancer(_) => FeatureLevel::METADATA_5,
         };
@@ -146,6 +150,9 @@ impl Controller {
                     _ => return Err(ControllerError::InvalidRequest("expected a config change".into())),
                 };
                 Ok(CommandResponse::Configs(Box::new(response)))
+            }
+            ControllerCommand::SlowDisk { broker, epoch, is_slow } => {
+                self.cluster.mark_slow_disk(batch, broker, epoch, is_slow).map(|()| CommandResponse::Done)
             }
             ControllerCommand::Recovery(command) => {
                 self.recovery_command(batch, command).map(|()| CommandResponse::Done)

@@ -147,7 +147,11 @@ impl ConfigControl<'_> {
 
 /// Refuses a config or a value that a node of an earlier release would not know.
 pub(super) fn check_finalized(image: &MetadataImage, name: &str, value: &str) -> Result<(), ControllerError> {
-    let gates = [("rookery.share.", FeatureLevel::METADATA_4), (config_def::BALANCER_PREFIX, FeatureLevel::METADATA_5)];
+    let gates = [
+        ("rookery.share.", FeatureLevel::METADATA_4),
+        (config_def::BALANCER_PREFIX, FeatureLevel::METADATA_5),
+        (config_def::SLOW_DISK_THRESHOLD, FeatureLevel::METADATA_7),
+    ];
     let limits = config_def::state_limits::CONFIGS.iter().map(|def| (def.name, FeatureLevel::METADATA_7));
     let mut gates = gates.into_iter().chain(limits);
     if gates.any(|(prefix, level)| name.starts_with(prefix) && !image.features.is_finalized(level)) {

@@ -35,7 +35,7 @@ pub enum Suitability {
     /// Only if no other replica can lead. It cannot append now, but it serves reads, and retention
     /// needs a leader to free space.
     ReadOnly,
-    /// Only without a better candidate: it is short of disk space, or in maintenance mode.
+    /// Only without a better candidate: its disk is slow or nearly full, or it is in maintenance.
     LastResort,
     /// It is healthy.
     Good,

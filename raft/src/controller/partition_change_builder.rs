@@ -23,8 +23,8 @@
 use super::assignment::Assignment;
 use super::election::{Candidates, Election, Suitability, Winner};
 use crate::ids::{DirectoryId, NodeId, TopicId, TopicIdPartition};
-use crate::image::MetadataImage;
 use crate::image::config_def::UNCLEAN_LEADER_ELECTION_ENABLE;
+use crate::image::{ClusterImage, MetadataImage};
 use crate::planted::planted;
 use crate::record::{LeaderRecoveryState, PartitionChange, PartitionRegistration, ReplicaList};
 
@@ -123,6 +123,17 @@ impl<'a> PartitionChangeBuilder<'a> {
     /// Whether the ISR would keep `min.insync.replicas` without this replica.
     pub fn can_spare(&self, replica: NodeId) -> bool {
         self.isr.iter().filter(|r| **r != replica).count() >= self.min_isr()
+    }
+    /// Removes the replicas on slow disks that the ISR can spare.
+    #[must_use]
+    pub(super) fn without_slow_replicas(mut self, cluster: &ClusterImage) -> Self {
+        let old = self.old;
+        for replica in &old.isr {
+            if cluster.excludes_slow_replica(old, *replica, &self.isr, self.min_isr()) {
+                self = self.leave_isr(*replica);
+            }
+        }
+        self
     }
     /// Reassigns the partition to `target`. Passing the original replicas cancels a running
     /// reassignment. `home` returns the directory of a new replica.

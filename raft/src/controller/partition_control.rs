@@ -45,6 +45,11 @@ impl PartitionControl<'_> {
         let partition = topic.partition(id.partition).ok_or(ControllerError::UnknownTopicOrPartition)?;
         self.check_isr_change(&image, partition, leader, change)?;
         let isr: ReplicaList = change.isr.iter().map(|(replica, _)| *replica).collect();
+        let min_isr = image.min_isr(&topic.name, partition.replication_factor());
+        let mut joining = isr.iter().copied().filter(|replica| !partition.isr.contains(replica));
+        if let Some(slow) = joining.find(|r| image.cluster.excludes_slow_replica(partition, *r, &isr, min_isr)) {
+            return Err(ControllerError::IneligibleReplica(slow, "its disk is slow".to_owned()));
+        }
         let builder =
             TopicRules::of(&image, &topic.name).builder(id, partition).isr(isr).recovery_state(change.recovery_state);
         if let Some(record) = self.cluster.build(&image, id, partition, builder) {

@@ -12,6 +12,7 @@ mod log_elections;
 mod moves;
 mod plans;
 mod recreated_topics;
+mod slow_disks;
 mod stamps;
 mod stopped_broker;
 

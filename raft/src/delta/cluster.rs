@@ -23,7 +23,10 @@ impl ClusterDelta {
 
     pub(super) fn become_image(&mut self, new: &ClusterImage) {
         let ids = self.base.brokers().chain(new.brokers()).map(|b| b.id());
-        self.changed = ids.filter(|id| self.base.broker(*id) != new.broker(*id)).collect();
+        let differs = |id: &NodeId| {
+            self.base.broker(*id) != new.broker(*id) || self.base.has_slow_disk(*id) != new.has_slow_disk(*id)
+        };
+        self.changed = ids.filter(differs).collect();
         self.image = new.clone();
     }
 
@@ -60,6 +63,15 @@ impl ClusterDelta {
         self.image.dedicated.insert_mut(node);
     }
 
+    pub(super) fn set_slow_disk(&mut self, broker: NodeId, is_slow: bool) {
+        if is_slow {
+            self.image.slow_disks.insert_mut(broker);
+        } else {
+            self.image.slow_disks.remove_mut(&broker);
+        }
+        self.changed.insert(broker);
+    }
+
     /// Also drops the settings of the nodes that have left the cluster.
     pub(super) fn set_policy(&mut self, node: NodeId, settings: Option<NodePolicy>) {
         let others = self.image.policies().filter(|(other, _)| *other != node);
@@ -91,6 +103,7 @@ impl ClusterDelta {
         let registration =
             BrokerRegistration { record: record.clone(), registered_at: index, fenced: true, shutting_down: false };
         self.image.brokers.insert_mut(record.id, Arc::new(registration));
+        self.image.slow_disks.remove_mut(&record.id);
         self.changed.insert(record.id);
         Ok(())
     }
@@ -111,6 +124,7 @@ impl ClusterDelta {
     pub(super) fn unregister(&mut self, id: NodeId, epoch: BrokerEpoch) -> Result<(), Impossible> {
         self.checked(id, epoch)?;
         self.image.brokers.remove_mut(&id);
+        self.image.slow_disks.remove_mut(&id);
         self.changed.insert(id);
         Ok(())
     }

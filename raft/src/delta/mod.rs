@@ -239,6 +239,7 @@ impl MetadataDelta {
             InternalRecord::StampSynced { broker, directory, offset } => history.set_synced(broker, directory, offset),
             InternalRecord::SessionsEnded { user, until_ms } => self.scram.logouts.end(user, until_ms),
             InternalRecord::DedicatedController(node) => self.cluster.dedicate(node),
+            InternalRecord::SlowDisk { broker, is_slow } => self.cluster.set_slow_disk(broker, is_slow),
             InternalRecord::Policy { node, ref settings } => self.cluster.set_policy(node, settings.clone()),
             InternalRecord::DeadLetterOwner { ref group, ref owner } => {
                 self.cluster.set_dead_letter_owner(group, owner.clone())

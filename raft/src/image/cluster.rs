@@ -2,8 +2,10 @@
 
 use crate::history::History;
 use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId};
+use crate::planted::planted;
 use crate::record::{
-    AuthorizerSettings, DeadLetterOwner, DirectoryState, Formation, LoginDemands, NodePolicy, RegisterBroker, Voter,
+    AuthorizerSettings, DeadLetterOwner, DirectoryState, Formation, LoginDemands, NodePolicy, PartitionRegistration,
+    RegisterBroker, Voter,
 };
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use std::collections::BTreeSet;
@@ -54,6 +56,7 @@ pub struct ClusterImage {
     pub(crate) history: History,
     /// The voters that have reported that they have no broker role.
     pub(crate) dedicated: RedBlackTreeSetSync<NodeId>,
+    pub(crate) slow_disks: RedBlackTreeSetSync<NodeId>,
     pub(crate) policies: RedBlackTreeMapSync<NodeId, NodePolicy>,
     /// By share group.
     pub(crate) dead_letter_owners: RedBlackTreeMapSync<String, DeadLetterOwner>,
@@ -96,6 +99,26 @@ impl ClusterImage {
     /// Whether the broker is registered, not fenced and not shutting down.
     pub fn is_active(&self, id: NodeId) -> bool {
         self.broker(id).is_some_and(|b| b.is_active())
+    }
+    /// Whether the broker's disk is marked as much slower than those of its peers.
+    #[doc(hidden)]
+    pub fn has_slow_disk(&self, id: NodeId) -> bool {
+        self.slow_disks.contains(&id)
+    }
+    /// Whether `replica` belongs outside `isr` because its disk is slow. It does not if a
+    /// reassignment may wait for it, or if fewer than `min_isr` or two other members would remain.
+    #[doc(hidden)]
+    pub fn excludes_slow_replica(
+        &self,
+        partition: &PartitionRegistration,
+        replica: NodeId,
+        isr: &[NodeId],
+        min_isr: usize,
+    ) -> bool {
+        self.has_slow_disk(replica)
+            && (!partition.is_reassigning() || partition.removing.contains(&replica))
+            && (isr.iter().filter(|member| **member != replica).count() >= min_isr.max(2)
+                || planted!(Mutation::ExcludeNeededSlowReplica))
     }
     /// How many brokers the cluster is meant to have: its registrations or its voters with the
     /// broker role, whichever are more. While a new cluster fills up, topics wait for that many.

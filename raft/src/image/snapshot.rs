@@ -60,6 +60,7 @@ mod tag {
     pub(super) const POLICY: u64 = 18;
     pub(super) const DEAD_LETTER_OWNER: u64 = 19;
     pub(super) const LOGOUTS: u64 = 20;
+    pub(super) const SLOW_DISK: u64 = 21;
 }
 
 /// Why a snapshot could not be written or read.
@@ -165,6 +166,9 @@ fn write_small_sections<W: Write>(image: &MetadataImage, out: &mut ChunkWriter<W
     }
     for node in &image.cluster.dedicated {
         out.item(tag::DEDICATED_CONTROLLER, |e| e.i32(node.0))?;
+    }
+    for broker in &image.cluster.slow_disks {
+        out.item(tag::SLOW_DISK, |e| e.i32(broker.0))?;
     }
     for (node, settings) in &image.cluster.policies {
         out.item(tag::POLICY, |e| {
@@ -341,6 +345,7 @@ impl Builder {
                 self.image.topics.unclean_epochs.insert_mut(id, LeaderEpoch(input.i32()?));
             }
             tag::DEDICATED_CONTROLLER => self.image.cluster.dedicated.insert_mut(NodeId(input.i32()?)),
+            tag::SLOW_DISK => self.image.cluster.slow_disks.insert_mut(NodeId(input.i32()?)),
             tag::POLICY => {
                 self.image.cluster.policies.insert_mut(NodeId(input.i32()?), NodePolicy::decode(input)?);
             }

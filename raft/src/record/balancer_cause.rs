@@ -59,12 +59,16 @@ pub(crate) enum BalancerCause {
     AppliedPlan,
     Cancellation,
     Maintenance,
+    /// From `metadata.version` 7.
+    SlowDisk,
 }
 
 impl BalancerCause {
     pub(super) fn of(cause: Cause) -> Option<Self> {
         let moves = MoveReason::ALL.iter().copied().map(Self::Move);
-        moves.chain([Self::AppliedPlan, Self::Cancellation, Self::Maintenance]).find(|it| Cause::from(*it) == cause)
+        moves
+            .chain([Self::AppliedPlan, Self::Cancellation, Self::Maintenance, Self::SlowDisk])
+            .find(|it| Cause::from(*it) == cause)
     }
 
     /// Follows "because".
@@ -79,6 +83,7 @@ impl BalancerCause {
             Self::AppliedPlan => "an operator applied a balancer plan",
             Self::Cancellation => "the balancer cancelled its reassignment",
             Self::Maintenance => "a broker entered or left maintenance mode",
+            Self::SlowDisk => "a broker's disk became much slower than the others, or recovered",
         }
     }
 }
@@ -89,6 +94,7 @@ impl From<BalancerCause> for Cause {
             BalancerCause::AppliedPlan => -2,
             BalancerCause::Cancellation => -3,
             BalancerCause::Maintenance => -4,
+            BalancerCause::SlowDisk => -5,
             BalancerCause::Move(reason) => -16 - reason as i32,
         };
         Self::IsrProposed { leader: NodeId(id) }

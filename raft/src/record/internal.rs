@@ -16,8 +16,9 @@ const DEDICATED_CONTROLLER: u64 = 26;
 const POLICY: u64 = 27;
 const DEAD_LETTER_OWNER: u64 = 28;
 const SESSIONS_ENDED: u64 = 29;
+const SLOW_DISK: u64 = 30;
 /// The highest type number that this build knows.
-pub(super) const LAST_KIND: u64 = SESSIONS_ENDED;
+pub(super) const LAST_KIND: u64 = SLOW_DISK;
 
 /// Any record of the metadata log.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,6 +44,8 @@ pub(crate) enum InternalRecord {
     DeadLetterOwner { group: String, owner: Option<DeadLetterOwner> },
     /// The HTTP sessions that a user was issued up to this time have ended. See `Logouts`.
     SessionsEnded { user: u64, until_ms: i64 },
+    /// A broker's disk is marked as slow, or no longer. A registration also clears the mark.
+    SlowDisk { broker: NodeId, is_slow: bool },
 }
 
 impl InternalRecord {
@@ -52,6 +55,7 @@ impl InternalRecord {
             Self::TermStarted(_)
             | Self::RecoveryFinished
             | Self::SessionsEnded { .. }
+            | Self::SlowDisk { .. }
             | Self::StampSynced { .. }
             | Self::DedicatedController(_)
             | Self::Policy { .. }
@@ -92,6 +96,11 @@ impl InternalRecord {
                 out.u64(*user);
                 out.i64(*until_ms);
             }
+            Self::SlowDisk { broker, is_slow } => {
+                header(SLOW_DISK);
+                out.i32(broker.0);
+                out.bool(*is_slow);
+            }
             Self::DedicatedController(node) => {
                 header(DEDICATED_CONTROLLER);
                 out.i32(node.0);
@@ -115,6 +124,7 @@ impl InternalRecord {
                 Self::DeadLetterOwner { group: input.string()?, owner: input.option(DeadLetterOwner::decode)? }
             }
             SESSIONS_ENDED => Self::SessionsEnded { user: input.u64()?, until_ms: input.i64()? },
+            SLOW_DISK => Self::SlowDisk { broker: NodeId(input.i32()?), is_slow: input.bool()? },
             unknown => return Err(RecordError::UnknownType(unknown)),
         })
     }

@@ -213,7 +213,7 @@ impl fmt::Display for Cause {
                 return write!(f, "broker {broker} reported its data directories");
             }
             Self::DiskReported { broker, disk } => return write!(f, "the disk of broker {broker} {disk}"),
-            Self::DisksImpaired => "some brokers' disks are stalled or low on space",
+            Self::DisksImpaired => "some brokers' disks are stalled, slow or low on space",
             Self::IsrProposed { leader } => return write!(f, "leader {leader} requested it"),
             Self::LeaderBalance => "the controller rebalanced leadership to preferred replicas",
             Self::ElectionRequested { unclean: true } => "an operator requested an UNCLEAN election",

@@ -80,6 +80,16 @@ pub fn brokers(scene: &Scene) -> HealthCheck {
         .with_repair(format!("`rookery why broker {first}` shows the cause"))
 }
 
+pub fn slow_disks(scene: &Scene) -> Option<HealthCheck> {
+    let cluster = &scene.image.cluster;
+    let mut slow: Vec<NodeId> = cluster.brokers().map(|broker| broker.id()).collect();
+    slow.retain(|id| cluster.has_slow_disk(*id) && cluster.is_active(*id));
+    let first = slow.first()?;
+    let found = format!("brokers with slow disks, which lead and join ISRs only if needed: {}", list(&slow));
+    let repair = format!("check the disk of broker {first} and its I/O limits; it returns once the disk is fast");
+    Some(HealthCheck::new("slow disks", Degraded, found).with_repair(repair))
+}
+
 /// What is wrong with a partition, worst first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {

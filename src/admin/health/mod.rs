@@ -49,6 +49,7 @@ fn assess(scene: &Scene, node: HealthCheck, partitions: HealthCheck, lagging_vot
         voters = voters.with_repair(REGAIN_MAJORITY);
     }
     let mut checks = vec![node, voters, availability::brokers(scene), partitions];
+    checks.extend(availability::slow_disks(scene));
     // A node without metadata would pass these checks for lack of topics.
     if is_formed {
         let risks = tolerance::checks(scene).into_iter().chain(recovery::check(&scene.image));

@@ -29,7 +29,10 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
     let Some(broker) = scene.image.cluster.broker(id) else { return Err(unknown(scene, id)) };
     let mut chain = Chain::default();
     let share = share(scene, id);
-    let troubles = troubles(scene, broker, &mut chain);
+    let mut troubles = troubles(scene, broker, &mut chain);
+    if broker.is_active() && scene.image.cluster.has_slow_disk(id) {
+        troubles.push(format!("broker {id} has a slow disk, so it leads and joins ISRs only if needed"));
+    }
     let last = scene.newest(|event| is_about(event, id));
     if !troubles.is_empty() {
         chain.undecided(scene, [id]);

@@ -251,6 +251,10 @@ impl Asked<'_> {
                     said.push(trouble);
                     waiting.push(format!("broker {replica} to come back and catch up"));
                 }
+                None if scene.image.cluster.excludes_slow_replica(p, replica, &p.isr, self.min_isr) => {
+                    said.push(format!("broker {replica} stays out of the ISR because its disk is slow"));
+                    waiting.push(format!("the disk of broker {replica} to recover"));
+                }
                 None => {
                     let state = if self.stalled.contains(&replica) { "stalled" } else { "catching up" };
                     said.push(format!("broker {replica} is out of sync and {state}"));
@@ -298,6 +302,7 @@ impl Asked<'_> {
         let preferred = p.replicas.first().copied().unwrap_or(NodeId::NONE);
         let can_return = p.isr.contains(&preferred)
             && maintenance_deadline(&scene.image, preferred).is_none()
+            && !scene.image.cluster.has_slow_disk(preferred)
             && scene.bad_disk(preferred).is_none();
         let summary = match () {
             () if !healthy => format!("{state}; {}", said.join("; ")),

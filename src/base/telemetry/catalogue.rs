@@ -79,6 +79,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_broker_failure_verdicts_total", Counter, "why", "brokers that this controller declared dead"),
     metric("rookery_broker_isolated", Gauge, "", "1 while this broker is cut off from the cluster and sends its clients to other brokers"),
     metric("rookery_broker_isolations_total", Counter, "", "times that this broker found itself isolated"),
+    metric("rookery_broker_slow_disk", Gauge, "", "1 while this broker's disk is marked as much slower than those of its peers"),
     metric("rookery_broker_unreachable_followers", Gauge, "", "unfenced brokers that follow this broker and neither fetch nor respond to it"),
     metric("rookery_build_info", Gauge, "version", "always 1; the label is the version of the binary"),
     metric("rookery_cleaner_dirty_bytes", Gauge, "", "bytes in compacted logs that have not been cleaned yet"),

@@ -5,7 +5,8 @@
 //!
 //! 1. A replica is watched while this broker leads its partition, its own broker is active, and it
 //!    is outside the ISR, not being removed and not throttled. A throttle may pause it for minutes.
-//!    A rate of 0 never lets it catch up, so such a replica is watched too.
+//!    A rate of 0 never lets it catch up, so such a replica is watched too. One that is excluded
+//!    for its slow disk is not.
 //! 2. It makes progress when it reports another synced offset.
 //! 3. The replicas of one broker take turns in one stream, so the progress of any of them counts
 //!    for all. A stuck one is reported once the others have caught up.
@@ -85,6 +86,11 @@ impl CatchUpWatch {
         for (id, state) in image.topics.partitions().filter(|(_, state)| state.leader == self.node) {
             for broker in state.replicas.iter().filter(|id| !state.isr.contains(id) && !state.removing.contains(id)) {
                 if !image.cluster.is_active(*broker) || running_move(image, id).is_some() {
+                    continue;
+                }
+                let topic = image.topics.by_id(id.topic_id);
+                let min_isr = topic.map_or(1, |topic| image.min_isr(&topic.name, state.replication_factor()));
+                if image.cluster.excludes_slow_replica(state, *broker, &state.isr, min_isr) {
                     continue;
                 }
                 let rate = throttled_rate(image, id, *broker);

@@ -22,7 +22,8 @@
 //! * **A follower joins the ISR** when it has fetched in this leader epoch and has synced up to
 //!   both the high watermark and the epoch's start offset (below which the high watermark may be
 //!   stale). It must not be lagging, or it would leave again at once. The metadata must show its
-//!   broker epoch as unfenced and not shutting down (KIP-841, KIP-903).
+//!   broker epoch as unfenced and not shutting down (KIP-841, KIP-903). A follower with a slow
+//!   disk is eligible only while the ISR needs it.
 //! * **A follower leaves the ISR** when it has not synced what the leader had
 //!   `replica.lag.time.max.ms` ago. An unreachable follower leaves at once, if min ISR allows it.
 //! * **An uncleanly elected leader** reports that it has recovered as soon as it leads: its log is
@@ -77,7 +78,7 @@ pub struct PartitionState {
 pub struct BrokerView {
     /// The epoch of its newest registration.
     pub epoch: BrokerEpoch,
-    /// Unfenced and not in controlled shutdown: it may join an ISR.
+    /// Unfenced, not in controlled shutdown, and not excluded for a slow disk: it may join the ISR.
     pub eligible: bool,
 }
 
@@ -507,7 +508,12 @@ impl LeaderState {
     /// needs, because removing them would let no write through.
     pub(crate) fn drop_followers(&mut self, unreachable: &[NodeId]) -> bool {
         let reachable = self.isr.committed().iter().filter(|id| !unreachable.contains(id)).count();
-        let may_shrink = reachable >= self.effective_min_insync();
+        // A follower that is excluded for its slow disk joins as soon as the ISR is too small.
+        let substitutes = self.followers.iter().filter(|(id, follower)| {
+            let is_following = follower.fetched.is_some() && follower.last_caught_up.is_some();
+            is_following && !follower.is_eligible() && !self.isr.in_maximal(**id) && !unreachable.contains(id)
+        });
+        let may_shrink = reachable + substitutes.count() >= self.effective_min_insync();
         let mut dropped = false;
         for (id, follower) in self.followers.iter_mut().filter(|(id, _)| unreachable.contains(id)) {
             let is_dropped = if self.isr.in_maximal(*id) { may_shrink } else { follower.fetched.is_some() };
@@ -825,6 +831,15 @@ mod tests {
         assert_eq!(leader.propose_shrink(5, at(1)).expect("3 leaves").isr, [ME, (NodeId(2), BrokerEpoch(12))]);
         leader.update(&PartitionState { partition_epoch: PartitionEpoch(8), ..state(&[1, 2], 2) }, &brokers(), at(1));
         assert_eq!(leader.propose_expand(HighWatermark::within(5, 0, 5), 5, at(1)), None, "it must fetch first");
+    }
+
+    #[test]
+    fn an_unreachable_follower_leaves_if_an_excluded_one_can_replace_it() {
+        let mut leader = leader(&[1, 2], 2);
+        leader.update_brokers(&BTreeMap::from([(NodeId(3), BrokerView { epoch: BrokerEpoch(13), eligible: false })]));
+        assert!(!leader.drop_followers(&[NodeId(2)]));
+        leader.follower_fetched(NodeId(3), 5, 5, 5, at(1));
+        assert!(leader.drop_followers(&[NodeId(2)]));
     }
 
     #[test]

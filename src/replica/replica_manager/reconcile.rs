@@ -437,7 +437,8 @@ impl Reconciler {
     fn set_role(&self, image: &MetadataImage, id: TopicIdPartition, registration: &PartitionRegistration) -> bool {
         let Some(partition) = self.table.get(id) else { return false };
         let state = partition_state(image, id, registration);
-        let brokers = if state.leader == self.context.node { broker_views(image, &state) } else { BTreeMap::new() };
+        let brokers =
+            if state.leader == self.context.node { broker_views(image, registration, &state) } else { BTreeMap::new() };
         let applied = partition.apply_with_elr(&state, &registration.elr, &brokers);
         let keeps_role = matches!(applied, Ok(Applied::StillLeader | Applied::Nothing));
         match applied {
@@ -471,7 +472,7 @@ impl Reconciler {
             }
             if let Some(registration) = image.partition(*id) {
                 let state = partition_state(image, *id, registration);
-                partition.update_metadata(&broker_views(image, &state), state.min_insync_replicas);
+                partition.update_metadata(&broker_views(image, registration, &state), state.min_insync_replicas);
             }
         }
     }
@@ -522,10 +523,16 @@ pub(crate) fn partition_state(
     }
 }
 
-pub(crate) fn broker_views(image: &MetadataImage, state: &PartitionState) -> BTreeMap<NodeId, BrokerView> {
+pub(crate) fn broker_views(
+    image: &MetadataImage,
+    registration: &PartitionRegistration,
+    state: &PartitionState,
+) -> BTreeMap<NodeId, BrokerView> {
     let view = |id: &NodeId| {
         let broker = image.cluster.broker(*id)?;
-        Some((*id, BrokerView { epoch: broker.epoch(), eligible: broker.is_active() }))
+        let is_excluded = !state.isr.contains(id)
+            && image.cluster.excludes_slow_replica(registration, *id, &registration.isr, state.min_insync_replicas);
+        Some((*id, BrokerView { epoch: broker.epoch(), eligible: broker.is_active() && !is_excluded }))
     };
     state.replicas.iter().filter_map(view).collect()
 }

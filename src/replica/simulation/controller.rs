@@ -5,9 +5,10 @@ use crate::leader::isr_task::{Consequence, consequence};
 use crate::leader::state::{BrokerView, IsrProposal, PartitionState};
 use crate::replica_manager::reconcile::{broker_views, partition_state};
 use rookery_raft::controller::{
-    AlterPartitionReassignmentsRequest, AlterPartitionRequest, BrokerHeartbeatRequest, Controller as Decider,
-    ControllerConfig, ControllerError, ControllerRequest, ControllerResponse, DiskSpace, ElectLeadersRequest,
-    ElectionRequest, FormRequest, IsrChange, PartitionReassignment, RegisterBrokerRequest, UpdateDirectoriesRequest,
+    AlterPartitionReassignmentsRequest, AlterPartitionRequest, Author, Batch, BrokerHeartbeatRequest,
+    Controller as Decider, ControllerCommand, ControllerConfig, ControllerError, ControllerRequest, ControllerResponse,
+    DiskSpace, ElectLeadersRequest, ElectionRequest, FormRequest, IsrChange, PartitionReassignment,
+    RegisterBrokerRequest, UpdateDirectoriesRequest,
 };
 use rookery_raft::delta::MetadataDelta;
 use rookery_raft::ids::{
@@ -117,7 +118,7 @@ impl Controller {
             let state = partition_state(&self.image, PARTITION, registration);
             // Includes brokers whose replica is not assigned at the moment.
             let replicas = self.image.cluster.brokers().map(|broker| broker.id()).collect();
-            let brokers = broker_views(&self.image, &PartitionState { replicas, ..state.clone() });
+            let brokers = broker_views(&self.finalized, registration, &PartitionState { replicas, ..state.clone() });
             let elr = registration.elr.iter().copied().collect();
             self.images.push(self.finalized.clone());
             self.log.push(Entry { state, elr, brokers, offset: index });
@@ -134,6 +135,16 @@ impl Controller {
         let epoch = self.now().brokers[&id].epoch;
         let why = Conviction::SilentAndPingsUnanswered;
         self.ask(ControllerRequest::FenceBroker { id, epoch, why }).expect("fenced, or not unfenced");
+    }
+
+    /// Only the leaders see the mark afterwards, so proposals that predate it are still accepted.
+    pub fn mark_slow_disk(&mut self, broker: NodeId, is_slow: bool) {
+        let command = ControllerCommand::SlowDisk { broker, epoch: self.now().brokers[&broker].epoch, is_slow };
+        let mut batch = Batch::new(Author { controller: NodeId::NONE, term: 1, unix_ms: 0 }, self.finalized.clone());
+        if self.decider.handle_command(&mut batch, command, self.now).is_ok() {
+            Arc::make_mut(&mut self.finalized).cluster = batch.image().cluster.clone();
+            self.write(batch.records());
+        }
     }
 
     pub fn reassign(&mut self, replicas: &[NodeId]) {

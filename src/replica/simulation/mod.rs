@@ -38,6 +38,11 @@ pub(crate) fn run_lives(seed: u64) -> Result<(), Violation> {
     run_with(seed, World::overtake_proposal).map(drop)
 }
 
+/// Like [`run`], but disks are marked as slow at random. The last marks stay during the recovery.
+pub(crate) fn run_slow_disks(seed: u64) -> Result<(), Violation> {
+    run_with(seed, World::change_slow_disk).map(drop)
+}
+
 fn run_with(seed: u64, also: fn(&mut World)) -> Result<world::Seen, Violation> {
     let mut world = World::new(seed);
     for _ in 0..2500 {
@@ -60,4 +65,9 @@ fn nothing_acknowledged_is_lost_and_all_replicas_agree() {
 #[test]
 fn a_proposal_holds_for_one_life_of_its_members() {
     every_seed(seeds(40, 2), run_lives);
+}
+
+#[test]
+fn slow_disk_marks_lose_no_record_and_stop_no_producer() {
+    every_seed(seeds(40, 2), run_slow_disks);
 }

@@ -753,6 +753,13 @@ impl World {
         self.settle();
     }
 
+    pub fn change_slow_disk(&mut self) {
+        if self.chance(2) {
+            let broker = self.nodes[self.rng.random_range(0..3_usize)].id;
+            self.controller.mark_slow_disk(broker, self.rng.random());
+        }
+    }
+
     fn deliver_fetch(&mut self, from: NodeId, to: NodeId, request: u64, bytes: Bytes) {
         let (asked, states) = CompactionStates::decode(bytes, ReplicaFetchRequest::decode).expect("our own bytes");
         let node = &mut self.nodes[Self::index(to)];
@@ -1281,7 +1288,9 @@ impl World {
 
     fn is_whole(&self) -> bool {
         let ends: Vec<i64> = self.nodes.iter().map(|node| node.partition.log().offsets().synced_end).collect();
-        let whole = self.controller.now().state.isr.len() == 3;
+        let cluster = &self.controller.images.last().expect("there is a first entry").cluster;
+        let isr = &self.controller.now().state.isr;
+        let whole = self.nodes.iter().all(|node| isr.contains(&node.id) || cluster.has_slow_disk(node.id));
         whole && ends.iter().all(|end| *end == ends[0]) && !self.producers.iter().any(Producer::is_waiting)
     }
 

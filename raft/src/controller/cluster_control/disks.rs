@@ -1,4 +1,4 @@
-//! Moves leadership and ISR membership off stalled and full disks.
+//! Moves leadership and ISR membership off stalled, slow and full disks.
 //!
 //! A broker with such a disk looks alive to every failure detector, so its heartbeats report the
 //! disk's condition. New partitions prefer other brokers
@@ -9,6 +9,7 @@
 //! | low on space ([`DiskSpace::Low`]) | moves to a more suitable in-sync replica | stays |
 //! | full ([`DiskSpace::Reserve`]) | the same | ends if `min.insync.replicas` others remain and one can lead |
 //! | stalled: one commit takes too long | the same | ends if another in-sync replica can lead |
+//! | slow: much slower than its peers | the same | ends if `min.insync.replicas` others, and at least two, remain and one is healthy |
 //!
 //! A replica cannot rejoin the ISR while its disk is full or stalled. A leader without a
 //! replacement keeps leading. A replica on a full disk can even be elected if no other can: it
@@ -21,13 +22,24 @@
 //! The controller applies these rules when a disk's condition changes, and every few seconds
 //! ([`ClusterControl::relieve_impaired`]). They depend only on the conditions and the image, so it
 //! does not matter which event made a change possible.
+//!
+//! # Slow disks (`metadata.version` 7)
+//!
+//! A broker compares its disk with its peers' and requests the mark. The mark is in the image,
+//! because leaders need it too: their high watermark would wait for a follower that is about to
+//! join. It lasts until the broker reports its recovery or registers again.
+//!
+//! 1. Safety does not depend on the mark. It causes only clean elections and ordinary ISR changes.
+//! 2. It never keeps a replica out of an ISR that needs it. The controller and the leaders evaluate
+//!    the same rule, `ClusterImage::excludes_slow_replica`, so rejoining waits for no decision.
+//! 3. A second mark is refused if over a third of the active brokers would then have one.
 
 use super::{ClusterControl, DiskCondition};
 use crate::control_runtime::blocking;
 use crate::controller::{Batch, BrokerHeartbeatRequest, ControllerError, DiskSpace, Suitability};
-use crate::ids::NodeId;
+use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::{BrokerRegistration, MetadataImage};
-use crate::record::{Cause, DiskReport, Finding, Observation};
+use crate::record::{BalancerCause, Cause, DiskReport, Finding, InternalRecord, Observation};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,6 +83,27 @@ impl ClusterControl {
         blocking(|| self.relieve(batch, Some(id), Cause::DiskReported { broker: id, disk: disk.report() }))
     }
 
+    pub fn mark_slow_disk(
+        &self,
+        batch: &mut Batch,
+        broker: NodeId,
+        epoch: BrokerEpoch,
+        is_slow: bool,
+    ) -> Result<(), ControllerError> {
+        Self::checked(batch.image(), broker, epoch)?;
+        let cluster = &batch.image().cluster;
+        if cluster.has_slow_disk(broker) == is_slow {
+            return Ok(());
+        }
+        let active = || cluster.brokers().filter(|b| b.is_active());
+        let marked = active().filter(|b| cluster.has_slow_disk(b.id())).count();
+        if is_slow && marked >= (active().count() / 3).max(1) {
+            return Err(ControllerError::PolicyViolation("too many other brokers have slow disks".to_owned()));
+        }
+        batch.push_internal(InternalRecord::SlowDisk { broker, is_slow })?;
+        self.relieve(batch, Some(broker), BalancerCause::SlowDisk.into())
+    }
+
     /// Whether most active brokers report a commit older than half of `commit_stall_max`.
     ///
     /// One hung disk does not delay other brokers' commits. The cause is then a shared machine or
@@ -83,15 +116,14 @@ impl ClusterControl {
         waiting * 2 > all && all > 1
     }
 
-    /// Moves leadership and ISR membership off stalled or filling disks, where that is possible
-    /// now.
+    /// Moves leadership and ISR membership off impaired disks, where that is possible now.
     pub fn relieve_impaired(&self, batch: &mut Batch) -> Result<(), ControllerError> {
         self.relieve(batch, None, Cause::DisksImpaired)
     }
 
     /// Also repeats the elections of broker `changed`, whose disk may have recovered.
     fn relieve(&self, batch: &mut Batch, changed: Option<NodeId>, cause: Cause) -> Result<(), ControllerError> {
-        let impaired = |id: &NodeId| self.disk(*id) != DiskCondition::default();
+        let impaired = |id: &NodeId| self.is_impaired(batch.image(), *id);
         let concerned: Vec<NodeId> = self.sessions.keys().copied().filter(impaired).chain(changed).collect();
         if concerned.is_empty() {
             return Ok(());
@@ -110,6 +142,12 @@ impl ClusterControl {
         let must_go =
             |disk: DiskCondition| (disk.stalled && !most_stall) || (disk.space == DiskSpace::Reserve && !most_are_full);
         let records = self.change_partitions(&image, &concerned, |_, partition, mut builder| {
+            // A slow replica rejoins once the ISR needs it, so it can replace a full one.
+            let has_substitute = partition.replicas.iter().any(|r| {
+                image.cluster.has_slow_disk(*r)
+                    && !partition.isr.contains(r)
+                    && self.suitability(&image, partition, *r) >= Suitability::LastResort
+            });
             for id in partition.isr.iter().copied().filter(|id| must_go(self.disk(*id))) {
                 let other = |r: &NodeId| {
                     let suits = self.suitability(&image, partition, *r);
@@ -117,9 +155,13 @@ impl ClusterControl {
                         && (suits >= Suitability::LastResort || (suits > Suitability::Unable && *r == partition.leader))
                 };
                 let replaceable = partition.isr.iter().any(other);
-                if replaceable && (self.disk(id).stalled || builder.can_spare(id)) {
+                if replaceable && (self.disk(id).stalled || has_substitute || builder.can_spare(id)) {
                     builder = builder.leave_isr(id);
                 }
+            }
+            let is_healthy = |r: &NodeId| self.suitability(&image, partition, *r) == Suitability::Good;
+            if partition.isr.iter().any(is_healthy) {
+                builder = builder.without_slow_replicas(&image.cluster);
             }
             Some(builder)
         });

@@ -163,6 +163,10 @@ impl ClusterControl {
         self.sessions.get(&id).map(|s| s.disk).unwrap_or_default()
     }
 
+    fn is_impaired(&self, image: &MetadataImage, id: NodeId) -> bool {
+        self.disk(id) != DiskCondition::default() || image.cluster.has_slow_disk(id)
+    }
+
     /// How well a replica could lead, given the state of its broker, directory and disk.
     pub(super) fn suitability(
         &self,
@@ -191,8 +195,8 @@ impl ClusterControl {
             true if maintenance_deadline(image, id).is_some() && !planted!(Mutation::MaintenanceKeepsLeaders) => {
                 Suitability::LastResort
             }
-            true if disk == DiskCondition::default() => Suitability::Good,
-            true => Suitability::LastResort,
+            true if self.is_impaired(image, id) => Suitability::LastResort,
+            true => Suitability::Good,
         }
     }
 
@@ -205,7 +209,7 @@ impl ClusterControl {
     pub(super) fn fitness(&self, image: &MetadataImage, broker: &BrokerRegistration) -> Fitness {
         match broker.is_active() && broker.record.directories.iter().any(|d| d.state.is_usable()) {
             false => Fitness::Inactive,
-            true if self.disk(broker.id()) != DiskCondition::default() => Fitness::Impaired,
+            true if self.is_impaired(image, broker.id()) => Fitness::Impaired,
             true if maintenance_deadline(image, broker.id()).is_some() => Fitness::Impaired,
             true => Fitness::Fit,
         }

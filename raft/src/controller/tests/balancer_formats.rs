@@ -30,6 +30,7 @@ fn stored_causes_keep_their_ids() {
         (-2, BalancerCause::AppliedPlan),
         (-3, BalancerCause::Cancellation),
         (-4, BalancerCause::Maintenance),
+        (-5, BalancerCause::SlowDisk),
         (-16, BalancerCause::Move(MoveReason::Repair)),
         (-17, BalancerCause::Move(MoveReason::Racks)),
         (-18, BalancerCause::Move(MoveReason::Disk)),

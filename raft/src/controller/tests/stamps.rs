@@ -6,12 +6,12 @@ use crate::history::{Stamp, TermId};
 use crate::image::{read_snapshot, write_snapshot};
 use crate::record::{Voter, decode_entry};
 
-fn finalize(cluster: &mut Cluster) {
+pub(super) fn finalize(cluster: &mut Cluster) {
     cluster.commit(vec![MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.into(), level: 7 }]);
 }
 
 /// Decides as the controller task does. The result passes through the log and a snapshot.
-fn submit(cluster: &mut Cluster, command: ControllerCommand) -> Result<CommandResponse, ControllerError> {
+pub(super) fn submit(cluster: &mut Cluster, command: ControllerCommand) -> Result<CommandResponse, ControllerError> {
     let mut batch = Batch::new(Author { controller: NodeId(1), term: 1, unix_ms: 0 }, cluster.image.clone());
     let response = cluster.controller.handle_command(&mut batch, command, cluster.now);
     cluster.controller.identify_term(&mut batch);

@@ -17,6 +17,7 @@ mod balancer;
 mod broker;
 mod group;
 mod kind;
+mod slow_disk;
 pub(crate) mod state_limits;
 mod topic;
 pub mod units;
@@ -24,6 +25,8 @@ pub mod units;
 pub(crate) use balancer::BALANCER_PREFIX;
 pub use group::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS};
 pub use kind::{ConfigType, address_counts, is_listed_replica};
+#[doc(hidden)]
+pub use slow_disk::SLOW_DISK_THRESHOLD;
 pub use topic::TOPIC_CONFIGS;
 
 use crate::record::{ConfigResource, ConfigResourceType};
@@ -135,7 +138,8 @@ impl ConfigDef {
     }
 }
 
-const BROKER_TABLES: [&[ConfigDef]; 3] = [broker::CONFIGS, balancer::CONFIGS, state_limits::CONFIGS];
+const BROKER_TABLES: [&[ConfigDef]; 4] =
+    [broker::CONFIGS, balancer::CONFIGS, slow_disk::CONFIGS, state_limits::CONFIGS];
 
 /// Every broker config by name, the defaults of topic configs among them.
 static BROKER_CONFIGS: LazyLock<BTreeMap<&'static str, ConfigDef>> = LazyLock::new(|| {
