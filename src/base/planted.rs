@@ -181,6 +181,12 @@ mod switch {
         AppendBeyondLogEnd,
         /// A late truncation is applied although the log end has changed.
         CutMovedEnd,
+        /// A follower reports a log start that is not on its disk yet.
+        ReportUnsyncedLogStart,
+        /// A follower can rejoin the ISR before it has applied its leader's log start.
+        RejoinBeforeLogStart,
+        /// A new log start uses reads from before the log was truncated or cleaned.
+        UseStaleLogStartReads,
         /// A duplicate is acknowledged without waiting as the original does.
         AckDuplicateAtOnce,
         /// A coordinator's batch ends in the middle of an event.

@@ -1,10 +1,10 @@
 //! Runs one [`Fetcher`]: sends its requests to the leader and applies the responses to the logs.
 //!
 //! The task owns the connection, with one fetch and one progress message in flight at most. It
-//! never holds the fetcher's lock during I/O. It applies a response one partition at a time. Work
-//! that reads the disk (a truncation, a new log start) runs on a blocking thread while the task
-//! waits. Before the next fetch, the task also waits until a new log start, which is rare, and the
-//! batches of catching-up partitions are on disk (see [`crate::leader::replica_service`]).
+//! never holds the fetcher's lock during I/O. It applies a response one partition at a time. A
+//! truncation runs on a blocking thread while the task waits; new log starts run beside the fetches
+//! (`log_starts`). Before the next fetch, the task waits until a restarted log and the batches of
+//! catching-up partitions are on disk (see [`crate::leader::replica_service`]).
 //! If the stream is dropped meanwhile, that work completes while the next stream runs;
 //! `follower_ops` explains why that is safe.
 //!
@@ -21,6 +21,9 @@
 //! the disk stalls in such a commit, the thread's streams fetch nothing until it ends. Their
 //! leaders treat them as slow followers, because probes are served by other threads.
 
+mod log_starts;
+
+use super::fetcher::log_starts::LeaderLogStart;
 use super::fetcher::{FetchEvent, FetchPosition, Fetcher, FetcherConfig};
 use crate::context::Clock;
 use crate::error::{OFFSET_OUT_OF_RANGE, ReplicaError};
@@ -142,6 +145,7 @@ impl FetchTask {
     /// Stops following a partition. Returns whether the stream has none left.
     pub fn leave(&self, id: TopicIdPartition) -> bool {
         self.stalls.clear(replication(self.source, id));
+        self.stalls.clear(log_starts::work(id));
         let mut fetcher = self.fetcher.lock();
         // The next fetch reports it, so the task needs no wake-up.
         fetcher.stop(id);
@@ -202,6 +206,7 @@ impl Stream {
     async fn run(self) {
         let mut fetch = None;
         let mut progress = None;
+        let mut log_starts = None;
         let work = Work::new(Kind::Replication, format!("fetch from broker {}", self.source));
         let mut stall = self.stalls().guard(work.with_peer(self.source));
         loop {
@@ -214,11 +219,16 @@ impl Stream {
                 if progress.is_none() {
                     progress = fetcher.next_progress(now).map(|message| Box::pin(self.progress(message)));
                 }
+                if let Some(group) = fetcher.next_log_starts(now) {
+                    log_starts = Some(Box::pin(self.advance_log_starts(group)));
+                }
                 // With both in flight, nothing can be sent when a pause ends.
-                fetcher.next_due().filter(|_| fetch.is_none() || progress.is_none())
+                let due = fetcher.next_due().filter(|_| fetch.is_none() || progress.is_none());
+                due.into_iter().chain(fetcher.log_starts_due()).min()
             };
             tokio::select! {
                 biased;
+                () = wait_for(&mut log_starts) => log_starts = None,
                 response = wait_for(&mut fetch) => {
                     fetch = None;
                     self.report_refusals(&response, &mut stall);
@@ -360,22 +370,20 @@ impl Stream {
         let mut written = None;
         let applied = match event {
             FetchEvent::Records { asked, batches, high_watermark, log_start, .. } => {
-                let mut appended = partition.append_fetched(leader_epoch, asked, &batches, high_watermark, compaction);
+                let appended = partition.append_fetched(leader_epoch, asked, &batches, high_watermark, compaction);
                 if let (Ok(position), Some(ages)) = (&appended, producers.0.get(&id))
                     && let Err(error) =
                         partition.log().adopt_producer_ages(ages, position.end(), self.surroundings.clock.wall_ms())
                 {
                     tracing::debug!(partition = %id, %error, "failed to store the leader's producer ages");
                 }
-                let is_catching_up = copied > 0 && partition.lag() > 0;
-                // The next fetch reports the log start, and the leader may then confirm a
-                // DeleteRecords request. So a new log start must be on disk first.
-                let starts_later = appended.is_ok() && log_start > partition.log().offsets().log_start;
-                if starts_later {
-                    let moved = blocking(&partition, move |p| p.follow_log_start(leader_epoch, log_start)).await;
-                    appended = moved.and_then(|()| partition.follower_position(leader_epoch));
+                if appended.as_ref().is_ok_and(|position| log_start > position.log_start) {
+                    // The local metadata may not show yet that this replica has left the ISR.
+                    let is_in_sync = asked.offset >= high_watermark && partition.is_in_isr();
+                    let start = LeaderLogStart { id, leader_epoch, offset: log_start };
+                    self.fetcher.lock().queue_log_start(start, is_in_sync, self.surroundings.clock.now());
                 }
-                if is_catching_up || starts_later {
+                if copied > 0 && partition.lag() > 0 {
                     written = Some(partition.log().when_written());
                 }
                 appended
@@ -385,7 +393,7 @@ impl Stream {
             }
             FetchEvent::OutOfRange { asked, log_start, .. } => {
                 let restarted = blocking(&partition, move |p| p.restart(leader_epoch, asked, log_start)).await;
-                // A restart also moves the log start.
+                // The next fetch reports the new log start, so it must be on disk first.
                 written = restarted.is_ok().then(|| partition.log().when_written());
                 restarted
             }

@@ -26,6 +26,8 @@
 //! * A lost connection or a rejected fetch discards the whole session, and the following requests
 //!   list every partition again.
 
+pub(super) mod log_starts;
+
 use super::pauses::Pauses;
 use crate::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR, OFFSET_OUT_OF_RANGE, ReplicaError};
 use crate::message::{
@@ -33,6 +35,7 @@ use crate::message::{
     SessionTurn,
 };
 use bytes::Bytes;
+use log_starts::LogStarts;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_storage::OffsetAndEpoch;
 use std::collections::{BTreeMap, BTreeSet};
@@ -187,6 +190,7 @@ pub struct Fetcher {
     called_back: Option<SessionTurn>,
     pause: Duration,
     paused_until: Option<Duration>,
+    log_starts: LogStarts,
 }
 
 impl Fetcher {
@@ -208,12 +212,16 @@ impl Fetcher {
             in_flight: None,
             called_back: None,
             paused_until: None,
+            log_starts: LogStarts::default(),
         }
     }
 
     /// Follows a partition in `leader_epoch` from now on; replaces an older epoch of it.
     pub fn start(&mut self, id: TopicIdPartition, leader_epoch: LeaderEpoch, position: FetchPosition) {
         let in_session = self.partitions.get(&id).is_some_and(|state| state.in_session) || self.forgotten.remove(&id);
+        if self.state(id, leader_epoch).is_none() {
+            self.log_starts.cancel(id);
+        }
         self.partitions.insert(
             id,
             FetchState {
@@ -241,6 +249,7 @@ impl Fetcher {
         self.deferred.remove(&id);
         self.resting.remove(&id);
         self.unsaid.remove(&id);
+        self.log_starts.cancel(id);
     }
 
     /// Sets whether to request a followed partition's records; see [`FetchPartition::has_room`].
@@ -384,7 +393,7 @@ impl Fetcher {
             .into_iter()
             .filter_map(|id| {
                 self.unsaid.remove(&id);
-                let state = self.partitions.get_mut(&id)?;
+                let state = self.partitions.get_mut(&id).filter(|_| !self.log_starts.withholds(id))?;
                 let portion = if state.held { THROTTLED_BYTES } else { u32::MAX };
                 (state.in_session, state.held) = (true, false);
                 state.told = Some(state.position.end());
@@ -394,7 +403,7 @@ impl Fetcher {
                     wanted: state.position.wanted,
                     synced: state.position.synced,
                     last_fetched_epoch: state.position.last_epoch,
-                    log_start: state.position.log_start,
+                    log_start: self.log_starts.on_disk(id, state.position.log_start),
                     max_bytes: if state.has_room { self.config.partition_max_bytes.clamp(1, portion) } else { 0 },
                 })
             })
@@ -569,30 +578,30 @@ mod tests {
     use super::*;
     use rookery_raft::ids::TopicId;
 
-    const A: TopicIdPartition = TopicIdPartition { topic_id: TopicId::NONE, partition: 0 };
-    const B: TopicIdPartition = TopicIdPartition { topic_id: TopicId::NONE, partition: 1 };
-    const EPOCH: LeaderEpoch = LeaderEpoch(3);
+    pub(super) const A: TopicIdPartition = TopicIdPartition { topic_id: TopicId::NONE, partition: 0 };
+    pub(super) const B: TopicIdPartition = TopicIdPartition { topic_id: TopicId::NONE, partition: 1 };
+    pub(super) const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
-    fn at(wanted: i64, synced: i64) -> FetchPosition {
+    pub(super) fn at(wanted: i64, synced: i64) -> FetchPosition {
         FetchPosition { wanted, synced, last_epoch: LeaderEpoch(2), log_start: 0 }
     }
 
-    fn ms(ms: u64) -> Duration {
+    pub(super) fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
     }
 
-    fn fetcher() -> Fetcher {
+    pub(super) fn fetcher() -> Fetcher {
         let mut fetcher = Fetcher::new(ClusterId::NONE, NodeId(2), BrokerEpoch(5), FetcherConfig::default());
         fetcher.start(A, EPOCH, at(10, 10));
         fetcher.start(B, EPOCH, at(0, 0));
         fetcher
     }
 
-    fn answer(partitions: Vec<FetchedPartition>) -> ReplicaFetchResponse {
+    pub(super) fn answer(partitions: Vec<FetchedPartition>) -> ReplicaFetchResponse {
         ReplicaFetchResponse { error: 0, session_id: 77, partitions }
     }
 
-    fn records(id: TopicIdPartition) -> FetchedPartition {
+    pub(super) fn records(id: TopicIdPartition) -> FetchedPartition {
         FetchedPartition {
             id,
             error: 0,

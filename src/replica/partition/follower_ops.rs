@@ -22,6 +22,7 @@
 
 use super::divergence::drop_uncompared_transactions;
 use super::hold::REMOVAL_DEFERRED;
+use super::log_starts::LogStartReads;
 use super::{Partition, Role, RoleState, position};
 use crate::error::ReplicaError;
 use crate::follower::fetcher::FetchPosition;
@@ -32,6 +33,7 @@ use rookery_base::planted::planted;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_storage::{OffsetAndEpoch, StorageError};
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 impl Partition {
     /// Queues the leader's batches at the log end and adopts its high watermark. Does not block;
@@ -76,12 +78,28 @@ impl Partition {
 
     /// Advances the log start to the leader's, at most to the high watermark. **Blocks** (reads).
     pub fn follow_log_start(&self, leader_epoch: LeaderEpoch, leader_log_start: i64) -> Result<(), ReplicaError> {
+        self.follow_log_start_with(leader_epoch, leader_log_start, LogStartReads::default()).map(drop)
+    }
+
+    /// The result completes when the log start is on disk.
+    pub(crate) fn follow_log_start_with(
+        &self,
+        leader_epoch: LeaderEpoch,
+        leader_log_start: i64,
+        reads: LogStartReads,
+    ) -> Result<oneshot::Receiver<Result<(), StorageError>>, ReplicaError> {
+        let _truncation = self.truncation.lock();
         let role = self.follows(leader_epoch)?;
         if role.log.held_from().is_some() {
             return Err(REMOVAL_DEFERRED);
         }
-        self.context.note_deleted(role.log.advance_log_start(leader_log_start.min(self.high_watermark()))?);
-        Ok(())
+        self.context.note_deleted(role.log.advance_log_start_with(leader_log_start.min(self.high_watermark()), reads)?);
+        Ok(role.log.when_written())
+    }
+
+    /// Whether the applied metadata lists this replica in the ISR.
+    pub(crate) fn is_in_isr(&self) -> bool {
+        self.role.read().is_in_isr
     }
 
     /// Removes the records that the leader lacks (KIP-101, KIP-279). Truncates to the lower of two

@@ -36,8 +36,8 @@
 //!
 //! `compaction` is taken before `role`. It makes "take over the state, then append" and "compare
 //! the state, then restart" atomic against a call that an ended fetch stream left behind.
-//! `truncation` is taken before both, and only blocking threads wait for it. It keeps a pass or a
-//! checkpoint from using the high watermark of a log that has been truncated since.
+//! `truncation` is taken before both, and only blocking threads wait for it. It keeps a pass, a
+//! checkpoint or a new log start from using the high watermark of a log that was truncated since.
 
 use super::divergence::{diverges, is_unverifiable};
 use super::{Partition, Role, RoleState, check_epoch, position};

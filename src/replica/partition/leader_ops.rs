@@ -1,6 +1,7 @@
 //! A leader's operations: appends, deletions, and its followers' fetches and progress messages.
 
 use super::divergence::check_follower_position;
+use super::log_starts::LogStartReads;
 use super::purgatory::DelayedProduce;
 use super::refused::ProducerBatch;
 use super::{Partition, Role, RoleState, check_epoch};
@@ -236,7 +237,11 @@ impl Partition {
     /// Moves the log start up to `offset`, for retention and for coordinators; never above the high
     /// watermark. **Blocks** (reads).
     pub fn delete_records(&self, offset: i64) -> Result<(), ReplicaError> {
-        self.advance_log_start(&self.log(), offset)?;
+        self.delete_records_with(offset, LogStartReads::default())
+    }
+
+    pub(crate) fn delete_records_with(&self, offset: i64, reads: LogStartReads) -> Result<(), ReplicaError> {
+        self.advance_log_start(&self.log(), offset, reads)?;
         self.log_start_moved();
         Ok(())
     }
@@ -244,23 +249,32 @@ impl Partition {
     /// DeleteRecords: moves the leader's log start up to `offset` (-1: the high watermark). The
     /// result tracks the followers. **Blocks** (reads).
     pub fn delete_records_as_leader(&self, offset: i64) -> Result<Deletion, ReplicaError> {
+        self.begin_deletion(offset, LogStartReads::default())
+    }
+
+    pub(crate) fn begin_deletion(&self, offset: i64, reads: LogStartReads) -> Result<Deletion, ReplicaError> {
         let role = self.role.read();
         self.check_leads(&role, LeaderEpoch::NONE, self.context.clock.now())?;
         let before = if offset == HIGH_WATERMARK { self.high_watermark() } else { offset };
-        self.advance_log_start(&role.log, before)?;
+        self.advance_log_start(&role.log, before, reads)?;
         let deletion = Deletion { before, written: role.log.when_written(), low_watermark: self.watch_low_watermark() };
         drop(role);
         self.log_start_moved();
         Ok(deletion)
     }
 
-    fn advance_log_start(&self, log: &Arc<PartitionLog>, offset: i64) -> Result<(), ReplicaError> {
+    fn advance_log_start(
+        &self,
+        log: &Arc<PartitionLog>,
+        offset: i64,
+        reads: LogStartReads,
+    ) -> Result<(), ReplicaError> {
         let high_watermark = self.high_watermark();
         if !(0..=high_watermark).contains(&offset) {
             let log_start = log.offsets().log_start;
             return Err(ReplicaError::OffsetOutOfRange { offset, log_start, end: high_watermark });
         }
-        self.context.note_deleted(log.advance_log_start(offset)?);
+        self.context.note_deleted(log.advance_log_start_with(offset, reads)?);
         Ok(())
     }
 

@@ -12,6 +12,7 @@
 //! | `idle` | when periodic work may skip this replica |
 //! | `links` | reactions to partial network failures |
 //! | `log_report` | what the controller compares to elect a leader |
+//! | `log_starts` | advances the log starts of many partitions together |
 //! | `offset_lookup`, `offset_spec`, `time_search` | ListOffsets and OffsetForLeaderEpoch |
 //! | `transactions` | markers, verification guards, and the oldest open transaction |
 //! | [`purgatory`] | produces that wait for the high watermark |
@@ -69,6 +70,7 @@ mod idle;
 pub mod leader_ops;
 mod links;
 mod log_report;
+pub(super) mod log_starts;
 mod offset_lookup;
 pub(super) mod offset_spec;
 pub mod purgatory;

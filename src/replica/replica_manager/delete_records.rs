@@ -9,11 +9,13 @@
 use crate::error::ReplicaError;
 use crate::leader::replica_service::FollowerSessions;
 use crate::partition::Partition;
-use crate::partition::leader_ops::Deletion;
+use crate::partition::leader_ops::{Deletion, HIGH_WATERMARK};
+use crate::partition::log_starts::advance_in_groups;
 use crate::table::{PartitionTable, followers_of};
 use futures_util::future::join_all;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_storage as storage;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -48,7 +50,7 @@ impl RecordDeleter {
     ) -> Vec<RecordsDeleted> {
         let deadline = Instant::now() + timeout;
         let (this, places) = (self.clone(), asked.len());
-        let begin = move || asked.into_iter().map(|(id, offset)| this.begin_deletion(id, offset)).collect();
+        let begin = move || this.begin_deletions(asked);
         let begun: Option<Vec<_>> = storage::blocking(begin).await;
         let Some(begun) = begun else {
             // The process is ending.
@@ -61,7 +63,29 @@ impl RecordDeleter {
         .await
     }
 
-    fn begin_deletion(&self, id: TopicIdPartition, offset: i64) -> Result<Deletion, ReplicaError> {
+    /// **Blocks.**
+    fn begin_deletions(&self, asked: Vec<(TopicIdPartition, i64)>) -> Vec<Result<Deletion, ReplicaError>> {
+        let mut followers = BTreeSet::new();
+        let deletions = advance_in_groups(
+            asked,
+            |&(id, offset)| {
+                let partition = self.deletable(id).ok()?;
+                let offset = if offset == HIGH_WATERMARK { partition.high_watermark() } else { offset };
+                Some(partition.log().read_for_log_start(offset))
+            },
+            |(id, offset), reads| {
+                let deletion = self.deletable(id)?.begin_deletion(offset, reads)?;
+                if deletion.is_awaited() {
+                    followers.extend(followers_of(&self.table.image.load(), id, self.node));
+                }
+                Ok(deletion)
+            },
+        );
+        self.sessions.call_back(followers);
+        deletions
+    }
+
+    fn deletable(&self, id: TopicIdPartition) -> Result<Arc<Partition>, ReplicaError> {
         let leads = |partition: &Arc<Partition>| partition.stands_in(LeaderEpoch::NONE);
         let partition = self.table.get(id).filter(leads).ok_or(ReplicaError::NotLeaderOrFollower)?;
         let image = self.table.image.load();
@@ -69,11 +93,7 @@ impl RecordDeleter {
         if image.is_compacted(&topic.name) && !image.is_retention_bound(&topic.name) {
             return Err(ReplicaError::OnlyCompacted);
         }
-        let deletion = partition.delete_records_as_leader(offset)?;
-        if deletion.is_awaited() {
-            self.sessions.call_back(followers_of(&self.table.image.load(), id, self.node));
-        }
-        Ok(deletion)
+        Ok(partition)
     }
 }
 

@@ -7,7 +7,8 @@
 //! | 5 s | checkpoints of high watermarks and producer state |
 //! | `log.retention.check.interval.ms` | retention |
 //!
-//! Lag checks and checkpoints skip idle replicas (`partition/idle.rs`).
+//! Lag checks and checkpoints skip idle replicas (`partition/idle.rs`). Retention never waits for
+//! reclaim, whose passes can take minutes.
 
 use super::cleaner::Cleaner;
 use super::diverged::DivergedLogs;
@@ -26,6 +27,7 @@ use crate::table::PartitionTable;
 use rookery_storage as storage;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
@@ -65,9 +67,32 @@ impl Maintenance {
         let mut health = every(lag_period);
         let mut lag = every(lag_period);
         let mut checkpoints = every(CHECKPOINT_INTERVAL);
-        let mut retention = every(self.retention_interval);
-        // At most one retention or reclaim pass runs at a time.
-        let mut retaining = None;
+        let retained = Notify::new();
+        let retaining = async {
+            let mut ticks = every(self.retention_interval);
+            loop {
+                ticks.tick().await;
+                self.run_pass(Retention::retain).await;
+                retained.notify_one();
+            }
+        };
+        let reclaiming = async {
+            let mut ticks = every(lag_period);
+            loop {
+                tokio::select! {
+                    biased;
+                    () = retained.notified() => {
+                        let is_due = self.retention.take_reclaim_due();
+                        self.run_pass(if is_due { Retention::reclaim } else { Retention::reclaim_or_merge }).await;
+                    }
+                    _ = ticks.tick() => {
+                        if self.retention.take_reclaim_due() {
+                            self.run_pass(Retention::reclaim).await;
+                        }
+                    }
+                }
+            }
+        };
         let repairing = self.repair.run();
         let scrubbing = self.scrub.run();
         let cleaning = self.cleaner.run();
@@ -87,6 +112,7 @@ impl Maintenance {
             }
         };
         tokio::pin!(checking_lag, checkpointing, proposing, repairing, scrubbing, cleaning, resolving);
+        tokio::pin!(retaining, reclaiming);
         loop {
             tokio::select! {
                 biased;
@@ -103,25 +129,20 @@ impl Maintenance {
                     }
                     self.reconciler.check_store();
                     self.reconciler.retry_unfinished();
-                    if retaining.is_none() && self.retention.take_reclaim_due() {
-                        let job = self.retention.clone();
-                        retaining = Some(tokio::spawn(storage::blocking(move || job.reclaim())));
-                    }
                 }
                 () = &mut checking_lag => return,
                 () = &mut checkpointing => return,
-                // Spawned, so that a long pass delays neither ISR changes nor checkpoints.
-                _ = retention.tick(), if retaining.is_none() => {
-                    let job = self.retention.clone();
-                    retaining = Some(tokio::spawn(storage::blocking(move || job.retain())));
-                }
-                ended = async { retaining.as_mut().expect("the arm is guarded").await }, if retaining.is_some() => {
-                    retaining = None;
-                    if let Err(error) = ended {
-                        tracing::error!(%error, "a retention pass failed");
-                    }
-                }
+                () = &mut retaining => return,
+                () = &mut reclaiming => return,
             }
+        }
+    }
+
+    /// Spawned, so that a panic ends only this pass.
+    async fn run_pass(&self, pass: fn(&Retention)) {
+        let retention = self.retention.clone();
+        if let Err(error) = tokio::spawn(storage::blocking(move || pass(&retention))).await {
+            tracing::error!(%error, "a retention or reclaim pass failed");
         }
     }
 

@@ -6,6 +6,7 @@
 use super::logs::{Logs, has_retention};
 use crate::context::ReplicaContext;
 use crate::partition::Role;
+use crate::partition::log_starts::advance_in_groups;
 use crate::table::PartitionTable;
 use crate::traffic::TopicTraffic;
 use parking_lot::Mutex;
@@ -57,17 +58,29 @@ impl Retention {
         let mut failed_before = std::mem::take(&mut *self.failed.lock());
         // The table is in order of topics.
         let mut last = None;
-        for (id, partition) in self.table.load().iter() {
+        let table = self.table.load_full();
+        let candidates = table.iter().filter_map(|(id, partition)| {
             last.take_if(|(topic_id, _)| *topic_id != id.topic_id);
             let (_, retention) = *last.get_or_insert_with(|| (id.topic_id, retention_of(id.topic_id)));
-            let Some((ms, bytes)) = retention.filter(|_| partition.role().0 == Role::Leader) else { continue };
-            let high_watermark = partition.high_watermark();
-            let candidate = partition.log().retention_candidate(now_ms, ms, bytes, high_watermark);
-            let result = match candidate {
-                Ok(Some(start)) => partition.delete_records(start),
-                Ok(None) => Ok(()),
-                Err(error) => Err(error.into()),
-            };
+            let (ms, bytes) = retention?;
+            let (Role::Leader, leader_epoch) = partition.role() else { return None };
+            let start =
+                partition.log().retention_candidate(now_ms, ms, bytes, partition.high_watermark()).transpose()?;
+            Some((partition, leader_epoch, start))
+        });
+        let results = advance_in_groups(
+            candidates,
+            |(partition, _, start)| Some(partition.log().read_for_log_start(*start.as_ref().ok()?)),
+            |(partition, leader_epoch, start), reads| {
+                let result = match start {
+                    Ok(_) if partition.role() != (Role::Leader, leader_epoch) => Ok(()),
+                    Ok(start) => partition.delete_records_with(start, reads),
+                    Err(error) => Err(error.into()),
+                };
+                (partition.id(), result)
+            },
+        );
+        for (id, result) in &results {
             if let Err(error) = result {
                 tracing::warn!(partition = %id, %error, "failed to apply retention");
                 // Passes are minutes apart, so only the second failure in a row is a stall.
@@ -81,6 +94,10 @@ impl Retention {
                 self.failed.lock().insert(*id, stall);
             }
         }
+    }
+
+    /// Follows a retention pass. Reclaims any amount of space, or else merges tables. **Blocks.**
+    pub fn reclaim_or_merge(&self) {
         // This also counts deletions on followers and by DeleteRecords.
         if self.context.deleted_bytes() > 0 {
             self.reclaim();

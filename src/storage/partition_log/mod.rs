@@ -67,6 +67,8 @@ mod damage;
 #[cfg(test)]
 mod damage_tests;
 mod divergence;
+#[doc(hidden)]
+pub mod log_start;
 mod peer_repair;
 mod positions;
 mod producer_memory;

@@ -4,6 +4,7 @@ use super::super::batch_header::header_of;
 use super::super::batch_header::testing::TestBatch;
 use super::tests::{EVERYTHING, Rig, rig_of, rig_with};
 use super::*;
+use rookery_base::planted::{Mistake, plant};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 const PRODUCER: i64 = 9;
@@ -66,6 +67,33 @@ fn a_new_log_start_takes_a_few_reads_and_none_under_the_lock() {
     assert_eq!(reads.load(Ordering::Relaxed), 4, "one index entry, and 3 MB in three reads");
     rig.log.truncate_to(2990, rig.log.end(), 0).unwrap();
     assert_eq!(last_sequence(&rig.log), Some(2989), "the snapshot holds the deleted batches");
+}
+
+#[test]
+fn a_log_start_that_was_read_ahead_needs_no_read_although_the_log_has_grown() {
+    let [rig, control] = [follower(200), follower(201)];
+    let ahead = rig.log.read_for_log_start(190);
+    follow(&rig.log);
+    let reads = count_unlocked_reads(&rig);
+    assert_eq!(rig.log.advance_log_start_with(190, ahead), control.log.advance_log_start(190));
+    assert_eq!(reads.load(Ordering::Relaxed), 0);
+    rig.log.truncate_to(190, rig.log.end(), 0).unwrap();
+    assert_eq!(last_sequence(&rig.log), Some(189));
+}
+
+#[test]
+fn reads_for_a_log_start_are_repeated_after_a_truncation() {
+    let is_size_kept = || {
+        let rig = follower(200);
+        let ahead = rig.log.read_for_log_start(190);
+        rig.log.truncate_fully_and_start_at(189, rig.log.end()).unwrap();
+        (0..2).for_each(|_| follow(&rig.log));
+        rig.log.advance_log_start_with(190, ahead).unwrap();
+        rig.log.size_bytes() <= 2000
+    };
+    assert!(is_size_kept());
+    let _planted = plant(Mistake::UseStaleLogStartReads);
+    assert!(!is_size_kept());
 }
 
 #[test]

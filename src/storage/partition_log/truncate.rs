@@ -1,8 +1,8 @@
-//! Truncates a log, and advances its start offset.
+//! Truncates a log.
 //!
-//! Both read first, holding `removal` and not `state`, and then change the log in one step under
-//! `state`. A read that fails leaves the log as it was: the operation can be tried again, and the
-//! replica can lead or be deleted meanwhile.
+//! A truncation reads first, holding `removal` and not `state`, and then changes the log in one
+//! step under `state`. A read that fails leaves the log as it was: the operation can be tried
+//! again, and the replica can lead or be deleted meanwhile.
 
 use super::super::cleaner_meta::CleanerMeta;
 use super::super::error::StorageError;
@@ -11,9 +11,7 @@ use super::super::log_store::StoreOp;
 use super::super::partition_meta::Extent;
 use super::super::time_index::OpenChunk;
 use super::read::DiskBatch;
-use super::state_lock::StateGuard;
 use super::{Answered, LogState, PartitionLog, notify};
-use bytes::Bytes;
 use rookery_base::planted::planted;
 use smallvec::SmallVec;
 use std::ops::Range;
@@ -22,7 +20,7 @@ use std::sync::Arc;
 impl LogState {
     /// Removal of every batch whose last offset is in the range, from each column family the range
     /// touches.
-    fn delete_batches(&self, last_offsets: Range<i64>) -> SmallVec<[StoreOp; 4]> {
+    pub(super) fn delete_batches(&self, last_offsets: Range<i64>) -> SmallVec<[StoreOp; 4]> {
         let mut ops = SmallVec::new();
         for (i, extent) in self.extents.iter().enumerate() {
             let next = self.extents.get(i + 1).map_or(i64::MAX, |e| e.from_offset);
@@ -178,83 +176,6 @@ impl PartitionLog {
         drop(state);
         notify(lost);
         Ok(())
-    }
-
-    /// Advances the log start offset, and deletes the batches that end below it. Returns the
-    /// decrease in [`size_bytes`](Self::size_bytes). Never lowers the start. **Blocks** (reads).
-    pub fn advance_log_start(self: &Arc<Self>, offset: i64) -> Result<u64, StorageError> {
-        let _removal = self.removal.lock();
-        let mut state = self.state.lock();
-        state.check_online()?;
-        if offset <= state.log_start {
-            return Ok(0);
-        }
-        state.check_range(offset)?;
-        let (start_position, last_counted) = if offset == state.log_end {
-            (state.chunk.position(), i64::MAX)
-        } else {
-            let replay = state.replay_to(offset);
-            let below = state.unlocked(|| self.last_entry_before(&replay, offset))?;
-            below.map_or((state.start_position, -1), |entry| (entry.end_position, entry.last_offset))
-        };
-        // Deleted batches cannot be replayed, so a producer snapshot at or above the new start must
-        // cover them. Older snapshots are deleted, because a replay from them would miss batches.
-        let has_snapshot = state.snapshots.iter().any(|s| (offset..=offset.max(state.high_watermark)).contains(&s.0));
-        let snapshot = if has_snapshot { None } else { Some(self.producer_snapshot_at(&mut state, offset)?) };
-        state.check_online()?;
-
-        let mut ops = state.delete_batches(state.log_start..offset);
-        ops.push(StoreOp::DeleteTimeEntries(state.log_start..offset));
-        let mut snapshots = state.snapshots.clone();
-        snapshots.retain(|s| s.0 >= offset);
-        if let Some(snapshot) = snapshot {
-            ops.push(StoreOp::PutProducerSnapshot { offset, snapshot: snapshot.clone() });
-            snapshots.push_front((offset, snapshot));
-        }
-        let spent = state.snapshots.iter().filter(|s| s.0 < offset);
-        ops.extend(spent.map(|s| StoreOp::DeleteProducerSnapshot { offset: s.0 }));
-        let mut meta = self.meta(&state);
-        meta.log_start = offset;
-        meta.start_position = start_position;
-        meta.cleaner.forget_shifts(last_counted);
-        meta.end_floor = meta.end_floor.max(offset);
-        meta.high_watermark = meta.high_watermark.max(offset);
-        meta.epochs.truncate_from_start(offset - 1);
-        let spent = meta.extents.partition_point(|e| e.from_offset <= offset).saturating_sub(1);
-        meta.extents.drain(..spent);
-        ops.push(StoreOp::PutMeta(meta.encode()));
-        let aborted = state.delete_aborted(state.log_start..offset);
-        self.submit_extended(&mut state, ops, aborted, None, None)?;
-
-        let size_before = state.size_bytes();
-        state.cleaner.stored = meta.cleaner;
-        state.snapshots = snapshots;
-        // One snapshot at the log end spares the next deletions of this size their own.
-        if state.log_end - offset > offset - state.log_start && !state.producers.producers().is_empty() {
-            state.request_snapshot_of(offset);
-        }
-        state.aborted.advance_log_start(offset);
-        state.log_start = meta.log_start;
-        state.damaged = state.damaged.split_off(&meta.log_start);
-        state.start_position = meta.start_position;
-        state.end_floor = meta.end_floor;
-        state.high_watermark = meta.high_watermark;
-        state.epochs.truncate_from_start(offset - 1);
-        state.extents = meta.extents;
-        Ok(size_before.saturating_sub(state.size_bytes()))
-    }
-
-    /// The producers that are still known, as they were when the log ended at `offset`. Releases
-    /// `state` while it reads; the caller holds `removal`.
-    fn producer_snapshot_at(&self, state: &mut StateGuard<'_>, offset: i64) -> Result<Bytes, StorageError> {
-        let is_empty = state.producers.producers().is_empty() && !state.producers.has_transactions();
-        if offset == state.log_end || is_empty {
-            return Ok(state.producers.encode());
-        }
-        let replay = state.replay_to(offset);
-        let mut producers = state.unlocked(|| self.replayed_producers(&replay))?;
-        producers.take_last_seen(&state.producers);
-        Ok(producers.encode())
     }
 }
 

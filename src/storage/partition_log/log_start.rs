@@ -1,0 +1,172 @@
+//! Advances a log's start offset.
+//!
+//! Like a truncation, this reads first and then changes the log in one step. The write has range
+//! tombstones, and after each new one RocksDB sorts all those in its memtable at the next read. So
+//! a caller with many logs makes all reads ([`LogStartReads`]) before the first write.
+//!
+//! Invariant: earlier reads are used only if no batch has been removed from the log since.
+//! Otherwise they are repeated, so no lock is held between the two steps.
+
+use super::state_lock::StateGuard;
+use super::{LogState, PartitionLog};
+use crate::error::StorageError;
+use crate::log_store::{LocalPartitionId, StoreGeneration, StoreOp};
+use crate::producer_state::ProducerState;
+use crate::time_index::TimeIndexEntry;
+use rookery_base::planted::planted;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Changes when a log is reopened or replaced, truncated, or repaired with other records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct LogVersion {
+    id: LocalPartitionId,
+    generation: StoreGeneration,
+    truncations: u64,
+}
+
+/// The deletion for which reads were made.
+#[derive(PartialEq, Eq)]
+struct ReadFor {
+    version: LogVersion,
+    cleaner_rewrites: u64,
+    deleted: Range<i64>,
+}
+
+/// What a new log start needs from the disk. The default has read nothing.
+#[derive(Default)]
+pub struct LogStartReads {
+    read_for: Option<ReadFor>,
+    /// The last time index entry below the new start. The outer `None` means not read.
+    last_entry: Option<Option<TimeIndexEntry>>,
+    /// The producers as they were when the log ended at the new start.
+    producers: Option<ProducerState>,
+}
+
+/// The parts of a new log start that may depend on reads.
+struct NewStart {
+    position: u64,
+    /// The last offset that `position` counts.
+    last_counted: i64,
+    needs_snapshot: bool,
+}
+
+impl PartitionLog {
+    pub(super) fn version(&self, state: &LogState) -> LogVersion {
+        LogVersion { id: self.id, generation: self.generation, truncations: state.truncations }
+    }
+
+    /// Advances the log start offset, and deletes the batches that end below it. Returns the
+    /// decrease in [`size_bytes`](Self::size_bytes). Never lowers the start. **Blocks** (reads).
+    pub fn advance_log_start(self: &Arc<Self>, offset: i64) -> Result<u64, StorageError> {
+        self.advance_log_start_with(offset, LogStartReads::default())
+    }
+
+    /// Makes the reads for a log start at `offset`, and changes nothing. **Blocks.**
+    #[doc(hidden)]
+    pub fn read_for_log_start(&self, offset: i64) -> LogStartReads {
+        let _removal = self.removal.lock();
+        let mut reads = LogStartReads::default();
+        // The second step repeats a failed read, and returns its error.
+        let _ = self.complete_reads(offset, &mut reads);
+        reads
+    }
+
+    /// [`advance_log_start`](Self::advance_log_start), which reads only what `reads` lacks.
+    #[doc(hidden)]
+    pub fn advance_log_start_with(
+        self: &Arc<Self>,
+        offset: i64,
+        mut reads: LogStartReads,
+    ) -> Result<u64, StorageError> {
+        let _removal = self.removal.lock();
+        let Some((mut state, start)) = self.complete_reads(offset, &mut reads)? else { return Ok(0) };
+        let snapshot = start.needs_snapshot.then(|| reads.producers.as_ref().unwrap_or(&state.producers).encode());
+
+        let mut ops = state.delete_batches(state.log_start..offset);
+        ops.push(StoreOp::DeleteTimeEntries(state.log_start..offset));
+        let mut snapshots = state.snapshots.clone();
+        snapshots.retain(|s| s.0 >= offset);
+        if let Some(snapshot) = snapshot {
+            ops.push(StoreOp::PutProducerSnapshot { offset, snapshot: snapshot.clone() });
+            snapshots.push_front((offset, snapshot));
+        }
+        let spent = state.snapshots.iter().filter(|s| s.0 < offset);
+        ops.extend(spent.map(|s| StoreOp::DeleteProducerSnapshot { offset: s.0 }));
+        let mut meta = self.meta(&state);
+        meta.log_start = offset;
+        meta.start_position = start.position;
+        meta.cleaner.forget_shifts(start.last_counted);
+        meta.end_floor = meta.end_floor.max(offset);
+        meta.high_watermark = meta.high_watermark.max(offset);
+        meta.epochs.truncate_from_start(offset - 1);
+        let spent = meta.extents.partition_point(|e| e.from_offset <= offset).saturating_sub(1);
+        meta.extents.drain(..spent);
+        ops.push(StoreOp::PutMeta(meta.encode()));
+        let aborted = state.delete_aborted(state.log_start..offset);
+        self.submit_extended(&mut state, ops, aborted, None, None)?;
+
+        let size_before = state.size_bytes();
+        state.cleaner.stored = meta.cleaner;
+        state.snapshots = snapshots;
+        // One snapshot at the log end spares the next deletions of this size their own.
+        if state.log_end - offset > offset - state.log_start && !state.producers.producers().is_empty() {
+            state.request_snapshot_of(offset);
+        }
+        state.aborted.advance_log_start(offset);
+        state.log_start = meta.log_start;
+        state.damaged = state.damaged.split_off(&meta.log_start);
+        state.start_position = meta.start_position;
+        state.end_floor = meta.end_floor;
+        state.high_watermark = meta.high_watermark;
+        state.epochs.truncate_from_start(offset - 1);
+        state.extents = meta.extents;
+        Ok(size_before.saturating_sub(state.size_bytes()))
+    }
+
+    /// `None` if the log starts at or above `offset`. The caller holds `removal`.
+    fn complete_reads(
+        &self,
+        offset: i64,
+        reads: &mut LogStartReads,
+    ) -> Result<Option<(StateGuard<'_>, NewStart)>, StorageError> {
+        let cleaner_rewrites = self.cleaner_rewrites();
+        let mut state = self.state.lock();
+        state.check_online()?;
+        if offset <= state.log_start {
+            return Ok(None);
+        }
+        state.check_range(offset)?;
+        let read_for =
+            Some(ReadFor { version: self.version(&state), cleaner_rewrites, deleted: state.log_start..offset });
+        if reads.read_for != read_for && !planted!(UseStaleLogStartReads) {
+            *reads = LogStartReads { read_for, ..LogStartReads::default() };
+        }
+        let (position, last_counted) = if offset == state.log_end {
+            (state.chunk.position(), i64::MAX)
+        } else {
+            if reads.last_entry.is_none() {
+                let replay = state.replay_to(offset);
+                reads.last_entry = Some(state.unlocked(|| self.last_entry_before(&replay, offset))?);
+            }
+            reads
+                .last_entry
+                .flatten()
+                .map_or((state.start_position, -1), |entry| (entry.end_position, entry.last_offset))
+        };
+        // Deleted batches cannot be replayed, so a producer snapshot at or above the new start must
+        // cover them. Older snapshots are deleted, because a replay from them would miss batches.
+        let needs_snapshot =
+            !state.snapshots.iter().any(|s| (offset..=offset.max(state.high_watermark)).contains(&s.0));
+        let has_producers = !state.producers.producers().is_empty() || state.producers.has_transactions();
+        if needs_snapshot && has_producers && offset < state.log_end && reads.producers.is_none() {
+            let replay = state.replay_to(offset);
+            reads.producers = Some(state.unlocked(|| self.replayed_producers(&replay))?);
+        }
+        if let Some(producers) = &mut reads.producers {
+            producers.take_last_seen(&state.producers);
+        }
+        state.check_online()?;
+        Ok(Some((state, NewStart { position, last_counted, needs_snapshot })))
+    }
+}
