@@ -187,6 +187,10 @@ mod switch {
         RejoinBeforeLogStart,
         /// A new log start uses reads from before the log was truncated or cleaned.
         UseStaleLogStartReads,
+        /// A follower applies a copy response for a position that it has left.
+        ApplyCancelledCopy,
+        /// A follower does not fetch a partition again after its copy request has failed.
+        ForgetFailedCopy,
         /// A duplicate is acknowledged without waiting as the original does.
         AckDuplicateAtOnce,
         /// A coordinator's batch ends in the middle of an event.

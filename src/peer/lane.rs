@@ -12,8 +12,8 @@ pub enum Lane {
     Controller = 1,
     /// Broker heartbeats. The end of this connection is evidence by itself.
     Heartbeat = 2,
-    /// Followers fetching from leaders. Transactions and share groups use it too, on connections of
-    /// their own.
+    /// Followers fetching from leaders. Replica copies, transactions and share groups use it too,
+    /// on connections of their own.
     Replication = 3,
     /// A fresh connection made only to see whether somebody answers; its end says nothing.
     Probe = 4,

@@ -161,6 +161,11 @@ impl ReplicaContext {
         self.image.load().features.is_finalized(FeatureLevel::METADATA_7)
     }
 
+    /// Whether all brokers send and serve copy requests.
+    pub(super) fn has_copy_streams(&self) -> bool {
+        self.image.load().features.is_finalized(FeatureLevel::METADATA_7)
+    }
+
     /// Whether the rules of `partition/hold.rs` apply.
     pub(super) fn keeps_diverged_records(&self) -> bool {
         self.image.load().features.is_finalized(FeatureLevel::METADATA_7)

@@ -28,6 +28,12 @@ use uuid::Uuid;
 /// The format of the messages in this file. Version 1 prefixes them with compaction states.
 pub const VERSION: u8 = 0;
 
+/// In place of a partition's error code: its records must be fetched with a copy request, which is
+/// a fetch without a session. The other fields are valid. From `metadata.version` 7.
+pub(crate) const COPY_REQUIRED: i16 = i16::MAX;
+/// The most partitions in a copy request.
+pub(crate) const COPY_PARTITIONS_MAX: usize = 256;
+
 /// Why a replication message cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {

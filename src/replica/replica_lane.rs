@@ -35,14 +35,17 @@ impl PeerService for ReplicaLane {
         Box::pin(async move {
             let service = self.manager.get().and_then(|manager| manager.service());
             match kind {
-                kind::FETCH => {
+                kind::FETCH | kind::COPY => {
                     let decoded = ConsumedPartitions::decode(body).and_then(|(consumed, body)| {
                         Ok((CompactionStates::decode(body, ReplicaFetchRequest::decode)?, consumed))
                     });
                     let response = match (decoded, service) {
                         // A broker may fetch only under its own id.
                         (Ok(((request, states), consumed)), Some(service)) if request.broker == from.node_id => {
-                            let (response, states) = service.fetch_with(request, states, consumed).await;
+                            let (response, states) = match kind {
+                                kind::COPY => service.copy(request, states).await,
+                                _ => service.fetch_with(request, states, consumed, true).await,
+                            };
                             return Ok(service.producers_of(&response).encode(states.encode(response.encode())));
                         }
                         (Ok(_), _) => ReplicaFetchResponse::refused(&ReplicaError::InconsistentClusterId),

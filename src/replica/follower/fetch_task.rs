@@ -8,6 +8,9 @@
 //! If the stream is dropped meanwhile, that work completes while the next stream runs;
 //! `follower_ops` explains why that is safe.
 //!
+//! **Copies** use a second connection (`copies`). The same task applies their responses, so the two
+//! streams never append to a log at the same time.
+//!
 //! **Stalls.** A fetch that fails as a whole is a stall of the stream. A partition that the leader
 //! refuses, or whose response cannot be applied, is stalled until it gets records or is up to date.
 //!
@@ -21,6 +24,7 @@
 //! the disk stalls in such a commit, the thread's streams fetch nothing until it ends. Their
 //! leaders treat them as slow followers, because probes are served by other threads.
 
+mod copies;
 mod log_starts;
 
 use super::fetcher::log_starts::LeaderLogStart;
@@ -28,8 +32,8 @@ use super::fetcher::{FetchEvent, FetchPosition, Fetcher, FetcherConfig};
 use crate::context::Clock;
 use crate::error::{OFFSET_OUT_OF_RANGE, ReplicaError};
 use crate::message::{
-    CompactionStates, ConsumedPartitions, FetchedProducers, MessageError, ReplicaFetchRequest, ReplicaFetchResponse,
-    ReplicaProgress,
+    COPY_REQUIRED, CompactionStates, ConsumedPartitions, FetchedProducers, MessageError, ReplicaFetchRequest,
+    ReplicaFetchResponse, ReplicaProgress,
 };
 use crate::partition::Partition;
 use crate::partition::hold::REMOVAL_DEFERRED;
@@ -188,6 +192,8 @@ impl Fetched {
 
 /// The error is the cause, for the operator.
 type FetchResult = Result<Fetched, String>;
+/// Completes when a write is on disk.
+type Written = oneshot::Receiver<Result<(), StorageError>>;
 
 fn replication(leader: NodeId, id: TopicIdPartition) -> Work {
     Work::new(Kind::Replication, "replicate").on(id).with_peer(leader)
@@ -207,6 +213,8 @@ impl Stream {
         let mut fetch = None;
         let mut progress = None;
         let mut log_starts = None;
+        let mut copy = None;
+        let mut copy_writes = Vec::new();
         let work = Work::new(Kind::Replication, format!("fetch from broker {}", self.source));
         let mut stall = self.stalls().guard(work.with_peer(self.source));
         loop {
@@ -214,7 +222,11 @@ impl Stream {
                 let now = self.surroundings.clock.now();
                 let mut fetcher = self.fetcher.lock();
                 if fetch.is_none() {
-                    fetch = fetcher.next_request(now).map(|request| Box::pin(self.fetch(request)));
+                    fetch =
+                        fetcher.next_request(now).map(|request| Box::pin(self.fetch(request, fetcher.has_copies())));
+                }
+                if let Some(request) = fetcher.next_copy(now) {
+                    copy = Some(Box::pin(self.copy(request, std::mem::take(&mut copy_writes))));
                 }
                 if progress.is_none() {
                     progress = fetcher.next_progress(now).map(|message| Box::pin(self.progress(message)));
@@ -229,6 +241,10 @@ impl Stream {
             tokio::select! {
                 biased;
                 () = wait_for(&mut log_starts) => log_starts = None,
+                response = wait_for(&mut copy) => {
+                    copy = None;
+                    copy_writes = self.copied(response).await;
+                }
                 response = wait_for(&mut fetch) => {
                     fetch = None;
                     self.report_refusals(&response, &mut stall);
@@ -255,17 +271,24 @@ impl Stream {
             Ok(fetched) => &fetched.response,
             Err(cause) => return stream.failed(cause),
         };
-        let refusal = |code| {
-            let name = ErrorCode::from_code(code).map_or("an unknown error", |error| error.name());
-            format!("leader {} responds with {name}", self.source)
-        };
         match response.error {
             0 => stream.succeeded(),
-            code => stream.failed(refusal(code)),
+            code => stream.failed(self.refusal(code)),
         }
+        self.report_refused_partitions(response);
+    }
+
+    fn refusal(&self, code: i16) -> String {
+        let name = ErrorCode::from_code(code).map_or("an unknown error", |error| error.name());
+        format!("leader {} responds with {name}", self.source)
+    }
+
+    fn report_refused_partitions(&self, response: &ReplicaFetchResponse) {
         // The follower acts on OFFSET_OUT_OF_RANGE, so that error is reported only if it cannot.
-        for refused in response.partitions.iter().filter(|p| p.error != 0 && p.error != OFFSET_OUT_OF_RANGE) {
-            self.stalls().failed(replication(self.source, refused.id), refusal(refused.error));
+        for refused in
+            response.partitions.iter().filter(|p| !matches!(p.error, 0 | OFFSET_OUT_OF_RANGE | COPY_REQUIRED))
+        {
+            self.stalls().failed(replication(self.source, refused.id), self.refusal(refused.error));
         }
     }
 
@@ -276,17 +299,26 @@ impl Stream {
         }
     }
 
-    async fn fetch(&self, mut request: ReplicaFetchRequest) -> FetchResult {
-        let room = self.surroundings.replicas.answer_bytes_max();
-        request.max_bytes = request.max_bytes.min(u32::try_from(room).unwrap_or(u32::MAX));
-        let patience = Duration::from_millis(u64::from(request.max_wait_ms)) + ANSWER_MAX;
+    /// The memory for one response. The two streams share what is reserved for this leader.
+    fn response_bytes_max(&self, has_copies: bool) -> u32 {
+        let bytes = u32::try_from(self.surroundings.replicas.answer_bytes_max()).unwrap_or(u32::MAX);
+        if has_copies { bytes.div_ceil(2) } else { bytes }
+    }
+
+    async fn fetch(&self, mut request: ReplicaFetchRequest, has_copies: bool) -> FetchResult {
+        request.max_bytes = request.max_bytes.min(self.response_bytes_max(has_copies));
+        let timeout = Duration::from_millis(u64::from(request.max_wait_ms)) + ANSWER_MAX;
+        self.send(&self.surroundings.pool, KIND_FETCH, &request, timeout).await
+    }
+
+    async fn send(&self, pool: &PeerPool, kind: u16, request: &ReplicaFetchRequest, timeout: Duration) -> FetchResult {
         let replicas = request.changed.iter().filter_map(|asked| self.surroundings.replicas.replica(asked.id));
         let mut consumed = ConsumedPartitions::default();
         let replicas =
             replicas.inspect(|replica| consumed.0.extend(replica.has_follower_consumers().then(|| replica.id())));
         let states: CompactionStates = replicas.map(|replica| (replica.id(), replica.compaction_state())).collect();
         let body = consumed.encode(states.encode(vec![request.encode()]));
-        match self.surroundings.pool.call(self.source, Lane::Replication, KIND_FETCH, body, patience).await {
+        match pool.call(self.source, Lane::Replication, kind, body, timeout).await {
             Ok(body) => match Fetched::decode(body) {
                 Ok(response) => Ok(response),
                 Err(error) => {
@@ -349,7 +381,7 @@ impl Stream {
         event: FetchEvent,
         states: &CompactionStates,
         producers: &FetchedProducers,
-    ) -> Option<oneshot::Receiver<Result<(), StorageError>>> {
+    ) -> Option<Written> {
         let (id, leader_epoch) = match &event {
             FetchEvent::Records { id, leader_epoch, .. }
             | FetchEvent::Diverged { id, leader_epoch, .. }

@@ -9,6 +9,7 @@
 //! | *changed* | it is new or its position moved, so the next request lists it | the request is built |
 //! | *settled* | the leader's session has its position, so requests omit it | records, a divergence or an error arrive |
 //! | *busy* | a response is being applied (append, truncation, restart) | [`Fetcher::moved`] is called |
+//! | *copying* | its next records come from the copy stream (`copies`) | that request completes or is cancelled |
 //! | *resting* | paused after an error from the leader or the local log ([`Fetcher::stuck`]), or throttled ([`Fetcher::hold`]) | the pause ends, or newer metadata restarts it |
 //!
 //! A position has two offsets: `wanted` is the log end, and `synced` is the end of what is on disk.
@@ -26,15 +27,17 @@
 //! * A lost connection or a rejected fetch discards the whole session, and the following requests
 //!   list every partition again.
 
+mod copies;
 pub(super) mod log_starts;
 
 use super::pauses::Pauses;
 use crate::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR, OFFSET_OUT_OF_RANGE, ReplicaError};
 use crate::message::{
-    DivergingEpoch, FetchPartition, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
-    SessionTurn,
+    COPY_REQUIRED, DivergingEpoch, FetchPartition, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse,
+    ReplicaProgress, SessionTurn,
 };
 use bytes::Bytes;
+use copies::Copies;
 use log_starts::LogStarts;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_storage::OffsetAndEpoch;
@@ -161,6 +164,22 @@ struct FetchState {
     held: bool,
     /// See [`FetchPartition::has_room`].
     has_room: bool,
+    /// The byte limit in the last fetch that listed it.
+    max_bytes: u32,
+}
+
+impl FetchState {
+    fn request(&self, id: TopicIdPartition) -> FetchPartition {
+        FetchPartition {
+            id,
+            leader_epoch: self.leader_epoch,
+            wanted: self.position.wanted,
+            synced: self.position.synced,
+            last_fetched_epoch: self.position.last_epoch,
+            log_start: self.position.log_start,
+            max_bytes: self.max_bytes,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -191,6 +210,7 @@ pub struct Fetcher {
     pause: Duration,
     paused_until: Option<Duration>,
     log_starts: LogStarts,
+    copies: Copies,
 }
 
 impl Fetcher {
@@ -213,6 +233,7 @@ impl Fetcher {
             called_back: None,
             paused_until: None,
             log_starts: LogStarts::default(),
+            copies: Copies::default(),
         }
     }
 
@@ -234,9 +255,11 @@ impl Fetcher {
                 stuck: None,
                 held: false,
                 has_room: true,
+                max_bytes: 0,
             },
         );
         self.resting.remove(&id);
+        self.copies.cancel(id);
         self.changed.insert(id);
     }
 
@@ -249,6 +272,7 @@ impl Fetcher {
         self.deferred.remove(&id);
         self.resting.remove(&id);
         self.unsaid.remove(&id);
+        self.copies.cancel(id);
         self.log_starts.cancel(id);
     }
 
@@ -256,6 +280,7 @@ impl Fetcher {
     pub fn set_room(&mut self, id: TopicIdPartition, has_room: bool) {
         let Some(state) = self.partitions.get_mut(&id).filter(|state| state.has_room != has_room) else { return };
         state.has_room = has_room;
+        self.copies.cancel(id);
         self.mention(id);
     }
 
@@ -371,6 +396,7 @@ impl Fetcher {
             state.busy = false;
             self.changed.remove(&id);
             self.deferred.remove(&id);
+            self.copies.cancel(id);
             self.resting.insert(id, until);
         }
     }
@@ -397,15 +423,9 @@ impl Fetcher {
                 let portion = if state.held { THROTTLED_BYTES } else { u32::MAX };
                 (state.in_session, state.held) = (true, false);
                 state.told = Some(state.position.end());
-                Some(FetchPartition {
-                    id,
-                    leader_epoch: state.leader_epoch,
-                    wanted: state.position.wanted,
-                    synced: state.position.synced,
-                    last_fetched_epoch: state.position.last_epoch,
-                    log_start: self.log_starts.on_disk(id, state.position.log_start),
-                    max_bytes: if state.has_room { self.config.partition_max_bytes.clamp(1, portion) } else { 0 },
-                })
+                state.max_bytes = if state.has_room { self.config.partition_max_bytes.clamp(1, portion) } else { 0 };
+                let log_start = self.log_starts.on_disk(id, state.position.log_start);
+                Some(FetchPartition { log_start, ..state.request(id) })
             })
             .collect();
         self.in_flight = Some(self.session);
@@ -496,7 +516,17 @@ impl Fetcher {
         let leader_epoch = state.leader_epoch;
         let asked = state.position.end();
         if state.told != Some(asked) {
-            // The partition was restarted after the request, and is already in `changed`.
+            // The partition was restarted or copied after the request, and will be listed again.
+            return None;
+        }
+        if partition.error != COPY_REQUIRED {
+            self.copies.cancel(id);
+        } else if answering != leader_epoch
+            || !state.has_room
+            || self.resting.contains(&id)
+            || !self.copies.queue(id, now)
+        {
+            // In each case a later fetch lists the partition.
             return None;
         }
         if partition.error == OFFSET_OUT_OF_RANGE && answering == leader_epoch {
@@ -509,7 +539,7 @@ impl Fetcher {
             self.rest_for(id, leader_epoch, now + self.config.backoff_max);
             return None;
         }
-        if partition.error != 0 {
+        if partition.error != 0 && partition.error != COPY_REQUIRED {
             self.rest(id, leader_epoch, now);
             return None;
         }
@@ -561,6 +591,7 @@ impl Fetcher {
         self.unsaid.clear();
         for (id, state) in &mut self.partitions {
             state.told = None;
+            self.copies.cancel(*id);
             // The others already wait to be added, so a dead leader's retries stay cheap.
             if std::mem::take(&mut state.in_session) && !state.busy && !self.resting.contains(id) {
                 self.changed.insert(*id);

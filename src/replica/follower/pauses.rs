@@ -1,4 +1,4 @@
-//! The partitions that a fetcher skips for a while, by id and by the end of their pause.
+//! Partitions that wait in a fetcher, by id and by the time at which they are due.
 
 use rookery_raft::ids::TopicIdPartition;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +30,11 @@ impl Pauses {
 
     pub fn first_end(&self) -> Option<Duration> {
         self.by_end.first().map(|(until, _)| *until)
+    }
+
+    /// All partitions, the earliest first.
+    pub fn ids(&self) -> impl Iterator<Item = TopicIdPartition> {
+        self.by_end.iter().map(|(_, id)| *id)
     }
 
     /// Removes one partition whose pause has ended.

@@ -11,7 +11,10 @@
 //! Producers wait only for in-sync followers. So in-sync partitions come first in a response, and
 //! those that are catching up take turns to use `COPY_BYTES` of it. The follower fetches more only
 //! when those bytes are on its disk ([`crate::follower::fetch_task`]); otherwise they
-//! would queue ahead of all its commits.
+//! would queue ahead of all its commits. Their records that are only on disk do not use this stream
+//! at all (`copies`).
+
+mod copies;
 
 use super::replica_session::ReplicaSession;
 use super::state::FollowerFetch;
@@ -19,16 +22,17 @@ use crate::consumer::answer_budget;
 use crate::context::ReplicaContext;
 use crate::error::ReplicaError;
 use crate::message::{
-    CompactionStates, ConsumedPartitions, DivergingEpoch, FetchPartition, FetchedPartition, FetchedProducers,
-    ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
+    COPY_REQUIRED, CompactionStates, ConsumedPartitions, DivergingEpoch, FetchPartition, FetchedPartition,
+    FetchedProducers, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
 };
-use crate::partition::Role;
 use crate::partition::horizon::FollowerLog;
+use crate::partition::leader_ops::FollowerRead;
+use crate::partition::{Partition, Role};
 use parking_lot::Mutex;
 use rookery_base::planted::planted;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
-use rookery_storage::{self as storage, ReadLimit};
+use rookery_storage::{self as storage, CompactionState, ReadLimit};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -58,6 +62,10 @@ pub struct SessionSlot {
     is_serving: AtomicBool,
     /// The catching-up partition that was served last, for round-robin order.
     copied: Mutex<Option<TopicIdPartition>>,
+    /// Whether responses may use [`COPY_REQUIRED`].
+    has_copy_stream: AtomicBool,
+    /// Held while a copy request is served.
+    copying: tokio::sync::Mutex<()>,
     wake: Notify,
 }
 
@@ -230,6 +238,8 @@ impl ReplicaService {
             answered: Mutex::new(None),
             is_serving: AtomicBool::new(true),
             copied: Mutex::new(None),
+            has_copy_stream: AtomicBool::new(false),
+            copying: tokio::sync::Mutex::default(),
             wake: Notify::new(),
         });
         self.sessions.0.lock().insert(request.broker, Arc::clone(&slot));
@@ -355,25 +365,48 @@ impl ReplicaService {
             let session = slot.session.lock();
             session.refusal(asked.id).map_or(Ok((session.reported(asked.id), session.is_uncounted(asked.id))), Err)?
         };
+        let mut error = 0;
+        let read = self.read_checked(slot, asked, reported, |replica, read| {
+            if is_uncounted {
+                return Err(ReplicaError::OffsetNotAvailable);
+            }
+            if (limit.max_bytes == 0 && !limit.at_least_one) || read.try_read(limit)? {
+                return Ok(true);
+            }
+            if self.requires_copy(slot, replica, asked.wanted) {
+                error = COPY_REQUIRED;
+                return Ok(true);
+            }
+            if may_block {
+                read.read(limit)?;
+            }
+            Ok(may_block)
+        })?;
+        let Some((response, state)) = read else { return Ok(None) };
+        slot.session.lock().set_read_in(asked.id, state);
+        Ok(Some(FetchedPartition { error, ..response }))
+    }
+
+    /// Checks a follower's position and `reported` state before and after `read_records`. Returns
+    /// the response and its compaction state, or `None` if `read_records` returns false.
+    fn read_checked(
+        &self,
+        slot: &SessionSlot,
+        asked: FetchPartition,
+        reported: CompactionState,
+        read_records: impl FnOnce(&Partition, &mut FollowerRead) -> Result<bool, ReplicaError>,
+    ) -> Result<Option<(FetchedPartition, CompactionState)>, ReplicaError> {
         let replica = self.replicas.replica(asked.id).ok_or(ReplicaError::UnknownTopicOrPartition)?;
         let mut read = replica.follower_read(slot.broker, slot.broker_epoch, asked)?;
         let FollowerLog::Continues(before) = replica.check_follower_log(slot.broker, &asked, reported)? else {
             let response = read.confirm(&replica)?;
-            slot.session.lock().set_read_in(asked.id, reported);
             // A restart saves nothing, so the follower must first learn what this log lacks.
             let diverging = response.diverging.filter(|_| self.context.keeps_diverged_records());
             let diverging = diverging.or(Some(DivergingEpoch::restart_at(response.log_start)));
-            return Ok(Some(FetchedPartition { diverging, ..response }));
+            return Ok(Some((FetchedPartition { diverging, ..response }, reported)));
         };
-        if is_uncounted {
-            return Err(ReplicaError::OffsetNotAvailable);
-        }
-        if limit.max_bytes > 0 || limit.at_least_one {
-            if may_block {
-                read.read(limit)?;
-            } else if !read.try_read(limit)? {
-                return Ok(None);
-            }
+        if !read_records(&replica, &mut read)? {
+            return Ok(None);
         }
         // The cleaner runs beside the read. The later state covers whatever it has removed, but no
         // single horizon describes batches that were read partly before and partly after a change.
@@ -381,8 +414,7 @@ impl ReplicaService {
         if after.horizon != before.horizon && after.horizon > asked.wanted {
             return Err(ReplicaError::OffsetNotAvailable);
         }
-        slot.session.lock().set_read_in(asked.id, after);
-        read.confirm(&replica).map(Some)
+        Ok(Some((read.confirm(&replica)?, after)))
     }
 
     /// The ages of the producers in the partitions where `response` returns committed batches. An
@@ -445,7 +477,7 @@ impl ReplicaService {
     /// Serves one fetch, including its long poll. Not cancel-safe: the session would treat the
     /// collected partitions as sent.
     pub async fn fetch(self: &Arc<Self>, request: ReplicaFetchRequest) -> ReplicaFetchResponse {
-        self.fetch_with(request, CompactionStates::default(), ConsumedPartitions::default()).await.0
+        self.fetch_with(request, CompactionStates::default(), ConsumedPartitions::default(), false).await.0
     }
 
     /// [`fetch`](Self::fetch) with the compaction states of both sides.
@@ -454,12 +486,14 @@ impl ReplicaService {
         request: ReplicaFetchRequest,
         states: CompactionStates,
         consumed: ConsumedPartitions,
+        has_copy_stream: bool,
     ) -> (ReplicaFetchResponse, CompactionStates) {
         let refuse = |error| (ReplicaFetchResponse::refused(&error), CompactionStates::default());
         let slot = match self.begin_with(&request, &states) {
             Ok(slot) => slot,
             Err(error) => return refuse(error),
         };
+        slot.set_copy_stream(has_copy_stream);
         consumed.0.into_iter().for_each(|id| slot.session.lock().set_consumed(id));
         let wait = Duration::from_millis(u64::from(request.max_wait_ms)).min(self.max_wait);
         let bytes = request.max_bytes as usize;

@@ -16,7 +16,9 @@
 //! requests, so a fetch or progress message that was overtaken is rejected.
 
 use crate::error::ReplicaError;
-use crate::message::{CompactionStates, FetchPartition, FetchedPartition, ReplicaFetchRequest, SessionTurn};
+use crate::message::{
+    COPY_REQUIRED, CompactionStates, FetchPartition, FetchedPartition, ReplicaFetchRequest, SessionTurn,
+};
 use rookery_raft::ids::{BrokerEpoch, TopicIdPartition};
 use rookery_storage::CompactionState;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +40,9 @@ struct Known {
     is_uncounted: bool,
     /// Consumers read this partition from the follower.
     is_consumed: bool,
+    /// The follower was sent to the copy stream at this offset. It may advance that way, and drop
+    /// a response of this session.
+    is_copying: bool,
 }
 
 /// The leader's fetch session for one follower broker.
@@ -110,9 +115,10 @@ impl ReplicaSession {
         }
         for asked in &request.changed {
             let told = self.known.get(&asked.id).filter(|known| known.asked.leader_epoch == asked.leader_epoch);
+            let is_copying = told.is_some_and(|known| known.is_copying && known.asked.wanted == asked.wanted);
             // A follower that has not advanced may have truncated, or dropped the last response.
             let progress = |position: &FetchPartition| (position.wanted, position.synced, position.log_start);
-            let told = told.filter(|known| progress(asked) > progress(&known.asked));
+            let told = told.filter(|known| progress(asked) > progress(&known.asked) && !known.is_copying);
             let told = told.and_then(|known| known.told);
             let known = Known {
                 asked: *asked,
@@ -123,6 +129,7 @@ impl ReplicaSession {
                 refused: None,
                 is_uncounted: false,
                 is_consumed: false,
+                is_copying,
             };
             self.known.insert(asked.id, known);
             self.ready.insert(asked.id);
@@ -262,6 +269,7 @@ impl ReplicaSession {
     pub fn told(&mut self, read: &FetchedPartition) {
         if let Some(known) = self.known.get_mut(&read.id) {
             known.told = Some((read.high_watermark, read.log_start, known.read_in));
+            known.is_copying |= read.error == COPY_REQUIRED;
             known.answered = read.error != 0 || read.diverging.is_some() || !read.batches.is_empty();
         }
     }
@@ -392,6 +400,17 @@ mod tests {
         session.told(&read(A, b"", 3));
         session.resume(&request(1, &[(A, 3)])).expect("in turn");
         assert!(!session.knows(&read(A, b"", 3)));
+    }
+
+    #[test]
+    fn a_follower_that_advances_by_a_copy_gets_the_high_watermark_again() {
+        let mut session = ReplicaSession::open(9, &request(0, &[(A, 0)]));
+        session.told(&FetchedPartition { error: COPY_REQUIRED, ..read(A, b"", 2) });
+        for (epoch, wanted, knows) in [(1, 0, false), (2, 3, false), (3, 4, true)] {
+            session.resume(&request(epoch, &[(A, wanted)])).expect("in turn");
+            assert_eq!(session.knows(&read(A, b"", 3)), knows);
+            session.told(&read(A, b"records", 3));
+        }
     }
 
     #[test]

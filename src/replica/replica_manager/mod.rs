@@ -70,6 +70,8 @@ mod stall_tests;
 mod store_failure;
 mod strays;
 #[cfg(test)]
+mod stream_tests;
+#[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod transaction_tests;

@@ -1,6 +1,7 @@
 //! The cluster under simulation: what can happen next, chosen by the seed.
 
 pub(crate) mod compacted;
+mod copies;
 pub(crate) mod rollback;
 
 use super::controller::{Controller, MIN_INSYNC, directory};
@@ -23,6 +24,7 @@ use rand::{RngExt, SeedableRng};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::record::DirectoryState;
 use rookery_storage::memory_store::Fault;
+use rookery_storage::tail_cache::EvictTail;
 use rookery_storage::{
     AppendOrigin, CompactionState, LogClass, LogConfig, LogDirectory, LogStore, MemoryStore, StorageError, TailCopy,
     TimestampType,
@@ -121,6 +123,7 @@ struct Node {
     events: Arc<Events>,
     fetchers: BTreeMap<NodeId, Fetcher>,
     in_flight: BTreeMap<NodeId, u64>,
+    copies: BTreeMap<NodeId, copies::CopyInFlight>,
     /// Responses that a fetch task has received but not applied. It does nothing else meanwhile.
     taken: BTreeMap<NodeId, Vec<(FetchEvent, CompactionState)>>,
     /// Calls that dropped streams have left on blocking threads. They can run at any later time.
@@ -239,6 +242,7 @@ pub struct Seen {
     truncations: u64,
     lost_packets: u64,
     lost_disks: u64,
+    pub copies: u64,
 }
 
 impl Seen {
@@ -253,6 +257,7 @@ impl Seen {
         self.truncations += other.truncations;
         self.lost_packets += other.lost_packets;
         self.lost_disks += other.lost_disks;
+        self.copies += other.copies;
     }
 
     pub fn saw_everything(&self) -> bool {
@@ -293,6 +298,8 @@ pub struct World {
     /// The workload and the checks of records are those of [`compacted`] or [`rollback`].
     has_own_workload: bool,
     has_rolled_back: bool,
+    /// Leaders cache no records, and followers use the copy stream.
+    pub has_copy_streams: bool,
 }
 
 fn open(
@@ -413,6 +420,7 @@ impl World {
                 events,
                 fetchers: BTreeMap::new(),
                 in_flight: BTreeMap::new(),
+                copies: BTreeMap::new(),
                 taken: BTreeMap::new(),
                 left_behind: Vec::new(),
                 parked: Vec::new(),
@@ -441,6 +449,7 @@ impl World {
             healing: false,
             has_own_workload: false,
             has_rolled_back: false,
+            has_copy_streams: false,
         };
         for at in 0..3 {
             world.apply(at, 1);
@@ -651,6 +660,7 @@ impl World {
     }
 
     fn tick(&mut self, at: usize) {
+        self.advance_copies(at);
         let now = self.clock.now();
         let node = &mut self.nodes[at];
         if !node.up {
@@ -769,6 +779,10 @@ impl World {
         match node.service.begin_with(&asked, &states) {
             Err(error) => self.send_answer(to, from, request, &ReplicaFetchResponse::refused(&error).encode()),
             Ok(slot) => {
+                if self.has_copy_streams {
+                    slot.set_copy_stream(true);
+                    node.partition.log().evict_tail(i64::MAX);
+                }
                 let (replaced, kept) = std::mem::take(&mut node.parked).into_iter().partition(|p| p.from == from);
                 node.parked = kept;
                 node.parked.push(Parked { from, request, slot });
@@ -986,6 +1000,7 @@ impl World {
         (node.up, node.untold) = (false, None);
         node.fetchers.clear();
         node.in_flight.clear();
+        node.copies.clear();
         node.taken.clear();
         node.left_behind.clear();
         // Its connections break, which fails all outstanding requests.
@@ -1084,6 +1099,7 @@ impl World {
         // A fetcher keeps the broker epoch that it was created with.
         node.fetchers.clear();
         node.in_flight.clear();
+        node.copies.clear();
         node.taken.clear();
         if let (Role::Follower(following), leader_epoch) = node.partition.role()
             && following.leader != NodeId::NONE

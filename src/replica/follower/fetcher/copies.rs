@@ -1,0 +1,206 @@
+//! Decides what the copy stream requests next. No I/O, no clock.
+//!
+//! A partition never leaves its fetch session. The leader sends it to the copy stream for one read
+//! at a time, and decides again at the next position. So there is no handover that could flap.
+//!
+//! | a copy is | becomes | when |
+//! |---|---|---|
+//! | queued | sent | no copy request is in flight; the longest waiting go first |
+//! | sent | queued, in its old place | the response was full before it |
+//! | sent | done | its records arrive; after any other result the partition rests |
+//! | any | cancelled | the fetch stream serves it or loses its session, or the partition is restarted, paused or stopped |
+//!
+//! # Invariants
+//!
+//! 1. Whatever else changes a log's end or its compaction state cancels a sent copy, and the
+//!    response to a cancelled copy is dropped.
+//! 2. A copy only appends. Truncations come from the fetch stream.
+//! 3. However a copy ends, the fetch stream continues with the partition.
+//!
+//! The caller applies the events of one stream before it uses the other.
+
+use super::{FetchEvent, Fetcher, Pauses};
+use crate::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR};
+use crate::message::{COPY_PARTITIONS_MAX, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse, SessionTurn};
+use rookery_base::planted::planted;
+use rookery_raft::ids::TopicIdPartition;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The most bytes per response. Producers may wait for the commit that writes them.
+const BYTES_MAX: u32 = 1 << 20;
+const BYTES_MIN: u32 = 4 << 10;
+/// A slower request makes the next one smaller, so that a slow disk does not cause timeouts.
+const SLOW: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(super) struct Copies {
+    /// The queued and the sent copies.
+    waiting: Pauses,
+    sent: BTreeSet<TopicIdPartition>,
+    /// When the request in flight was built.
+    in_flight: Option<Duration>,
+    max_bytes: u32,
+    /// The pause after the last request; zero unless it failed.
+    backoff: Duration,
+}
+
+impl Default for Copies {
+    fn default() -> Self {
+        Self {
+            waiting: Pauses::default(),
+            sent: BTreeSet::new(),
+            in_flight: None,
+            max_bytes: BYTES_MAX / 4,
+            backoff: Duration::ZERO,
+        }
+    }
+}
+
+impl Copies {
+    /// Returns false if the copy has been sent already.
+    pub fn queue(&mut self, id: TopicIdPartition, now: Duration) -> bool {
+        if !self.waiting.contains(&id) {
+            self.waiting.insert(id, now);
+        }
+        !self.sent.contains(&id)
+    }
+
+    pub fn cancel(&mut self, id: TopicIdPartition) {
+        self.waiting.remove(&id);
+        if !planted!(ApplyCancelledCopy) {
+            self.sent.remove(&id);
+        }
+    }
+}
+
+impl Fetcher {
+    pub(crate) fn has_copies(&self) -> bool {
+        self.copies.waiting.first_end().is_some()
+    }
+
+    /// The next copy request. `None` while one is in flight, or with nothing to copy.
+    pub(crate) fn next_copy(&mut self, now: Duration) -> Option<ReplicaFetchRequest> {
+        if self.copies.in_flight.is_some() || !self.has_copies() {
+            return None;
+        }
+        let ids = self.copies.waiting.ids().take(COPY_PARTITIONS_MAX);
+        let changed: Vec<_> = ids.filter_map(|id| Some(self.partitions.get(&id)?.request(id))).collect();
+        self.copies.sent = changed.iter().map(|asked| asked.id).collect();
+        self.copies.in_flight = Some(now);
+        Some(ReplicaFetchRequest {
+            cluster: self.cluster,
+            broker: self.broker,
+            broker_epoch: self.broker_epoch,
+            session: SessionTurn::default(),
+            max_wait_ms: 0,
+            max_bytes: self.copies.max_bytes.min(self.config.max_bytes),
+            changed,
+            forgotten: Vec::new(),
+        })
+    }
+
+    /// Handles the response to the copy request in flight, or `None` if the request failed.
+    pub(crate) fn on_copy(&mut self, response: Option<ReplicaFetchResponse>, now: Duration) -> Vec<FetchEvent> {
+        let copies = &mut self.copies;
+        let Some(began) = copies.in_flight.take() else { return Vec::new() };
+        let mut sent = std::mem::take(&mut copies.sent);
+        let response = response.filter(|response| response.error == 0 && !response.partitions.is_empty());
+        if now.saturating_sub(began) > SLOW {
+            copies.max_bytes = (copies.max_bytes / 4).max(BYTES_MIN);
+        } else if response.is_some() {
+            copies.max_bytes = (copies.max_bytes * 2).min(BYTES_MAX);
+        }
+        let Some(response) = response else {
+            copies.backoff = (copies.backoff * 2).max(self.config.backoff).min(self.config.backoff_max);
+            for id in sent {
+                copies.cancel(id);
+                if !planted!(ForgetFailedCopy) {
+                    self.resting.insert(id, now + copies.backoff);
+                }
+            }
+            return Vec::new();
+        };
+        copies.backoff = Duration::ZERO;
+        let partitions = response.partitions.into_iter().filter(|partition| sent.remove(&partition.id));
+        partitions.filter_map(|partition| self.on_copied(partition, now)).collect()
+    }
+
+    fn on_copied(&mut self, partition: FetchedPartition, now: Duration) -> Option<FetchEvent> {
+        let FetchedPartition { id, error, high_watermark, log_start, diverging, batches, .. } = partition;
+        self.copies.waiting.remove(&id);
+        let state = self.partitions.get_mut(&id)?;
+        let leader_epoch = state.leader_epoch;
+        if error != 0 || diverging.is_some() || batches.is_empty() || partition.leader_epoch != leader_epoch {
+            // The fetch stream resolves everything but damage, and a gap up to the log end.
+            let will_repeat = diverging.is_none() && matches!(error, 0 | CORRUPT_MESSAGE | KAFKA_STORAGE_ERROR);
+            let pause = if will_repeat { self.config.backoff_max } else { self.config.backoff };
+            self.rest_for(id, leader_epoch, now + pause);
+            return None;
+        }
+        state.busy = true;
+        state.synced_meanwhile = Some(-1);
+        // A fetch in flight may have the old position. Its response is dropped.
+        state.told = None;
+        Some(FetchEvent::Records { id, leader_epoch, asked: state.position.end(), batches, high_watermark, log_start })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::*;
+    use super::*;
+    use crate::message::COPY_REQUIRED;
+    use rookery_base::planted::{Mistake, plant};
+
+    fn require_copies(fetcher: &mut Fetcher, ids: &[TopicIdPartition], now: Duration) {
+        let required =
+            |id: &TopicIdPartition| FetchedPartition { error: COPY_REQUIRED, batches: vec![], ..records(*id) };
+        fetcher.next_request(now).unwrap();
+        fetcher.on_response(answer(ids.iter().map(required).collect()), now);
+    }
+
+    #[test]
+    fn copies_take_turns() {
+        let mut fetcher = fetcher();
+        require_copies(&mut fetcher, &[A, B], ms(0));
+        for (step, id) in (1..).zip([A, B, A, B]) {
+            assert_eq!(fetcher.next_copy(ms(step)).unwrap().changed[0].id, id);
+            assert_eq!(fetcher.next_copy(ms(step)), None);
+            assert_eq!(fetcher.on_copy(Some(answer(vec![records(id)])), ms(step)).len(), 1);
+            fetcher.moved(id, EPOCH, at(20 + step as i64, 10));
+            require_copies(&mut fetcher, &[id], ms(step));
+        }
+    }
+
+    #[test]
+    fn a_response_for_an_earlier_position_is_dropped() {
+        let events_after = |change: fn(&mut Fetcher)| {
+            let mut fetcher = fetcher();
+            require_copies(&mut fetcher, &[A], ms(0));
+            fetcher.next_copy(ms(0)).unwrap();
+            change(&mut fetcher);
+            require_copies(&mut fetcher, &[A], ms(0));
+            fetcher.on_copy(Some(answer(vec![records(A)])), ms(0)).len()
+        };
+        let reopen = |fetcher: &mut Fetcher| fetcher.start(A, EPOCH, at(8, 8));
+        let fetch = |fetcher: &mut Fetcher| {
+            fetcher.next_request(ms(0));
+            fetcher.on_response(answer(vec![records(A)]), ms(0));
+            fetcher.moved(A, EPOCH, at(15, 10));
+        };
+        assert_eq!([events_after(|fetcher| fetcher.mention(A)), events_after(reopen), events_after(fetch)], [1, 0, 0]);
+        let _planted = plant(Mistake::ApplyCancelledCopy);
+        assert_eq!(events_after(reopen), 1);
+    }
+
+    #[test]
+    fn requests_shrink_while_they_time_out() {
+        let mut fetcher = fetcher();
+        for (start, kib) in (0..).step_by(10_000).zip([256, 64, 16, 4, 4]) {
+            require_copies(&mut fetcher, &[A], ms(start));
+            assert_eq!(fetcher.next_copy(ms(start)).unwrap().max_bytes, kib << 10);
+            fetcher.on_copy(None, ms(start + 5000));
+        }
+    }
+}

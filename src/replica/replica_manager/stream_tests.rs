@@ -1,0 +1,142 @@
+//! A disk read that hangs for partition [`P`] does not delay [`Q`], which has the same two brokers.
+
+use super::*;
+use crate::ReplicaLane;
+use crate::testing::*;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use rookery_peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, PeerService, ProbeOutcome, kind};
+use rookery_raft::record::{FeatureLevel, MetadataRecord};
+use rookery_storage::tail_cache::EvictTail;
+use rookery_storage::{LogOffsets, MemoryStore};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+/// The follower's connections to the leader.
+#[derive(Default)]
+struct Link {
+    lane: ReplicaLane,
+    copies: AtomicUsize,
+}
+
+impl Carrier for Link {
+    fn call(&self, _: NodeId, _: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Result<Bytes, PeerError>> {
+        self.copies.fetch_add(usize::from(kind == kind::COPY), Ordering::Relaxed);
+        let lane = self.lane.clone();
+        Box::pin(async move {
+            tokio::task::yield_now().await;
+            Ok(lane.call(peer(OTHER), kind, body).await?.concat().into())
+        })
+    }
+
+    fn probe(&self, _: NodeId) -> BoxFuture<'static, ProbeOutcome> {
+        Box::pin(std::future::pending())
+    }
+}
+
+struct Pair {
+    leader: Arc<ReplicaManager>,
+    follower: Arc<ReplicaManager>,
+    follower_clock: Arc<TestClock>,
+    /// The leader's and the follower's.
+    stores: [Arc<MemoryStore>; 2],
+    link: Arc<Link>,
+}
+
+impl Pair {
+    /// The leader has three records of [`P`] on disk. Nothing replicates until a test awaits.
+    fn new(level: FeatureLevel, topic_of_p: Vec<MetadataRecord>) -> Self {
+        let stores = [store(), store()];
+        let link = Arc::new(Link::default());
+        let pool = PeerPool::carried_by(identity(OTHER), AddressBook::new(), PeerEvents::new(), link.clone());
+        let follower_clock = Arc::new(TestClock::default());
+        let leader = start(&stores[0]);
+        let follower = start_as(OTHER, open(&stores[1]), follower_clock.clone(), pool);
+        link.lane.open(leader.clone());
+        for manager in [&leader, &follower] {
+            let mut log = Log::new();
+            log.register(manager, 1);
+            log.tell(
+                manager,
+                &[registration(OTHER, 1), MetadataRecord::UnfenceBroker { id: OTHER, epoch: BrokerEpoch(1) }],
+            );
+            log.tell(manager, &[MetadataRecord::FeatureLevel { name: level.name.into(), level: level.level }]);
+            log.tell(manager, &topic_of_p);
+            log.tell(manager, &topic("q", OTHER_TOPIC, ME));
+        }
+        (0..3).for_each(|offset| assert_eq!(append(&leader, P, 0), Ok(offset)));
+        stores[0].commit();
+        leader.partition(P).unwrap().log().evict_tail(i64::MAX);
+        Self { leader, follower, follower_clock, stores, link }
+    }
+
+    async fn until(&self, condition: impl Fn() -> bool) {
+        let started = Instant::now();
+        while !condition() {
+            assert!(started.elapsed() < Duration::from_secs(30), "{:?}", self.copy());
+            sleep(Duration::from_millis(1)).await;
+            self.follower_clock.advance(Duration::from_millis(1));
+            for store in &self.stores {
+                store.commit();
+            }
+        }
+    }
+
+    /// Commits a record of [`Q`] during the next read of `store`, which ends with the result.
+    async fn commit_during_read(&self, store: &MemoryStore) -> mpsc::Sender<()> {
+        let (begin, begun) = mpsc::channel();
+        let (end, ended) = mpsc::channel();
+        store.before_next_read(move || {
+            begin.send(()).unwrap();
+            let _dropped = ended.recv();
+        });
+        self.until(|| begun.try_recv().is_ok()).await;
+        append(&self.leader, Q, 0).unwrap();
+        self.until(|| self.leader.partition(Q).unwrap().high_watermark() == 1).await;
+        end
+    }
+
+    fn copy(&self) -> LogOffsets {
+        self.follower.partition(P).unwrap().log().offsets()
+    }
+
+    fn has_used_copy_stream(&self) -> bool {
+        self.link.copies.load(Ordering::Relaxed) > 0
+    }
+}
+
+#[tokio::test]
+async fn a_copy_does_not_delay_in_sync_partitions() {
+    let pair = Pair::new(FeatureLevel::METADATA_7, alone_of_two("p", TOPIC));
+    let read = pair.commit_during_read(&pair.stores[0]).await;
+    assert_eq!(pair.copy().log_end, 0);
+    drop(read);
+    pair.until(|| pair.leader.partition(P).unwrap().pending_proposal().is_some()).await;
+    assert!(pair.has_used_copy_stream());
+}
+
+#[tokio::test]
+async fn the_fetch_stream_serves_in_sync_replicas_and_all_replicas_before_finalization() {
+    let cases =
+        [(FeatureLevel::METADATA_7, topic("p", TOPIC, ME)), (FeatureLevel::METADATA_6, alone_of_two("p", TOPIC))];
+    for (level, topic) in cases {
+        let pair = Pair::new(level, topic);
+        pair.until(|| pair.copy().synced_end == 3).await;
+        assert!(!pair.has_used_copy_stream());
+    }
+}
+
+#[tokio::test]
+async fn a_log_start_delays_only_its_delete_records_request() {
+    let pair = Pair::new(FeatureLevel::METADATA_6, topic("p", TOPIC, ME));
+    pair.until(|| pair.leader.partition(P).unwrap().high_watermark() == 3).await;
+    let leader = pair.leader.clone();
+    let deletion = tokio::spawn(async move { leader.delete_records(vec![(P, 2)], Duration::from_secs(60)).await });
+    let read = pair.commit_during_read(&pair.stores[1]).await;
+    assert!(!deletion.is_finished());
+    drop(read);
+    pair.until(|| deletion.is_finished()).await;
+    assert_eq!(deletion.await.unwrap(), [RecordsDeleted { low_watermark: 2, error: None }]);
+    assert_eq!(open(&pair.stores[1].durable_copy()).get(&P).unwrap().offsets().log_start, 2);
+}
