@@ -191,6 +191,10 @@ mod switch {
         ApplyCancelledCopy,
         /// A follower does not fetch a partition again after its copy request has failed.
         ForgetFailedCopy,
+        /// A copied log counts as clean above its source's clean offset.
+        InheritBeyondSource,
+        /// A copied log still counts as clean after a truncation or a repair.
+        InheritAfterChange,
         /// A duplicate is acknowledged without waiting as the original does.
         AckDuplicateAtOnce,
         /// A coordinator's batch ends in the middle of an event.

@@ -161,7 +161,7 @@ impl ReplicaContext {
         self.image.load().features.is_finalized(FeatureLevel::METADATA_7)
     }
 
-    /// Whether all brokers send and serve copy requests.
+    /// Whether all brokers send and serve copy requests, and follow `partition/clean_prefix.rs`.
     pub(super) fn has_copy_streams(&self) -> bool {
         self.image.load().features.is_finalized(FeatureLevel::METADATA_7)
     }

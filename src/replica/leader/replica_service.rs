@@ -414,7 +414,8 @@ impl ReplicaService {
         if after.horizon != before.horizon && after.horizon > asked.wanted {
             return Err(ReplicaError::OffsetNotAvailable);
         }
-        Ok(Some((read.confirm(&replica)?, after)))
+        // The batches may predate a pass that has ended since.
+        Ok(Some((read.confirm(&replica)?, CompactionState { clean_offset: before.clean_offset, ..after })))
     }
 
     /// The ages of the producers in the partitions where `response` returns committed batches. An

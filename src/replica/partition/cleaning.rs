@@ -35,7 +35,12 @@ impl Partition {
         if self.role().0 == Role::Offline || !log.holds_basis() || self.is_diverged() {
             return Ok(None);
         }
-        log.begin_cleaning(policy, self.cleaner_bounds(&log), map_bytes, self.context.clock.wall_ms())
+        let mut pass =
+            log.begin_cleaning(policy, self.cleaner_bounds(&log), map_bytes, self.context.clock.wall_ms())?;
+        if let (Some(pass), Some(prefix)) = (&mut pass, &self.compaction.lock().clean_prefix) {
+            prefix.skip_in(pass);
+        }
+        Ok(pass)
     }
 
     fn cleaner_bounds(&self, log: &PartitionLog) -> CleanerBounds {

@@ -39,6 +39,7 @@
 //! `truncation` is taken before both, and only blocking threads wait for it. It keeps a pass, a
 //! checkpoint or a new log start from using the high watermark of a log that was truncated since.
 
+use super::clean_prefix::CleanPrefix;
 use super::divergence::{diverges, is_unverifiable};
 use super::{Partition, Role, RoleState, check_epoch, position};
 use crate::error::ReplicaError;
@@ -56,6 +57,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 pub(super) struct Compaction {
     /// The clean offset in the leader's last response.
     leader_clean_offset: i64,
+    pub clean_prefix: Option<Box<CleanPrefix>>,
     /// The write of a new lineage. No follower may adopt a lineage that a crash could take back.
     unsynced_lineage: Option<oneshot::Receiver<Result<(), StorageError>>>,
 }
@@ -172,8 +174,19 @@ impl Partition {
                 return Err(ReplicaError::OffsetNotAvailable);
             }
             compaction.leader_clean_offset = leader.clean_offset;
+            if asked.offset < leader.clean_offset
+                && self.context.has_copy_streams()
+                && let Some(prefix) = CleanPrefix::begin(&role.log, leader_epoch, leader.clean_offset)
+            {
+                compaction.clean_prefix = Some(Box::new(prefix));
+            }
         }
-        self.append_as_follower(leader_epoch, asked, batches, high_watermark)
+        let appended = self.append_as_follower(leader_epoch, asked, batches, high_watermark);
+        if let Some(prefix) = &mut compaction.clean_prefix {
+            let log_end = appended.as_ref().map_or(asked.offset, |position| position.wanted);
+            prefix.extend(leader_epoch, leader.clean_offset, log_end);
+        }
+        appended
     }
 
     /// Truncates the log, or empties it if the leader demands a restart. Then `reported` is the

@@ -7,6 +7,7 @@
 //! | `divergence` | compares a follower's or a consumer's position with the log |
 //! | `hold` | when a follower keeps or saves the records that its leader lacks |
 //! | `horizon`, `cleaning` | compacted logs: consistency between replicas; cleaning and repair |
+//! | `clean_prefix` | what a copy of a compacted log need not clean again |
 //! | [`consumer_read`] | a consumer's read, and its upper bound |
 //! | `follower_read` | when a follower may serve consumers |
 //! | `idle` | when periodic work may skip this replica |
@@ -59,6 +60,7 @@
 //!   lease. Both values change only under the `role` write lock, so an append that checked them
 //!   earlier is in the purgatory by then.
 
+mod clean_prefix;
 mod cleaning;
 pub mod consumer_read;
 pub(super) mod divergence;

@@ -7,23 +7,16 @@
 //! Invariant: earlier reads are used only if no batch has been removed from the log since.
 //! Otherwise they are repeated, so no lock is held between the two steps.
 
+use super::PartitionLog;
 use super::state_lock::StateGuard;
-use super::{LogState, PartitionLog};
+use super::version::LogVersion;
 use crate::error::StorageError;
-use crate::log_store::{LocalPartitionId, StoreGeneration, StoreOp};
+use crate::log_store::StoreOp;
 use crate::producer_state::ProducerState;
 use crate::time_index::TimeIndexEntry;
 use rookery_base::planted::planted;
 use std::ops::Range;
 use std::sync::Arc;
-
-/// Changes when a log is reopened or replaced, truncated, or repaired with other records.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct LogVersion {
-    id: LocalPartitionId,
-    generation: StoreGeneration,
-    truncations: u64,
-}
 
 /// The deletion for which reads were made.
 #[derive(PartialEq, Eq)]
@@ -52,10 +45,6 @@ struct NewStart {
 }
 
 impl PartitionLog {
-    pub(super) fn version(&self, state: &LogState) -> LogVersion {
-        LogVersion { id: self.id, generation: self.generation, truncations: state.truncations }
-    }
-
     /// Advances the log start offset, and deletes the batches that end below it. Returns the
     /// decrease in [`size_bytes`](Self::size_bytes). Never lowers the start. **Blocks** (reads).
     pub fn advance_log_start(self: &Arc<Self>, offset: i64) -> Result<u64, StorageError> {
@@ -138,7 +127,7 @@ impl PartitionLog {
         }
         state.check_range(offset)?;
         let read_for =
-            Some(ReadFor { version: self.version(&state), cleaner_rewrites, deleted: state.log_start..offset });
+            Some(ReadFor { version: self.version_in(&state), cleaner_rewrites, deleted: state.log_start..offset });
         if reads.read_for != read_for && !planted!(UseStaleLogStartReads) {
             *reads = LogStartReads { read_for, ..LogStartReads::default() };
         }

@@ -89,6 +89,8 @@ mod time_lookup;
 mod transaction_tests;
 mod transactions;
 mod truncate;
+#[doc(hidden)]
+pub mod version;
 
 use super::aborted_index::AbortedCache;
 use super::error::{AppendError, StorageError};

@@ -1,5 +1,7 @@
 //! One pass over a log, as a sequence of bounded steps.
 
+mod clean_prefix;
+
 use super::super::PartitionLog;
 use super::backlog::{CleanerBounds, CleanerPolicy};
 use super::filter::Filter;
