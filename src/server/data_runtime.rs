@@ -6,7 +6,7 @@
 use parking_lot::RwLock;
 use rookery_storage::process::user_processes_max;
 use std::num::NonZero;
-use std::{fs, io, thread};
+use std::{io, thread};
 use tokio::runtime::{Builder, Runtime};
 
 /// The threads of the stores, the control runtime and replication, and the main thread.
@@ -48,10 +48,8 @@ fn startable_threads(wanted: usize) -> usize {
     })
 }
 
-/// The lower of the user's and the container's limit.
+/// The lower of the user's and the control group's limit.
 fn thread_limit() -> Option<usize> {
-    // Version 2 and version 1 of control groups.
-    let files = ["/sys/fs/cgroup/pids.max", "/sys/fs/cgroup/pids/pids.max"];
-    let of_container = files.iter().filter_map(|path| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok());
-    of_container.chain(user_processes_max()).min().and_then(|limit| usize::try_from(limit).ok())
+    let of_group = rookery_base::config::control_group::limit("pids", "pids.max", "pids.max");
+    of_group.into_iter().chain(user_processes_max()).min().and_then(|limit| usize::try_from(limit).ok())
 }

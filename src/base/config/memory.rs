@@ -234,15 +234,13 @@ impl MemoryShares {
     }
 }
 
-/// What this process may use: the machine's memory, or what its container is allowed, if that is less.
+/// The machine's memory, or the limit of this process's control group if that is less.
 pub fn machine_bytes() -> Option<u64> {
     let machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| {
         let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
         line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()
     });
-    // Version 2 and version 1 of control groups.
-    let files = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
-    let allowed = files.iter().filter_map(|path| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok());
+    let allowed = super::control_group::limit("memory", "memory.max", "memory.limit_in_bytes");
     machine.map(|kib| kib.saturating_mul(1024)).into_iter().chain(allowed).min()
 }
 

@@ -23,6 +23,8 @@
 //! tables, and every error here has to name its source.
 
 mod adjustments;
+#[doc(hidden)]
+pub mod control_group;
 pub mod definitions;
 mod environment;
 mod file;
