@@ -296,9 +296,8 @@ impl QuorumStorage for QuorumLog {
 
 impl Drop for QuorumLog {
     fn drop(&mut self) {
-        if let Some(mark) = self.mark.take() {
-            mark.close();
-        }
+        // Before the database, whose handle the thread uses.
+        drop(self.mark.take());
     }
 }
 

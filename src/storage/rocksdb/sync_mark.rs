@@ -125,9 +125,10 @@ struct Noted {
     closing: bool,
 }
 
+/// Dropping it writes the last synced commit, and stops the thread.
 pub struct SyncMarkWriter {
     noted: Arc<(Mutex<Noted>, Condvar)>,
-    thread: JoinHandle<()>,
+    thread: Option<JoinHandle<()>>,
 }
 
 impl SyncMarkWriter {
@@ -138,7 +139,7 @@ impl SyncMarkWriter {
         let shared = noted.clone();
         let thread =
             std::thread::Builder::new().name("sync-mark".into()).spawn(move || run(mark, &shared, interval, each))?;
-        Ok(Self { noted, thread })
+        Ok(Self { noted, thread: Some(thread) })
     }
 
     /// A handle for the commit thread.
@@ -150,13 +151,14 @@ impl SyncMarkWriter {
     pub fn synced(&self) -> u64 {
         self.noted.0.lock().synced
     }
+}
 
-    /// Writes the last synced commit, and stops the thread.
-    pub fn close(self) {
+impl Drop for SyncMarkWriter {
+    fn drop(&mut self) {
         self.noted.0.lock().closing = true;
         self.noted.1.notify_one();
         // The panic hook has already reported any panic.
-        let _ = self.thread.join();
+        let _ = self.thread.take().map(JoinHandle::join);
     }
 }
 
@@ -223,5 +225,16 @@ mod tests {
         assert_eq!(SyncMark::read(&path).unwrap(), Mark::Commit(7));
         file.write_all_at(b"torn", ((mark.counter + 1) % 2) * SLOT_DISTANCE).unwrap();
         assert_eq!(SyncMark::read(&path).unwrap(), Mark::Damaged);
+    }
+
+    #[test]
+    fn a_dropped_writer_records_the_last_commit_and_ends_its_thread() {
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("sync.mark");
+        let writer = SyncMarkWriter::start(SyncMark::open(&path).unwrap(), Duration::from_secs(3600), || {}).unwrap();
+        let handle = writer.handle();
+        handle.synced(7);
+        drop(writer);
+        assert_eq!((Arc::strong_count(&handle.0), SyncMark::read(&path).unwrap()), (1, Mark::Commit(7)));
     }
 }

@@ -79,13 +79,7 @@ impl RocksDbStore {
             let _ = failing.upgrade().map(|queue| queue.post(|_| Err(error)));
         }));
         let engine = Arc::new(Engine { index, segments, pace, changes_written: AtomicU64::new(0) });
-        let writer = match Writer::begin(engine.clone(), mark.handle(), last_commit, next_partition) {
-            Ok(writer) => writer,
-            Err(error) => {
-                mark.close();
-                return Err(error);
-            }
-        };
+        let writer = Writer::begin(engine.clone(), mark.handle(), last_commit, next_partition)?;
         let thread = CommitThread { writer, queue: queue.clone(), open_mark: self.open_mark.clone() };
         let broken = self.broken.clone();
         let commit = std::thread::Builder::new().name("log-commit".into()).spawn(move || {
@@ -120,7 +114,7 @@ impl RocksDbStore {
                 let _ = threads.commit.join();
             }
             self.synced_here.fetch_max(threads.mark.synced(), Ordering::AcqRel);
-            threads.mark.close();
+            drop(threads.mark);
         }
         // Commits have stopped. Let any flush or compaction that holds `open` end quickly.
         if let Some(open) = self.open.read().as_ref() {
