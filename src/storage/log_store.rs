@@ -153,6 +153,9 @@ pub enum ExtendedOp {
     /// Replaces the store's [`stamp`](LogStore::stamp), whatever partition the write names.
     #[doc(hidden)]
     PutStamp(Stamp),
+    /// Changes nothing. A full queue takes the write, which must be small and rare.
+    #[doc(hidden)]
+    IgnoreQueueLimit,
     /// Stores an entry of the aborted-transaction index.
     PutAborted(AbortedTransaction),
     /// Removes the entries of that index whose marker offset is in the range.
@@ -191,6 +194,10 @@ impl ExtendedWrite {
     }
 
     /// Whether a full queue must take the write: no later write may overtake a stamp.
+    pub(super) fn ignores_queue_limit(&self) -> bool {
+        self.is_stamp() || matches!(self.ops[..], [ExtendedOp::IgnoreQueueLimit])
+    }
+
     pub(super) fn is_stamp(&self) -> bool {
         matches!(self.ops[..], [ExtendedOp::PutStamp(_)])
     }

@@ -402,7 +402,7 @@ impl Inner {
         let Some(data) = self.data.get_mut(&write.partition) else { return };
         for op in ops {
             match op {
-                ExtendedOp::RaiseFormat | ExtendedOp::PutStamp(_) => {}
+                ExtendedOp::RaiseFormat | ExtendedOp::IgnoreQueueLimit | ExtendedOp::PutStamp(_) => {}
                 ExtendedOp::PutStaged { .. } => unreachable!("this store stages no batches"),
                 ExtendedOp::DeleteBatch { class, last_offset } => drop(data.batches.remove(&(class, last_offset))),
                 ExtendedOp::PutAborted(entry) => _ = data.aborted.insert(entry.marker_offset, entry),
@@ -487,7 +487,7 @@ impl LogStore for MemoryStore {
         if let StoreHealth::Offline(error) = &inner.health {
             return Err(error.clone());
         }
-        if inner.queued_bytes.saturating_add(write.size()) > inner.queued_bytes_max && !write.is_stamp() {
+        if inner.queued_bytes.saturating_add(write.size()) > inner.queued_bytes_max && !write.ignores_queue_limit() {
             return Err(StorageError::QueueFull { queued_bytes: inner.queued_bytes });
         }
         inner.queued_bytes += write.size();

@@ -3,7 +3,7 @@
 
 use super::super::error::StorageError;
 use super::super::leader_epoch_cache::{EpochEntry, OffsetAndEpoch};
-use super::super::log_store::{Durability, StoreOp, StoreWrite};
+use super::super::log_store::{Durability, ExtendedOp, ExtendedWrite, StoreOp, StoreWrite};
 use super::super::partition_meta::PartitionMeta;
 use super::super::saved_tails::SavedTails;
 use super::super::saved_tails::format::{END, TailHeader, UNREADABLE, put_frame};
@@ -56,7 +56,7 @@ impl PartitionLog {
     pub fn hold(self: &Arc<Self>, from: i64, high_watermark: i64) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         let meta = PartitionMeta { held_from: Some(from), high_watermark, ..self.meta(&state) };
-        self.sync_meta(&mut state, &meta)?;
+        self.sync_meta(&mut state, &meta, Vec::new())?;
         state.held_from = meta.held_from;
         state.high_watermark = high_watermark;
         Ok(())
@@ -68,21 +68,21 @@ impl PartitionLog {
         let mut state = self.state.lock();
         if state.held_from.take().is_some() {
             let meta = self.meta(&state);
-            // If the store refuses this, the hold stays on disk until the next metadata write. The
-            // checkpoint of an idle log writes nothing, so a restart can restore the hold.
-            let _refused = self.sync_meta(&mut state, &meta);
+            // An idle log would never repeat the write. Only an offline log or store refuses it.
+            let _offline = self.sync_meta(&mut state, &meta, vec![ExtendedOp::IgnoreQueueLimit]);
         }
     }
 
-    fn sync_meta(self: &Arc<Self>, state: &mut LogState, meta: &PartitionMeta) -> Result<(), StorageError> {
+    fn sync_meta(
+        self: &Arc<Self>,
+        state: &mut LogState,
+        meta: &PartitionMeta,
+        extended: Vec<ExtendedOp>,
+    ) -> Result<(), StorageError> {
         state.check_online()?;
         let ops = smallvec![StoreOp::PutMeta(meta.encode())];
-        self.submit_write(
-            state,
-            StoreWrite { partition: self.id, durability: Durability::Fsync, ops }.into(),
-            None,
-            None,
-        )
+        let write = StoreWrite { partition: self.id, durability: Durability::Fsync, ops };
+        self.submit_write(state, ExtendedWrite { write, ops: extended }, None, None)
     }
 }
 

@@ -499,3 +499,17 @@ fn a_loss_of_power_takes_what_counted_before_its_sync_and_leaves_a_doubt() {
     rig.store.acknowledge_loss(rig.store.generation()).unwrap();
     assert!(directory.in_doubt().is_empty());
 }
+
+#[test]
+fn the_end_of_a_hold_is_stored_although_the_queue_is_full() {
+    let rig = rig();
+    rig.timed(0, 10);
+    rig.log.hold(0, 1).unwrap();
+    rig.store.commit();
+    let rig = rig.restarted(0);
+    assert_eq!(rig.log.held_from(), Some(0));
+    rig.store.set_queued_bytes_max(0);
+    rig.log.release();
+    rig.store.commit();
+    assert_eq!(rig.restarted(0).log.held_from(), None);
+}

@@ -116,7 +116,7 @@ impl CommitQueue {
         if let Some(error) = state.failure() {
             return Err(error);
         }
-        if state.bytes > 0 && state.bytes + bytes > self.bytes_max && !write.is_stamp() {
+        if state.bytes > 0 && state.bytes + bytes > self.bytes_max && !write.ignores_queue_limit() {
             rookery_base::memory::was_spent("writes");
             return Err(StorageError::QueueFull { queued_bytes: state.bytes });
         }

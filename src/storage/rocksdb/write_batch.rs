@@ -40,8 +40,8 @@ pub fn add<'a>(index: &Index, batch: &mut Changes, record: &mut Record<'a>, exte
     }
     for op in &extended.ops {
         match op {
-            // The store has queued that ahead of this write.
-            ExtendedOp::RaiseFormat => {}
+            // The store has handled these when it queued the write.
+            ExtendedOp::RaiseFormat | ExtendedOp::IgnoreQueueLimit => {}
             ExtendedOp::PutStamp(stamp) => batch.put(FamilyId::DEFAULT, STAMP, &encode_stamp(*stamp)),
             ExtendedOp::PutStaged { class, last_offset, batch: staged } => {
                 batch.put(index.class_id(*class), &offset_key(id, *last_offset), &staged.location);
