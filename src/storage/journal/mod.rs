@@ -12,7 +12,7 @@
 //! | `segment`, `segment_id` | creates, lists and removes segment files; their names |
 //! | `trash` | recycles removed files, or deletes them in pieces |
 //! | `location` | what the index stores in place of a batch |
-//! | `reader` | reads batches by location |
+//! | `reader`, `running_reads` | reads batches by location; removals wait for that |
 //! | `doorkeeper`, `scattered` | which reads bypass the page cache; parallel reads with Linux AIO |
 //! | `uncached` | reads a file with direct I/O, for a backup |
 //! | `appender`, `buffer` | writes with direct I/O; aligned memory |
@@ -38,6 +38,7 @@ mod doorkeeper;
 mod location;
 mod reader;
 mod record;
+mod running_reads;
 mod salvage;
 mod scattered;
 mod segment;

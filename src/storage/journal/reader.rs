@@ -7,10 +7,10 @@
 
 use super::buffer::Buffer;
 use super::location::Location;
+use super::running_reads::RunningRead;
 use super::scattered::{self, Piece};
 use super::segment::Segments;
 use bytes::Bytes;
-use parking_lot::RwLockReadGuard;
 use rustix::fs::{Advice, fadvise};
 use std::fs::File;
 use std::io;
@@ -26,11 +26,11 @@ const RUN_MAX: u64 = 1 << 20;
 /// While a reader exists, no segment is removed that the index has pointed into since its creation.
 pub struct Reader<'a> {
     segments: &'a Segments,
-    _reading: RwLockReadGuard<'a, ()>,
+    _reading: RunningRead<'a>,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(segments: &'a Segments, reading: RwLockReadGuard<'a, ()>) -> Self {
+    pub(super) fn new(segments: &'a Segments, reading: RunningRead<'a>) -> Self {
         Self { segments, _reading: reading }
     }
 

@@ -9,10 +9,11 @@ use super::buffer::BLOCK;
 use super::doorkeeper::Doorkeeper;
 use super::location::Location;
 use super::reader::{OpenSegment, Reader};
+use super::running_reads::RunningReads;
 use super::segment_id::SegmentId;
 use super::trash::{Trash, is_linked};
 use crate::fs::{PIECE, RATE, sync_parent};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use rustix::fs::{Advice, OFlags};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -38,8 +39,7 @@ pub struct Segments {
     takes_direct_io: bool,
     /// The id of the most recently created journal segment.
     active: AtomicU32,
-    /// Shared by each [`Reader`].
-    reading: RwLock<()>,
+    reading: RunningReads,
     doorkeeper: Doorkeeper,
     trash: Trash,
     missing: Mutex<BTreeSet<SegmentId>>,
@@ -52,7 +52,7 @@ impl Segments {
             directory: directory.to_owned(),
             takes_direct_io: directory.parent().is_some_and(takes_direct_io),
             active: AtomicU32::new(0),
-            reading: RwLock::new(()),
+            reading: RunningReads::default(),
             doorkeeper: Doorkeeper::new(),
             trash: Trash::of(directory)?,
             missing: Mutex::default(),
@@ -118,7 +118,7 @@ impl Segments {
     /// Like [`trim`](Self::trim), where batches after `end` were relocated: waits for reads in
     /// progress first. **Blocks.**
     pub fn shorten(&self, id: SegmentId, end: u64) -> io::Result<()> {
-        drop(self.reading.write());
+        self.reading.wait();
         self.trim(id, end)
     }
 
@@ -157,7 +157,7 @@ impl Segments {
     /// Call this before looking up locations. Their segments then exist until the reader is
     /// dropped.
     pub fn reader(&self) -> Reader<'_> {
-        Reader::new(self, self.reading.read())
+        Reader::new(self, self.reading.begin())
     }
 
     /// Logs, once, that the index points into a segment that does not exist.
@@ -185,7 +185,7 @@ impl Segments {
     /// Removes a segment that the index no longer points into, after waiting for current readers.
     /// The trash frees its space some seconds later.
     pub fn remove(&self, id: SegmentId) -> io::Result<()> {
-        drop(self.reading.write());
+        self.reading.wait();
         // Only a hint. It saves the commit thread from dropping the pages when it reuses the file.
         let _ = File::open(self.path(id)).map(|file| rustix::fs::fadvise(file, 0, None, Advice::DontNeed));
         self.trash.put(&self.path(id))
