@@ -3,6 +3,7 @@
 use super::RocksDbStore;
 use super::changes::{Changes, FamilyId};
 use super::database::{Database, family_names};
+use super::ffi::unwrapped::set_paused;
 use super::index::PENDING_BYTES_MAX;
 use super::journal_tests::image_of;
 use super::keys::offset_key;
@@ -207,4 +208,63 @@ fn changes_that_a_reader_cannot_apply_take_the_store_offline_and_are_replayed() 
     store.reopen().unwrap();
     assert!(!store.log_lost());
     assert_eq!(offsets(&store), [0]);
+}
+
+#[test]
+fn a_flush_backlog_postpones_checkpoints_instead_of_blocking_commits() {
+    let temp = tempfile::tempdir().unwrap();
+    with_writer(&open(temp.path()), |writer, _, db| {
+        let backlog = || db.property_int_value("rocksdb.num-immutable-mem-table").unwrap().unwrap();
+        let mut now = Instant::now();
+        let mut checkpoint = |writer: &mut Writer| {
+            now += Duration::from_secs(3600);
+            writer.do_what_is_due(now).unwrap();
+        };
+        set_paused(db, true);
+        for offset in 0..4 {
+            commit(writer, [put(offset, 10)]);
+            checkpoint(writer);
+        }
+        let pending = backlog();
+        set_paused(db, false);
+        assert_eq!(pending, 3, "with more, the next checkpoint would block");
+        assert!(writer.sync_due().is_none() && writer.next_due().is_some());
+        db.wait_for_compact(&Default::default()).unwrap();
+        checkpoint(writer);
+        assert_eq!(writer.next_due(), None);
+    });
+}
+
+#[test]
+fn a_manual_compaction_calls_its_hook_after_the_flush_and_before_its_result() {
+    let temp = tempfile::tempdir().unwrap();
+    with_writer(&open(temp.path()), |writer, store, db| {
+        let (index, hook) =
+            store.with_engine(|engine| Ok((engine.index.clone(), engine.compaction_hook.clone()))).unwrap();
+        writer.sync_all(true).unwrap();
+        commit(writer, [put(0, 10), put(1, 10)]);
+        store.with_engine(|engine| engine.checkpoint()).unwrap();
+        commit(writer, [delete(0..1)]);
+        index.apply().unwrap();
+        let (sender, tables) = std::sync::mpsc::channel();
+        let count = move || {
+            index.live_files().unwrap().iter().filter(|table| table.column_family_name == CLASS.column_family()).count()
+        };
+        *hook.lock() = Some(Box::new(move || sender.send(count()).unwrap()));
+        db.compact_range_cf(&db.cf_handle(CLASS.column_family()).unwrap(), None::<&[u8]>, None::<&[u8]>);
+        assert_eq!(tables.try_recv(), Ok(2));
+    });
+}
+
+#[test]
+fn an_open_table_takes_less_memory_than_a_thousandth_of_its_size() {
+    let temp = tempfile::tempdir().unwrap();
+    with_writer(&open(temp.path()), |_, _, db| {
+        let family = db.cf_handle(CLASS.column_family()).unwrap();
+        (0..2000).for_each(|offset| db.put_cf(&family, offset_key(PARTITION, offset), [7; 4096]).unwrap());
+        db.flush_cf(&family).unwrap();
+        db.wait_for_compact(&Default::default()).unwrap();
+        let bytes = db.property_int_value_cf(&family, "rocksdb.estimate-table-readers-mem").unwrap().unwrap();
+        assert!((1..8000).contains(&bytes), "{bytes}");
+    });
 }

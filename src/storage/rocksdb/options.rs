@@ -3,8 +3,12 @@
 use super::ffi::flush_pace::FlushPace;
 use super::ffi::{delete_pace, tables, unwrapped};
 use crate::journal::takes_direct_io;
-use ::rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel, Options, WriteBufferManager};
+use ::rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel, Options,
+    WriteBufferManager,
+};
 use std::path::Path;
+use std::sync::Arc;
 
 const MIB: usize = 1 << 20;
 /// Memtables per column family: the active one, and those that are being flushed.
@@ -59,11 +63,16 @@ pub fn block_cache() -> Cache {
     Cache::new_lru_cache(2 * MIB)
 }
 
-pub fn index_family(cache: &Cache) -> Options {
+pub fn index_family(cache: &Cache, hook: Arc<tables::CompactionHook>) -> Options {
     let mut options = column_family(cache);
+    let mut blocks = BlockBasedOptions::default();
+    blocks.set_block_cache(cache);
+    // Only the top level stays in memory. A whole block index takes 0.5% of its table's size.
+    blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    options.set_block_based_table_factory(&blocks);
     // Never reached, so RocksDB starts no flush by itself.
     options.set_write_buffer_size(1024 * MIB);
-    tables::install_compaction_filter(&mut options);
+    tables::install_compaction_filter(&mut options, hook);
     options
 }
 

@@ -4,7 +4,8 @@
 //! it ends in the journal. A **checkpoint** flushes the index: replay begins there from then on.
 //! The writer starts one when a segment is full, when the memtables reach their limit,
 //! [`CHECKPOINT_WITHIN`] after a commit, and when damage is found. That bounds what damage in the
-//! journal can cost after a crash. An idle store writes nothing.
+//! journal can cost after a crash. An idle store writes nothing. While earlier flushes are backed
+//! up, only the memtable limit starts another, because RocksDB would block the commit thread.
 //!
 //! # Invariants
 //!
@@ -12,8 +13,8 @@
 //!    all created when the store opens, because a flush could miss one that is created meanwhile.
 //! 2. **That commit is synced in the journal**, or a power loss could leave the index pointing to
 //!    missing batches. So RocksDB never flushes by itself (`options`), the writer syncs before it
-//!    requests a flush, and other threads flush or compact (which flushes) only while [every commit
-//!    is synced](Writer::sync_all) before the index gets it.
+//!    requests a flush, and other threads flush, or start a compaction (which flushes), only while
+//!    [every commit is synced](Writer::sync_all) before the index gets it.
 //! 3. **A store generation commits nothing before its first checkpoint is on disk.** So a replay
 //!    covers only one generation, and commits that an earlier replay discarded never return.
 //! 4. **New locations point into the active segment, one that `reclaim` has just written, or one
@@ -26,8 +27,9 @@ use super::changes::{self, Changes, FamilyId};
 use super::database::{Database, class_family, families};
 use super::errors::{damaged, store_error};
 use super::ffi::flush_pace::FlushPace;
+use super::ffi::tables::CompactionHook;
 use super::index::{self, Index};
-use super::keys::{JOURNAL_END, NEXT_PARTITION};
+use super::keys::{DEFAULT, JOURNAL_END, NEXT_PARTITION};
 use super::options::WRITE_BUFFERS;
 use super::sync_mark::SyncMarkHandle;
 use super::witness::{self};
@@ -55,6 +57,10 @@ const APPLY_EVERY: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// The memtable bytes that trigger a checkpoint. A small memory budget lowers the threshold.
 const UNFLUSHED_MAX: usize = 32 << 20;
+/// Pending flushes that postpone a checkpoint. With one more, a request for a flush blocks.
+const FLUSH_BACKLOG: u64 = WRITE_BUFFERS as u64 - 3;
+/// How long a backlog postpones a checkpoint.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(100);
 /// The memtable overhead of a key, in bytes.
 const PER_KEY: usize = 32;
 
@@ -63,6 +69,7 @@ pub struct Engine {
     pub index: Arc<Index>,
     pub segments: Arc<Segments>,
     pub pace: Arc<FlushPace>,
+    pub compaction_hook: Arc<CompactionHook>,
     /// Bytes of index changes and padding in the journal, which a checkpoint turns into garbage.
     /// Each reclaim pass resets it.
     pub changes_written: AtomicU64,
@@ -244,8 +251,9 @@ impl Writer {
         self.journal.append(record, numbers, changes.bytes(), durability).map_err(io_error)?;
         let took = begin.elapsed();
         self.unflushed += changes.bytes().len() + (changes.count() + 4) * PER_KEY;
+        let is_full = self.journal.is_full() || self.is_memtable_full();
         let due = self.checkpoint_due.get_or_insert_with(|| begin + CHECKPOINT_WITHIN);
-        if self.journal.is_full() || self.unflushed >= UNFLUSHED_MAX.min(self.engine.pace.limit() / WRITE_BUFFERS) {
+        if is_full {
             *due = begin.min(*due);
         }
         if begin - self.applied >= APPLY_EVERY {
@@ -261,6 +269,15 @@ impl Writer {
         }
         self.engine.pace.follow();
         Ok(took)
+    }
+
+    fn is_memtable_full(&self) -> bool {
+        self.unflushed >= UNFLUSHED_MAX.min(self.engine.pace.limit() / WRITE_BUFFERS)
+    }
+
+    /// Every commit writes to the default column family, so it is part of every flush.
+    fn has_flush_backlog(&self) -> bool {
+        self.engine.index.property(DEFAULT, "rocksdb.num-immutable-mem-table") >= FLUSH_BACKLOG
     }
 
     fn note_synced(&mut self) {
@@ -316,7 +333,10 @@ impl Writer {
             let _ = self.engine.index.apply();
             self.applied = now;
         }
-        if is_full || self.checkpoint_due.is_some_and(|due| due <= now) {
+        let is_checkpoint_due = is_full || self.checkpoint_due.is_some_and(|due| due <= now);
+        if is_checkpoint_due && !self.is_memtable_full() && self.has_flush_backlog() {
+            self.checkpoint_due = Some(now + BACKLOG_PAUSE);
+        } else if is_checkpoint_due {
             self.engine.index.apply()?;
             self.applied = now;
             self.sync()?;

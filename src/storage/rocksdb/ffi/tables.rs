@@ -6,9 +6,11 @@ use super::super::super::error::StorageError;
 use crate::rocksdb::database::Database;
 use ::rocksdb::{AsColumnFamilyRef, AsRawPtr, Options};
 use librocksdb_sys as sys;
+use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::{ptr, slice};
 
 /// Largest output table of [`compact_tables`]: RocksDB's default target size.
@@ -138,13 +140,16 @@ thread_local! {
     static DROP_KEY: RefCell<Option<DropKey>> = const { RefCell::new(None) };
 }
 
+/// Taken and called when a manual compaction begins to merge tables, which is after its flush.
+pub type CompactionHook = Mutex<Option<Box<dyn FnOnce() + Send>>>;
+
 /// Lets [`compact_tables`] drop keys of a column family. Other compactions get no filter: with one,
 /// RocksDB reads the value of every key, which in format 1 is a whole batch in a blob file.
-pub fn install_compaction_filter(options: &mut Options) {
-    // SAFETY: `options` is live and takes ownership of the factory. The callbacks use no state.
+pub fn install_compaction_filter(options: &mut Options, hook: Arc<CompactionHook>) {
+    let hook = Arc::into_raw(hook).cast_mut().cast();
+    // SAFETY: `options` is live and takes ownership of the factory, which owns `hook`.
     unsafe {
-        let factory =
-            sys::rocksdb_compactionfilterfactory_create(ptr::null_mut(), Some(no_state), Some(new_filter), Some(name));
+        let factory = sys::rocksdb_compactionfilterfactory_create(hook, Some(drop_hook), Some(new_filter), Some(name));
         sys::rocksdb_options_set_compaction_filter_factory(options.as_raw_ptr(), factory);
     }
     // With a filter factory, RocksDB would rewrite every table once a month.
@@ -157,10 +162,22 @@ extern "C" fn name(_: *mut c_void) -> *const c_char {
     c"rookery.deleted-keys".as_ptr()
 }
 
-extern "C" fn new_filter(
-    _: *mut c_void,
-    _: *mut sys::rocksdb_compactionfiltercontext_t,
+unsafe extern "C" fn drop_hook(hook: *mut c_void) {
+    // SAFETY: the factory's destructor passes the pointer from `Arc::into_raw`, once.
+    drop(unsafe { Arc::from_raw(hook.cast::<CompactionHook>()) });
+}
+
+unsafe extern "C" fn new_filter(
+    hook: *mut c_void,
+    context: *mut sys::rocksdb_compactionfiltercontext_t,
 ) -> *mut sys::rocksdb_compactionfilter_t {
+    // SAFETY: the factory keeps its hook alive.
+    let hook = unsafe { &*hook.cast::<CompactionHook>() };
+    // SAFETY: RocksDB passes a context that is valid during the call.
+    let is_manual = unsafe { sys::rocksdb_compactionfiltercontext_is_manual_compaction(context) } != 0;
+    if is_manual && let Some(hook) = hook.lock().take() {
+        hook();
+    }
     if DROP_KEY.with_borrow(Option::is_none) {
         return ptr::null_mut();
     }

@@ -27,3 +27,14 @@ pub fn abandon_compactions(db: &Database) {
     // SAFETY: the handle is alive while it is borrowed, and may be used by any thread.
     unsafe { librocksdb_sys::rocksdb_disable_manual_compaction(db.as_raw_ptr()) }
 }
+
+/// Keeps flushes and compactions from running, or lets them run again.
+#[cfg(test)]
+pub fn set_paused(db: &Database, is_paused: bool) {
+    use librocksdb_sys::{rocksdb_continue_background_work, rocksdb_pause_background_work};
+    let call = if is_paused { rocksdb_pause_background_work } else { rocksdb_continue_background_work };
+    let mut error = std::ptr::null_mut();
+    // SAFETY: as above.
+    unsafe { call(db.as_raw_ptr(), &raw mut error) };
+    assert!(error.is_null());
+}

@@ -33,6 +33,7 @@ use crate::rocksdb::ffi::tables::{DropKey, Scope, TableFilter, compact_tables};
 use ::rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, ReadOptions, ReadTier};
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Smaller tables are merged.
@@ -120,7 +121,11 @@ impl Pass<'_> {
             let mut options = CompactOptions::default();
             // With a compaction filter, the default is to rewrite the whole last level.
             options.set_bottommost_level_compaction(BottommostLevelCompaction::Skip);
-            self.while_all_is_synced(|| {
+            let queue = Arc::downgrade(&self.reclaimer.queue);
+            // Only the flush at the start needs synced commits. A closed queue refuses this.
+            let stop_syncing = move || drop(queue.upgrade().map(|queue| queue.post(|writer| writer.sync_all(false))));
+            *self.engine.compaction_hook.lock() = Some(Box::new(stop_syncing));
+            let compacted = self.while_all_is_synced(|| {
                 // An error takes the store offline, and is logged then.
                 self.engine.index.current()?.compact_range_cf_opt(
                     &self.family(family),
@@ -129,8 +134,9 @@ impl Pass<'_> {
                     &options,
                 );
                 Ok(())
-            })?;
-            return Ok(None);
+            });
+            *self.engine.compaction_hook.lock() = None;
+            return compacted.map(|()| None);
         }
         if is_worthwhile || self.pressure.is_short { self.purge(family) } else { Ok(None) }
     }

@@ -242,6 +242,7 @@ fn reclaimer(store: &RocksDbStore) -> Reclaimer {
                 index: engine.index.clone(),
                 segments: engine.segments.clone(),
                 pace: engine.pace.clone(),
+                compaction_hook: engine.compaction_hook.clone(),
                 changes_written: 0.into(),
             })
         })

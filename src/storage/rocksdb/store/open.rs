@@ -10,6 +10,7 @@ use crate::rocksdb::data_directory::{JOURNAL_FORMAT, Part};
 use crate::rocksdb::database::{Database, family_names};
 use crate::rocksdb::errors::{damaged, directory_error, store_error};
 use crate::rocksdb::ffi::flush_pace::FlushPace;
+use crate::rocksdb::ffi::tables::CompactionHook;
 use crate::rocksdb::index::Index;
 use crate::rocksdb::keys::NEXT_PARTITION;
 use crate::rocksdb::reclaim::Reclaimer;
@@ -40,9 +41,10 @@ impl RocksDbStore {
         let damaged_families = self.damaged.lock().clone();
         let pace = Arc::new(FlushPace::new(self.config.write_buffer_bytes));
         let segments = Arc::new(Segments::new(&path).map_err(io_error)?);
+        let compaction_hook = Arc::<CompactionHook>::default();
         let mut synced = evidence.synced();
         let mut witnessed = evidence.open(|| {
-            let db = open_database(&path, &pace, &damaged_families)?;
+            let db = open_database(&path, &pace, &compaction_hook, &damaged_families)?;
             synced = writer::recover(&db, &segments, synced)?;
             Ok(db)
         })?;
@@ -78,7 +80,7 @@ impl RocksDbStore {
             // A queue that refuses this has failed already, or meets the error when it closes.
             let _ = failing.upgrade().map(|queue| queue.post(|_| Err(error)));
         }));
-        let engine = Arc::new(Engine { index, segments, pace, changes_written: AtomicU64::new(0) });
+        let engine = Arc::new(Engine { index, segments, pace, compaction_hook, changes_written: AtomicU64::new(0) });
         let writer = Writer::begin(engine.clone(), mark.handle(), last_commit, next_partition)?;
         let thread = CommitThread { writer, queue: queue.clone(), open_mark: self.open_mark.clone() };
         let broken = self.broken.clone();
@@ -146,12 +148,13 @@ impl Drop for RocksDbStore {
 fn open_database(
     path: &std::path::Path,
     pace: &FlushPace,
+    compaction_hook: &Arc<CompactionHook>,
     damaged_families: &BTreeSet<String>,
 ) -> Result<Database, StorageError> {
     let database_options = options::index(path, pace);
     let cache = options::block_cache();
     let families = family_names().map(|name| {
-        let mut options = options::index_family(&cache);
+        let mut options = options::index_family(&cache, compaction_hook.clone());
         options.set_disable_auto_compactions(damaged_families.contains(name));
         ColumnFamilyDescriptor::new(name, options)
     });
