@@ -86,7 +86,7 @@ pub struct Reclaimer {
     due: Mutex<Due>,
     /// Held by the pass that is under way.
     history: Mutex<History>,
-    /// Held while batches are staged. It may be taken under `history`.
+    /// Held while a segment is created. It may be taken under `history`.
     moved_files: Mutex<MovedFiles>,
     pinned_bytes: AtomicU64,
     failure: Mutex<Option<String>>,
@@ -168,7 +168,7 @@ impl Reclaimer {
         if free.saturating_sub(bytes) <= pressure.refused_below / 2 {
             return Err(StorageError::DiskFull("too little free space for compacted batches".into()));
         }
-        self.moved_files.lock().stage(&self.engine.segments, batches).map_err(io_error)
+        MovedFiles::stage(&self.moved_files, &self.engine.segments, batches).map_err(io_error)
     }
 
     /// Runs one pass. Returns an error only if the store has failed; other failures are logged and
@@ -296,8 +296,8 @@ impl<'a> Pass<'a> {
         Ok(next.or((has_shrunk || is_waiting || is_blocked).then_some(AGE_MIN)))
     }
 
-    /// Seals the cleaner's segment, and the active one if it is large enough to matter. Returns the
-    /// active one.
+    /// Seals the cleaner's segments, and the active one if it is large enough to matter. Returns
+    /// the active one.
     fn seal(&self, stored: u64) -> Result<SegmentId, StorageError> {
         // Only full segments are reused.
         if self.is_cleaner_busy {

@@ -177,7 +177,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     live("log.cleaner.dedupe.buffer.size", ANY_LONG, "134217728", Does("memory for the key maps of all cleaner threads, in bytes; capped at about a sixteenth of `memory.budget`")),
     fixed("log.cleaner.enable", Boolean, "true", Does("whether this broker compacts its logs")),
     live("log.cleaner.io.buffer.load.factor", ANY_DOUBLE, "0.9", Does("how full the cleaner's key map may get; clamped to between 0.1 and 0.95")),
-    live("log.cleaner.io.buffer.size", Int(0, INT), "524288", Does("bytes that all cleaner threads together read at a time; clamped to between 4 KiB and 4 MiB per thread")),
+    live("log.cleaner.io.buffer.size", Int(0, INT), "524288", Does("bytes that each cleaner thread reads at a time; clamped to between 4 KiB and 4 MiB")),
     live("log.cleaner.io.max.bytes.per.second", ANY_DOUBLE, "1.7976931348623157E308", Does("limit on the cleaner's reads plus writes, in bytes per second")),
     live("log.cleaner.threads", Int(0, INT), "1", Does("number of logs that are compacted at the same time; capped at 16")),
     fixed("log.dir", List, "", Does("the data directory, if log.dirs is not set")),

@@ -10,7 +10,8 @@
 //! # Invariants
 //!
 //! - Nothing is cleaned before `metadata.version` 3 is finalized, or during a quorum recovery.
-//! - A log has at most one pass. A pass stops at its next step if the topic is no longer compacted.
+//! - A log has at most one pass. A pass stops at its next step if the topic is no longer compacted,
+//!   if its configs now keep records for longer, or if the cleaner is paused.
 //! - The key maps and buffers of all passes fit the cleaner's part of `memory.budget`.
 //!   Decompression uses the node's [`Unpackers`](crate::Unpackers). A step holds its seat
 //!   during disk I/O, so ordinary steps leave half of the seats to producers.
@@ -143,6 +144,14 @@ impl Cleaner {
         self.configs.policy(&self.table.image.load(), id.topic_id)
     }
 
+    /// Whether the current configs allow all that a pass under `begun` may remove.
+    fn may_continue(&self, id: TopicIdPartition, begun: &CleanerPolicy) -> bool {
+        let allows = |now: CleanerPolicy| {
+            now.min_lag_ms <= begun.min_lag_ms && now.delete_retention_ms <= begun.delete_retention_ms
+        };
+        self.settings().threads > 0 && self.policy(id).is_some_and(allows)
+    }
+
     async fn clean(self: Arc<Self>, partition: Arc<Partition>, settings: CleanerSettings) {
         let id = partition.id();
         let before = partition.compaction_state().clean_offset;
@@ -171,7 +180,7 @@ impl Cleaner {
             None | Some(Ok(None) | Err(StorageError::QueueFull { .. })) => return Ok(()),
             Some(Err(error)) => return Err(CleanerError::Storage(error).into()),
         };
-        while self.policy(id).is_some() && !partition.is_diverged() {
+        while self.may_continue(id, &policy) && !partition.is_diverged() {
             // Survivors are written before the space of the old batches is reclaimed.
             if self.context.disk_space() == DiskSpace::Reserve {
                 return Err(PassError::DiskFull);

@@ -44,8 +44,9 @@ impl CleanerConfigs {
         let number = |name| usize::try_from(self.broker.number(image, name)).unwrap_or(0);
         let threads = number("log.cleaner.threads").min(THREADS_MAX);
         let per_thread = |bytes: usize| bytes / threads.max(1);
-        let buffers = number("log.cleaner.io.buffer.size").min(memory_bytes / 4);
-        let step_bytes = per_thread(buffers).clamp(BUFFER_MIN, STEP_BYTES_MAX);
+        // Not divided among the threads, as it is in Kafka, because each step costs two syncs.
+        let buffer = number("log.cleaner.io.buffer.size").min(per_thread(memory_bytes / 4));
+        let step_bytes = buffer.clamp(BUFFER_MIN, STEP_BYTES_MAX);
         let map_bytes_max = per_thread(memory_bytes).saturating_sub(2 * step_bytes);
         let rate = double(self.broker.text(image, "log.cleaner.io.max.bytes.per.second"));
         CleanerSettings {

@@ -219,6 +219,37 @@ async fn all_threads_together_fit_the_memory_whatever_is_configured() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn more_threads_do_not_make_the_steps_smaller() {
+    let mut broker = Broker::new(&[]);
+    broker.cleaner.enable(64 << 20);
+    let step_bytes = broker.cleaner.settings().step_bytes;
+    broker.set("log.cleaner.threads", "8");
+    assert_eq!(broker.cleaner.settings().step_bytes, step_bytes);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_pass_stops_if_the_cleaner_is_paused_or_records_must_stay_longer() {
+    for (name, value, left) in [
+        ("log.cleaner.threads", "2", 2),
+        ("log.cleaner.threads", "0", 4),
+        ("log.cleaner.min.compaction.lag.ms", "999999999", 4),
+        ("log.cleaner.delete.retention.ms", "999999999", 4),
+    ] {
+        let mut broker = Broker::new(&alone("t", TOPIC));
+        broker.set("log.cleaner.io.max.bytes.per.second", "1000");
+        broker.produce(P, "abab");
+        let pass = tokio::spawn(broker.cleaner.clone().clean(broker.partition(), broker.cleaner.settings()));
+        sleep(Duration::from_millis(1)).await;
+        broker.set(name, value);
+        while !pass.is_finished() {
+            broker.store.commit();
+            sleep(Duration::from_millis(10)).await;
+        }
+        assert_eq!(broker.offsets().len(), left, "{name}={value}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_pass_keeps_to_the_io_limit() {
     let mut broker = Broker::new(&alone("t", TOPIC));
     broker.set("log.cleaner.io.max.bytes.per.second", "1000");

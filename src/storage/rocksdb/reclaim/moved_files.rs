@@ -1,4 +1,5 @@
-//! Creates the `*.moved` segments, and appends the log cleaner's survivors to one of them.
+//! Creates the `*.moved` segments, and appends the log cleaner's survivors to them. Cleaner threads
+//! that write at the same time use different files, so none waits for the sync of another.
 //!
 //! Survivors are **staged**: written and synced on the cleaner's thread, so that the commit thread
 //! only has to store their locations. Until it has, a walk of the index would take them for
@@ -13,12 +14,13 @@ use super::selection::AGE_MIN;
 use crate::journal::{Appender, Location, SEGMENT_BYTES, SegmentId, Segments};
 use crate::log_store::{Durability, StagedBatch};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-/// The segment that takes survivors.
+/// A segment that takes survivors.
 struct OpenFile {
     id: SegmentId,
     file: Appender,
@@ -31,7 +33,8 @@ pub(super) struct MovedFiles {
     /// An operator may put a missing file back, which would overwrite a new one of that name.
     taken: Option<BTreeSet<SegmentId>>,
     newest: Option<SegmentId>,
-    open: Option<OpenFile>,
+    /// Those that no thread is writing to.
+    open: Vec<OpenFile>,
     /// When survivors last filled a segment.
     filled_at: Option<Instant>,
     leases: BTreeMap<SegmentId, Weak<()>>,
@@ -62,22 +65,22 @@ impl MovedFiles {
         }
     }
 
-    /// Appends and syncs the batches. Stages none before the first walk. **Blocks.**
-    pub fn stage(&mut self, segments: &Segments, batches: &[Bytes]) -> io::Result<Vec<StagedBatch>> {
-        if self.taken.is_none() {
-            return Ok(Vec::new());
+    /// Takes an open segment, or creates one. `None` before the first walk. **Blocks.**
+    fn take_open(&mut self, segments: &Segments) -> io::Result<Option<OpenFile>> {
+        if self.taken.is_none() || !self.open.is_empty() {
+            return Ok(self.open.pop());
         }
+        let is_busy = self.is_busy();
+        let (id, file) = self.create(|id| if is_busy { segments.recycle(id) } else { segments.create(id) })?;
+        let lease = Arc::new(());
+        self.leases.insert(id, Arc::downgrade(&lease));
+        Ok(Some(OpenFile { id, file, lease }))
+    }
+
+    /// Appends and syncs the batches. Stages none before the first walk. **Blocks.**
+    pub fn stage(files: &Mutex<Self>, segments: &Segments, batches: &[Bytes]) -> io::Result<Vec<StagedBatch>> {
         // It is put back only on success: after a failed write or sync, the file takes no more.
-        let mut open = match self.open.take() {
-            Some(open) => open,
-            None => {
-                let is_busy = self.is_busy();
-                let (id, file) = self.create(|id| if is_busy { segments.recycle(id) } else { segments.create(id) })?;
-                let lease = Arc::new(());
-                self.leases.insert(id, Arc::downgrade(&lease));
-                OpenFile { id, file, lease }
-            }
-        };
+        let Some(mut open) = files.lock().take_open(segments)? else { return Ok(Vec::new()) };
         let mut offset = open.file.len();
         open.file.append(batches.iter().map(|batch| &batch[..]), Durability::Fsync)?;
         // The next write may be torn, and must not take a sector of committed batches with it.
@@ -91,21 +94,42 @@ impl MovedFiles {
             offset += batch.len() as u64;
         }
         if open.file.len() < SEGMENT_BYTES {
-            self.open = Some(open);
+            files.lock().open.push(open);
         } else {
-            self.filled_at = Some(Instant::now());
+            files.lock().filled_at = Some(Instant::now());
         }
         Ok(staged)
     }
 
-    /// Closes the open segment, and returns it with the number of bytes in use.
-    pub fn seal(&mut self) -> Option<(SegmentId, u64)> {
-        self.open.take().map(|open| (open.id, open.file.len()))
+    /// Closes the segments that no thread is writing to, and returns each with its bytes in use.
+    pub fn seal(&mut self) -> Vec<(SegmentId, u64)> {
+        self.open.drain(..).map(|open| (open.id, open.file.len())).collect()
     }
 
     /// The segments that the index may still get new locations in.
     pub fn leased(&mut self) -> Vec<SegmentId> {
         self.leases.retain(|_, lease| lease.strong_count() > 0);
         self.leases.keys().copied().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_segment_that_a_thread_is_writing_is_neither_shared_nor_sealed_nor_reclaimed() {
+        let temp = tempfile::tempdir().unwrap();
+        let directory = temp.path().join("log");
+        std::fs::create_dir(&directory).unwrap();
+        let segments = Segments::new(&directory).unwrap();
+        let files = Mutex::new(MovedFiles::default());
+        files.lock().set_taken(None, std::iter::empty());
+        let writing = files.lock().take_open(&segments).unwrap().unwrap();
+        for _ in 0..2 {
+            MovedFiles::stage(&files, &segments, &[vec![1; 4096].into()]).unwrap();
+        }
+        assert_eq!(files.lock().seal(), [(writing.id.next(), 8192)]);
+        assert_eq!(files.lock().leased(), [writing.id]);
     }
 }
