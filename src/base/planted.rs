@@ -255,6 +255,10 @@ mod switch {
         GuardOutlivesLeaderEpoch,
         /// A verification counts although a newer coordinator has written a marker.
         TrustDeposedCoordinator,
+        /// Background I/O keeps its rate although it delays commits.
+        IgnoreForegroundLatency,
+        /// Background I/O stays at its floor on a disk that has become slower.
+        KeepOldNormalLatency,
         /// A marker with an old coordinator epoch is appended.
         AcceptMarkerOfOldCoordinator,
         /// A repeated marker of transaction version 2 ends the next transaction.

@@ -28,6 +28,7 @@
 //! | `journal` | the append-only files that hold commits and their batches |
 //! | `rocksdb` | the store: commit thread, index, recovery, freeing of space; the metadata log |
 //! | `fs` | file system helpers for those two |
+//! | `io_budget` | paces background work by the latency of commits and readers |
 //! | `saved_tails` | files with the records that a follower has truncated |
 //! | `backup` | backup and restore of a data directory |
 //! | [`disk_space`], [`disk_reserve`] | disk watermarks; space set aside for a full disk |
@@ -63,6 +64,8 @@ pub mod disk_space;
 pub mod error;
 #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "the stores use most of it"))]
 mod fs;
+#[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "only a real store records I/O"))]
+mod io_budget;
 #[cfg(feature = "rocksdb")]
 mod journal;
 pub mod leader_epoch_cache;
@@ -105,6 +108,7 @@ pub use blocking::inline;
 pub use blocking::{blocking, start_blocking};
 pub use cleaner_meta::CompactionState;
 pub use error::{AppendError, StorageError};
+pub use io_budget::{IoBudget, IoClass};
 pub use leader_epoch_cache::{EpochEndOffset, EpochEntry, LeaderEpochCache, OffsetAndEpoch};
 pub use log_class::LogClass;
 pub use log_directory::{LogConfig, LogDirectory};

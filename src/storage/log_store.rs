@@ -19,6 +19,7 @@
 
 use super::aborted_index::AbortedTransaction;
 use super::error::StorageError;
+use super::io_budget::IoBudget;
 use super::log_class::LogClass;
 use super::saved_tails::SavedTails;
 use super::time_index::TimeIndexEntry;
@@ -430,6 +431,12 @@ pub trait LogStore: Send + Sync + 'static {
     /// How long the current commit has been running, which reveals a hung disk. Writes queued
     /// behind it do not count: a disk that is merely slow keeps finishing commits.
     fn oldest_unfinished_commit_age(&self) -> Option<Duration>;
+
+    /// The budget that paces background work on this store's disk.
+    #[doc(hidden)]
+    fn io_budget(&self) -> IoBudget {
+        IoBudget::default()
+    }
 
     /// Bytes that are durable only in the journal and will be written once more. May block.
     fn unflushed_bytes(&self) -> u64;

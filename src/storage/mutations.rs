@@ -7,6 +7,10 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
         crate::simulate_transactions(seed);
         Ok(())
     }),
+    ("io_budget", |seed| {
+        crate::io_budget::tests::simulate(seed);
+        Ok(())
+    }),
     ("cleaner", crate::compaction_model::simulate),
 ];
 

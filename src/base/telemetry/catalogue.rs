@@ -201,6 +201,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_storage_damaged_batches", Gauge, "", "stored batches that are currently damaged"),
     metric("rookery_storage_delayed_write_bytes_per_second", Gauge, "store", "rate to which RocksDB throttles writes; 0 if not throttled"),
     metric("rookery_storage_garbage_bytes", Gauge, "", "bytes of deleted records that remain on disk because their files also hold live records"),
+    metric("rookery_storage_io_budget_bytes_per_second", Gauge, "", "current limit on background I/O while there are commits or readers; an operation counts as at least 32 KiB"),
     metric("rookery_storage_nowhere_sound_batches", Gauge, "", "damaged batches with no intact copy on any replica; their records are lost unless a copy is restored"),
     metric("rookery_storage_offline", Gauge, "", "1 while the data directory is offline"),
     metric("rookery_storage_oldest_unfinished_commit_seconds", Gauge, "", "age of the oldest unfinished commit; grows while the disk is stalled"),

@@ -6,8 +6,8 @@
 //! | idle | running | on request, or `log.scrub.interval.ms` (wall clock) after the last pass or the first start |
 //! | running | idle | every log has been read to the end that it had when its turn came |
 //!
-//! It reads at most `log.scrub.io.max.bytes.per.second`, and pauses while commits are slow or the
-//! disk is short of space. It only records damage
+//! It reads at most `log.scrub.io.max.bytes.per.second`, ranks last in the I/O budget, and pauses
+//! while the disk is short of space. It only records damage
 //! ([`rookery_storage::PartitionLog::scrub`]); [`super::repair`] acts on it. It
 //! saves its position periodically, so that a pass completes even on a node that restarts often.
 //! That file is only a hint: without it, the pass starts over.
@@ -20,7 +20,7 @@ use crate::context::ReplicaContext;
 use parking_lot::Mutex;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{TopicId, TopicIdPartition};
-use rookery_storage::{self as storage, Scrubbed};
+use rookery_storage::{self as storage, IoClass, Scrubbed};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub struct ScrubConfig {
 }
 
 const STEP_BYTES: usize = 1 << 20;
-/// The scrub pauses while a commit has been running for longer than this.
+/// A longer wait for the I/O budget shows in the status.
 const BUSY: Duration = Duration::from_millis(100);
 /// How often a paused scrub checks the disk.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -183,9 +183,10 @@ impl Scrub {
         for id in logs.into_iter().filter(|id| from.is_none_or(|(at, _)| *id >= at)) {
             let mut next = Some(from.filter(|(at, _)| *at == id).map_or(0, |(_, offset)| offset));
             while let Some(offset) = next {
-                self.wait_for_leisure().await;
+                self.wait_for_turn().await;
                 let Some(log) = self.logs.directory().get(&id) else { break };
-                let step = match storage::blocking(move || log.scrub(offset, STEP_BYTES)).await {
+                let step_bytes = log.io_budget().step_bytes(IoClass::Scrub, STEP_BYTES);
+                let step = match storage::blocking(move || IoClass::Scrub.run(|| log.scrub(offset, step_bytes))).await {
                     Some(Ok(step)) => step,
                     Some(Err(error)) => {
                         tracing::warn!(partition = %id, offset, %error, "the scrub skipped this log");
@@ -201,10 +202,8 @@ impl Scrub {
                     unwritten = 0;
                     self.write_down().await;
                 }
-                if let Some(millis) =
-                    step.bytes.checked_mul(1000).and_then(|b| b.checked_div(self.config.bytes_per_second))
-                {
-                    sleep(Duration::from_millis(millis)).await;
+                if let Some(micros) = (step.bytes * 1_000_000).checked_div(self.config.bytes_per_second) {
+                    sleep(Duration::from_micros(micros)).await;
                 }
             }
         }
@@ -233,19 +232,14 @@ impl Scrub {
         }
     }
 
-    async fn wait_for_leisure(&self) {
-        let hindrance = || {
-            let oldest = self.logs.directory().store().oldest_unfinished_commit_age();
-            match () {
-                () if self.context.disk_space() != DiskSpace::Ample => Some("the disk is short of space"),
-                () if oldest.is_some_and(|age| age > BUSY) => Some("the disk is busy"),
-                () => None,
-            }
-        };
-        while let Some(why) = hindrance() {
-            self.status.lock().held_up = Some(why.to_owned());
+    async fn wait_for_turn(&self) {
+        while self.context.disk_space() != DiskSpace::Ample {
+            self.status.lock().held_up = Some("the disk is short of space".to_owned());
             sleep(PAUSE).await;
         }
+        let budget = self.logs.directory().store().io_budget();
+        self.status.lock().held_up = (budget.pause(IoClass::Scrub) > BUSY).then(|| "the disk is busy".to_owned());
+        budget.turn(IoClass::Scrub).await;
         self.status.lock().held_up = None;
     }
 

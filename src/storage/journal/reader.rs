@@ -10,6 +10,7 @@ use super::location::Location;
 use super::running_reads::RunningRead;
 use super::scattered::{self, Piece};
 use super::segment::Segments;
+use crate::io_budget::IoCost;
 use bytes::Bytes;
 use rustix::fs::{Advice, fadvise};
 use std::fs::File;
@@ -32,6 +33,16 @@ pub struct Reader<'a> {
 impl<'a> Reader<'a> {
     pub(super) fn new(segments: &'a Segments, reading: RunningRead<'a>) -> Self {
         Self { segments, _reading: reading }
+    }
+
+    /// What a [`read`](Self::read) requests from the disk if nothing is cached.
+    pub(crate) fn cost(&self, locations: &[Location]) -> IoCost {
+        let mut cost = IoCost::default();
+        for run in locations.chunk_by(|one, other| one.segment == other.segment).flat_map(runs) {
+            cost.operations += 1;
+            cost.bytes += run[run.len() - 1].range().end - run[0].range().start;
+        }
+        cost
     }
 
     /// Returns one batch per location. If the file is missing or too short, or holds other data

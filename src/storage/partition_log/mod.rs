@@ -320,6 +320,12 @@ impl PartitionLog {
         self.generation
     }
 
+    /// The budget that paces background work on this log's disk.
+    #[doc(hidden)]
+    pub fn io_budget(&self) -> crate::IoBudget {
+        self.store.io_budget()
+    }
+
     /// Whether the store accepts writes and still has this log's generation. The order of the two
     /// checks is safe, because a store that reopens changes its generation before it goes online.
     pub fn is_store_online(&self) -> bool {

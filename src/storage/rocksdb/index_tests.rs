@@ -13,7 +13,7 @@ use super::writer::{Move, Writer};
 use crate::batch_header::testing::TestBatch;
 use crate::journal::{CommitNumbers, Location, SEGMENT_BYTES, SegmentId};
 use crate::log_store::{ExtendedWrite, StoreOp, StoreWrite};
-use crate::{Durability, LocalPartitionId, LogClass, LogStore, StorageError, StoreHealth};
+use crate::{Durability, IoClass, LocalPartitionId, LogClass, LogStore, StorageError, StoreHealth};
 use ::rocksdb::WriteBatch;
 use std::ops::Range;
 use std::sync::Arc;
@@ -266,5 +266,22 @@ fn an_open_table_takes_less_memory_than_a_thousandth_of_its_size() {
         db.wait_for_compact(&Default::default()).unwrap();
         let bytes = db.property_int_value_cf(&family, "rocksdb.estimate-table-readers-mem").unwrap().unwrap();
         assert!((1..8000).contains(&bytes), "{bytes}");
+    });
+}
+
+#[test]
+fn background_steps_are_small_while_there_are_commits_and_each_batch_takes_a_read() {
+    let temp = tempfile::tempdir().unwrap();
+    with_writer(&open(temp.path()), |writer, store, _| {
+        let budget = store.io_budget();
+        assert_eq!(budget.step_bytes(IoClass::Copy, 1 << 20), 1 << 20);
+        commit(writer, (0..20).flat_map(|offset| [put(offset, 1000), put(100 + offset, 20_000)]));
+        let step_after = |class: IoClass, offsets| {
+            class.run(|| store.read_batches(PARTITION, CLASS, offsets, usize::MAX)).unwrap();
+            budget.commit(0, || {});
+            budget.step_bytes(class, 1 << 20)
+        };
+        assert!(step_after(IoClass::Copy, 0..20) < 32 << 10);
+        assert!(step_after(IoClass::Scrub, 100..120) > 256 << 10);
     });
 }

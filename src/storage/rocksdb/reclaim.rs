@@ -46,13 +46,14 @@ use super::commit::CommitQueue;
 use super::keys;
 use super::writer::{Engine, Writer};
 use crate::fs::io_error;
+use crate::io_budget::IoClass;
 use crate::journal::{Location, SegmentId};
 use ::rocksdb::BoundColumnFamily;
 use bytes::Bytes;
 use draining::Draining;
 use moved_files::MovedFiles;
 use parking_lot::Mutex;
-use selection::{AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE, RATE_URGENT};
+use selection::{AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -168,7 +169,8 @@ impl Reclaimer {
         if free.saturating_sub(bytes) <= pressure.refused_below / 2 {
             return Err(StorageError::DiskFull("too little free space for compacted batches".into()));
         }
-        MovedFiles::stage(&self.moved_files, &self.engine.segments, batches).map_err(io_error)
+        let stage = || MovedFiles::stage(&self.moved_files, &self.engine.segments, batches);
+        self.engine.budget.write(IoClass::Cleaner, bytes, stage).map_err(io_error)
     }
 
     /// Runs one pass. Returns an error only if the store has failed; other failures are logged and
@@ -273,11 +275,7 @@ impl<'a> Pass<'a> {
         }
         // The budget must include what this pass has freed: a segment that exceeds it is postponed.
         discard_scan(self.engine.index.path()).map_err(io_error)?;
-        if let Some(mut portion) = files.choose(self.free()?, self.pressure, &mut self.history.backlog) {
-            // The files that the cleaner empties meanwhile stay until the next pass.
-            if self.is_cleaner_busy {
-                portion.rate = portion.rate.max(RATE_URGENT);
-            }
+        if let Some(portion) = files.choose(self.free()?, self.pressure, &mut self.history.backlog) {
             return Ok(Some(if self.relocate(portion)? { Duration::ZERO } else { AGE_MIN }));
         }
         let is_blocked = self.pressure.is_short && pinned + deferred + linked >= FILE_GARBAGE_MIN;

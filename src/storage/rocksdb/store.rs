@@ -36,6 +36,7 @@ use crate::aborted_index::AbortedTransaction;
 use crate::disk_space::SpacePressure;
 use crate::error::StorageError;
 use crate::fs::{io_error, remove_durably};
+use crate::io_budget::IoBudget;
 use crate::log_class::LogClass;
 use crate::log_store::{
     ExtendedOp, ExtendedWrite, IndexSummary, LastOffset, LocalPartitionId, LogStore, Loss, StagedBatch,
@@ -97,6 +98,7 @@ pub struct RocksDbStore {
     raised_format: Arc<AtomicU32>,
     identity: StoreIdentity,
     config: RocksDbConfig,
+    io_budget: IoBudget,
     generation: AtomicU64,
     next_partition: AtomicU32,
     loss: Mutex<Loss>,
@@ -133,6 +135,7 @@ impl RocksDbStore {
             directory: Arc::new(Mutex::new(directory)),
             raised_format: Arc::default(),
             config,
+            io_budget: IoBudget::for_disk(),
             generation: AtomicU64::new(0),
             next_partition: AtomicU32::new(0),
             loss: Mutex::new(Loss::Nothing),
@@ -402,6 +405,10 @@ impl LogStore for RocksDbStore {
 
     fn oldest_unfinished_commit_age(&self) -> Option<Duration> {
         self.queue.lock().as_ref().and_then(|(_, queue)| queue.oldest_unfinished_age())
+    }
+
+    fn io_budget(&self) -> IoBudget {
+        self.io_budget.clone()
     }
 
     fn unflushed_bytes(&self) -> u64 {

@@ -22,7 +22,7 @@
 
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
-use super::super::log_store::{Durability, ExtendedWrite};
+use super::super::log_store::{Durability, ExtendedWrite, StoreOp};
 use super::changes::{self, Changes, FamilyId};
 use super::database::{Database, class_family, families};
 use super::errors::{damaged, store_error};
@@ -35,6 +35,7 @@ use super::sync_mark::SyncMarkHandle;
 use super::witness::{self};
 use super::write_batch::{self};
 use crate::fs::io_error;
+use crate::io_budget::IoBudget;
 use crate::journal::{self, CommitNumbers, Journal, Location, Position, Record, Segments};
 use ::rocksdb::{FlushOptions, ReadOptions, ReadTier};
 use smallvec::SmallVec;
@@ -69,6 +70,7 @@ pub struct Engine {
     pub index: Arc<Index>,
     pub segments: Arc<Segments>,
     pub pace: Arc<FlushPace>,
+    pub budget: IoBudget,
     pub compaction_hook: Arc<CompactionHook>,
     /// Bytes of index changes and padding in the journal, which a checkpoint turns into garbage.
     /// Each reclaim pass resets it.
@@ -209,8 +211,12 @@ impl Writer {
     pub fn commit<'a>(&mut self, writes: impl Iterator<Item = &'a ExtendedWrite>) -> Result<Duration, StorageError> {
         let (mut record, mut changes) = (self.journal.record(), Changes::default());
         let (mut next_partition, mut durability) = (self.next_partition, Durability::Os);
+        let mut appended_bytes = 0;
         for extended in writes {
             let write = &extended.write;
+            if write.ops.iter().any(|op| matches!(op, StoreOp::PutBatch { .. })) {
+                appended_bytes += write.size();
+            }
             write_batch::add(&self.engine.index, &mut changes, &mut record, extended);
             next_partition = next_partition.max(write.partition.0 + 1);
             if write.durability == Durability::Fsync {
@@ -220,7 +226,11 @@ impl Writer {
         if std::mem::replace(&mut self.next_partition, next_partition) < next_partition {
             changes.put(FamilyId::DEFAULT, NEXT_PARTITION, &next_partition.to_be_bytes());
         }
-        self.write(&record, changes, durability)
+        // Background work commits too, and must not slow down for its own sake.
+        if appended_bytes == 0 {
+            return self.write(&record, changes, durability);
+        }
+        self.engine.budget.clone().commit(appended_bytes, || self.write(&record, changes, durability))
     }
 
     /// Points the index to the synced copies, except for batches that were deleted or rewritten

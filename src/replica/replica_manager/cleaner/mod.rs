@@ -3,7 +3,7 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | this one | runs up to `log.cleaner.threads` passes, step by step, within the I/O limit |
+//! | this one | runs up to `log.cleaner.threads` passes, step by step, within the I/O limit and budget |
 //! | `survey` | finds the logs that are due, advances horizons, and tracks problems |
 //! | `settings` | reads the broker and topic configs |
 //!
@@ -35,7 +35,7 @@ use futures_util::FutureExt;
 use parking_lot::Mutex;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::TopicIdPartition;
-use rookery_storage::{self as storage, CleanerError, CleanerPolicy, CleanerStep, StorageError};
+use rookery_storage::{self as storage, CleanerError, CleanerPolicy, CleanerStep, IoClass, StorageError};
 use settings::CleanerSettings;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -190,10 +190,12 @@ impl Cleaner {
                 // If the write fails, so does the next step.
                 let _written = log.when_written().await;
             }
+            let budget = log.io_budget();
+            let step_bytes = budget.step_bytes(IoClass::Cleaner, settings.step_bytes);
             let permit = self.steps.acquire().await.ok();
             let now_ms = self.context.clock.wall_ms();
             let pass = pass.clone();
-            let step = move |limits| pass.lock().step(settings.step_bytes, limits, now_ms);
+            let step = move |limits| IoClass::Cleaner.run(|| pass.lock().step(step_bytes, limits, now_ms));
             let result = self.context.config.unpackers.stream(permit, step, CleanerError::is_beyond_limit).await;
             match result {
                 None | Some(Err(CleanerError::Superseded)) => break,
@@ -201,6 +203,7 @@ impl Cleaner {
                 Some(Err(error)) => return Err(error.into()),
                 Some(Ok(step)) => {
                     self.account_for(&step).await;
+                    budget.turn(IoClass::Cleaner).await;
                     if step.is_done {
                         metrics::counter!("rookery_cleaner_passes_total").increment(1);
                         metrics::gauge!("rookery_cleaner_last_pass_seconds").set(started.elapsed());

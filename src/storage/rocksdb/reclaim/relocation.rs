@@ -11,7 +11,9 @@ use super::super::writer::Move;
 use super::selection::Portion;
 use super::{MIB, Pass};
 use crate::fs::io_error;
+use crate::io_budget::IoClass;
 use crate::journal::{Appender, Location, SEGMENT_BYTES, SegmentId};
+use bytes::Bytes;
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
@@ -105,31 +107,47 @@ impl Pass<'_> {
         moves: &mut [Move],
         portion: &Portion,
     ) -> Result<(), StorageError> {
-        let (segments, begin) = (&self.engine.segments, Instant::now());
         for piece in up_to(PIECE, moves) {
-            self.go_on()?;
             // At least four times the budget was free at the start, so other writers took the rest.
             if self.free()? < portion.budget {
                 return Err(StorageError::DiskFull("the disk filled up during a relocation".into()));
             }
-            let mut batches = Vec::new();
-            for of_one in piece.chunk_by(|one, other| one.from.segment == other.from.segment) {
-                let from: Vec<Location> = of_one.iter().map(|one| one.from).collect();
-                let read = segments.reader().read(&from).inspect_err(|_| {
-                    self.history.retry_at.insert(from[0].segment, Instant::now() + RETRY_AFTER);
-                });
-                batches.extend(read.map_err(io_error)?);
-            }
+            let batches = self.read(piece, portion)?;
             let mut offset = file.len();
             for (one, batch) in piece.iter_mut().zip(&batches) {
                 one.to = Location::of(batch, id, offset);
                 offset += batch.len() as u64;
             }
-            metrics::counter!("rookery_storage_relocated_bytes_total").increment(offset - file.len());
-            file.append(batches.iter().map(|batch| &batch[..]), Durability::Fsync).map_err(io_error)?;
-            std::thread::sleep(Duration::from_secs_f64(offset as f64 / portion.rate).saturating_sub(begin.elapsed()));
+            let bytes = offset - file.len();
+            metrics::counter!("rookery_storage_relocated_bytes_total").increment(bytes);
+            let append = || file.append(batches.iter().map(|batch| &batch[..]), Durability::Fsync);
+            self.engine.budget.write(IoClass::Reclaim, bytes, append).map_err(io_error)?;
         }
         Ok(())
+    }
+
+    /// Reads the batches, in the steps that the I/O budget allows.
+    fn read(&mut self, moves: &mut [Move], portion: &Portion) -> Result<Vec<Bytes>, StorageError> {
+        let budget = &self.engine.budget;
+        let step_bytes = budget.step_bytes(IoClass::Reclaim, PIECE as usize) as u64;
+        let by_segment = moves.chunk_by_mut(|one, other| one.from.segment == other.from.segment);
+        let mut batches = Vec::new();
+        for step in by_segment.flat_map(|moves| up_to(step_bytes, moves)) {
+            self.go_on()?;
+            if !portion.is_urgent {
+                std::thread::sleep(budget.pause(IoClass::Reclaim));
+            }
+            let from: Vec<Location> = step.iter().map(|one| one.from).collect();
+            let reader = self.engine.segments.reader();
+            let begin = Instant::now();
+            let read = reader.read(&from).map_err(io_error).inspect_err(|_| {
+                self.history.retry_at.insert(from[0].segment, Instant::now() + RETRY_AFTER);
+            })?;
+            let bytes = read.iter().map(Bytes::len).sum();
+            IoClass::Reclaim.run(|| budget.record_read(reader.cost(&from), bytes, begin.elapsed()));
+            batches.extend(read);
+        }
+        Ok(batches)
     }
 }
 

@@ -35,10 +35,6 @@ pub(super) const FILE_GARBAGE_MIN: u64 = 128 << 10;
 /// Younger files are left alone for two retention checks. Leaders apply retention one log at a
 /// time, so a file that is half garbage may soon be all garbage.
 pub(super) const AGE_MIN: Duration = Duration::from_secs(20);
-/// Bytes relocated per second at the garbage threshold. The rate grows with the garbage squared.
-pub(super) const RATE_MIN: f64 = 16.0 * MIB as f64;
-/// Bytes relocated per second, at least, while the disk is short of space or the cleaner is busy.
-pub(super) const RATE_URGENT: f64 = 64.0 * MIB as f64;
 /// The free space divided by this is the budget of a relocation.
 const FREE_PER_BUDGET: u64 = 4;
 /// In and after a shortage, at most this many bytes are copied for each one freed.
@@ -81,8 +77,8 @@ pub(super) struct Portion {
     pub segments: BTreeSet<SegmentId>,
     /// Bytes that the copies may take. Only a portion of one segment can have more live bytes.
     pub budget: u64,
-    /// Bytes per second.
-    pub rate: f64,
+    /// Whether it ignores the I/O budget, because writes depend on it.
+    pub is_urgent: bool,
 }
 
 /// A store's disk usage.
@@ -102,11 +98,6 @@ impl Files {
 
     pub fn has_too_much(&self, age: Duration) -> bool {
         self.garbage(age) >= GARBAGE_MIN && self.garbage(age) * LIVE_PER_GARBAGE > self.live
-    }
-
-    /// The relocation rate, in bytes per second.
-    pub fn rate(&self) -> f64 {
-        RATE_MIN * ((self.garbage(AGE_MIN) * LIVE_PER_GARBAGE) as f64 / self.live.max(1) as f64).max(1.0).powi(2)
     }
 
     /// Takes files off the list, and returns their garbage in bytes.
@@ -130,7 +121,7 @@ impl Files {
             let can_end_shortage = (1..=with_garbage.map(File::garbage).sum()).contains(&missing);
             let portion = self.emptiest(|file| backlog.contains(&file.id), budget);
             let portion = portion.or_else(|| self.emptiest(|file| can_end_shortage && has_garbage(file), budget))?;
-            return Some(Portion { rate: portion.rate.max(RATE_URGENT), ..portion });
+            return Some(Portion { is_urgent: true, ..portion });
         }
         if self.has_too_much(AGE_MIN) {
             let is_wasteful = |file: &File| file.age >= AGE_MIN && file.garbage() * LIVE_PER_GARBAGE > file.live;
@@ -169,6 +160,6 @@ impl Files {
                 segments.insert(file.id);
             }
         }
-        Portion { segments, budget, rate: self.rate() }
+        Portion { segments, budget, is_urgent: false }
     }
 }

@@ -6,7 +6,7 @@ use super::super::tests::{
     EVERYTHING, append, copy, files_ending, logs, new_partition, open, recovered, stored, synced,
 };
 use super::super::writer::Move;
-use super::selection::{Portion, RATE_MIN, SMALL_FILES_MAX};
+use super::selection::{Portion, SMALL_FILES_MAX};
 use super::tables::SMALL_TABLES_MAX;
 use super::walk::{PAUSE, PAUSES_MAX, STRIDE};
 use super::*;
@@ -242,6 +242,7 @@ fn reclaimer(store: &RocksDbStore) -> Reclaimer {
                 index: engine.index.clone(),
                 segments: engine.segments.clone(),
                 pace: engine.pace.clone(),
+                budget: engine.budget.clone(),
                 compaction_hook: engine.compaction_hook.clone(),
                 changes_written: 0.into(),
             })
@@ -312,11 +313,11 @@ fn a_segment_larger_than_the_budget_is_relocated_in_parts_that_each_free_what_th
     let shared = Shared::new();
     let segment = files_ending(shared.temp.path(), "journal").pop_first().unwrap();
     let relocate = |budget| {
-        let portion = Portion { segments: [SegmentId::FIRST_JOURNAL].into(), budget, rate: RATE_MIN };
+        let portion = Portion { segments: [SegmentId::FIRST_JOURNAL].into(), budget, is_urgent: false };
         with_pass(&shared.store, |pass| pass.relocate(portion)).unwrap()
     };
     with_pass(&shared.store, |pass| {
-        let portion = Portion { segments: [SegmentId::FIRST_JOURNAL].into(), budget: 99_000, rate: RATE_MIN };
+        let portion = Portion { segments: [SegmentId::FIRST_JOURNAL].into(), budget: 99_000, is_urgent: false };
         assert!(!pass.relocate(portion).unwrap(), "not one batch fits");
         assert!(pass.history.retry_at.contains_key(&SegmentId::FIRST_JOURNAL), "other segments get their turn");
     });
@@ -461,7 +462,6 @@ fn garbage_is_too_much_above_a_quarter_of_all_that_lives() {
     assert!(!has_too_much(&[(50, 24, 8, true), (50, 24, 8, false)], 0), "young garbage does not count");
     assert!(!has_too_much(&[(100, 24, 8, true)], 1000), "small batches live in tables");
     assert!(!has_too_much(&[(10, 1, 1, true)], 0), "too little to be worth it");
-    assert_eq!([6, 12].map(|garbage| files(&[(100, 24, garbage, true)], 0).rate() / RATE_MIN), [1.0, 4.0]);
 }
 
 #[test]

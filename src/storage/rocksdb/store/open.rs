@@ -80,7 +80,14 @@ impl RocksDbStore {
             // A queue that refuses this has failed already, or meets the error when it closes.
             let _ = failing.upgrade().map(|queue| queue.post(|_| Err(error)));
         }));
-        let engine = Arc::new(Engine { index, segments, pace, compaction_hook, changes_written: AtomicU64::new(0) });
+        let engine = Arc::new(Engine {
+            index,
+            segments,
+            pace,
+            budget: self.io_budget.clone(),
+            compaction_hook,
+            changes_written: AtomicU64::new(0),
+        });
         let writer = Writer::begin(engine.clone(), mark.handle(), last_commit, next_partition)?;
         let thread = CommitThread { writer, queue: queue.clone(), open_mark: self.open_mark.clone() };
         let broken = self.broken.clone();

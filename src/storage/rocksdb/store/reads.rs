@@ -16,6 +16,7 @@ use ::rocksdb::{AsColumnFamilyRef, DBRawIteratorWithThreadMode, Direction, Itera
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// Whether RocksDB verifies block checksums.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,6 +50,7 @@ pub(super) fn batches(
     max_bytes: usize,
     blocks: Blocks,
 ) -> Result<Vec<StoredBatch>, StorageError> {
+    let begin = Instant::now();
     let reader = engine.segments.reader();
     let (mut found, mut size) = (Vec::new(), 0);
     // For batches stored in segments: their indexes in `found`, and their locations.
@@ -76,9 +78,14 @@ pub(super) fn batches(
         Err(StorageError::Corrupt(_)) if !found.is_empty() => {}
         ended => ended?,
     }
+    let batch_bytes = |found: &[StoredBatch]| found.iter().map(|stored| stored.batch.len()).sum::<usize>();
+    let mut cost = reader.cost(&locations);
+    // So far, only the batches that are stored in the index.
+    cost.bytes += batch_bytes(&found) as u64;
     for (place, batch) in places.into_iter().zip(reader.read(&locations).map_err(io_error)?) {
         found[place].batch = batch;
     }
+    engine.budget.record_read(cost, batch_bytes(&found), begin.elapsed());
     Ok(found)
 }
 

@@ -1,0 +1,111 @@
+//! Divides the I/O of one store's disk between commits, readers and background work.
+//!
+//! Commits and readers never wait here. Background work runs in steps, and waits for its
+//! [turn](IoBudget::turn) before each, while it holds no lock. The store charges each read and
+//! write to the [class](IoClass::run) of the calling thread. `pacer` has the rules.
+//!
+//! An operator's limits, such as `log.cleaner.io.max.bytes.per.second`, apply in addition. Index
+//! flushes and file deletions have deadlines, and set their own rates (`flush_pace`, `trash`).
+
+mod pacer;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use pacer::Pacer;
+use parking_lot::Mutex;
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A kind of background work.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub enum IoClass {
+    Reclaim,
+    Cleaner,
+    /// Reads for a replica outside the ISR.
+    Copy,
+    Scrub,
+}
+
+thread_local! {
+    static CLASS: Cell<Option<IoClass>> = const { Cell::new(None) };
+}
+
+impl IoClass {
+    /// Charges the I/O that `work` does on this thread to this class.
+    pub fn run<T>(self, work: impl FnOnce() -> T) -> T {
+        struct Restore(Option<IoClass>);
+        impl Drop for Restore {
+            fn drop(&mut self) {
+                CLASS.set(self.0);
+            }
+        }
+        let _restore = Restore(CLASS.replace(Some(self)));
+        work()
+    }
+}
+
+/// Requests to the disk.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct IoCost {
+    pub operations: u64,
+    pub bytes: u64,
+}
+
+/// A handle to the budget of one disk. The default never limits anything.
+#[derive(Clone, Default)]
+#[doc(hidden)]
+pub struct IoBudget(Option<Arc<Mutex<Pacer>>>);
+
+impl IoBudget {
+    pub(crate) fn for_disk() -> Self {
+        Self(Some(Arc::new(Mutex::new(Pacer::new(Instant::now())))))
+    }
+
+    fn with<T>(&self, work: impl FnOnce(&mut Pacer) -> T) -> Option<T> {
+        let mut pacer = self.0.as_ref()?.lock();
+        pacer.advance(Instant::now());
+        Some(work(&mut pacer))
+    }
+
+    /// How long the next step of `class` has to wait: at most a second.
+    pub fn pause(&self, class: IoClass) -> Duration {
+        self.with(|pacer| pacer.pause(class)).unwrap_or_default()
+    }
+
+    /// Waits for the [`pause`](Self::pause).
+    pub async fn turn(&self, class: IoClass) {
+        let pause = self.pause(class);
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// The bytes of batches that the next step of `class` may read, up to `max_bytes`.
+    pub fn step_bytes(&self, class: IoClass, max_bytes: usize) -> usize {
+        self.with(|pacer| pacer.step_bytes(class, max_bytes)).unwrap_or(max_bytes)
+    }
+
+    /// Runs a commit of `bytes`, and records its latency.
+    pub(crate) fn commit<T>(&self, bytes: usize, commit: impl FnOnce() -> T) -> T {
+        self.with(Pacer::begin_commit);
+        let result = commit();
+        self.with(|pacer| pacer.end_commit(bytes));
+        result
+    }
+
+    /// Records a read by this thread that returned `batch_bytes`.
+    pub(crate) fn record_read(&self, cost: IoCost, batch_bytes: usize, took: Duration) {
+        self.with(|pacer| pacer.record_read(CLASS.get(), cost, batch_bytes, took));
+    }
+
+    /// Runs a write of `bytes` and its sync, and charges them to `class`.
+    pub(crate) fn write<T>(&self, class: IoClass, bytes: u64, write: impl FnOnce() -> T) -> T {
+        let begin = Instant::now();
+        let result = write();
+        self.with(|pacer| pacer.charge(class, IoCost { operations: 2, bytes }, begin.elapsed()));
+        result
+    }
+}
