@@ -182,6 +182,7 @@ impl SpaceWatch {
         let soft = self.watermarks.within(space.total).soft;
         if let Some(store) = self.store.get() {
             let is_short = level != DiskSpace::Ample || self.reserve.is_released();
+            store.set_available_bytes(space.available);
             store.set_space_pressure(SpacePressure { is_short, refused_below: soft.saturating_add(owed) });
         }
         level == DiskSpace::Ample && self.reserve.is_due(space.available.saturating_sub(owed), soft)

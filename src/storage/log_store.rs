@@ -463,6 +463,10 @@ pub trait LogStore: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Reports that writes already submitted turn about `bytes` into garbage. Returns at once.
+    #[doc(hidden)]
+    fn note_deleted(&self, _bytes: u64) {}
+
     /// Notifies the next [`reclaim`](Self::reclaim) that more logs will probably be deleted soon.
     fn expect_deletions(&self) {}
 

@@ -93,6 +93,7 @@ impl RocksDbStore {
     uncallable! {
         pub fn broken(&Self) -> CancellationToken;
         pub fn set_space_pressure(&Self, SpacePressure);
+        pub fn set_available_bytes(&Self, u64);
     }
 }
 

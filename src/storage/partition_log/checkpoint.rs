@@ -206,6 +206,7 @@ impl PartitionLog {
         classes.sort_unstable();
         classes.dedup();
         self.submit(&mut state, smallvec![StoreOp::DeletePartition { classes }], None, None)?;
+        self.store.note_deleted(state.size_bytes());
         let log_end = state.log_end;
         state.tail.reset(log_end);
         let waiters = state.fail(StorageError::Deleted);

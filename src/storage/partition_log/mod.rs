@@ -186,6 +186,8 @@ struct LogState {
     log_end: i64,
     synced_end: i64,
     start_position: u64,
+    /// The store has been notified of the deletions below this position.
+    noted_position: u64,
     end_floor: i64,
     high_watermark: i64,
     held_from: Option<i64>,
@@ -243,6 +245,7 @@ impl LogState {
             log_end,
             synced_end: log_end,
             start_position: meta.start_position,
+            noted_position: meta.start_position,
             end_floor: meta.end_floor,
             high_watermark: meta.high_watermark,
             held_from: meta.held_from,
@@ -567,6 +570,10 @@ impl PartitionLog {
         if let Err(error) = result {
             waiters.extend(state.fail(error.clone()));
             return Settled { waiters, moved: None };
+        }
+        if state.start_position != state.noted_position {
+            self.store.note_deleted(state.start_position.saturating_sub(state.noted_position));
+            state.noted_position = state.start_position;
         }
         if write.allows_cache {
             state.counts_from = Durability::Os;

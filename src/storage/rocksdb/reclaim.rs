@@ -7,8 +7,8 @@
 //!    retention class each. `selection` chooses the segments and `relocation` copies. Those that a
 //!    busy log cleaner or the balancer is emptying anyway wait (`draining`), unless space is short.
 //!
-//! With enough free space, a pass tolerates some garbage to avoid copying. While the disk is short
-//! of space ([`SpacePressure`]), it copies much more, in steps that fit the free space.
+//! A pass tolerates some garbage to avoid copying, and less of it as free space falls. While the
+//! disk is short of space ([`SpacePressure`]), it copies much more, in steps that fit.
 //!
 //! # Invariants
 //!
@@ -25,7 +25,7 @@
 //!
 //! A damaged batch is copied as it is. A batch that is not found at its location is not copied.
 //!
-//! A walk reads about 30 bytes per batch; where that takes long, passes rest in between. It is CPU
+//! A walk reads about 30 bytes per batch, so `schedule` skips it after small deletions. It is CPU
 //! bound, and all nodes begin one when a leader applies retention, so it [pauses](Pauses) for
 //! appends.
 
@@ -33,6 +33,7 @@ mod draining;
 mod illegible;
 mod moved_files;
 mod relocation;
+mod schedule;
 mod selection;
 mod tables;
 mod walk;
@@ -53,7 +54,9 @@ use bytes::Bytes;
 use draining::Draining;
 use moved_files::MovedFiles;
 use parking_lot::Mutex;
-use selection::{AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE};
+use schedule::Schedule;
+pub use schedule::SpaceState;
+use selection::{AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE, crowds, is_urgent};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -65,12 +68,14 @@ const TABLE_BYTES: &str = "rocksdb.live-sst-files-size";
 /// A pass seals the active segment unless all segments together are this many times as large. So
 /// small stores get their space back, and large ones have few small files.
 const SEALED_PER_ACTIVE: u64 = 64;
-/// Bytes copied in one pass. Retention waits meanwhile.
+/// Bytes copied in one pass.
 const PORTION: u64 = 256 * MIB;
 /// Fewer bytes of survivors go through the journal: they are not worth a sync of their own.
 const STAGED_BYTES_MIN: u64 = 16 << 10;
-/// After a walk of more than a second, the next one waits this many times as long.
+/// A pass that only checks again waits this many times as long as the last walk took.
 const REST_PER_WALK: u32 = 10;
+/// Urgent passes follow each other for this long. The caller would pause between them.
+const URGENT_FOR: Duration = Duration::from_secs(5);
 
 /// Column families with a damaged table, which no compaction can read.
 pub trait DamagedTables {
@@ -84,7 +89,7 @@ pub struct Reclaimer {
     engine: Arc<Engine>,
     queue: Arc<CommitQueue>,
     /// Held only briefly.
-    due: Mutex<Due>,
+    schedule: Mutex<Schedule>,
     /// Held by the pass that is under way.
     history: Mutex<History>,
     /// Held while a segment is created. It may be taken under `history`.
@@ -96,8 +101,6 @@ pub struct Reclaimer {
 /// What one pass leaves for the next.
 #[derive(Default)]
 struct History {
-    /// No walk begins earlier, unless the disk is short of space.
-    next_walk: Option<Instant>,
     /// Segments that could not be relocated, and when to try again.
     retry_at: HashMap<SegmentId, Instant>,
     /// Segments that held garbage when the disk was last short of space.
@@ -111,23 +114,12 @@ struct History {
     purged: HashMap<&'static str, HashSet<tables::Contents>>,
 }
 
-/// The conditions that make a pass due without new deletions. Any one is enough.
-struct Due {
-    at: Option<Instant>,
-    /// A pass is due once `Engine::changes_written` exceeds this.
-    changes: u64,
-    /// Whether the disk was short of space at the last pass. A new shortage makes a pass due.
-    was_short: bool,
-}
-
 impl Reclaimer {
-    /// Schedules a first pass, for garbage that earlier generations have left.
     pub fn new(engine: Arc<Engine>, queue: Arc<CommitQueue>) -> Self {
-        let due = Due { at: Some(Instant::now() + AGE_MIN), changes: GARBAGE_MIN, was_short: false };
         Self {
             engine,
             queue,
-            due: Mutex::new(due),
+            schedule: Mutex::new(Schedule::new(Instant::now())),
             history: Mutex::default(),
             moved_files: Mutex::default(),
             pinned_bytes: AtomicU64::new(0),
@@ -135,11 +127,8 @@ impl Reclaimer {
         }
     }
 
-    pub fn is_due(&self, pressure: SpacePressure) -> bool {
-        let due = self.due.lock();
-        due.at.is_some_and(|at| at <= Instant::now())
-            || self.engine.changes_written.load(Ordering::Relaxed) > due.changes
-            || (pressure.is_short && !due.was_short)
+    pub fn is_due(&self, space: SpaceState) -> bool {
+        self.schedule.lock().is_due(space, self.engine.changes_written.load(Ordering::Relaxed), Instant::now())
     }
 
     /// Has the next pass leave draining segments alone. **Blocks** during a pass.
@@ -173,19 +162,32 @@ impl Reclaimer {
         self.engine.budget.write(IoClass::Cleaner, bytes, stage).map_err(io_error)
     }
 
-    /// Runs one pass. Returns an error only if the store has failed; other failures are logged and
-    /// retried later. **Blocks.**
-    pub fn pass(&self, damaged: &impl DamagedTables, pressure: SpacePressure) -> Result<(), StorageError> {
+    /// Runs one pass, or several urgent ones. Of the deleted bytes, `committed` are in the
+    /// index. Returns an error only if the store has failed; other failures are logged and retried
+    /// later. **Blocks.**
+    pub fn pass(&self, damaged: &impl DamagedTables, space: SpaceState, committed: u64) -> Result<(), StorageError> {
         let mut history = self.history.lock();
+        let pressure = space.pressure;
         let mut pass = Pass::new(self, &mut history, damaged, pressure);
-        self.engine.changes_written.store(0, Ordering::Relaxed);
-        self.due.lock().was_short = pressure.is_short;
-        if let Some(at) = pass.history.next_walk.filter(|at| Instant::now() < *at && !pressure.is_short) {
-            self.due.lock().at = Some(at);
+        let walks = self.is_due(space) || pass.is_worth_a_walk(space);
+        let was_short = std::mem::replace(&mut self.schedule.lock().was_short, pressure.is_short);
+        if !walks {
+            self.schedule.lock().postpone_walk(Instant::now());
             // Range tombstones in a memtable make reads expensive.
-            return pass.checkpoint();
+            pass.checkpoint()?;
+            return pass.merge_tables();
         }
-        let outcome = pass.run();
+        if pressure.is_short && !was_short {
+            // A shortage allows a larger budget.
+            pass.history.retry_at.clear();
+        }
+        self.engine.changes_written.store(0, Ordering::Relaxed);
+        let begin = Instant::now();
+        let mut outcome = pass.run();
+        while pass.is_urgent && outcome == Ok(Some(Duration::ZERO)) && begin.elapsed() < URGENT_FOR {
+            pass = Pass::new(self, &mut history, damaged, pressure);
+            outcome = pass.run();
+        }
         let postponed = pass.history.retry_at.len();
         *self.failure.lock() = match &outcome {
             Err(error) => Some(error.to_string()),
@@ -197,7 +199,11 @@ impl Reclaimer {
             tracing::warn!(%error, "cannot reclaim the space of deleted records yet");
             pass.checkpoint().map(|()| Some(AGE_MIN))
         })?;
-        self.due.lock().at = next.map(|wait| Instant::now() + wait);
+        let mut schedule = self.schedule.lock();
+        schedule.at = next.map(|wait| Instant::now() + wait);
+        schedule.deleted = committed;
+        schedule.garbage = pass.garbage;
+        schedule.usable = space.usable();
         Ok(())
     }
 
@@ -224,6 +230,10 @@ struct Pass<'a> {
     pinned: BTreeSet<SegmentId>,
     /// Garbage in tables that were not purged because they have another hard link.
     linked_table_bytes: u64,
+    /// Bytes of garbage that were found in tables, and in segments with live batches.
+    garbage: u64,
+    /// Whether that garbage threatens a shortage that has not begun.
+    is_urgent: bool,
 }
 
 impl<'a> Pass<'a> {
@@ -236,17 +246,41 @@ impl<'a> Pass<'a> {
         let engine = &reclaimer.engine;
         let (pauses, pinned) = (Pauses::default(), BTreeSet::new());
         let is_cleaner_busy = !pressure.is_short && reclaimer.moved_files.lock().is_busy();
-        Self { reclaimer, engine, history, damaged, pressure, is_cleaner_busy, pauses, pinned, linked_table_bytes: 0 }
+        Self {
+            reclaimer,
+            engine,
+            history,
+            damaged,
+            pressure,
+            is_cleaner_busy,
+            pauses,
+            pinned,
+            linked_table_bytes: 0,
+            garbage: 0,
+            is_urgent: false,
+        }
+    }
+
+    fn segment_bytes(&self) -> Result<u64, StorageError> {
+        Ok(self.engine.segments.list().map_err(io_error)?.iter().map(|segment| segment.bytes).sum())
+    }
+
+    fn is_worth_a_walk(&self, space: SpaceState) -> bool {
+        let index = LogClass::ALL.iter().map(|class| self.number(class.column_family(), TABLE_BYTES)).sum();
+        // The walk reports the error.
+        let Ok(segments) = self.segment_bytes() else { return true };
+        self.reclaimer.schedule.lock().is_worth_a_walk(space, index, index + segments)
     }
 
     /// Returns how soon there is more to do.
     fn run(&mut self) -> Result<Option<Duration>, StorageError> {
-        let stored: u64 = self.engine.segments.list().map_err(io_error)?.iter().map(|segment| segment.bytes).sum();
+        let stored = self.segment_bytes()?;
         let active = self.seal(stored)?;
         let begin = Instant::now();
         let (mut files, keys) = self.count(active)?;
         let walked = begin.elapsed().saturating_sub(self.pauses.taken);
-        self.reclaimer.due.lock().changes = GARBAGE_MIN.max(files.live / LIVE_PER_GARBAGE / 4);
+        self.reclaimer.schedule.lock().walked = walked;
+        self.reclaimer.schedule.lock().changes = GARBAGE_MIN.max(files.live / LIVE_PER_GARBAGE / 4);
         self.checkpoint()?;
 
         let pinned = files.set_aside(|file| self.pinned.contains(&file.id));
@@ -255,7 +289,8 @@ impl<'a> Pass<'a> {
         dead.iter().try_for_each(|dead| self.remove(dead.id))?;
         // In a store that has shrunk this much, the active segment may now be worth sealing.
         let has_shrunk = dead.iter().map(|dead| dead.bytes).sum::<u64>() > GARBAGE_MIN.max(stored / 2);
-        metrics::gauge!("rookery_storage_garbage_bytes").set((files.garbage(Duration::ZERO) + pinned) as f64);
+        self.garbage = files.garbage(Duration::ZERO);
+        metrics::gauge!("rookery_storage_garbage_bytes").set((self.garbage + pinned) as f64);
 
         let mut next = None;
         for (family, live) in keys {
@@ -269,13 +304,16 @@ impl<'a> Pass<'a> {
         let linked = files.set_aside(|file| file.is_linked) + self.linked_table_bytes;
         self.history.draining.update(&files.sealed, Instant::now());
         let expects_deletions = std::mem::take(&mut self.history.expects_deletions) && !self.pressure.is_short;
-        let awaits_draining = self.is_cleaner_busy || expects_deletions;
+        // The budget must include what this pass has freed: a segment that exceeds it is postponed.
+        discard_scan(self.engine.index.path()).map_err(io_error)?;
+        let free = self.free()?;
+        let usable = self.pressure.usable(free);
+        self.is_urgent = !self.pressure.is_short && is_urgent(files.garbage(Duration::ZERO), usable);
+        let awaits_draining = (self.is_cleaner_busy || expects_deletions) && !self.is_urgent;
         if awaits_draining {
             files.set_aside(|file| self.history.draining.contains(file.id));
         }
-        // The budget must include what this pass has freed: a segment that exceeds it is postponed.
-        discard_scan(self.engine.index.path()).map_err(io_error)?;
-        if let Some(portion) = files.choose(self.free()?, self.pressure, &mut self.history.backlog) {
+        if let Some(portion) = files.choose(free, self.pressure, &mut self.history.backlog) {
             return Ok(Some(if self.relocate(portion)? { Duration::ZERO } else { AGE_MIN }));
         }
         let is_blocked = self.pressure.is_short && pinned + deferred + linked >= FILE_GARBAGE_MIN;
@@ -287,11 +325,12 @@ impl<'a> Pass<'a> {
                 "the disk is low on space, but some deleted records cannot be freed"
             );
         }
-        if walked > Duration::from_secs(1) && next != Some(Duration::ZERO) {
-            self.history.next_walk = Some(begin + walked * REST_PER_WALK);
-        }
-        let is_waiting = awaits_draining || files.has_too_much(Duration::ZERO) || !self.history.retry_at.is_empty();
-        Ok(next.or((has_shrunk || is_waiting || is_blocked).then_some(AGE_MIN)))
+        let garbage = files.garbage(Duration::ZERO);
+        let awaits_age = files.has_too_much(Duration::ZERO)
+            || (crowds(garbage, usable) && garbage - files.garbage(AGE_MIN) >= GARBAGE_MIN);
+        let is_waiting = awaits_draining || awaits_age || !self.history.retry_at.is_empty();
+        let rest = if self.pressure.is_short { AGE_MIN } else { AGE_MIN.max(walked * REST_PER_WALK) };
+        Ok(next.or((has_shrunk || is_waiting || is_blocked).then_some(rest)))
     }
 
     /// Seals the cleaner's segments, and the active one if it is large enough to matter. Returns

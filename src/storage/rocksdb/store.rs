@@ -28,7 +28,7 @@ use super::errors::{damaged, directory_error, store_error};
 use super::inspection;
 use super::keys;
 use super::open_mark::OpenMark;
-use super::reclaim::Reclaimer;
+use super::reclaim::{Reclaimer, SpaceState};
 use super::sync_mark::SyncMarkWriter;
 use super::writer::{self, Engine, Writer};
 use crate::RocksDbConfig;
@@ -105,7 +105,7 @@ pub struct RocksDbStore {
     open_mark: OpenMark,
     /// Column families of which a table is damaged.
     damaged: Mutex<BTreeSet<String>>,
-    space_pressure: Mutex<SpacePressure>,
+    space: Mutex<SpaceState>,
     /// The last commit that an earlier open in this process has synced.
     synced_here: AtomicU64,
     open: RwLock<Option<Open>>,
@@ -140,7 +140,7 @@ impl RocksDbStore {
             next_partition: AtomicU32::new(0),
             loss: Mutex::new(Loss::Nothing),
             damaged: Mutex::default(),
-            space_pressure: Mutex::default(),
+            space: Mutex::default(),
             synced_here: AtomicU64::new(0),
             open: RwLock::new(None),
             queue: Mutex::new(None),
@@ -163,11 +163,17 @@ impl RocksDbStore {
 
     /// Sets how urgently [`reclaim`](LogStore::reclaim) frees space.
     pub fn set_space_pressure(&self, pressure: SpacePressure) {
-        *self.space_pressure.lock() = pressure;
+        self.space.lock().pressure = pressure;
     }
 
-    fn space_pressure(&self) -> SpacePressure {
-        *self.space_pressure.lock()
+    /// Reports the disk's free bytes. The store tolerates less garbage as they fall.
+    #[doc(hidden)]
+    pub fn set_available_bytes(&self, bytes: u64) {
+        self.space.lock().available = bytes;
+    }
+
+    fn space(&self) -> SpaceState {
+        *self.space.lock()
     }
 
     fn database(&self) -> PathBuf {
@@ -272,7 +278,7 @@ impl LogStore for RocksDbStore {
     fn stage_batches(&self, generation: StoreGeneration, batches: &[Bytes]) -> Result<Vec<StagedBatch>, StorageError> {
         let open = self.open.read();
         self.commit_queue(generation)?;
-        online(&open)?.reclaimer.stage(batches, self.space_pressure())
+        online(&open)?.reclaimer.stage(batches, self.space().pressure)
     }
 
     fn allocate_partition(&self) -> LocalPartitionId {
@@ -418,12 +424,13 @@ impl LogStore for RocksDbStore {
     }
 
     fn reclaim(&self) -> Result<(), StorageError> {
+        let committed = self.space().deleted;
         // Wait for queued deletions, so that this pass frees their space. Do not hold `open`
         // meanwhile, because `stop` takes it.
         self.commit_queue(self.generation())?.settle()?;
         let open = self.open.read();
         let open = online(&open)?;
-        open.reclaimer.pass(&(self, &**open.engine.index.current()?), self.space_pressure())
+        open.reclaimer.pass(&(self, &**open.engine.index.current()?), self.space(), committed)
     }
 
     fn reclaim_failure(&self) -> Option<String> {
@@ -433,7 +440,11 @@ impl LogStore for RocksDbStore {
     fn merge_tables(&self) -> Result<(), StorageError> {
         let open = self.open.read();
         let open = online(&open)?;
-        open.reclaimer.merge_tables(&(self, &**open.engine.index.current()?), self.space_pressure())
+        open.reclaimer.merge_tables(&(self, &**open.engine.index.current()?), self.space().pressure)
+    }
+
+    fn note_deleted(&self, bytes: u64) {
+        self.space.lock().deleted += bytes;
     }
 
     fn expect_deletions(&self) {
@@ -444,9 +455,7 @@ impl LogStore for RocksDbStore {
 
     fn wants_to_reclaim(&self) -> bool {
         // Do not wait for an open or a close, which may be blocked on the disk.
-        self.open
-            .try_read()
-            .is_some_and(|open| online(&open).is_ok_and(|open| open.reclaimer.is_due(self.space_pressure())))
+        self.open.try_read().is_some_and(|open| online(&open).is_ok_and(|open| open.reclaimer.is_due(self.space())))
     }
 
     fn close(&self) -> Result<(), StorageError> {

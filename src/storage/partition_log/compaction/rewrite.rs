@@ -118,6 +118,7 @@ impl CleanerPass {
         }
         let ticket = state.next_ticket;
         log.submit_cleaner_write(&mut state, meta, ops, extended)?;
+        log.store.note_deleted(changes.step.garbage_bytes);
 
         for marker in changes.abort_markers {
             state.aborted.remove(marker);

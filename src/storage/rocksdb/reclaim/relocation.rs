@@ -109,10 +109,13 @@ impl Pass<'_> {
     ) -> Result<(), StorageError> {
         for piece in up_to(PIECE, moves) {
             // At least four times the budget was free at the start, so other writers took the rest.
-            if self.free()? < portion.budget {
+            let free = self.free()?;
+            if free < portion.budget {
                 return Err(StorageError::DiskFull("the disk filled up during a relocation".into()));
             }
-            let batches = self.read(piece, portion)?;
+            // Producers may use up the space during a long relocation.
+            let is_paced = !portion.is_urgent && self.pressure.usable(free) > portion.budget;
+            let batches = self.read(piece, is_paced)?;
             let mut offset = file.len();
             for (one, batch) in piece.iter_mut().zip(&batches) {
                 one.to = Location::of(batch, id, offset);
@@ -127,14 +130,14 @@ impl Pass<'_> {
     }
 
     /// Reads the batches, in the steps that the I/O budget allows.
-    fn read(&mut self, moves: &mut [Move], portion: &Portion) -> Result<Vec<Bytes>, StorageError> {
+    fn read(&mut self, moves: &mut [Move], is_paced: bool) -> Result<Vec<Bytes>, StorageError> {
         let budget = &self.engine.budget;
         let step_bytes = budget.step_bytes(IoClass::Reclaim, PIECE as usize) as u64;
         let by_segment = moves.chunk_by_mut(|one, other| one.from.segment == other.from.segment);
         let mut batches = Vec::new();
         for step in by_segment.flat_map(|moves| up_to(step_bytes, moves)) {
             self.go_on()?;
-            if !portion.is_urgent {
+            if is_paced {
                 std::thread::sleep(budget.pause(IoClass::Reclaim));
             }
             let from: Vec<Location> = step.iter().map(|one| one.from).collect();

@@ -8,14 +8,19 @@
 //! |---|---|---|
 //! | the disk is short of space | those with a byte of garbage for 64 live ones | writes are refused |
 //! | the same, and the remaining garbage can end the shortage | all with garbage | nothing else lets writes resume |
+//! | garbage exceeds half of the usable space | those with a byte of garbage for 16 live ones; near the watermark, for 64 | writes will soon be refused |
 //! | garbage exceeds a quarter of the live data | old ones with that much garbage | at most four bytes are copied for each one freed |
+//! | garbage exceeds an eighth of the usable space | old ones, within those limits of 16 and 64 | a replica that leaves a full disk has to free space |
 //! | a shortage has ended | those that had garbage then | otherwise writes would soon be refused again |
 //! | there are many small files | those | each relocation and each start adds some |
+//!
+//! **Usable** space is the free space above the watermark at which writes are refused. The first
+//! three rules are **urgent**: they wait neither for the I/O budget nor for further deletions.
 //!
 //! Record headers, index changes and padding are garbage too, so nearly every journal segment has
 //! some although nothing was deleted. The cost limits keep that from rewriting the whole store.
 //!
-//! Copies take at most a quarter of the free space. Under the last two rules they also leave enough
+//! Copies take at most a quarter of the free space. Outside a shortage they also leave enough
 //! for writes to go on. If no segment fits, the emptiest is relocated in parts.
 
 use super::super::super::disk_space::SpacePressure;
@@ -37,12 +42,27 @@ pub(super) const FILE_GARBAGE_MIN: u64 = 128 << 10;
 pub(super) const AGE_MIN: Duration = Duration::from_secs(20);
 /// The free space divided by this is the budget of a relocation.
 const FREE_PER_BUDGET: u64 = 4;
-/// In and after a shortage, at most this many bytes are copied for each one freed.
+/// In and near a shortage, at most this many bytes are copied for each one freed.
 const SHORT_LIVE_PER_GARBAGE: u64 = 64;
 /// The same once the free space is twice the watermark.
-const RECOVERED_LIVE_PER_GARBAGE: u64 = 16;
+pub(super) const RECOVERED_LIVE_PER_GARBAGE: u64 = 16;
 /// The number of small files that starts a merge.
 pub(super) const SMALL_FILES_MAX: usize = 16;
+
+/// Garbage is tolerated up to an eighth of the usable space.
+const USABLE_PER_GARBAGE: u64 = 8;
+/// A smaller budget would free space too slowly to prevent a shortage.
+const BUDGET_MIN: u64 = 8 * MIB;
+
+/// Whether `garbage` bytes are too many for a disk with `usable` bytes left.
+pub(super) fn crowds(garbage: u64, usable: u64) -> bool {
+    garbage >= GARBAGE_MIN && garbage > usable / USABLE_PER_GARBAGE
+}
+
+/// Whether they have to be freed at once.
+pub(super) fn is_urgent(garbage: u64, usable: u64) -> bool {
+    garbage >= GARBAGE_MIN && garbage > usable / 2
+}
 
 /// A sealed segment.
 #[derive(Clone, Copy)]
@@ -111,8 +131,10 @@ impl Files {
         let with_garbage = self.sealed.iter().filter(|file| has_garbage(file));
         let has_recovered = !pressure.is_short && free / 2 >= pressure.refused_below;
         let cost_max = if has_recovered { RECOVERED_LIVE_PER_GARBAGE } else { SHORT_LIVE_PER_GARBAGE };
-        let worthwhile = with_garbage.clone().filter(|file| file.garbage() * cost_max > file.live);
-        *backlog = worthwhile.map(|file| file.id).filter(|id| pressure.is_short || backlog.contains(id)).collect();
+        let is_worthwhile = |file: &File| has_garbage(file) && file.garbage() * cost_max > file.live;
+        let worthwhile = self.sealed.iter().filter(|file| is_worthwhile(file));
+        *backlog =
+            worthwhile.clone().map(|file| file.id).filter(|id| pressure.is_short || backlog.contains(id)).collect();
 
         let budget = free / FREE_PER_BUDGET;
         if pressure.is_short {
@@ -123,11 +145,21 @@ impl Files {
             let portion = portion.or_else(|| self.emptiest(|file| can_end_shortage && has_garbage(file), budget))?;
             return Some(Portion { is_urgent: true, ..portion });
         }
+        let usable = pressure.usable(free);
+        let budget = budget.min(BUDGET_MIN.max(usable / 2));
+        if is_urgent(worthwhile.map(File::garbage).sum(), usable) {
+            return self.emptiest(is_worthwhile, budget).map(|portion| Portion { is_urgent: true, ..portion });
+        }
         if self.has_too_much(AGE_MIN) {
             let is_wasteful = |file: &File| file.age >= AGE_MIN && file.garbage() * LIVE_PER_GARBAGE > file.live;
             return self.emptiest(is_wasteful, budget);
         }
-        let budget = Some(budget.min(pressure.usable(free))).filter(|budget| *budget >= MIB)?;
+        if crowds(self.garbage(AGE_MIN), usable)
+            && let Some(portion) = self.emptiest(|file| file.age >= AGE_MIN && is_worthwhile(file), budget)
+        {
+            return Some(portion);
+        }
+        let budget = Some(usable.min(free / FREE_PER_BUDGET)).filter(|budget| *budget >= MIB)?;
         self.emptiest(|file| backlog.contains(&file.id), budget).or_else(|| self.smallest(budget))
     }
 

@@ -2,8 +2,8 @@
 //!
 //! | when | what |
 //! |---|---|
-//! | a tenth of a column family's keys is deleted | the column family is compacted |
-//! | the same, but the disk has no space for that, or one of its tables is damaged | each table of which a tenth is deleted is purged |
+//! | a fifth of a column family's keys is deleted, or a 17th if they exceed an eighth of the usable space | the column family is compacted |
+//! | the same, but the disk has no space for that, or one of its tables is damaged | each table of which a 17th is deleted is purged |
 //! | the disk is short of space | each table with deleted keys is purged |
 //! | many small tables lie side by side | they are merged |
 //!
@@ -24,7 +24,7 @@
 //! input first and leave damaged tables alone.
 
 use super::super::super::error::StorageError;
-use super::selection::{AGE_MIN, FILE_GARBAGE_MIN};
+use super::selection::{AGE_MIN, FILE_GARBAGE_MIN, LIVE_PER_GARBAGE, RECOVERED_LIVE_PER_GARBAGE, crowds};
 use super::walk::LiveKeys;
 use super::{MIB, PORTION, Pass, TABLE_BYTES};
 use crate::rocksdb::damaged_block::table_number;
@@ -115,8 +115,14 @@ impl Pass<'_> {
         // RocksDB's estimate already subtracts the keys that log compaction deleted one by one.
         let units = compaction_units(&self.engine.index.live_files()?, family);
         let stored = self.number(family, "rocksdb.estimate-num-keys").max(units.iter().map(|unit| unit.values).sum());
-        let is_worthwhile = !live.is_partial && stored * 9 / 10 > live.count;
-        let fits = live.bytes.min(self.number(family, TABLE_BYTES)) <= self.free()? / 2;
+        let deleted = if live.is_partial { 0 } else { stored.saturating_sub(live.count) };
+        let bytes = self.number(family, TABLE_BYTES);
+        let garbage = (deleted as f64 / stored.max(1) as f64 * bytes as f64) as u64;
+        self.garbage += garbage;
+        let usable = self.pressure.usable(self.free()?);
+        let cost_max = if crowds(garbage, usable) { RECOVERED_LIVE_PER_GARBAGE } else { LIVE_PER_GARBAGE };
+        let is_worthwhile = deleted * cost_max > live.count;
+        let fits = live.bytes.min(bytes) <= usable / 2;
         if is_worthwhile && fits && !self.damaged.contains(family) && !self.has_linked_table(family)? {
             let mut options = CompactOptions::default();
             // With a compaction filter, the default is to rewrite the whole last level.
@@ -150,7 +156,9 @@ impl Pass<'_> {
             let deleted = unit.values.saturating_sub(live.count);
             let share = deleted as f64 / unit.values.max(1) as f64;
             let garbage = (share * unit.bytes as f64) as u64;
-            if garbage < FILE_GARBAGE_MIN || (share < 0.1 && !self.pressure.is_short) {
+            if garbage < FILE_GARBAGE_MIN
+                || (deleted * RECOVERED_LIVE_PER_GARBAGE <= live.count && !self.pressure.is_short)
+            {
                 continue;
             }
             let (first_key, last_key) = (unit.first_key.clone(), unit.last_key.clone());

@@ -52,8 +52,6 @@ impl Shared {
         let written = kept.read(0, i64::MAX, EVERYTHING).unwrap().batches;
         directory.delete(&gone).unwrap();
         store.reclaim().unwrap();
-        // On a busy machine, a slow walk would postpone the next one.
-        reclaimer(&store).history.lock().next_walk = None;
         let shared = Self { store, kept, written, temp };
         assert!(shared.megabytes() >= 22 && !shared.store.wants_to_reclaim(), "a young file is left alone");
         shared
@@ -214,7 +212,7 @@ fn a_damaged_batch_is_relocated_as_it_is_and_mended_afterwards() {
 }
 
 #[test]
-fn an_index_is_written_anew_once_a_tenth_of_it_is_dead() {
+fn an_index_is_rewritten_once_a_fifth_of_it_is_deleted() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
     let largest = || files_ending(temp.path(), "sst").into_iter().max_by_key(|path| path.metadata().unwrap().len());
@@ -224,7 +222,7 @@ fn an_index_is_written_anew_once_a_tenth_of_it_is_dead() {
     store.reclaim().unwrap();
     assert_eq!(stored(temp.path()), 0, "and no longer in the journal");
     let table = largest().unwrap();
-    for (start, stays) in [(10, true), (50, false)] {
+    for (start, stays) in [(10, true), (30, true), (50, false)] {
         log.advance_log_start(start).unwrap();
         synced(&log);
         store.reclaim().unwrap();
@@ -586,4 +584,57 @@ fn a_purge_that_drops_nothing_is_repeated_only_after_another_deletion() {
     store.reclaim().unwrap();
     assert!(!table_names(&store).is_superset(&purged));
     assert_eq!(log.read(10, 6000, EVERYTHING).unwrap().batches.len(), 5990);
+}
+
+#[test]
+fn less_garbage_is_tolerated_as_free_space_falls() {
+    let pressure = SpacePressure { refused_below: 1000 * MIB, ..AMPLE };
+    let urgency = |kind, free: u64| {
+        let portion = files(&[kind], 0).choose(free * MIB, pressure, &mut BTreeSet::new())?;
+        assert!(portion.budget <= pressure.usable(free * MIB) / 2, "the copies must not cause a shortage");
+        Some(portion.is_urgent)
+    };
+    let free = [7400, 7399, 2599, 1100];
+    assert_eq!(free.map(|free| urgency((100, 56, 8, true), free)), [None, Some(false), Some(true), Some(true)]);
+    assert_eq!(free.map(|free| urgency((100, 56, 8, false), free)), [None, None, Some(true), Some(true)], "young");
+    assert_eq!(free.map(|free| urgency((400, 62, 2, true), free)), [None, None, None, Some(true)], "expensive");
+}
+
+#[test]
+fn falling_free_space_frees_garbage_before_a_shortage() {
+    let shared = Shared::new();
+    let _quota = DiskQuota::leaving(shared.temp.path(), 120 * MIB);
+    shared.store.set_space_pressure(SpacePressure { refused_below: 100 * MIB, ..AMPLE });
+    shared.store.set_available_bytes(120 * MIB);
+    assert!(shared.store.wants_to_reclaim());
+    shared.store.expect_deletions();
+    shared.store.reclaim().unwrap();
+    assert_eq!(shared.megabytes(), 2);
+    shared.assert_all_is_kept();
+}
+
+#[test]
+fn a_large_index_is_walked_only_after_large_deletions() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let directory = logs(&store);
+    let [small, trimmed, deleted] = [1, 20, 20].map(|batches| {
+        let log = directory.get_or_create(new_partition(), LogClass::Hours1).unwrap();
+        append(&log, batches, 100_000);
+        seal(&store);
+        log
+    });
+    let db = store.with_engine(|engine| Ok(engine.index.current()?.clone())).unwrap();
+    db.put_cf(&class_family(&db, LogClass::Infinite), key(0), vec![0; schedule::SMALL_INDEX as usize]).unwrap();
+    let batches_left = || {
+        store.reclaim().unwrap();
+        stored(temp.path()) / 100_000
+    };
+    let before = batches_left();
+    small.advance_log_start(1).unwrap();
+    assert_eq!(batches_left(), before);
+    directory.delete(&deleted.topic_id_partition()).unwrap();
+    assert!(batches_left() <= before - 21);
+    trimmed.advance_log_start(20).unwrap();
+    assert_eq!(batches_left(), 0);
 }
