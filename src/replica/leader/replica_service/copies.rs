@@ -51,8 +51,14 @@ impl ReplicaService {
             let slot = self.session_of(&request)?;
             let _copying = slot.copying.try_lock().map_err(|_| ReplicaError::Overloaded)?;
             let max_bytes = COPY_BYTES.min(self.max_bytes).min(self.replicas.answer_bytes_max());
+            let mut asked = request.changed.iter().take(COPY_PARTITIONS_MAX);
+            let first = asked.find_map(|asked| self.replicas.replica(asked.id));
+            let budget = first.map(|replica| replica.log().io_budget()).unwrap_or_default();
+            budget.turn(storage::IoClass::Copy).await;
+            let max_bytes = budget.step_bytes(storage::IoClass::Copy, max_bytes);
             let service = Arc::clone(self);
-            let read = storage::blocking(move || service.read_copies(&request, &states, max_bytes)).await;
+            let read = move || service.read_copies(&request, &states, max_bytes);
+            let read = storage::blocking(move || storage::IoClass::Copy.run(read)).await;
             read.ok_or(ReplicaError::NotLeaderOrFollower)?
         };
         response.await.unwrap_or_else(|error| (ReplicaFetchResponse::refused(&error), CompactionStates::default()))
