@@ -161,6 +161,11 @@ impl ReplicaContext {
         self.image.load().features.is_finalized(FeatureLevel::METADATA_7)
     }
 
+    /// Whether no broker can roll back to a release that does not know early producer expiry.
+    pub(super) fn may_expire_producers_early(&self) -> bool {
+        self.image.load().features.is_finalized(FeatureLevel::METADATA_7)
+    }
+
     /// Whether all brokers send and serve copy requests, and follow `partition/clean_prefix.rs`.
     pub(super) fn has_copy_streams(&self) -> bool {
         self.image.load().features.is_finalized(FeatureLevel::METADATA_7)

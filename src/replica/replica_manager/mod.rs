@@ -483,7 +483,7 @@ impl ReplicaManager {
     /// Expires producers, early too if their memory is near `limit` bytes. **Blocks.**
     pub(super) fn shrink_producer_state(&self, limit: usize) {
         self.maintenance.retention.expire_producers();
-        let is_finalized = self.context.sends_producer_ages();
+        let is_finalized = self.context.may_expire_producers_early();
         producer_expiry::shrink(&self.directory(), limit, self.context.clock.wall_ms(), is_finalized);
     }
 
