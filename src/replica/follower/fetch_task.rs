@@ -410,10 +410,8 @@ impl Stream {
                     tracing::debug!(partition = %id, %error, "failed to store the leader's producer ages");
                 }
                 if appended.as_ref().is_ok_and(|position| log_start > position.log_start) {
-                    // The local metadata may not show yet that this replica has left the ISR.
-                    let is_in_sync = asked.offset >= high_watermark && partition.is_in_isr();
                     let start = LeaderLogStart { id, leader_epoch, offset: log_start };
-                    self.fetcher.lock().queue_log_start(start, is_in_sync, self.surroundings.clock.now());
+                    self.fetcher.lock().queue_log_start(start, self.surroundings.clock.now());
                 }
                 if copied > 0 && partition.lag() > 0 {
                     written = Some(partition.log().when_written());

@@ -91,7 +91,7 @@ pub struct FetchPosition {
     pub synced: i64,
     /// The epoch of the last record, even if it is deleted. `NONE` if the log does not know it.
     pub last_epoch: LeaderEpoch,
-    /// The log start.
+    /// The log start, without an advance that is not on disk yet.
     pub log_start: i64,
 }
 
@@ -419,13 +419,12 @@ impl Fetcher {
             .into_iter()
             .filter_map(|id| {
                 self.unsaid.remove(&id);
-                let state = self.partitions.get_mut(&id).filter(|_| !self.log_starts.withholds(id))?;
+                let state = self.partitions.get_mut(&id)?;
                 let portion = if state.held { THROTTLED_BYTES } else { u32::MAX };
                 (state.in_session, state.held) = (true, false);
                 state.told = Some(state.position.end());
                 state.max_bytes = if state.has_room { self.config.partition_max_bytes.clamp(1, portion) } else { 0 };
-                let log_start = self.log_starts.on_disk(id, state.position.log_start);
-                Some(FetchPartition { log_start, ..state.request(id) })
+                Some(state.request(id))
             })
             .collect();
         self.in_flight = Some(self.session);

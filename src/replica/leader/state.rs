@@ -24,6 +24,9 @@
 //!   stale). It must not be lagging, or it would leave again at once. The metadata must show its
 //!   broker epoch as unfenced and not shutting down (KIP-841, KIP-903). A follower with a slow
 //!   disk is eligible only while the ISR needs it.
+//! * **Deleted records do not return to the ISR.** A follower joins only once its log start has
+//!   reached every deletion that may have been confirmed. Further confirmations wait for a follower
+//!   that lacks nothing else, so a series of deletions cannot keep it out.
 //! * **A follower leaves the ISR** when it has not synced what the leader had
 //!   `replica.lag.time.max.ms` ago. An unreachable follower leaves at once, if min ISR allows it.
 //! * **An uncleanly elected leader** reports that it has recovered as soon as it leads: its log is
@@ -34,6 +37,7 @@ use super::high_watermark::{HighWatermark, synced_by_all};
 use super::isr::IsrState;
 use rookery_base::planted::planted;
 use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
+use rookery_storage::LogOffsets;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -131,8 +135,11 @@ impl FollowerReplica {
     fn see_broker_epoch(&mut self, epoch: BrokerEpoch) -> bool {
         if epoch > self.broker_epoch {
             self.broker_epoch = epoch;
-            self.fetched = self.fetched.filter(|_| planted!(CountEarlierLifeOfFollower));
-            (self.log_start, self.goal) = (-1, None);
+            if !planted!(CountEarlierLifeOfFollower) {
+                self.fetched = None;
+                self.log_start = -1;
+            }
+            self.goal = None;
             self.clean_offset = 0;
         }
         epoch == self.broker_epoch || planted!(CountEarlierLifeOfFollower)
@@ -182,6 +189,8 @@ pub struct LeaderState {
     leader_epoch: LeaderEpoch,
     partition_epoch: PartitionEpoch,
     epoch_start_offset: i64,
+    /// The offset below which a client may have been told that the records are deleted.
+    confirmed_log_start: Option<i64>,
     began: Duration,
     followers: BTreeMap<NodeId, FollowerReplica>,
     replication_factor: usize,
@@ -215,6 +224,7 @@ impl LeaderState {
             leader_epoch: state.leader_epoch,
             partition_epoch: state.partition_epoch,
             epoch_start_offset: log_end,
+            confirmed_log_start: None,
             began: now,
             followers,
             replication_factor: state.replication_factor,
@@ -366,13 +376,26 @@ impl LeaderState {
     ///
     /// Kafka waits for all live replicas (`lowWatermarkIfLeader`), forever if one cannot replicate.
     /// Here a replica outside the maximal ISR is skipped unless the partition is below min ISR,
-    /// because it learns the log start before it rejoins.
+    /// because it cannot rejoin with the deleted records.
     pub fn low_watermark(&self, own_log_start: i64) -> i64 {
         // Below min ISR, a replica outside the ISR can have all committed records and be elected.
         let may_lead = |id: &NodeId| self.isr.in_maximal(*id) || self.is_committed_under_min_isr();
         let is_live = |follower: &FollowerReplica| follower.view.is_some_and(|view| view.eligible);
         let live = self.followers.iter().filter(|(id, follower)| may_lead(id) && is_live(follower));
         live.map(|(_, follower)| follower.log_start).fold(own_log_start, i64::min)
+    }
+
+    /// Treats the first log start of this leader epoch as confirmed by an earlier leader.
+    pub(crate) fn inherit_deletions(&mut self, log_start: i64) {
+        self.confirmed_log_start.get_or_insert(log_start);
+    }
+
+    /// The offset up to which DeleteRecords may be confirmed. Followers then need it to join.
+    pub(crate) fn confirm_deletions(&mut self, high_watermark: HighWatermark, own: LogOffsets, now: Duration) -> i64 {
+        let joining = self.joining(high_watermark, own.log_end, now).map(|(_, follower)| follower.log_start);
+        let confirmed = joining.fold(self.low_watermark(own.log_start), i64::min);
+        self.confirmed_log_start = self.confirmed_log_start.max(Some(confirmed));
+        confirmed
     }
 
     /// Records the offset in a progress message, capped at the offset that the last fetch matched.
@@ -416,17 +439,29 @@ impl LeaderState {
             self.isr = IsrState::PendingRecovery { isr: self.isr.committed().clone() };
             return self.proposal();
         }
+        let (adding, life) = self.joining(high_watermark, log_end, now).find_map(|(id, follower)| {
+            let has_deleted = self.confirmed_log_start.is_none_or(|start| follower.log_start >= start);
+            (has_deleted || planted!(RejoinBeforeLogStart)).then_some((*id, follower.broker_epoch))
+        })?;
+        self.isr = IsrState::PendingExpand { isr: self.isr.committed().clone(), adding, life };
+        self.proposal()
+    }
+
+    /// The followers that may join the ISR if their log start allows it.
+    fn joining(
+        &self,
+        high_watermark: HighWatermark,
+        log_end: i64,
+        now: Duration,
+    ) -> impl Iterator<Item = (&NodeId, &FollowerReplica)> {
         let floor = high_watermark.offset().max(self.epoch_start_offset);
-        let (adding, life) = self.followers.iter().find_map(|(id, follower)| {
+        self.followers.iter().filter(move |(id, follower)| {
             let in_sync =
                 follower.fetched.is_some_and(|fetched| fetched.synced >= floor || planted!(ExpandBeforeCaughtUp));
             // Below min ISR the high watermark stops, so even a hung follower stays level with it.
             let stays = follower.is_caught_up(log_end, now, self.lag_max) || planted!(ExpandBeforeCaughtUp);
-            let fits = in_sync && stays && follower.is_eligible() && !self.isr.committed().contains(id);
-            fits.then_some((*id, follower.broker_epoch))
-        })?;
-        self.isr = IsrState::PendingExpand { isr: self.isr.committed().clone(), adding, life };
-        self.proposal()
+            in_sync && stays && follower.is_eligible() && !self.isr.committed().contains(id)
+        })
     }
 
     /// Proposes to remove every lagging member. The returned proposal is now pending. Call this

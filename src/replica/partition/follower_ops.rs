@@ -60,11 +60,12 @@ impl Partition {
         if position.end() != expected {
             return Err(StorageError::EndMoved { expected, end: position.end() }.into());
         }
+        let log_start = role.log.offsets().log_start.min(position.wanted);
         let mut replication = self.activate();
         replication.told_high_watermark = high_watermark;
         let matched_before = std::mem::replace(&mut replication.matches_leader, true);
         let before = replication.high_watermark;
-        replication.high_watermark.follow(high_watermark, position.log_start, position.wanted);
+        replication.high_watermark.follow(high_watermark, log_start, position.wanted);
         let moved = replication.high_watermark != before;
         drop(replication);
         if !matched_before {
@@ -95,11 +96,6 @@ impl Partition {
         }
         self.context.note_deleted(role.log.advance_log_start_with(leader_log_start.min(self.high_watermark()), reads)?);
         Ok(role.log.when_written())
-    }
-
-    /// Whether the applied metadata lists this replica in the ISR.
-    pub(crate) fn is_in_isr(&self) -> bool {
-        self.role.read().is_in_isr
     }
 
     /// Removes the records that the leader lacks (KIP-101, KIP-279). Truncates to the lower of two

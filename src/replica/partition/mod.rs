@@ -638,8 +638,9 @@ impl Partition {
             if let Some(watched) = watched {
                 watched.send_replace(high_watermark.offset());
             }
+            term.inherit_deletions(offsets.log_start);
             if let Some(watched) = low_watched {
-                watched.send_replace(term.low_watermark(offsets.log_start));
+                watched.send_replace(term.confirm_deletions(*high_watermark, offsets, now));
             }
             (moved, *high_watermark, term.propose_expand(*high_watermark, offsets.log_end, now))
         };
@@ -708,6 +709,8 @@ pub(super) fn check_epoch(role: &RoleState, requested: LeaderEpoch) -> Result<()
 
 pub(super) fn position(log: &PartitionLog) -> FetchPosition {
     let (LogOffsets { log_start, log_end, synced_end }, end) = log.position();
+    // The leader would confirm a DeleteRecords request that a crash could undo.
+    let log_start = log_start.min(log.written_log_start());
     FetchPosition { wanted: log_end, synced: synced_end.min(log_end), last_epoch: end.epoch, log_start }
 }
 

@@ -5,6 +5,7 @@ use crate::ReplicaLane;
 use crate::testing::*;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use rookery_base::planted::{Mistake, plant};
 use rookery_peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, PeerService, ProbeOutcome, kind};
 use rookery_raft::record::{FeatureLevel, MetadataRecord};
 use rookery_storage::tail_cache::EvictTail;
@@ -139,4 +140,22 @@ async fn a_log_start_delays_only_its_delete_records_request() {
     pair.until(|| deletion.is_finished()).await;
     assert_eq!(deletion.await.unwrap(), [RecordsDeleted { low_watermark: 2, error: None }]);
     assert_eq!(open(&pair.stores[1].durable_copy()).get(&P).unwrap().offsets().log_start, 2);
+}
+
+#[tokio::test]
+async fn a_log_start_is_reported_once_it_is_on_disk() {
+    let pair = Pair::new(FeatureLevel::METADATA_6, topic("p", TOPIC, ME));
+    let follower = pair.follower.partition(P).unwrap();
+    pair.until(|| follower.high_watermark() == 3).await;
+    let (_, leader_epoch) = follower.role();
+    // The writes of an earlier leader's stream, which this stream does not know.
+    follower.follow_log_start(leader_epoch, 1).unwrap();
+    follower.follow_log_start(leader_epoch, 2).unwrap();
+    let reported = || follower.follower_position(leader_epoch).unwrap().log_start;
+    assert_eq!(reported(), 0);
+    let planted = plant(Mistake::ReportUnsyncedLogStart);
+    assert_eq!(reported(), 2);
+    drop(planted);
+    let deletion = pair.leader.partition(P).unwrap().delete_records_as_leader(2).unwrap();
+    pair.until(|| !deletion.is_awaited()).await;
 }

@@ -20,6 +20,7 @@ mod late_answers;
 pub(super) mod newcomers;
 mod no_room;
 mod races;
+mod rejoining;
 mod trimmed;
 mod world;
 

@@ -44,7 +44,23 @@ struct NewStart {
     needs_snapshot: bool,
 }
 
+/// The advances of the log start whose writes have not all completed.
+pub(super) struct UnwrittenStart {
+    /// Of the last write.
+    pub ticket: u64,
+    /// The log start before the first.
+    previous: i64,
+}
+
 impl PartitionLog {
+    /// The log start offset, without the advances that are still being written.
+    #[doc(hidden)]
+    pub fn written_log_start(&self) -> i64 {
+        let state = self.state.lock();
+        let unwritten = state.unwritten_start.as_ref().filter(|_| !planted!(ReportUnsyncedLogStart));
+        unwritten.map_or(state.log_start, |start| start.previous)
+    }
+
     /// Advances the log start offset, and deletes the batches that end below it. Returns the
     /// decrease in [`size_bytes`](Self::size_bytes). Never lowers the start. **Blocks** (reads).
     pub fn advance_log_start(self: &Arc<Self>, offset: i64) -> Result<u64, StorageError> {
@@ -93,8 +109,11 @@ impl PartitionLog {
         meta.extents.drain(..spent);
         ops.push(StoreOp::PutMeta(meta.encode()));
         let aborted = state.delete_aborted(state.log_start..offset);
+        let ticket = state.next_ticket;
         self.submit_extended(&mut state, ops, aborted, None, None)?;
 
+        let previous = state.unwritten_start.as_ref().map_or(state.log_start, |start| start.previous);
+        state.unwritten_start = Some(UnwrittenStart { ticket, previous });
         let size_before = state.size_bytes();
         state.cleaner.stored = meta.cleaner;
         state.snapshots = snapshots;

@@ -183,6 +183,7 @@ struct InFlight {
 /// The mutable state of a log, guarded by its `state` lock.
 struct LogState {
     log_start: i64,
+    unwritten_start: Option<log_start::UnwrittenStart>,
     log_end: i64,
     synced_end: i64,
     start_position: u64,
@@ -242,6 +243,7 @@ impl LogState {
         let durability = if meta.acks_from_cache { Durability::Os } else { Durability::Fsync };
         Self {
             log_start: meta.log_start,
+            unwritten_start: None,
             log_end,
             synced_end: log_end,
             start_position: meta.start_position,
@@ -571,6 +573,7 @@ impl PartitionLog {
             waiters.extend(state.fail(error.clone()));
             return Settled { waiters, moved: None };
         }
+        state.unwritten_start.take_if(|start| start.ticket == ticket);
         if state.start_position != state.noted_position {
             self.store.note_deleted(state.start_position.saturating_sub(state.noted_position));
             state.noted_position = state.start_position;

@@ -159,6 +159,7 @@ impl PartitionLog {
 
         let lost = state.lower_end(offset);
         state.log_start = offset;
+        state.unwritten_start = None;
         state.high_watermark = offset;
         state.held_from = None;
         state.start_position = meta.start_position;

@@ -40,7 +40,7 @@ impl Stream {
         let error = match (result, &partition) {
             (Ok(()), Some(partition)) => {
                 self.stalls().clear(work(start.id));
-                let log_start = partition.log().offsets().log_start;
+                let log_start = partition.log().written_log_start();
                 return self.fetcher.lock().log_start_applied(start, log_start, now);
             }
             (Ok(()), None) => ReplicaError::NotLeaderOrFollower,
