@@ -540,13 +540,14 @@ impl LeaderState {
 
     /// Forgets the positions of unreachable followers, so that they lag until they fetch again.
     /// Returns whether the high watermark may have waited for one. Keeps ISR members that min ISR
-    /// needs, because removing them would let no write through.
-    pub(crate) fn drop_followers(&mut self, unreachable: &[NodeId]) -> bool {
+    /// needs, because removing them would let no write through. `slow` lists the active brokers
+    /// with slow disks.
+    pub(crate) fn drop_followers(&mut self, unreachable: &[NodeId], slow: &[NodeId]) -> bool {
         let reachable = self.isr.committed().iter().filter(|id| !unreachable.contains(id)).count();
         // A follower that is excluded for its slow disk joins as soon as the ISR is too small.
         let substitutes = self.followers.iter().filter(|(id, follower)| {
             let is_following = follower.fetched.is_some() && follower.last_caught_up.is_some();
-            is_following && !follower.is_eligible() && !self.isr.in_maximal(**id) && !unreachable.contains(id)
+            is_following && slow.contains(id) && !self.isr.in_maximal(**id) && !unreachable.contains(id)
         });
         let may_shrink = reachable + substitutes.count() >= self.effective_min_insync();
         let mut dropped = false;
@@ -860,9 +861,9 @@ mod tests {
     fn an_unreachable_follower_leaves_at_once_unless_min_isr_needs_it() {
         let mut leader = leader(&[1, 2, 3], 2);
         [2, 3].into_iter().for_each(|id| leader.follower_fetched(NodeId(id), 5, 5, 5, at(1)));
-        assert!(!leader.drop_followers(&[NodeId(2), NodeId(3)]));
+        assert!(!leader.drop_followers(&[NodeId(2), NodeId(3)], &[]));
         assert_eq!(leader.propose_shrink(5, at(1)), None);
-        assert!(leader.drop_followers(&[NodeId(3)]));
+        assert!(leader.drop_followers(&[NodeId(3)], &[]));
         assert_eq!(leader.propose_shrink(5, at(1)).expect("3 leaves").isr, [ME, (NodeId(2), BrokerEpoch(12))]);
         leader.update(&PartitionState { partition_epoch: PartitionEpoch(8), ..state(&[1, 2], 2) }, &brokers(), at(1));
         assert_eq!(leader.propose_expand(HighWatermark::within(5, 0, 5), 5, at(1)), None, "it must fetch first");
@@ -872,9 +873,10 @@ mod tests {
     fn an_unreachable_follower_leaves_if_an_excluded_one_can_replace_it() {
         let mut leader = leader(&[1, 2], 2);
         leader.update_brokers(&BTreeMap::from([(NodeId(3), BrokerView { epoch: BrokerEpoch(13), eligible: false })]));
-        assert!(!leader.drop_followers(&[NodeId(2)]));
+        assert!(!leader.drop_followers(&[NodeId(2)], &[NodeId(3)]));
         leader.follower_fetched(NodeId(3), 5, 5, 5, at(1));
-        assert!(leader.drop_followers(&[NodeId(2)]));
+        assert!(!leader.drop_followers(&[NodeId(2)], &[]), "a fenced broker replaces no member");
+        assert!(leader.drop_followers(&[NodeId(2)], &[NodeId(3)]));
     }
 
     #[test]

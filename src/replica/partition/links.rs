@@ -6,9 +6,10 @@ use rookery_raft::ids::{LeaderEpoch, NodeId};
 
 impl Partition {
     /// Treats these followers as lagging, which proposes their removal from the ISR.
-    pub(crate) fn drop_followers(&self, unreachable: &[NodeId]) {
+    pub(crate) fn drop_followers(&self, unreachable: &[NodeId], slow: &[NodeId]) {
         let leads = self.replication.lock().leading.is_some();
-        let dropped = leads && self.activate().leading.as_mut().is_some_and(|led| led.drop_followers(unreachable));
+        let dropped =
+            leads && self.activate().leading.as_mut().is_some_and(|led| led.drop_followers(unreachable, slow));
         if dropped {
             self.check_lag();
         }

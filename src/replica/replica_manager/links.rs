@@ -77,8 +77,11 @@ impl ReplicaLinks {
 
     /// Stops waiting for these followers wherever min ISR allows it.
     pub fn drop_followers(&self, unreachable: &[NodeId]) {
+        let image = self.table.image.load_full();
+        let active = image.cluster.brokers().filter(|broker| broker.is_active()).map(|broker| broker.id());
+        let slow: Vec<_> = active.filter(|id| image.cluster.has_slow_disk(*id)).collect();
         for partition in self.table.load_full().values() {
-            partition.drop_followers(unreachable);
+            partition.drop_followers(unreachable, &slow);
         }
         // Last, so that a follower reports every forgotten position again, also of idle partitions.
         unreachable.iter().for_each(|follower| self.sessions.close(*follower));
