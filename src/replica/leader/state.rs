@@ -338,6 +338,11 @@ impl LeaderState {
         self.isr.committed().len() < self.replication_factor()
     }
 
+    /// Whether the partition refuses acks=all, or has lost all its in-sync followers.
+    pub(crate) fn needs_follower_urgently(&self) -> bool {
+        self.is_under_replicated() && self.isr.committed().len() < self.effective_min_insync().max(2)
+    }
+
     /// Checks a request's sender; call this before using its positions. Returns `false` for a stale
     /// broker epoch, or a broker that is not a follower of this partition.
     pub fn accept_broker_epoch(&mut self, from: NodeId, epoch: BrokerEpoch) -> bool {
@@ -877,6 +882,15 @@ mod tests {
         leader.follower_fetched(NodeId(3), 5, 5, 5, at(1));
         assert!(!leader.drop_followers(&[NodeId(2)], &[]), "a fenced broker replaces no member");
         assert!(leader.drop_followers(&[NodeId(2)], &[NodeId(3)]));
+    }
+
+    #[test]
+    fn a_copy_is_urgent_below_min_isr_or_for_the_last_in_sync_replica() {
+        assert!(leader(&[1, 2], 3).needs_follower_urgently());
+        assert!(leader(&[1], 1).needs_follower_urgently());
+        assert!(!leader(&[1, 2], 2).needs_follower_urgently());
+        let moving = PartitionState { replication_factor: 1, ..state(&[1], 2) };
+        assert!(!LeaderState::new(ME, &moving, &brokers(), 0, at(0), LAG).needs_follower_urgently());
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //!    ISR changes depend on the fetch stream alone.
 //! 2. A member of the maximal ISR is never sent to the copy stream.
 //! 3. A session has at most one copy request in progress, even if the follower has timed out.
+//! 4. The I/O budget does not delay a copy that restores min ISR or a second in-sync replica.
 
 use super::{COPY_BYTES, ReplicaService, SessionSlot, refused};
 use crate::error::ReplicaError;
@@ -53,7 +54,8 @@ impl ReplicaService {
             let max_bytes = COPY_BYTES.min(self.max_bytes).min(self.replicas.answer_bytes_max());
             let mut asked = request.changed.iter().take(COPY_PARTITIONS_MAX);
             let first = asked.find_map(|asked| self.replicas.replica(asked.id));
-            let budget = first.map(|replica| replica.log().io_budget()).unwrap_or_default();
+            let paced = first.filter(|replica| replica.with_leader(LeaderState::needs_follower_urgently) != Some(true));
+            let budget = paced.map(|replica| replica.log().io_budget()).unwrap_or_default();
             budget.turn(storage::IoClass::Copy).await;
             let max_bytes = budget.step_bytes(storage::IoClass::Copy, max_bytes);
             let service = Arc::clone(self);
