@@ -190,21 +190,26 @@ fn run(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// A control group (version 1) that limits its processes' writes to one disk.
+/// A control group that limits its processes' writes to one disk.
 pub struct Throttle {
     group: PathBuf,
+    is_version_2: bool,
     device: String,
 }
 
 impl Throttle {
     pub fn new(disk: &SmallDisk) -> Option<Throttle> {
         let device = Command::new("mountpoint").arg("-d").arg(disk.mount()).output().unwrap().stdout;
-        let group = Path::new("/sys/fs/cgroup/blkio").join(disk.dir.path().file_name().unwrap());
+        let root = Path::new("/sys/fs/cgroup");
+        let controllers = std::fs::read_to_string(root.join("cgroup.subtree_control")).unwrap_or_default();
+        let is_version_2 = controllers.split_whitespace().any(|controller| controller == "io");
+        let parent = if is_version_2 { root.to_owned() } else { root.join("blkio") };
+        let group = parent.join(disk.dir.path().file_name().unwrap());
         if std::fs::create_dir(&group).is_err() {
-            skip("root, and the blkio controller of control groups version 1");
+            skip("root, and control groups with blkio (version 1) or io (version 2)");
             return None;
         }
-        Some(Throttle { group, device: String::from_utf8(device).unwrap().trim().to_owned() })
+        Some(Throttle { group, is_version_2, device: String::from_utf8(device).unwrap().trim().to_owned() })
     }
 
     /// A command that runs `program` in the group.
@@ -216,8 +221,12 @@ impl Throttle {
 
     /// 0 lifts the limit.
     pub fn limit(&self, writes_per_second: u32) {
-        let rule = format!("{} {writes_per_second}", self.device);
-        std::fs::write(self.group.join("blkio.throttle.write_iops_device"), rule).unwrap();
+        let (file, limit) = match (self.is_version_2, writes_per_second) {
+            (true, 0) => ("io.max", "wiops=max".to_owned()),
+            (true, writes) => ("io.max", format!("wiops={writes}")),
+            (false, writes) => ("blkio.throttle.write_iops_device", writes.to_string()),
+        };
+        std::fs::write(self.group.join(file), format!("{} {limit}", self.device)).unwrap();
     }
 }
 
