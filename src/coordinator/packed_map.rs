@@ -415,6 +415,21 @@ mod tests {
     }
 
     #[test]
+    fn a_write_copies_only_its_block_and_leaves_clones_unchanged() {
+        let mut map = PackedMap::<1>::default();
+        assert!((0..1_000_i64).all(|n| map.insert(&n.to_be_bytes(), [n]).is_none()));
+        let clone = map.clone();
+        let copied = |map: &PackedMap<1>| map.blocks.iter().filter(|block| Arc::strong_count(block) == 1).count();
+        assert_eq!(copied(&map), 0);
+        assert_eq!(map.insert(&100_i64.to_be_bytes(), [-1]), Some([100]));
+        assert_eq!(copied(&map), 1);
+        assert_eq!(map.remove(&500_i64.to_be_bytes()), Some([500]));
+        assert_eq!(copied(&map), 2);
+        assert_eq!(map.get(&100_i64.to_be_bytes()), Some([-1]));
+        assert!((0..1_000_i64).all(|n| clone.get(&n.to_be_bytes()) == Some([n])));
+    }
+
+    #[test]
     fn scattered_removals_release_memory() {
         let mut map = PackedMap::<1>::default();
         assert!((0..5_000_i64).all(|n| map.insert(&n.to_be_bytes(), [n]).is_none()));
