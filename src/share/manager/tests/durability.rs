@@ -3,6 +3,7 @@
 use super::*;
 use crate::manager::task::IDLE_MAX;
 use rookery_raft::ids::NodeId;
+use rookery_replica::Clock;
 
 #[tokio::test(start_paused = true)]
 pub(super) async fn acknowledgements_share_a_write_and_wait_for_its_commit() {
@@ -207,6 +208,35 @@ async fn large_states_load_up_to_twice_the_memory_limit_and_small_ones_beyond() 
     assert_eq!(receive(&new, "small").await, Ok(vec![0]));
     sleep(2 * IDLE_MAX).await;
     assert_eq!(receive(&new, "c").await, Ok(vec![0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_restored_beyond_the_memory_limit_do_not_stop_other_queues() {
+    const DELAYED: i64 = 5_000;
+    const LIMIT: usize = 100 << 10;
+    let old = Leader::start();
+    let new = Leader::with(old.backend.clone(), LIMIT);
+    let later = (old.clock.wall_ms() + 3_600_000).to_string();
+    let mut delayed = RecordBatchBuilder::new();
+    for key in 0..DELAYED {
+        delayed.push(0, Some(&key.to_be_bytes()), None, &[(rookery_base::DELIVER_AT_HEADER, Some(later.as_bytes()))]);
+    }
+    let delayed = delayed.build().unwrap().into_bytes();
+    for leader in [&old, &new] {
+        leader.set("rookery.share.ordering", "key");
+        leader.set("rookery.share.delay.header.enable", "true");
+        leader.append(P, delayed.clone());
+        leader.produce("kk");
+    }
+    assert_eq!(old.poll("m").await, Ok(vec![DELAYED]));
+    old.accept("m", &[DELAYED]).await.unwrap();
+
+    new.inspect().await.unwrap();
+    let loaded = new.budget.usage().bytes;
+    assert_eq!(new.poll("m").await, Ok(vec![DELAYED + 1]));
+    assert!(new.budget.usage().bytes > loaded.max(LIMIT) + LIMIT / 2, "the keys must exceed all reserves");
+    let other = ShareFetch { group: "other", holder: Holder::Receiver("r".into()), max_records: 1, ..new.request("") };
+    assert_eq!(new.send(other).await, Ok(vec![0]));
 }
 
 #[tokio::test(start_paused = true)]
