@@ -2,6 +2,7 @@
 //! `make test-upgrade` covers clusters in which that release's binary is running.
 
 use crate::harness::{Cluster, Role, agent, ask, expected, rookery};
+use crate::http::Api;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::update_features::FeatureUpdateKey;
 use rookery_protocol::messages::{ApiVersionsRequest, UpdateFeaturesRequest};
@@ -72,6 +73,33 @@ fn refused_update(cluster: &Cluster, level: i16) -> String {
     response.error_message.unwrap().to_string()
 }
 
+/// Finalizes queues with dead letters, but not `metadata.version` 7.
+fn finalize_queues(cluster: &Cluster) {
+    let updates = [("metadata.version", 6), ("share.version", 2)].map(|(name, level)| FeatureUpdateKey {
+        feature: name.into(),
+        max_version_level: level,
+        ..Default::default()
+    });
+    let request = UpdateFeaturesRequest { feature_updates: updates.into(), ..Default::default() };
+    let response = ask(cluster.nodes[0].kafka, 0, &request);
+    assert_eq!(response.error_code, 0, "{response:?}");
+    cluster.until("version 6", || (metadata_version(cluster) == 6).then_some(()));
+}
+
+/// Whether a receive that creates `queue` also creates its dead-letter topic.
+fn receive_adds_dead_letters(cluster: &Cluster, queue: &str) -> bool {
+    let api = Api::of(cluster, 0);
+    let receive = || api.ask("POST", &format!("/share-groups/{queue}/receive"), r#"{"topics":["topic-0"]}"#);
+    cluster.until("a receive", || (receive().0 == 200).then_some(()));
+    api.ask("GET", &format!("/topics/dlq.{queue}"), "").0 == 200
+}
+
+fn set_lock(cluster: &Cluster, millis: u32) -> Result<(), String> {
+    let config = format!("share.record.lock.duration.ms={millis}");
+    let output = cluster.rookery_fallible(&["config", "set", "group", "early", &config], "");
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
+}
+
 #[test]
 fn a_new_cluster_has_nothing_to_finalize() {
     let cluster = Cluster::start(1);
@@ -104,6 +132,11 @@ fn an_upgrade_waits_for_the_brokers_and_the_operator_and_is_then_permanent() {
     assert_eq!(run_json(&cluster, 0, "cluster finalize-upgrade --dry-run")["state"], "ready");
     assert_eq!(metadata_version(&cluster), 1);
 
+    finalize_queues(&cluster);
+    assert!(!receive_adds_dead_letters(&cluster, "early"));
+    assert_eq!(set_lock(&cluster, 3_600_000), Ok(()));
+    assert!(set_lock(&cluster, 3_600_001).unwrap_err().contains("cannot exceed 3600000 yet"));
+
     for _ in 0..2 {
         assert_eq!(run_json(&cluster, 0, "cluster finalize-upgrade --yes")["state"], "finalized");
     }
@@ -112,6 +145,8 @@ fn an_upgrade_waits_for_the_brokers_and_the_operator_and_is_then_permanent() {
     assert!(refused_update(&cluster, 1).contains("cannot be downgraded"));
     assert_eq!(metadata_version(&cluster), 7);
     assert_eq!(cluster.consume("topic-0"), expected(10));
+    assert!(receive_adds_dead_letters(&cluster, "late"));
+    assert_eq!(set_lock(&cluster, 3_600_001), Ok(()));
 }
 
 #[test]
