@@ -126,3 +126,25 @@ test("a redrive skips only deleted records, and only on request", async ({ page,
   expect((await receive(cluster, queue)).value.data).toBe("kept");
   expect(skips).toBe(2);
 });
+
+test.describe("on a secured cluster", () => {
+  test.use({ clusterKind: "secured" });
+
+  test("a user with only Delete removes a queue's state", async ({ page, cluster, open, logIn, unique }) => {
+    const queue = unique("retired");
+    const dialog = page.getByRole("dialog");
+    const lock = "share.record.lock.duration.ms";
+    await cluster.api("PUT", `${cluster.v3}/share-groups/${queue}`, { configs: { [lock]: "45000" } });
+    await logIn(await cluster.createUser(unique("janitor"), [["DELETE", "GROUP", queue]]));
+    await open(`/queues/${queue}`);
+    await button(page, "More actions").click();
+    await expect(page.locator(":popover-open").getByRole("button")).toHaveText(["Delete queue"]);
+    await button(page, "Delete queue").click();
+    await expect(dialog).toContainText("Its topics and configs stay");
+    await button(dialog, "Delete queue").click();
+    await expect(page.getByRole("heading", { level: 1 })).toHaveText("Queues");
+    await expect(cluster.api("GET", `/admin/v1/groups/${queue}`)).rejects.toThrow("404");
+    expect((await cluster.api("GET", `${cluster.v3}/topics/${queue}`)).topic_name).toBe(queue);
+    expect((await cluster.api("GET", `${cluster.v3}/groups/${queue}/configs/${lock}`)).value).toBe("45000");
+  });
+});
