@@ -3,9 +3,11 @@
 use super::super::PartitionLog;
 use crate::AbortedTransaction;
 use crate::error::StorageError;
+use crate::io_budget::{IoClass, IoCost};
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
 use rookery_protocol::compression::DecompressionLimits;
 use std::ops::Range;
+use std::time::Duration;
 
 /// Bytes of batches read at once.
 const READ_BYTES: usize = 256 << 10;
@@ -59,6 +61,7 @@ impl PartitionLog {
     /// batch is noted for repair and fails the read. The caller holds `removal`. **Blocks.**
     pub(super) fn read_span(&self, last_offsets: Range<i64>, max_bytes: usize) -> Result<Span, StorageError> {
         let mut span = Span::default();
+        let is_cached = last_offsets.start >= self.state.lock().tail.start_offset();
         let mut rest = last_offsets.clone();
         let mut read = Vec::new().into_iter();
         while span.batches.len() < BATCHES_MAX && (read.len() > 0 || !rest.is_empty()) {
@@ -79,6 +82,10 @@ impl PartitionLog {
             if span.bytes >= max_bytes {
                 break;
             }
+        }
+        if is_cached {
+            // The store has seen no read, so the budget would size each step for the worst case.
+            IoClass::Cleaner.run(|| self.io_budget().record_read(IoCost::default(), span.bytes, Duration::ZERO));
         }
         let needs_marker = |batch: &&RecordBatch| batch.header().is_transactional() && !batch.header().is_control();
         if let Some(last) = span.batches.iter().rfind(needs_marker) {
