@@ -57,6 +57,12 @@ mod switch {
         TruncateUnsaved,
         /// A checkpoint stores the lower high watermark of a new leader.
         LowerStoredHighWatermark,
+        /// A rewrite replaces batches that were edited after it read them.
+        SwapEditedBatches,
+        /// A census forgets the part of a run that lies outside the edited range.
+        CountOnlyEditedRange,
+        /// A segment is removed before a checkpoint follows its last reference.
+        RemoveBeforeCheckpoint,
         /// The cleaner passes the last stable offset.
         CleanOpenTransaction,
         /// An aborted record supersedes a committed one.

@@ -76,7 +76,7 @@ pub mod log_store;
 pub mod memory_store;
 #[cfg(test)]
 mod model_test;
-#[cfg(test)]
+#[cfg(all(test, feature = "rocksdb"))]
 mod mutations;
 pub mod open_files;
 pub mod partition_log;

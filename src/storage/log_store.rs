@@ -349,6 +349,14 @@ pub trait LogStore: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
+    /// Whether the store keeps consecutive batches under one key, as one with a stamp may. It then
+    /// prefers to replace whole ranges. A write that replaces a batch must delete it first, and
+    /// reads below a log's start may return deleted batches. May block.
+    #[doc(hidden)]
+    fn has_extents(&self) -> bool {
+        false
+    }
+
     /// The id for a partition about to be created. Unused ids are not given back.
     fn allocate_partition(&self) -> LocalPartitionId;
 

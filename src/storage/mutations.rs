@@ -11,6 +11,7 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
         crate::io_budget::tests::simulate(seed);
         Ok(())
     }),
+    ("extents", crate::rocksdb::simulate_extents),
     ("cleaner", crate::compaction_model::simulate),
 ];
 

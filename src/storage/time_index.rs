@@ -31,7 +31,7 @@ pub struct TimeIndexEntry {
     pub end_position: u64,
 }
 
-const ENCODED: usize = 33;
+pub(crate) const ENCODED: usize = 33;
 const FORMAT: u8 = 1;
 
 impl TimeIndexEntry {

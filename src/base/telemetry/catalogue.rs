@@ -207,6 +207,8 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_storage_oldest_unfinished_commit_seconds", Gauge, "", "age of the oldest unfinished commit; grows while the disk is stalled"),
     metric("rookery_storage_pending_compaction_bytes", Gauge, "store", "RocksDB's estimate of the bytes awaiting compaction"),
     metric("rookery_storage_queued_bytes", Gauge, "", "bytes queued for commit"),
+    metric("rookery_storage_sorted_bytes_total", Counter, "", "bytes of records copied to sort them by partition"),
+    metric("rookery_storage_unsorted_bytes", Gauge, "", "bytes of small batches that are not sorted by partition yet"),
     metric("rookery_storage_relocated_bytes_total", Counter, "", "bytes of live records copied to reclaim the space of deleted ones"),
     metric("rookery_storage_reserve_bytes", Gauge, "", "size of the reserve file that is released when the disk is full"),
     metric("rookery_storage_scrub_batches_total", Counter, "", "batches checked by scrubs"),

@@ -132,10 +132,13 @@ fn background_work_outpaces_producers_however_latency_rises() {
 #[test]
 fn steps_grow_for_a_copy_that_waits_only_for_the_network() {
     let Volume { mut pacer, mut now, .. } = Volume::new(Foreground::Commits);
+    // An unfinished commit would look like a hung disk.
+    pacer.end_commit(0);
     for _ in 0..80 {
         now += 50 * TICK;
         pacer.advance(now);
         pacer.record_read(None, SMALL, 4096, TICK);
+        assert_eq!(pacer.pause(IoClass::Copy), Duration::ZERO);
         let bytes = pacer.step_bytes(IoClass::Copy, 2 << 20);
         pacer.record_read(Some(IoClass::Copy), IoCost { operations: 1, bytes: bytes as u64 }, bytes, TICK);
     }

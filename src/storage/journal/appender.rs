@@ -134,6 +134,13 @@ impl Appender {
         if durability == Durability::Fsync && self.has_unsynced_writes { self.sync() } else { Ok(()) }
     }
 
+    /// Writes `part` to the device, so that the [`sync`](Self::sync) that must follow is short.
+    pub fn write_back(&mut self, part: &[u8]) -> io::Result<()> {
+        self.has_unsynced_writes = true;
+        self.write_parts([part], Durability::Fsync)?;
+        if self.direct.is_some() { Ok(()) } else { self.sync() }
+    }
+
     pub fn sync(&mut self) -> io::Result<()> {
         self.cached.sync_data()?;
         self.has_unsynced_writes = false;

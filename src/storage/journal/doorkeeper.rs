@@ -6,14 +6,14 @@
 //! disk ten times. So the first read bypasses the cache, the second fills it, and later ones hit
 //! it.
 //!
-//! Small batches are always admitted. They share blocks with batches of other logs that are read
-//! next, and a disk has limited IOPS. A caller that reads one batch at a time, such as a replay,
-//! needs the kernel's readahead.
+//! Small, scattered batches are always admitted. They share blocks with batches of other logs that
+//! are read next, and a disk has limited IOPS. A caller that reads one batch at a time, such as a
+//! replay, needs the kernel's readahead.
 
 use super::location::Location;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A read is small if its average batch has fewer bytes than this.
+/// A read is small if its average contiguous piece has fewer bytes than this.
 const SMALL: usize = 16 << 10;
 /// The threshold for a read of a single batch.
 const SMALL_ALONE: usize = 256 << 10;
@@ -32,7 +32,8 @@ impl Doorkeeper {
 
     /// Whether the read is small, or most of its batches were read before. Records a large read.
     pub fn admits(&self, locations: &[Location]) -> bool {
-        let small = if locations.len() == 1 { SMALL_ALONE } else { locations.len() * SMALL };
+        let pieces = locations.chunk_by(|one, next| one.range().end == next.range().start).count();
+        let small = if locations.len() == 1 { SMALL_ALONE } else { pieces * SMALL };
         if locations.iter().map(|location| location.length as usize).sum::<usize>() < small {
             return true;
         }
@@ -41,7 +42,9 @@ impl Doorkeeper {
             let mark = (hash >> PLACE_BITS) as u32 | 1;
             self.0[(hash >> (64 - PLACE_BITS)) as usize].swap(mark, Ordering::Relaxed) == mark
         };
-        locations.iter().filter(has_seen).count() * 2 > locations.len()
+        // One batch stands for the small ones around it.
+        let sampled = locations.iter().filter(|at| at.offset as usize % SMALL + at.length as usize >= SMALL);
+        sampled.clone().filter(has_seen).count() * 2 > sampled.count()
     }
 }
 

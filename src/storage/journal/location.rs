@@ -7,6 +7,8 @@ use std::ops::Range;
 /// Smaller batches are stored in the index itself, which keeps those of one log together and reads
 /// them with their keys.
 const BATCH_MIN: usize = 512;
+/// A batch of this size is worth a read of its own, so it is never sorted.
+pub const LARGE_BATCH: u64 = 64 << 10;
 
 /// The position of a batch, encoded as four big-endian `u32`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,7 +18,7 @@ pub struct Location {
     pub length: u32,
     /// The batch's CRC field. A batch does not name its partition, so without this an intact batch
     /// of another log could be mistaken for it.
-    crc: u32,
+    pub(super) crc: u32,
 }
 
 impl Location {
@@ -25,14 +27,19 @@ impl Location {
 
     /// Whether a batch is stored in a segment.
     pub fn is_for(batch: &[u8]) -> bool {
-        batch.len() >= BATCH_MIN || batch.len() == Self::BYTES
+        batch.len() >= BATCH_MIN || batch.len() == Self::BYTES || super::extent::is_extent(batch)
     }
 
     /// The location of `batch` when it is stored at byte `offset` of `segment`.
     pub fn of(batch: &[u8], segment: SegmentId, offset: u64) -> Self {
-        let offset = u32::try_from(offset).expect("a segment is full long before, and a request is smaller than 2 GiB");
         let length = u32::try_from(batch.len()).expect("a batch's length is an i32");
-        Self { segment, offset, length, crc: crc_of(batch) }
+        Self { segment, offset: 0, length, crc: crc_of(batch) }.moved_to(segment, offset)
+    }
+
+    /// The location of a copy.
+    pub fn moved_to(self, segment: SegmentId, offset: u64) -> Self {
+        let offset = u32::try_from(offset).expect("a segment is full long before, and a request is smaller than 2 GiB");
+        Self { segment, offset, ..self }
     }
 
     /// Whether `batch` has the expected CRC field. One flipped bit in that field is tolerated: the

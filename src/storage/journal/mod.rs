@@ -11,7 +11,7 @@
 //! | `salvage` | recovers what it can from a record that does not match its CRC |
 //! | `segment`, `segment_id` | creates, lists and removes segment files; their names |
 //! | `trash` | recycles removed files, or deletes them in pieces |
-//! | `location` | what the index stores in place of a batch |
+//! | `location`, `extent` | what the index stores in place of one batch, and of many |
 //! | `reader`, `running_reads` | reads batches by location; removals wait for that |
 //! | `doorkeeper`, `scattered` | which reads bypass the page cache; parallel reads with Linux AIO |
 //! | `uncached` | reads a file with direct I/O, for a backup |
@@ -35,6 +35,7 @@ mod appender;
 mod buffer;
 mod commit_numbers;
 mod doorkeeper;
+pub mod extent;
 mod location;
 mod reader;
 mod record;
@@ -47,8 +48,9 @@ mod trash;
 mod uncached;
 
 pub use appender::{Appender, takes_direct_io};
+pub use buffer::Buffer;
 pub use commit_numbers::{COMMIT_VALUE, CommitNumbers};
-pub use location::Location;
+pub use location::{LARGE_BATCH, Location};
 pub use record::{Position, Record, check_segments, replay, written_end};
 #[cfg(test)]
 pub use salvage::Body;

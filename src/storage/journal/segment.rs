@@ -5,7 +5,7 @@
 //! has copied or compaction has rewritten. A number is reused only if nothing points to it.
 
 use super::appender::{Appender, takes_direct_io};
-use super::buffer::BLOCK;
+use super::buffer::{BLOCK, Buffer};
 use super::doorkeeper::Doorkeeper;
 use super::location::Location;
 use super::reader::{OpenSegment, Reader};
@@ -13,11 +13,13 @@ use super::running_reads::RunningReads;
 use super::segment_id::SegmentId;
 use super::trash::{Trash, is_linked};
 use crate::fs::{PIECE, RATE, sync_parent};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::fs::{Advice, OFlags};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -170,7 +172,22 @@ impl Segments {
 
     /// Opens the segment that holds all of `batches`.
     pub(super) fn open(&self, batches: &[Location]) -> io::Result<OpenSegment> {
-        let (id, is_admitted) = (batches[0].segment, self.doorkeeper.admits(batches));
+        self.open_file(batches[0].segment, self.doorkeeper.admits(batches))
+    }
+
+    /// Reads as much of a range as the file has, past the page cache if possible. Nothing keeps the
+    /// segment from being removed meanwhile. **Blocks.**
+    pub fn read_uncached(&self, id: SegmentId, range: Range<u64>) -> io::Result<Bytes> {
+        let OpenSegment { file, bytes, block } = self.open_file(id, false)?;
+        let start = range.start / block * block;
+        let length = range.end.next_multiple_of(block).min(bytes).saturating_sub(start) as usize;
+        let mut buffer = Buffer::for_read(length);
+        file.read_exact_at(&mut buffer[..length], start)?;
+        let in_buffer = |position: u64| length.min((position - start) as usize);
+        Ok(Bytes::from_owner(buffer).slice(in_buffer(range.start)..in_buffer(range.end)))
+    }
+
+    fn open_file(&self, id: SegmentId, is_admitted: bool) -> io::Result<OpenSegment> {
         let file = File::open(self.path(id))?;
         let bytes = file.metadata()?.len();
         // A direct read cannot return the partial last block of a truncated file.

@@ -6,11 +6,13 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 
 /// The number in a segment's name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct SegmentId(pub(super) u32);
+pub struct SegmentId(pub(crate) u32);
 
 impl SegmentId {
     pub const FIRST_JOURNAL: Self = Self(0);
     pub const FIRST_MOVED: Self = Self(1);
+    /// No file: stands for the index, where the smallest batches are first stored.
+    pub const INDEX: Self = Self(u32::MAX);
 
     /// The next segment of the same kind.
     pub fn next(self) -> Self {

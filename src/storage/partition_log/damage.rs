@@ -46,7 +46,7 @@ use super::{AppendOrigin, LogState, PartitionLog, notify};
 use bytes::Bytes;
 use rookery_base::planted::planted;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatchHeader};
-use smallvec::smallvec;
+use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 
 /// The most damaged batches that one log tracks. Others are found again after these are repaired.
@@ -195,6 +195,18 @@ impl PartitionLog {
         if only_copy { Err(StorageError::NowhereSound(what.clone())) } else { read }
     }
 
+    /// Reads the index at the ends of the ranges that `ops` delete. Their commit does the same to
+    /// cut extents, and would fail the whole store if it met damage. **Blocks.**
+    pub(super) fn check_cuts(&self, ops: &[StoreOp]) -> Result<(), StorageError> {
+        for op in ops.iter().filter(|_| self.store.has_extents()) {
+            let StoreOp::DeleteBatches { class, last_offsets } = op else { continue };
+            for bound in [last_offsets.start, last_offsets.end].into_iter().filter(|bound| *bound < i64::MAX) {
+                self.store.last_offset_in(self.id, *class, bound..bound)?;
+            }
+        }
+        Ok(())
+    }
+
     /// The cause, if a read has found part of the log unreadable.
     pub fn unreadable(&self) -> Option<Arc<str>> {
         self.state.lock().unreadable.as_ref().map(|unreadable| unreadable.what.clone())
@@ -339,7 +351,11 @@ impl PartitionLog {
             return Err(wrong("it overlaps the previous batch"));
         }
         let class = state.extents[extent].class;
-        let write = smallvec![StoreOp::PutBatch { class, last_offset, batch: Bytes::copy_from_slice(copy) }];
+        let write: SmallVec<[StoreOp; 4]> = smallvec![
+            StoreOp::DeleteBatches { class, last_offsets: last_offset..last_offset + 1 },
+            StoreOp::PutBatch { class, last_offset, batch: Bytes::copy_from_slice(copy) }
+        ];
+        self.check_cuts(&write)?;
         if drops_marker {
             let entry = vec![ExtendedOp::DeleteAborted(last_offset..last_offset + 1)];
             self.submit_extended(&mut state, write, entry, None, None)?;

@@ -90,6 +90,8 @@ impl PartitionLog {
         let end = base.map_or(offset, |header| header.base_offset.clamp(state.log_start, offset));
         let replay = state.replay_to(end);
         let mut rebuilt = state.unlocked(|| self.rebuilt(&replay, now_ms))?;
+        let deletions = state.delete_batches(end..i64::MAX);
+        state.unlocked(|| self.noted(self.check_cuts(&deletions)))?;
         // The log may have grown or failed during the reads.
         state.check_online()?;
         state.check_end(expected)?;
@@ -140,7 +142,8 @@ impl PartitionLog {
         let mut state = self.state.lock();
         state.check_online()?;
         state.check_end(expected)?;
-        let mut ops = state.delete_batches(0..i64::MAX);
+        let delete_all = |extent: &Extent| StoreOp::DeleteBatches { class: extent.class, last_offsets: 0..i64::MAX };
+        let mut ops: SmallVec<[StoreOp; 4]> = state.extents.iter().map(delete_all).collect();
         ops.push(StoreOp::DeleteTimeEntries(0..i64::MAX));
         ops.extend(state.snapshots.iter().map(|s| StoreOp::DeleteProducerSnapshot { offset: s.0 }));
         let mut meta = self.meta(&state);

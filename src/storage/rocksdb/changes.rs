@@ -4,7 +4,7 @@
 //! operation a tag, a column family unless it is the default one, and one or two strings with their
 //! lengths. It is encoded here because RocksDB's C API cannot join two batches.
 
-use crate::journal::matches_its_crc;
+use crate::journal::{extent, matches_its_crc};
 use ::rocksdb::{AsColumnFamilyRef, WriteBatch};
 use rookery_base::varint;
 use rookery_protocol::batch::HEADER_BYTES;
@@ -107,7 +107,7 @@ impl Changes {
     }
 }
 
-/// Whether bytes are encoded [`Changes`] in which every small record batch matches its CRC.
+/// Whether bytes are encoded [`Changes`] in which every small batch and extent matches its CRC.
 pub fn is_well_formed(changes: &[u8]) -> bool {
     let Some((header, mut rest)) = changes.split_first_chunk::<OPERATIONS_AT>() else { return false };
     let count = u32::from_le_bytes([header[8], header[9], header[10], header[11]]);
@@ -125,7 +125,9 @@ fn skip_operation(rest: &mut &[u8]) -> Option<()> {
         DELETE | FAMILY_DELETE => Some(()),
         PUT | DELETE_RANGE | FAMILY_DELETE_RANGE => string().map(drop),
         // Locations and time index entries are shorter than a batch header.
-        FAMILY_PUT => string().filter(|value| value.len() < HEADER_BYTES || matches_its_crc(value)).map(drop),
+        FAMILY_PUT => string()
+            .filter(|value| value.len() < HEADER_BYTES || matches_its_crc(value) || extent::decode(value).is_some())
+            .map(drop),
         _ => None,
     }
 }

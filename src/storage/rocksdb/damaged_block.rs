@@ -6,7 +6,7 @@
 //! bytes shared with the previous entry, other key bytes, value bytes), the other key bytes, and
 //! the value. Tables are not compressed (`options`).
 
-use crate::journal::{Location, SegmentId};
+use crate::journal::{Location, SegmentId, extent};
 use rookery_base::varint;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -32,8 +32,11 @@ pub fn table_number(text: &str) -> Option<u64> {
 /// block, or the block is illegible: its entries cannot be told apart.
 pub fn segments(directory: &Path, error: &str) -> Option<BTreeSet<SegmentId>> {
     let bytes = read(directory, error)?;
-    let locations = Block::parse(&bytes)?.entries.into_iter().filter_map(|entry| Location::decode(entry.value));
-    Some(locations.map(|location| location.segment).collect())
+    let segment = |value| match Location::decode(value) {
+        Some(location) => Some(location.segment),
+        None => extent::named_segment(extent::corrected(value).as_deref().unwrap_or(value)),
+    };
+    Some(Block::parse(&bytes)?.entries.into_iter().filter_map(|entry| segment(entry.value)).collect())
 }
 
 /// Whether RocksDB can safely read the block that a checksum error refers to.

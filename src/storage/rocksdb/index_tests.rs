@@ -3,15 +3,16 @@
 use super::RocksDbStore;
 use super::changes::{Changes, FamilyId};
 use super::database::{Database, family_names};
+use super::edits::LogRange;
 use super::ffi::unwrapped::set_paused;
 use super::index::PENDING_BYTES_MAX;
 use super::journal_tests::image_of;
-use super::keys::offset_key;
+use super::keys::{LogKey, offset_key};
 use super::tests::{files_ending, open};
 use super::witness::last_commit;
-use super::writer::{Move, Writer};
+use super::writer::{Swap, Writer};
 use crate::batch_header::testing::TestBatch;
-use crate::journal::{CommitNumbers, Location, SEGMENT_BYTES, SegmentId};
+use crate::journal::{CommitNumbers, SEGMENT_BYTES, SegmentId};
 use crate::log_store::{ExtendedWrite, StoreOp, StoreWrite};
 use crate::{Durability, IoClass, LocalPartitionId, LogClass, LogStore, StorageError, StoreHealth};
 use ::rocksdb::WriteBatch;
@@ -141,9 +142,12 @@ fn a_relocation_does_not_restore_a_batch_whose_deletion_is_pending() {
         assert_eq!(offsets(store), [0]);
         let key = offset_key(PARTITION, 0);
         let value = db.get_cf(&db.cf_handle(CLASS.column_family()).unwrap(), key).unwrap().unwrap();
-        let from = Location::decode(&value).unwrap();
+        writer.watch();
         commit(writer, [delete(0..1)]);
-        writer.relocate(CLASS, &[Move { key: key[..].into(), from, to: from }]).unwrap().unwrap();
+        let mut changes = Changes::default();
+        changes.put(FamilyId::of(&db.cf_handle(CLASS.column_family()).unwrap()), &key, &value);
+        let range = LogRange { log: LogKey { class: CLASS, partition: PARTITION }, offsets: 0..1 };
+        assert_eq!(writer.swap(vec![Swap { range, changes }]), Ok(vec![false]));
         assert!(offsets(store).is_empty());
     });
 }

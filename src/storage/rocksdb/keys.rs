@@ -3,7 +3,7 @@
 //!
 //! | column family | key | value |
 //! |---|---|---|
-//! | `log.<class>` | partition u32, last offset u64 | the batch's `Location`; a small batch itself, as on the wire |
+//! | `log.<class>` | partition u32, last offset u64 | the batch's `Location`; a small batch itself, as on the wire; an `extent` that ends with the batch |
 //! | `time` | partition u32, last offset u64 | `TimeIndexEntry` |
 //! | `default` | `a`, partition u32, marker offset u64 | `AbortedTransaction` |
 //! | `default` | `c` | number of the last commit u64, last synced commit before it u64 |
@@ -13,8 +13,15 @@
 //! | `default` | `o`, table number u64 | optional: which segments a damaged table pins (`reclaim::illegible`) |
 //! | `default` | `p`, partition u32 | `PartitionMeta` |
 //! | `default` | `s`, partition u32, offset u64 | producer snapshot |
+//! | `default` | `t` | present if the store may have extents. How far `reclaim::census` has converted it: empty, class u8 and a key, or `ff` |
+//! | `default` | `u`, commit number u64 | the edit log: any number of class u8, partition u32, start u64, end u64 |
+//! | `default` | `v`, class u8, partition u32, last offset u64 | `Run` |
+//! | `default` | `w`, segment u32, class u8, partition u32, last offset u64 | the same `Run` |
+//! | `default` | `x`, segment u32, class u8 | `Usage` |
 
 use super::super::log_store::LocalPartitionId;
+use crate::log_class::LogClass;
+use bytes::Buf;
 use rookery_raft::history::{Stamp, TermId};
 use rookery_raft::ids::MetadataOffset;
 
@@ -30,6 +37,41 @@ pub const NEXT_PARTITION: &[u8] = b"n";
 pub const META_PREFIX: u8 = b'p';
 pub const ABORTED_PREFIX: u8 = b'a';
 const SNAPSHOT_PREFIX: u8 = b's';
+pub const CONVERSION: &[u8] = b"t";
+/// The last value of [`CONVERSION`].
+pub const CONVERTED: &[u8] = &[0xff];
+pub const EDITS_PREFIX: u8 = b'u';
+pub const RUN_PREFIX: u8 = b'v';
+pub const SEGMENT_RUN_PREFIX: u8 = b'w';
+pub const USAGE_PREFIX: u8 = b'x';
+
+/// The batches of one partition in one column family.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct LogKey {
+    pub class: LogClass,
+    pub partition: LocalPartitionId,
+}
+
+impl LogKey {
+    pub const BYTES: usize = 5;
+
+    pub fn encode(self) -> [u8; Self::BYTES] {
+        let mut key = [self.class as u8; Self::BYTES];
+        key[1..].copy_from_slice(&self.partition.0.to_be_bytes());
+        key
+    }
+
+    pub fn decode(input: &mut &[u8]) -> Option<Self> {
+        let class = LogClass::from_number(input.try_get_u8().ok()?)?;
+        Some(Self { class, partition: LocalPartitionId(input.try_get_u32().ok()?) })
+    }
+}
+
+pub fn edits_key(commit: u64) -> [u8; 9] {
+    let mut key = [EDITS_PREFIX; 9];
+    key[1..].copy_from_slice(&commit.to_be_bytes());
+    key
+}
 
 /// A key of `log.<class>` or `time`. Offsets are never negative there.
 pub fn offset_key(partition: LocalPartitionId, offset: i64) -> [u8; 12] {

@@ -8,9 +8,9 @@
 //!
 //! RocksDB's blob files would write each batch twice and copy it four times, which halves the
 //! throughput of a disk. The journal writes it once. In return, the store needs its own garbage
-//! collector (`reclaim`), and the batches of different logs are interleaved. Batches below 512
-//! bytes are stored in RocksDB itself. BookKeeper's DbLedgerStorage and WiscKey (Lu et al.,
-//! FAST 2016) have the same design.
+//! collector, and the batches of different logs are interleaved until `reclaim` sorts them. Batches
+//! below 512 bytes are first stored in RocksDB itself. BookKeeper's DbLedgerStorage and WiscKey
+//! (Lu et al., FAST 2016) also separate values from their index.
 //!
 //! ```text
 //! DIR/directory.json   format version, node id, directory id, cluster id
@@ -30,7 +30,8 @@
 //! | `commit` | the commit queue and its thread |
 //! | `writer`, `write_batch` | that thread's work: commits, checkpoints, recovery |
 //! | `index`, `changes` | applies the index changes of many commits at once; their encoding |
-//! | `reclaim` | frees the space of deleted batches |
+//! | `cuts`, `edits` | cuts extents for a write; records which ranges have changed |
+//! | `reclaim` | sorts batches into extents, and frees the space of deleted ones |
 //! | `quorum_log` | `QuorumLog`: the metadata log, in a RocksDB of its own |
 //! | `quorum_recover` | swaps in a recovered metadata log on a stopped node |
 //! | `quorum_rebuild` | replaces a damaged metadata log on a stopped node |
@@ -67,11 +68,13 @@
 pub(super) mod backup;
 mod changes;
 mod commit;
+mod cuts;
 #[cfg(test)]
 mod damage_tests;
 mod damaged_block;
 mod data_directory;
 mod database;
+mod edits;
 mod errors;
 mod ffi;
 #[cfg(test)]
@@ -113,4 +116,6 @@ pub use data_directory::{DataDirectory, DirectoryError};
 #[doc(hidden)]
 pub use ffi::exit::exit_process;
 pub use quorum_log::{QuorumLog, SyncedCommit};
+#[cfg(test)]
+pub(crate) use reclaim::extent_model::simulate as simulate_extents;
 pub use store::{OpenError, RocksDbStore};

@@ -18,7 +18,7 @@
 
 mod damage;
 mod open;
-mod reads;
+pub(super) mod reads;
 
 use super::commit::CommitQueue;
 use super::damaged_block::is_well_formed;
@@ -207,6 +207,11 @@ impl RocksDbStore {
         work(&online(&self.open.read())?.engine)
     }
 
+    #[cfg(test)]
+    pub(super) fn with_reclaimer(&self, work: impl FnOnce(&Reclaimer)) {
+        work(&online(&self.open.read()).unwrap().reclaimer);
+    }
+
     fn read<T>(&self, read: impl FnOnce(&Database) -> Result<T, StorageError>) -> Result<T, StorageError> {
         self.with_engine(|engine| read(engine.index.current()?))
     }
@@ -281,6 +286,10 @@ impl LogStore for RocksDbStore {
         online(&open)?.reclaimer.stage(batches, self.space().pressure)
     }
 
+    fn has_extents(&self) -> bool {
+        self.with_engine(|engine| Ok(engine.has_extents())) == Ok(true)
+    }
+
     fn allocate_partition(&self) -> LocalPartitionId {
         LocalPartitionId(self.next_partition.fetch_add(1, Ordering::AcqRel))
     }
@@ -339,13 +348,19 @@ impl LogStore for RocksDbStore {
         class: LogClass,
         last_offsets: Range<i64>,
     ) -> Result<LastOffset, StorageError> {
+        let has_extents = self.has_extents();
         let read = |blocks| {
             self.read_family(class.column_family(), |db| {
                 let mut at = reads::iterator(db, &class_family(db, class), partition, last_offsets.end, blocks);
-                at.seek_to_last();
+                if !last_offsets.is_empty() {
+                    at.seek_to_last();
+                }
                 let last = at.key().and_then(|key| keys::offset_of(partition, key));
                 at.status().map_err(store_error)?;
-                Ok(last.filter(|offset| *offset >= last_offsets.start))
+                let bound = (has_extents && last_offsets.end < i64::MAX).then_some(last_offsets.end);
+                let across = reads::extents_across(db, keys::LogKey { class, partition }, bound.into_iter())?;
+                let inside = across.iter().flatten().map(|batch| batch.last_offset);
+                Ok(inside.chain(last).filter(|offset| last_offsets.contains(offset)).max())
             })
         };
         match read(Blocks::Checked) {
@@ -455,7 +470,9 @@ impl LogStore for RocksDbStore {
 
     fn wants_to_reclaim(&self) -> bool {
         // Do not wait for an open or a close, which may be blocked on the disk.
-        self.open.try_read().is_some_and(|open| online(&open).is_ok_and(|open| open.reclaimer.is_due(self.space())))
+        self.open.try_read().is_some_and(|open| {
+            online(&open).is_ok_and(|open| open.reclaimer.is_sorting_due() || open.reclaimer.is_due(self.space()))
+        })
     }
 
     fn close(&self) -> Result<(), StorageError> {

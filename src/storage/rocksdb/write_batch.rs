@@ -5,10 +5,14 @@ use super::super::log_store::{ExtendedOp, ExtendedWrite, LocalPartitionId, Store
 use super::changes::{Changes, FamilyId};
 use super::index::Index;
 use super::keys::{STAMP, aborted_key, encode_stamp, meta_key, offset_key, snapshot_key};
+use super::writer::Engine;
+use crate::journal::extent::{self, LocatedBatch};
 use crate::journal::{Location, Record};
+use std::ops::Range;
 
 /// Adds the operations of a write.
-pub fn add<'a>(index: &Index, batch: &mut Changes, record: &mut Record<'a>, extended: &'a ExtendedWrite) {
+pub fn add<'a>(engine: &Engine, batch: &mut Changes, record: &mut Record<'a>, extended: &'a ExtendedWrite) {
+    let index = &engine.index;
     let write = &extended.write;
     let id = write.partition;
     for op in &write.ops {
@@ -19,6 +23,11 @@ pub fn add<'a>(index: &Index, batch: &mut Changes, record: &mut Record<'a>, exte
                     true => batch.put(family, &offset_key(id, *last_offset), &record.add(bytes).encode()),
                     false => batch.put(family, &offset_key(id, *last_offset), bytes),
                 }
+            }
+            StoreOp::DeleteBatches { class, last_offsets }
+                if last_offsets.start.checked_add(1) == Some(last_offsets.end) =>
+            {
+                batch.delete(index.class_id(*class), &offset_key(id, last_offsets.start));
             }
             StoreOp::DeleteBatches { class, last_offsets } => {
                 let [from, to] = [last_offsets.start, last_offsets.end].map(|offset| offset_key(id, offset));
@@ -38,13 +47,29 @@ pub fn add<'a>(index: &Index, batch: &mut Changes, record: &mut Record<'a>, exte
             StoreOp::DeletePartition { classes } => delete_partition(index, batch, id, classes),
         }
     }
-    for op in &extended.ops {
+    let mut rest = &extended.ops[..];
+    while let Some(op) = rest.split_off_first() {
         match op {
             // The store has handled these when it queued the write.
             ExtendedOp::RaiseFormat | ExtendedOp::IgnoreQueueLimit => {}
             ExtendedOp::PutStamp(stamp) => batch.put(FamilyId::DEFAULT, STAMP, &encode_stamp(*stamp)),
             ExtendedOp::PutStaged { class, last_offset, batch: staged } => {
-                batch.put(index.class_id(*class), &offset_key(id, *last_offset), &staged.location);
+                let family = index.class_id(*class);
+                match emptied_range(extended, *class, *last_offset).filter(|_| engine.has_extents()) {
+                    Some(emptied) => {
+                        let mut batches = Vec::from_iter(staged_batch(op, *class));
+                        while let Some(next) = rest.first().and_then(|next| staged_batch(next, *class))
+                            && emptied.contains(&next.last_offset)
+                            && extent::can_join(&batches, &[next])
+                        {
+                            batches.push(next);
+                            rest = &rest[1..];
+                        }
+                        let key = offset_key(id, batches[batches.len() - 1].last_offset);
+                        batch.put(family, &key, &extent::encode(&batches));
+                    }
+                    None => batch.put(family, &offset_key(id, *last_offset), &staged.location),
+                }
             }
             ExtendedOp::DeleteBatch { class, last_offset } => {
                 batch.delete(index.class_id(*class), &offset_key(id, *last_offset));
@@ -61,6 +86,24 @@ pub fn add<'a>(index: &Index, batch: &mut Changes, record: &mut Record<'a>, exte
             }
         }
     }
+}
+
+/// The range around `offset` that the write deletes, and fills only with staged batches. Those are
+/// then consecutive in the index.
+fn emptied_range(write: &ExtendedWrite, of_class: LogClass, offset: i64) -> Option<&Range<i64>> {
+    let range = write.write.ops.iter().find_map(|op| match op {
+        StoreOp::DeleteBatches { class, last_offsets } if *class == of_class && last_offsets.contains(&offset) => {
+            Some(last_offsets)
+        }
+        _ => None,
+    });
+    range.filter(|_| super::cuts::puts(write).next().is_none())
+}
+
+fn staged_batch(op: &ExtendedOp, of_class: LogClass) -> Option<LocatedBatch> {
+    let ExtendedOp::PutStaged { class, last_offset, batch } = op else { return None };
+    let location = Location::decode(&batch.location).filter(|_| *class == of_class)?;
+    Some(LocatedBatch { last_offset: *last_offset, location })
 }
 
 fn delete_partition(index: &Index, batch: &mut Changes, id: LocalPartitionId, classes: &[LogClass]) {

@@ -18,29 +18,30 @@
 //! 3. **A store generation commits nothing before its first checkpoint is on disk.** So a replay
 //!    covers only one generation, and commits that an earlier replay discarded never return.
 //! 4. **New locations point into the active segment, one that `reclaim` has just written, or one
-//!    that is leased for staged batches**: any other unreferenced segment stays unreferenced.
+//!    that is leased for staged batches**: any other unreferenced segment stays unreferenced. A
+//!    cut or an extent in place only lists existing locations under other keys.
 
 use super::super::error::StorageError;
-use super::super::log_class::LogClass;
 use super::super::log_store::{Durability, ExtendedWrite, StoreOp};
 use super::changes::{self, Changes, FamilyId};
-use super::database::{Database, class_family, families};
+use super::cuts::Replacement;
+use super::database::{Database, families};
+use super::edits::{Edits, LogRange};
 use super::errors::{damaged, store_error};
 use super::ffi::flush_pace::FlushPace;
 use super::ffi::tables::CompactionHook;
 use super::index::{self, Index};
-use super::keys::{DEFAULT, JOURNAL_END, NEXT_PARTITION};
+use super::keys::{CONVERSION, DEFAULT, EDITS_PREFIX, JOURNAL_END, LogKey, NEXT_PARTITION, USAGE_PREFIX};
 use super::options::WRITE_BUFFERS;
 use super::sync_mark::SyncMarkHandle;
 use super::witness::{self};
 use super::write_batch::{self};
 use crate::fs::io_error;
 use crate::io_budget::IoBudget;
-use crate::journal::{self, CommitNumbers, Journal, Location, Position, Record, Segments};
+use crate::journal::{self, CommitNumbers, Journal, LARGE_BATCH, Position, Record, Segments};
 use ::rocksdb::{FlushOptions, ReadOptions, ReadTier};
-use smallvec::SmallVec;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Writes under [`Durability::Os`] are synced after this long.
@@ -64,6 +65,8 @@ const FLUSH_BACKLOG: u64 = WRITE_BUFFERS as u64 - 3;
 const BACKLOG_PAUSE: Duration = Duration::from_millis(100);
 /// The memtable overhead of a key, in bytes.
 const PER_KEY: usize = 32;
+/// The time of a commit of this size depends on the disk's bandwidth, not on its latency.
+const BULK_COMMIT: usize = 256 << 10;
 
 /// The state that the writer shares with readers and with `reclaim`.
 pub struct Engine {
@@ -75,9 +78,19 @@ pub struct Engine {
     /// Bytes of index changes and padding in the journal, which a checkpoint turns into garbage.
     /// Each reclaim pass resets it.
     pub changes_written: AtomicU64,
+    /// Bytes of small batches that were committed.
+    pub small_written: AtomicU64,
+    /// The time that large commits have taken.
+    pub bulk_micros: AtomicU64,
+    /// Set for good by the first metadata stamp, which has raised the directory's format.
+    pub has_extents: AtomicBool,
 }
 
 impl Engine {
+    pub fn has_extents(&self) -> bool {
+        self.has_extents.load(Ordering::Acquire)
+    }
+
     /// Flushes the index, and waits until it has all earlier commits on disk. The caller must
     /// uphold invariant 2.
     pub fn checkpoint(&self) -> Result<(), StorageError> {
@@ -106,12 +119,10 @@ impl Engine {
     }
 }
 
-/// The relocation of one batch.
-#[derive(Clone)]
-pub struct Move {
-    pub key: SmallVec<[u8; 16]>,
-    pub from: Location,
-    pub to: Location,
+/// Changes that give the batches of a range other keys or locations.
+pub struct Swap {
+    pub range: LogRange,
+    pub changes: Changes,
 }
 
 /// Fails if a segment is missing that [`recover`] needs for this index. Only reads.
@@ -142,6 +153,7 @@ pub fn journal_end(db: &Database, tier: ReadTier) -> Result<Option<Position>, St
 pub struct Writer {
     engine: Arc<Engine>,
     journal: Journal,
+    pub edits: Edits,
     mark: SyncMarkHandle,
     /// The last commit, and the last one that is on disk.
     numbers: CommitNumbers,
@@ -179,6 +191,7 @@ impl Writer {
         Ok(Self {
             engine,
             journal,
+            edits: Edits::default(),
             mark,
             numbers,
             unsynced_since: None,
@@ -209,54 +222,102 @@ impl Writer {
 
     /// Commits the writes together. Returns the time that the journal append took.
     pub fn commit<'a>(&mut self, writes: impl Iterator<Item = &'a ExtendedWrite>) -> Result<Duration, StorageError> {
-        let (mut record, mut changes) = (self.journal.record(), Changes::default());
-        let (mut next_partition, mut durability) = (self.next_partition, Durability::Os);
+        let mut record = self.journal.record();
+        let mut changes = Changes::default();
+        let mut durability = Durability::Os;
+        let mut took = Duration::ZERO;
         let mut appended_bytes = 0;
+        let mut small_bytes = 0;
+        let mut replaced_in = Vec::new();
+        let mut begins_extents = false;
         for extended in writes {
             let write = &extended.write;
-            if write.ops.iter().any(|op| matches!(op, StoreOp::PutBatch { .. })) {
-                appended_bytes += write.size();
+            if let Some(replacement) = Replacement::of(extended) {
+                if self.engine.has_extents() && replacement.needs_cuts() {
+                    if replaced_in.contains(&write.partition) {
+                        took += self.write(&record, std::mem::take(&mut changes), durability)?;
+                        record = self.journal.record();
+                        replaced_in.clear();
+                    }
+                    replacement.cut(&self.engine.index, &mut changes, &mut self.edits)?;
+                }
+                replacement.note(&mut self.edits);
+                replaced_in.push(write.partition);
+            } else {
+                for op in &write.ops {
+                    let StoreOp::PutBatch { class, last_offset, batch } = op else { continue };
+                    self.edits.note(LogKey { class: *class, partition: write.partition }, *last_offset..i64::MAX);
+                    appended_bytes += batch.len();
+                    small_bytes += Some(batch.len() as u64).filter(|bytes| *bytes < LARGE_BATCH).unwrap_or(0);
+                }
             }
-            write_batch::add(&self.engine.index, &mut changes, &mut record, extended);
-            next_partition = next_partition.max(write.partition.0 + 1);
+            write_batch::add(&self.engine, &mut changes, &mut record, extended);
+            if write.partition.0 >= self.next_partition {
+                self.next_partition = write.partition.0 + 1;
+                changes.put(FamilyId::DEFAULT, NEXT_PARTITION, &self.next_partition.to_be_bytes());
+            }
             if write.durability == Durability::Fsync {
                 durability = Durability::Fsync;
             }
-        }
-        if std::mem::replace(&mut self.next_partition, next_partition) < next_partition {
-            changes.put(FamilyId::DEFAULT, NEXT_PARTITION, &next_partition.to_be_bytes());
+            begins_extents |= extended.is_stamp() && !self.engine.has_extents();
         }
         // Background work commits too, and must not slow down for its own sake.
-        if appended_bytes == 0 {
-            return self.write(&record, changes, durability);
+        took += match appended_bytes {
+            0 => self.write(&record, changes, durability)?,
+            _ => self.engine.budget.clone().commit(appended_bytes, || self.write(&record, changes, durability))?,
+        };
+        self.engine.small_written.fetch_add(small_bytes, Ordering::Relaxed);
+        if appended_bytes >= BULK_COMMIT {
+            self.engine.bulk_micros.fetch_add(took.as_micros() as u64, Ordering::Relaxed);
         }
-        self.engine.budget.clone().commit(appended_bytes, || self.write(&record, changes, durability))
+        if begins_extents {
+            self.begin_conversion()?;
+        }
+        Ok(took)
     }
 
-    /// Points the index to the synced copies, except for batches that were deleted or rewritten
-    /// meanwhile. The inner error means that the index could not be read: nothing has changed, and
-    /// the store stays online.
-    pub fn relocate(&mut self, class: LogClass, moves: &[Move]) -> Result<Result<(), StorageError>, StorageError> {
+    /// Discards any runs, and starts an empty edit log. The next census reads the whole index.
+    pub fn begin_conversion(&mut self) -> Result<(), StorageError> {
         let mut changes = Changes::default();
-        self.engine.index.apply()?;
-        {
-            let db = self.engine.index.current()?;
-            let family = class_family(db, class);
-            let id = self.engine.index.class_id(class);
-            for Move { key, from, to } in moves {
-                match db.get_pinned_cf(&family, key) {
-                    Ok(Some(now)) if *now == from.encode() => changes.put(id, key, &to.encode()),
-                    Ok(_) => {}
-                    Err(error) => return Ok(Err(store_error(error))),
-                }
-            }
-        }
-        self.write(&self.journal.record(), changes, Durability::Fsync).map(|_| Ok(()))
+        changes.delete_range(FamilyId::DEFAULT, &[EDITS_PREFIX], &[USAGE_PREFIX + 1]);
+        changes.put(FamilyId::DEFAULT, CONVERSION, &[]);
+        self.commit_changes(changes)?;
+        self.engine.has_extents.store(true, Ordering::Release);
+        Ok(())
     }
 
-    fn write(&mut self, record: &Record<'_>, changes: Changes, asked: Durability) -> Result<Duration, StorageError> {
+    /// Resets the notes of `edits`, and returns the number of the last commit.
+    pub fn watch(&mut self) -> u64 {
+        self.edits.reset();
+        self.numbers.commit
+    }
+
+    /// Commits the swaps whose ranges have not changed since the last [`watch`](Self::watch), and
+    /// returns which those are.
+    pub fn swap(&mut self, swaps: Vec<Swap>) -> Result<Vec<bool>, StorageError> {
+        let mut changes = Changes::default();
+        let are_current: Vec<bool> = swaps.iter().map(|swap| !self.edits.has_changed(&swap.range)).collect();
+        for (swap, _) in swaps.into_iter().zip(&are_current).filter(|(_, is_current)| **is_current) {
+            self.edits.log_only(&swap.range);
+            changes.append(swap.changes);
+        }
+        self.commit_changes(changes).map(|()| are_current)
+    }
+
+    /// Durably commits changes that need no batch.
+    pub fn commit_changes(&mut self, changes: Changes) -> Result<(), StorageError> {
+        self.write(&self.journal.record(), changes, Durability::Fsync).map(drop)
+    }
+
+    fn write(
+        &mut self,
+        record: &Record<'_>,
+        mut changes: Changes,
+        asked: Durability,
+    ) -> Result<Duration, StorageError> {
         let durability = if self.syncs_all { Durability::Fsync } else { asked };
         let numbers = CommitNumbers { commit: self.numbers.commit + 1, ..self.numbers };
+        self.edits.commit(numbers.commit, &mut changes, self.engine.has_extents());
         let begin = Instant::now();
         self.journal.append(record, numbers, changes.bytes(), durability).map_err(io_error)?;
         let took = begin.elapsed();

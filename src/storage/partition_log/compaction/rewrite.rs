@@ -21,11 +21,12 @@ use rookery_base::planted::planted;
 use rookery_protocol::batch::{RecordBatch, TransactionMarker};
 use rookery_protocol::compression::DecompressionLimits;
 use smallvec::SmallVec;
+use std::ops::Range;
 
 /// If one byte in this many changes, the step moves the other batches too. Their old file then
 /// holds only garbage. Otherwise the store would read them again later, to copy them out of it.
 const BYTES_PER_CHANGED: u64 = 8;
-/// Smaller batches are usually in the store's index, where they keep no file alive.
+/// In a store without extents, smaller batches are usually in the index, and keep no file alive.
 const MOVED_BATCH_MIN: usize = 512;
 
 /// How far a pass has rewritten the log.
@@ -88,7 +89,7 @@ impl CleanerPass {
         let mut cursor = from.clone();
         let mut changes = self.filter_span(&span, &mut cursor, max_bytes, limits, now_ms)?;
         let shift = log.position_of(cursor.offset)?.wrapping_sub(cursor.chunk.position()).cast_signed();
-        let (mut ops, extended) = self.batch_ops(&mut changes)?;
+        let (mut ops, extended) = self.batch_ops(from.offset..cursor.offset, &mut changes)?;
         let last_offsets = from.chunk_start..cursor.offset;
         if !last_offsets.is_empty() {
             ops.push(StoreOp::DeleteTimeEntries(last_offsets.clone()));
@@ -167,9 +168,7 @@ impl CleanerPass {
             let kept_records = kept.as_ref().map_or(0, |kept| kept.header().records_count);
             let is_changed = kept.as_ref().is_none_or(|kept| kept.header() != batch.header());
             match kept {
-                Some(kept) if !is_changed => {
-                    changes.survivors.extend((kept.size() >= MOVED_BATCH_MIN).then(|| Survivor::new(kept, false)));
-                }
+                Some(kept) if !is_changed => changes.survivors.push(Survivor::new(kept, false)),
                 Some(kept) if kept.size() > batch.size().max(self.policy.batch_bytes_max) => {
                     return Err(CleanerError::Grown { offset: batch.base_offset(), bytes: kept.size() });
                 }
@@ -198,13 +197,25 @@ impl CleanerPass {
     }
 
     /// Stages the survivors, and returns the operations on batches and on the aborted index.
-    fn batch_ops(&self, changes: &mut Changes) -> Result<(SmallVec<[StoreOp; 4]>, Vec<ExtendedOp>), StorageError> {
+    fn batch_ops(
+        &self,
+        span: Range<i64>,
+        changes: &mut Changes,
+    ) -> Result<(SmallVec<[StoreOp; 4]>, Vec<ExtendedOp>), StorageError> {
         let extents = self.log.state.lock().extents.clone();
+        let deletions = self.log.state.lock().delete_batches(span);
+        self.log.noted(self.log.check_cuts(&deletions))?;
         let moves_all = changes.step.garbage_bytes * BYTES_PER_CHANGED >= changes.step.read_bytes;
-        changes.survivors.retain(|survivor| survivor.is_changed || moves_all);
+        let replaces_span = moves_all && self.log.store.has_extents();
+        let moves = |survivor: &Survivor| replaces_span || (moves_all && survivor.batch.len() >= MOVED_BATCH_MIN);
+        changes.survivors.retain(|survivor| survivor.is_changed || moves(survivor));
         let batches: Vec<Bytes> = changes.survivors.iter().map(|survivor| survivor.batch.clone()).collect();
         let mut staged = self.log.store.stage_batches(self.log.generation, &batches)?.into_iter();
         let mut ops = SmallVec::new();
+        if replaces_span {
+            ops = deletions;
+            changes.deleted.clear();
+        }
         let mut extended = Vec::new();
         for Survivor { last_offset, batch, is_changed } in changes.survivors.drain(..) {
             let class = class_at(&extents, last_offset);
@@ -214,7 +225,10 @@ impl CleanerPass {
                     changes.step.written_bytes += batch.len() as u64;
                     changes.step.garbage_bytes += batch.len() as u64;
                 }
+            } else if replaces_span {
+                ops.push(StoreOp::PutBatch { class, last_offset, batch });
             } else if is_changed {
+                ops.push(StoreOp::DeleteBatches { class, last_offsets: last_offset..last_offset + 1 });
                 ops.push(StoreOp::PutBatch { class, last_offset, batch });
             }
         }

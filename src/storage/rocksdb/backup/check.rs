@@ -10,7 +10,7 @@ use super::super::{RocksDbStore, keys, quorum_recover};
 use super::files::{Step, files_below};
 use crate::backup::OnProgress;
 use crate::fs::io_error;
-use crate::journal::Location;
+use crate::journal::{Location, extent};
 use crate::{LogStore, Loss, RocksDbConfig, StorageError, batch_header};
 use bytes::Bytes;
 use rookery_raft::ids::{ClusterId, NodeId};
@@ -78,6 +78,9 @@ impl Checked {
                 if let Some(location) = Location::decode(value).filter(|_| has_batches) {
                     bytes += u64::from(location.length);
                     locations.push(location);
+                } else if let Some(batches) = extent::decode(value).filter(|_| has_batches) {
+                    bytes += extent::bytes_of(&batches);
+                    locations.extend(batches.iter().map(|batch| batch.location));
                 } else if has_batches && batch_header::checked(&Bytes::copy_from_slice(value)).is_err() {
                     self.count_damage(|| format!("a batch in the index {family} does not match its checksum"));
                 }

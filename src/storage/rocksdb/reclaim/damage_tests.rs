@@ -7,6 +7,7 @@ use super::super::tests::{EVERYTHING, append, files_ending, logs, new_partition,
 use super::tables::SMALL_TABLES_MAX;
 use super::tests::{SHORT, seal, tables, with_pass};
 use super::*;
+use crate::LogClass;
 use crate::rocksdb::database::class_family;
 use crate::rocksdb::errors::store_error;
 use bytes::Bytes;
@@ -131,7 +132,10 @@ fn wherever_a_bit_flips_each_live_batch_is_visited_once_or_pinned() {
         let mut walk = || {
             let mut visited = BTreeMap::new();
             *pass.history = History::default();
-            pass.walk(CLASS.column_family(), |key, at| assert!(visited.insert(key.to_vec(), at).is_none())).unwrap();
+            pass.walk(CLASS.column_family(), |id, at| {
+                assert!(visited.insert((id, at[0].last_offset), at[0].location).is_none())
+            })
+            .unwrap();
             (visited, std::mem::take(&mut pass.pinned))
         };
         let (live, _) = walk();

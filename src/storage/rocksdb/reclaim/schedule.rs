@@ -6,13 +6,17 @@
 //! | commits have written many index changes | their space returns without any deletion |
 //! | free space has fallen too low for the garbage | space returns before writes are refused |
 //! | a shortage begins | writes resume |
+//! | a segment's worth of small batches is written | they are sorted |
+//! | small batches have stopped coming, or ten minutes have passed | a **flush** seals the journal and sorts the rest |
 //!
-//! Other passes follow deletions. A walk reads the whole index, so they walk a large one only if
-//! enough was deleted, or space is scarce. Otherwise they set a time. The counts are estimates, and
-//! never decide what is removed.
+//! Other passes follow deletions. In a store without runs they have to walk the whole index, so
+//! they walk a large one only if enough was deleted, or space is scarce. Otherwise they set a time.
+//! The counts are estimates, and never decide what is removed.
 
 use super::selection::{AGE_MIN, GARBAGE_MIN, crowds};
+use super::sorter::{SORTED_MIN, WAIT_MAX};
 use super::{MIB, SpacePressure};
+use crate::journal::SEGMENT_BYTES;
 use std::time::{Duration, Instant};
 
 /// An index of this size is walked after any deletion.
@@ -105,9 +109,119 @@ impl Schedule {
     }
 }
 
+/// A flush follows once at least [`IDLE_FLUSH_MIN`] bytes were written, and then almost nothing for
+/// this long.
+const IDLE_FOR: Duration = Duration::from_secs(5);
+const IDLE_FLUSH_MIN: u64 = 4 * MIB;
+const IDLE_BYTES_MAX: u64 = 256 << 10;
+/// While producers need the disk's bandwidth, the sorter takes one chunk in this time.
+const YIELD_FOR: Duration = Duration::from_secs(60);
+
+/// The writer's counters at one time.
+#[derive(Clone, Copy)]
+pub(super) struct WriteLoad {
+    pub at: Instant,
+    pub small_bytes: u64,
+    pub bulk_time: Duration,
+}
+
+/// When the sorter runs.
+pub(super) struct SortSchedule {
+    now: WriteLoad,
+    last_pass: WriteLoad,
+    last_flush: WriteLoad,
+    /// Almost nothing was written since.
+    last_write: WriteLoad,
+    /// The start of the interval that decides `saturated_since` next.
+    sample: WriteLoad,
+    /// Set while large commits take most of the time.
+    saturated_since: Option<Instant>,
+    /// Set until a flush has left nothing to sort. A store begins with one.
+    pub is_flushing: bool,
+}
+
+impl SortSchedule {
+    pub fn new(now: WriteLoad) -> Self {
+        Self {
+            now,
+            last_pass: now,
+            last_flush: now,
+            last_write: now,
+            sample: now,
+            saturated_since: None,
+            is_flushing: true,
+        }
+    }
+
+    /// Sets the time and the counters for the calls that follow.
+    pub fn advance(&mut self, now: WriteLoad) -> &mut Self {
+        self.now = now;
+        if now.small_bytes - self.last_write.small_bytes > IDLE_BYTES_MAX {
+            self.last_write = now;
+        }
+        let interval = now.at - self.sample.at;
+        if interval >= Duration::from_secs(1) {
+            let is_saturated = now.bulk_time - self.sample.bulk_time > interval / 2;
+            self.saturated_since = is_saturated.then(|| self.saturated_since.unwrap_or(now.at));
+            self.sample = now;
+        }
+        self
+    }
+
+    pub fn yields(&self) -> bool {
+        self.saturated_since.is_some_and(|since| self.now.at < since + YIELD_FOR)
+    }
+
+    fn is_flush_due(&self) -> bool {
+        let written = self.now.small_bytes - self.last_flush.small_bytes;
+        (written >= IDLE_FLUSH_MIN && self.now.at >= self.last_write.at + IDLE_FOR)
+            || (written >= SORTED_MIN && self.now.at >= self.last_flush.at + WAIT_MAX)
+    }
+
+    pub fn is_due(&self) -> bool {
+        !self.yields() && (self.is_flush_due() || self.now.small_bytes - self.last_pass.small_bytes >= SEGMENT_BYTES)
+    }
+
+    /// Returns whether the pass begins a flush.
+    pub fn begin_pass(&mut self) -> bool {
+        let begins_flush = self.is_flush_due();
+        self.last_pass = self.now;
+        if begins_flush {
+            self.last_flush = self.now;
+            self.is_flushing = true;
+        }
+        begins_flush
+    }
+
+    /// Records a turn of the sorter.
+    pub fn end_turn(&mut self, had_work: bool) {
+        self.is_flushing &= had_work;
+        self.saturated_since = self.saturated_since.map(|_| self.now.at);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_sorter_yields_to_saturating_producers_but_never_starves_and_flushes_after_them() {
+        let start = Instant::now();
+        let load = |second: u64| WriteLoad {
+            at: start + Duration::from_secs(second),
+            small_bytes: second.min(130) * 100 * MIB,
+            bulk_time: Duration::from_millis(second.min(130) * 900),
+        };
+        let mut schedule = SortSchedule::new(load(0));
+        let mut passes = Vec::new();
+        for second in 1..2000 {
+            if schedule.advance(load(second)).is_due() {
+                passes.push((second, schedule.begin_pass()));
+                schedule.end_turn(true);
+            }
+        }
+        assert_eq!(passes, [(61, false), (121, false), (131, false), (135, true)]);
+    }
 
     #[test]
     fn small_deletions_wait_until_they_add_up_or_space_or_time_runs_out() {

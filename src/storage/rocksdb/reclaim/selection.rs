@@ -13,6 +13,7 @@
 //! | garbage exceeds an eighth of the usable space | old ones, within those limits of 16 and 64 | a replica that leaves a full disk has to free space |
 //! | a shortage has ended | those that had garbage then | otherwise writes would soon be refused again |
 //! | there are many small files | those | each relocation and each start adds some |
+//! | the store is sorted | old journal segments with less than an eighth left | the sorter leaves large batches behind |
 //!
 //! **Usable** space is the free space above the watermark at which writes are refused. The first
 //! three rules are **urgent**: they wait neither for the I/O budget nor for further deletions.
@@ -81,6 +82,10 @@ impl File {
         self.bytes.saturating_sub(self.live)
     }
 
+    pub fn is_remnant(&self) -> bool {
+        self.id.is_journal() && self.garbage() >= GARBAGE_MIN && self.live < self.bytes / 8
+    }
+
     fn by_what_lives(&self, other: &Self) -> Ordering {
         (u128::from(self.live) * u128::from(other.bytes)).cmp(&(u128::from(other.live) * u128::from(self.bytes)))
     }
@@ -106,7 +111,7 @@ pub(super) struct Files {
     pub sealed: Vec<File>,
     /// Bytes of all batches, and of the index.
     pub live: u64,
-    /// Bytes of its tables: keys, and small batches.
+    /// Bytes of the tables that a relocation has to walk.
     pub index: u64,
 }
 
@@ -161,6 +166,12 @@ impl Files {
         }
         let budget = Some(usable.min(free / FREE_PER_BUDGET)).filter(|budget| *budget >= MIB)?;
         self.emptiest(|file| backlog.contains(&file.id), budget).or_else(|| self.smallest(budget))
+    }
+
+    /// The last rule.
+    pub fn remnants(&self, usable: u64) -> Option<Portion> {
+        let budget = Some(usable / FREE_PER_BUDGET).filter(|budget| *budget >= BUDGET_MIN)?;
+        self.emptiest(|file| file.age >= AGE_MIN && file.is_remnant(), budget)
     }
 
     fn emptiest(&self, is_candidate: impl Fn(&File) -> bool, budget: u64) -> Option<Portion> {

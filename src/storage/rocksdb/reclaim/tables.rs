@@ -24,7 +24,7 @@
 //! input first and leave damaged tables alone.
 
 use super::super::super::error::StorageError;
-use super::selection::{AGE_MIN, FILE_GARBAGE_MIN, LIVE_PER_GARBAGE, RECOVERED_LIVE_PER_GARBAGE, crowds};
+use super::selection::{AGE_MIN, FILE_GARBAGE_MIN, GARBAGE_MIN, LIVE_PER_GARBAGE, RECOVERED_LIVE_PER_GARBAGE, crowds};
 use super::walk::LiveKeys;
 use super::{MIB, PORTION, Pass, TABLE_BYTES};
 use crate::rocksdb::damaged_block::table_number;
@@ -112,17 +112,29 @@ fn compaction_units(tables: &[LiveFile], family: &str) -> Vec<TableRun> {
 impl Pass<'_> {
     /// Frees the space of a column family's deleted keys. Returns how soon there is more to do.
     pub(super) fn compact(&mut self, family: &'static str, live: LiveKeys) -> Result<Option<Duration>, StorageError> {
-        // RocksDB's estimate already subtracts the keys that log compaction deleted one by one.
-        let units = compaction_units(&self.engine.index.live_files()?, family);
-        let stored = self.number(family, "rocksdb.estimate-num-keys").max(units.iter().map(|unit| unit.values).sum());
-        let deleted = if live.is_partial { 0 } else { stored.saturating_sub(live.count) };
         let bytes = self.number(family, TABLE_BYTES);
+        // In bytes or in keys.
+        let (stored, kept) = if live.is_estimate {
+            // Without deletions the garbage is the sorter's, and RocksDB compacts it soon.
+            let tolerated = if self.has_deletions || self.flushes { FILE_GARBAGE_MIN } else { GARBAGE_MIN };
+            (bytes, live.bytes + tolerated)
+        } else {
+            // RocksDB's estimate already subtracts the keys that log compaction deleted one by one.
+            let values =
+                compaction_units(&self.engine.index.live_files()?, family).iter().map(|unit| unit.values).sum();
+            (self.number(family, "rocksdb.estimate-num-keys").max(values), live.count)
+        };
+        let deleted = if live.is_partial { 0 } else { stored.saturating_sub(kept) };
         let garbage = (deleted as f64 / stored.max(1) as f64 * bytes as f64) as u64;
         self.garbage += garbage;
         let usable = self.pressure.usable(self.free()?);
         let cost_max = if crowds(garbage, usable) { RECOVERED_LIVE_PER_GARBAGE } else { LIVE_PER_GARBAGE };
-        let is_worthwhile = deleted * cost_max > live.count;
+        let is_worthwhile = deleted * cost_max > kept;
         let fits = live.bytes.min(bytes) <= usable / 2;
+        if is_worthwhile && fits && live.is_estimate {
+            // No walk has checked the tables for damage.
+            self.count_keys(family)?;
+        }
         if is_worthwhile && fits && !self.damaged.contains(family) && !self.has_linked_table(family)? {
             let mut options = CompactOptions::default();
             // With a compaction filter, the default is to rewrite the whole last level.
@@ -189,7 +201,7 @@ impl Pass<'_> {
                     tracing::warn!(family, needed, free, "too little free space to purge deleted records from a table");
                     next = Some(AGE_MIN);
                 }
-            } else if self.rewrite(family, &unit, Some(self.is_deleted(family)?))? {
+            } else if self.rewrite_tables(family, &unit, Some(self.is_deleted(family)?))? {
                 written += needed;
                 self.history.purged.entry(family).or_default().insert(contents);
             } else {
@@ -222,7 +234,7 @@ impl Pass<'_> {
                 let fitting =
                     run.iter().take_while(|unit| budget.checked_sub(unit.bytes).map(|left| budget = left).is_some());
                 if let Some(run) = fitting.cloned().reduce(TableRun::join).filter(TableRun::needs_merge) {
-                    self.rewrite(family, &run, None)?;
+                    self.rewrite_tables(family, &run, None)?;
                 }
             }
         }
@@ -262,7 +274,12 @@ impl Pass<'_> {
     }
 
     /// Returns whether the run was rewritten.
-    fn rewrite(&mut self, family: &str, run: &TableRun, drop_key: Option<DropKey>) -> Result<bool, StorageError> {
+    fn rewrite_tables(
+        &mut self,
+        family: &str,
+        run: &TableRun,
+        drop_key: Option<DropKey>,
+    ) -> Result<bool, StorageError> {
         self.go_on()?;
         if self.read_tables(family, run, true)?.is_none() {
             return Ok(false);

@@ -5,12 +5,14 @@ use super::super::keys::offset_key;
 use super::super::tests::{
     EVERYTHING, append, copy, files_ending, logs, new_partition, open, recovered, stored, synced,
 };
-use super::super::writer::Move;
+use super::selection::{File, Files};
 use super::selection::{Portion, SMALL_FILES_MAX};
 use super::tables::SMALL_TABLES_MAX;
 use super::walk::{PAUSE, PAUSES_MAX, STRIDE};
 use super::*;
+use crate::LogClass;
 use crate::disk_quota::DiskQuota;
+use crate::journal::Location;
 use crate::rocksdb::database::class_family;
 use crate::rocksdb::errors::store_error;
 use ::rocksdb::LiveFile;
@@ -187,15 +189,17 @@ fn key(offset: i64) -> [u8; 12] {
 #[test]
 fn a_copy_brings_back_no_batch_that_was_deleted_or_written_anew_meanwhile() {
     let shared = Shared::new();
+    let kept = shared.kept.clone();
+    let mut edit = Some(move || {
+        kept.truncate_to(18, kept.end(), 0).unwrap();
+        append(&kept, 1, 1000);
+    });
+    shared.file().set_modified(clock::now() - AGE_MIN).unwrap();
+    let after_copying = move |step| edit.take_if(|_| step == Step::Copied).map_or((), |edit| edit());
+    extent_model::with_hook(after_copying, || shared.store.reclaim().unwrap());
     let at = |offset| shared.store.with_engine(|engine| Ok(location(engine, offset))).unwrap();
-    let to = at(5).unwrap();
-    let moves = [17, 18, 19].map(|offset| Move { key: key(offset)[..].into(), from: at(offset).unwrap(), to });
-    shared.kept.truncate_to(18, shared.kept.end(), 0).unwrap();
-    append(&shared.kept, 1, 1000);
-    let anew = at(18);
-    let queue = shared.store.commit_queue(shared.store.generation()).unwrap();
-    queue.run(move |writer| writer.relocate(LogClass::Hours256, &moves)).unwrap().unwrap();
-    assert_eq!([17, 18, 19].map(at), [Some(to), anew, None]);
+    let found = [17, 18, 19].map(|offset| at(offset).map(|at| (at.segment.is_journal(), at.length / 1000)));
+    assert_eq!(found, [Some((false, 100)), Some((true, 1)), None]);
 }
 
 #[test]
@@ -237,6 +241,9 @@ fn reclaimer(store: &RocksDbStore) -> Reclaimer {
     let engine = store
         .with_engine(|engine| {
             Ok(Engine {
+                small_written: AtomicU64::new(0),
+                bulk_micros: AtomicU64::new(0),
+                has_extents: engine.has_extents().into(),
                 index: engine.index.clone(),
                 segments: engine.segments.clone(),
                 pace: engine.pace.clone(),
@@ -268,7 +275,7 @@ fn a_walk_pauses_up_to_a_limit() {
     (0..3 * STRIDE as i64).for_each(|offset| db.put_cf(&family, key(offset), b"small").unwrap());
     let taken_after = |taken| {
         with_pass(&store, |pass| {
-            pass.pauses = Pauses { taken };
+            pass.pauses.taken = taken;
             pass.count(SegmentId::FIRST_JOURNAL).unwrap();
             pass.pauses.taken
         })
@@ -632,7 +639,7 @@ fn a_large_index_is_walked_only_after_large_deletions() {
     };
     let before = batches_left();
     small.advance_log_start(1).unwrap();
-    assert_eq!(batches_left(), before);
+    assert!(batches_left() >= before);
     directory.delete(&deleted.topic_id_partition()).unwrap();
     assert!(batches_left() <= before - 21);
     trimmed.advance_log_start(20).unwrap();

@@ -18,7 +18,9 @@
 use super::super::super::error::StorageError;
 use super::Pass;
 use crate::fs::io_error;
-use crate::journal::{Location, SegmentId};
+use crate::journal::SegmentId;
+use crate::journal::extent::{self, Extent};
+use crate::log_store::LocalPartitionId;
 use crate::rocksdb::damaged_block;
 use crate::rocksdb::ffi::tables::{Cursor, Scope, TableFilter};
 use std::ops::Range;
@@ -41,17 +43,8 @@ const ENTRY_OVERHEAD: usize = 12;
 #[derive(Default)]
 pub(super) struct Pauses {
     pub taken: Duration,
-}
-
-impl Pauses {
-    /// Pauses, unless [`PAUSES_MAX`] is used up.
-    fn take(&mut self) {
-        if self.taken < PAUSES_MAX {
-            let begin = Instant::now();
-            std::thread::sleep(PAUSE);
-            self.taken += begin.elapsed();
-        }
-    }
+    /// Keys visited since the last pause.
+    keys: u64,
 }
 
 /// The keys that a walk has visited.
@@ -62,6 +55,8 @@ pub(super) struct LiveKeys {
     pub bytes: u64,
     /// Whether damage outside the tables, such as in a blob file of format 1, ended the walk.
     pub is_partial: bool,
+    /// Whether the bytes come from the runs, and there is no count.
+    pub is_estimate: bool,
 }
 
 impl LiveKeys {
@@ -72,19 +67,46 @@ impl LiveKeys {
 }
 
 impl Pass<'_> {
-    /// Visits every location of a retention class with its key, or pins the location's segment.
+    /// Counts visited keys, and pauses after each stride until [`PAUSES_MAX`] is used up.
+    pub(super) fn pace(&mut self, keys: u64) -> Result<(), StorageError> {
+        self.pauses.keys += keys;
+        if self.pauses.keys < STRIDE {
+            return Ok(());
+        }
+        self.pauses.keys = 0;
+        if self.pauses.taken < PAUSES_MAX {
+            let begin = Instant::now();
+            std::thread::sleep(PAUSE);
+            self.pauses.taken += begin.elapsed();
+        }
+        self.go_on()
+    }
+
+    /// Pins the segments that a count since the last [`watch`](Self::watch) may have missed.
+    pub(super) fn pin_cut_segments(&mut self) -> Result<(), StorageError> {
+        self.pinned.extend(self.reclaimer.queue.run(|writer| Ok(writer.edits.cut_segments.clone()))?);
+        Ok(())
+    }
+
+    /// Visits every entry of a retention class that points into a segment, or pins that segment.
     pub(super) fn walk(
         &mut self,
         family: &str,
-        mut visit: impl FnMut(&[u8], Location),
+        mut visit: impl FnMut(LocalPartitionId, Extent),
     ) -> Result<LiveKeys, StorageError> {
         let mut live = LiveKeys::default();
+        let mut unreadable = Vec::new();
         let is_complete = self.walk_range(family, ALL_KEYS, &[], &mut |key, value| {
             live.add(key, value);
-            if let Some(location) = Location::decode(value) {
-                visit(key, location);
+            if let Some(key) = number_of(key)
+                && let Some(batches) = extent::located(key as i64, value)
+            {
+                visit(LocalPartitionId((key >> 64) as u32), batches);
+            } else {
+                unreadable.extend(extent::named_segment(value));
             }
         })?;
+        self.pinned.extend(unreadable);
         Ok(LiveKeys { is_partial: !is_complete, ..live })
     }
 
@@ -106,7 +128,6 @@ impl Pass<'_> {
         mut visit: impl FnMut(&[u8], &[u8]),
     ) -> Result<Option<String>, StorageError> {
         let mut cursor = Cursor::at(self.engine.index.current()?, &self.family(family), scope, start);
-        let mut count = 0_u64;
         loop {
             match cursor.entry() {
                 Ok(Some((key, value))) => visit(key, value),
@@ -118,11 +139,7 @@ impl Pass<'_> {
                 }
                 Err(error) => return Err(error),
             }
-            count += 1;
-            if count.is_multiple_of(STRIDE) {
-                self.go_on()?;
-                self.pauses.take();
-            }
+            self.pace(1)?;
             cursor.advance();
         }
     }

@@ -12,7 +12,7 @@ use crate::rocksdb::errors::{damaged, directory_error, store_error};
 use crate::rocksdb::ffi::flush_pace::FlushPace;
 use crate::rocksdb::ffi::tables::CompactionHook;
 use crate::rocksdb::index::Index;
-use crate::rocksdb::keys::NEXT_PARTITION;
+use crate::rocksdb::keys::{CONVERSION, NEXT_PARTITION};
 use crate::rocksdb::reclaim::Reclaimer;
 use crate::rocksdb::sync_mark::SyncMarkWriter;
 use crate::rocksdb::witness::{Evidence, Witnessed};
@@ -70,6 +70,8 @@ impl RocksDbStore {
         };
         self.next_partition.store(next_partition, Ordering::Release);
 
+        let has_extents = db.get(CONVERSION).map_err(store_error)?.is_some();
+
         let db = Arc::new(db);
         let queue = Arc::new(CommitQueue::new(self.config.queued_bytes_max));
         let told = pace.clone();
@@ -86,6 +88,9 @@ impl RocksDbStore {
             pace,
             budget: self.io_budget.clone(),
             compaction_hook,
+            small_written: AtomicU64::new(0),
+            bulk_micros: AtomicU64::new(0),
+            has_extents: has_extents.into(),
             changes_written: AtomicU64::new(0),
         });
         let writer = Writer::begin(engine.clone(), mark.handle(), last_commit, next_partition)?;

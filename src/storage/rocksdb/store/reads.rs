@@ -4,12 +4,14 @@ use crate::aborted_index::AbortedTransaction;
 use crate::batch_header::checked;
 use crate::error::StorageError;
 use crate::fs::io_error;
-use crate::journal::Location;
+use crate::journal::extent::{self, Extent, LocatedBatch};
+use crate::journal::matches_its_crc;
 use crate::log_store::{LocalPartitionId, StoredBatch, StoredPartition};
 use crate::partition_meta::PartitionMeta;
-use crate::rocksdb::database::{Database, time_index};
+use crate::rocksdb::damaged_block::is_well_formed;
+use crate::rocksdb::database::{Database, class_family, time_index};
 use crate::rocksdb::errors::{damaged, store_error};
-use crate::rocksdb::keys::{self, META_PREFIX, offset_key};
+use crate::rocksdb::keys::{self, LogKey, META_PREFIX, offset_key};
 use crate::rocksdb::writer::Engine;
 use crate::time_index::TimeIndexEntry;
 use ::rocksdb::{AsColumnFamilyRef, DBRawIteratorWithThreadMode, Direction, IteratorMode, ReadOptions};
@@ -55,25 +57,42 @@ pub(super) fn batches(
     let (mut found, mut size) = (Vec::new(), 0);
     // For batches stored in segments: their indexes in `found`, and their locations.
     let (mut places, mut locations) = (Vec::new(), Vec::new());
-    let mut at = iterator(engine.index.current()?, family, partition, last_offsets.end, blocks);
+    // The key of an extent may lie beyond the range.
+    let end = if engine.has_extents() { i64::MAX } else { last_offsets.end };
+    let mut at = iterator(engine.index.current()?, family, partition, end, blocks);
     at.seek(offset_key(partition, last_offsets.start));
-    while let Some((key, value)) = at.item() {
-        let location = Location::decode(value);
-        size += location.map_or(value.len(), |location| location.length as usize);
-        if size > max_bytes && !found.is_empty() {
-            break;
+    let mut collect = || {
+        while let Some((key, value)) = at.item() {
+            let key_offset = keys::offset_of(partition, key).ok_or_else(|| damaged("a batch's key"))?;
+            let mut takes = |last_offset: i64, bytes: usize, is_first: bool| {
+                size += bytes;
+                last_offset < last_offsets.end && (is_first || size <= max_bytes)
+            };
+            match locate(key_offset, value, blocks == Blocks::Unchecked && engine.has_extents())? {
+                Some(batches) => {
+                    let first = batches.partition_point(|batch| batch.last_offset < last_offsets.start.min(key_offset));
+                    for &LocatedBatch { last_offset, location } in &batches[first..] {
+                        if !takes(last_offset, location.length as usize, found.is_empty()) {
+                            return Ok(());
+                        }
+                        places.push(found.len());
+                        locations.push(location);
+                        found.push(StoredBatch { last_offset, batch: Bytes::new() });
+                    }
+                }
+                None if takes(key_offset, value.len(), found.is_empty()) => {
+                    found.push(StoredBatch { last_offset: key_offset, batch: Bytes::copy_from_slice(value) });
+                }
+                None => break,
+            }
+            if size >= max_bytes || key_offset + 1 >= last_offsets.end {
+                break;
+            }
+            at.next();
         }
-        let last_offset = keys::offset_of(partition, key).ok_or_else(|| damaged("a batch's key"))?;
-        places.extend(location.map(|_| found.len()));
-        locations.extend(location);
-        let batch = if location.is_some() { Bytes::new() } else { Bytes::copy_from_slice(value) };
-        found.push(StoredBatch { last_offset, batch });
-        if size >= max_bytes {
-            break;
-        }
-        at.next();
-    }
-    match at.status().map_err(store_error) {
+        at.status().map_err(store_error)
+    };
+    match collect() {
         // The next read begins at the damaged block, and reports it.
         Err(StorageError::Corrupt(_)) if !found.is_empty() => {}
         ended => ended?,
@@ -87,6 +106,67 @@ pub(super) fn batches(
     }
     engine.budget.record_read(cost, batch_bytes(&found), begin.elapsed());
     Ok(found)
+}
+
+/// The batches that an index entry locates, or `None` if its value is a batch. A damaged extent
+/// must not pass for a damaged batch, because a repair would then restore only the last of its
+/// batches.
+fn locate(last_offset: i64, value: &[u8], may_be_damaged: bool) -> Result<Option<Extent>, StorageError> {
+    let corrected = || extent::located(last_offset, &extent::corrected(value)?);
+    let batches = extent::located(last_offset, value).or_else(|| may_be_damaged.then(corrected).flatten());
+    let has_batch_length = || value.get(8..12).is_some_and(|field| field == (value.len() as u32 - 12).to_be_bytes());
+    if batches.is_none()
+        && (extent::is_extent(value) || (may_be_damaged && !has_batch_length() && !matches_its_crc(value)))
+    {
+        return Err(damaged("an extent"));
+    }
+    Ok(batches)
+}
+
+/// The extents that have batches both below and from one of the ascending `bounds`.
+pub fn extents_across(
+    db: &Database,
+    log: LogKey,
+    bounds: impl Iterator<Item = i64>,
+) -> Result<Vec<Extent>, StorageError> {
+    let family = class_family(db, log.class);
+    let mut checked = None;
+    let mut found = Vec::new();
+    let mut passed = -1;
+    for bound in bounds {
+        if bound <= passed {
+            continue;
+        }
+        let key = offset_key(log.partition, bound);
+        let mut at = checked.get_or_insert_with(|| iterator(db, &family, log.partition, i64::MAX, Blocks::Checked));
+        at.seek(key);
+        let mut unchecked = None;
+        let is_legible =
+            |error: &StorageError| matches!(error, StorageError::Corrupt(what) if is_well_formed(db.path(), what));
+        let damage = at.status().map_err(store_error).err().filter(is_legible);
+        if damage.is_some() {
+            checked = None;
+            at = unchecked.insert(iterator(db, &family, log.partition, i64::MAX, Blocks::Unchecked));
+            at.seek(key);
+        }
+        at.status().map_err(store_error)?;
+        let Some((key, value)) = at.item() else { break };
+        let last_offset = keys::offset_of(log.partition, key).ok_or_else(|| damaged("a batch's key"))?;
+        // RocksDB's message names the table.
+        let batches = locate(last_offset, value, damage.is_some()).map_err(|error| damage.unwrap_or(error))?;
+        passed = batches.as_ref().map_or(last_offset, |batches| batches[0].last_offset);
+        if passed < bound {
+            found.extend(batches);
+            passed = last_offset;
+        }
+    }
+    Ok(found)
+}
+
+/// The stored log start, or 0 if it cannot be read.
+pub fn log_start(db: &Database, partition: LocalPartitionId) -> i64 {
+    let meta = db.get_pinned(keys::meta_key(partition)).ok().flatten();
+    meta.and_then(|meta| PartitionMeta::decode(&meta)).map_or(0, |meta| meta.log_start)
 }
 
 /// Validates the key of the one batch that was read at `start` without block checksums. The log

@@ -118,6 +118,7 @@ pub fn kinds() -> Vec<Kind> {
             |data, random| {
                 let mut sealed = files(&data.join("log"), &["journal"])?;
                 sealed.pop();
+                sealed.extend(files(&data.join("log"), &["moved"])?);
                 let segment = sealed.into_iter().max_by_key(|(_, length)| *length).map(|(path, _)| path);
                 let hit = [largest_table(&data.join("log"))?].into_iter().chain(segment);
                 Ok(hit.map(|file| flip_blocks(&file, random)).collect::<Result<Vec<_>>>()?.join("; "))

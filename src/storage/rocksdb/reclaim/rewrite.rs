@@ -1,0 +1,314 @@
+//! Copies batches into `*.moved` files, log by log, and **swaps** the copies into the index.
+//! Sorting, merging, conversion and garbage collection differ only in the entries that they pass.
+//!
+//! A chunk is read in file order and arranged in memory, so reads and writes are both sequential.
+//! In a store with extents, consecutive entries become one.
+//!
+//! # Invariants
+//!
+//! 1. **A file and its directory entry are synced before a key points into it.** A crash in between
+//!    leaves a file that nothing points into.
+//! 2. **A swap counts only if its range has not changed since before it was read** (`edits`).
+//! 3. **A swap replaces consecutive entries, whole**, so no other key lies in its range.
+//! 4. **Damage is copied as it is.** A batch keeps the checksum of its old location.
+
+use super::census::COMMIT_BYTES;
+use super::{MIB, Pass, Step, reach};
+use crate::error::StorageError;
+use crate::fs::io_error;
+use crate::io_budget::{IoClass, IoCost};
+use crate::journal::extent::{self, Extent, LocatedBatch};
+use crate::journal::{Appender, Buffer, Location, SEGMENT_BYTES, SegmentId};
+use crate::log_class::LogClass;
+use crate::rocksdb::changes::Changes;
+use crate::rocksdb::edits::LogRange;
+use crate::rocksdb::keys::{LogKey, offset_key};
+use crate::rocksdb::store::reads;
+use crate::rocksdb::writer::Swap;
+use rookery_base::planted::planted;
+use smallvec::smallvec;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// Bytes of one request to the disk. A commit may have to wait for it: 2 ms at 125 MB/s.
+const PIECE: u64 = 256 << 10;
+/// A swap deletes this many keys with a range tombstone, which costs memory until it is compacted.
+const RANGE_DELETION_MIN: usize = 32;
+/// The delay before retrying a segment that could not be rewritten.
+pub(super) const RETRY_AFTER: Duration = Duration::from_secs(600);
+
+/// One entry of the index.
+pub(super) struct Entry {
+    pub log: LogKey,
+    /// The last offset of the preceding key, if that is known.
+    pub previous: Option<i64>,
+    /// Those in [`SegmentId::INDEX`] are located in [`Entries::inline`].
+    pub batches: Extent,
+}
+
+impl Entry {
+    pub fn last(&self) -> LocatedBatch {
+        self.batches[self.batches.len() - 1]
+    }
+
+    pub fn segment(&self) -> SegmentId {
+        self.batches[0].location.segment
+    }
+
+    pub fn bytes(&self) -> u64 {
+        extent::bytes_of(&self.batches)
+    }
+
+    pub fn follows(&self, other: &Self) -> bool {
+        self.log == other.log && self.previous == Some(other.last().last_offset)
+    }
+}
+
+/// The input of a rewrite, in the order in which it is written.
+#[derive(Default)]
+pub(super) struct Entries {
+    pub list: Vec<Entry>,
+    /// The batches that are stored in the index.
+    pub inline: Vec<u8>,
+}
+
+/// Limits of a rewrite, and its state from one chunk to the next.
+pub(super) struct Rewrite {
+    /// It fails if fewer bytes are free.
+    free_min: u64,
+    /// Whether it ignores the I/O budget, because writes depend on it.
+    is_urgent: bool,
+    output: Option<Output>,
+    /// The sources of refused swaps, which may still be needed.
+    pub refused: BTreeSet<SegmentId>,
+    pub copied_bytes: u64,
+}
+
+impl Rewrite {
+    pub fn new(free_min: u64, is_urgent: bool) -> Self {
+        Self { free_min, is_urgent, output: None, refused: BTreeSet::new(), copied_bytes: 0 }
+    }
+}
+
+struct Output {
+    class: LogClass,
+    id: SegmentId,
+    file: Appender,
+}
+
+impl Pass<'_> {
+    /// The bytes that a rewrite arranges at once. They come from the share of the memtables, which
+    /// need only a third of it unless flushes are backed up.
+    pub(super) fn chunk_bytes(&self) -> u64 {
+        (self.engine.pace.limit() as u64 / 3 * 2).clamp(4 * MIB, SEGMENT_BYTES)
+    }
+
+    /// Reads the `wanted` entries of the ranges, and batches in the index until they take
+    /// `inline_max` bytes of memory. Call [`watch`](Self::watch) first.
+    pub(super) fn gather(
+        &mut self,
+        mut ranges: Vec<LogRange>,
+        mut inline_max: u64,
+        wanted: impl Fn(&Extent) -> bool,
+    ) -> Result<Entries, StorageError> {
+        ranges.sort_unstable_by_key(|range| (range.log, range.offsets.start));
+        let mut entries = Entries::default();
+        for adjacent in ranges.chunk_by(LogRange::is_followed_by) {
+            let log = adjacent[0].log;
+            let offsets = adjacent[0].offsets.start..adjacent[adjacent.len() - 1].offsets.end;
+            let log_start = reads::log_start(self.engine.index.current()?, log.partition);
+            let mut previous = None;
+            self.read_range(&LogRange { log, offsets }, log_start, |last_offset, value, batches| {
+                let previous = previous.replace(last_offset);
+                match batches {
+                    Some(batches) if wanted(&batches) => entries.list.push(Entry { log, previous, batches }),
+                    None if inline_max > 0 => {
+                        let location = Location::of(value, SegmentId::INDEX, entries.inline.len() as u64);
+                        entries.inline.extend_from_slice(value);
+                        entries.list.push(Entry {
+                            log,
+                            previous,
+                            batches: smallvec![LocatedBatch { last_offset, location }],
+                        });
+                        inline_max = inline_max.saturating_sub((value.len() + size_of::<Entry>()) as u64);
+                    }
+                    _ => {}
+                }
+                true
+            })?;
+        }
+        Ok(entries)
+    }
+
+    pub(super) fn rewrite(&mut self, mut entries: Entries, rewrite: &mut Rewrite) -> Result<(), StorageError> {
+        let chunk_bytes = self.chunk_bytes();
+        let mut sum = 0;
+        let is_same_chunk = |last: &Entry, next: &Entry| {
+            sum += last.bytes();
+            let continues = sum + next.bytes() <= chunk_bytes && last.log.class == next.log.class;
+            if !continues {
+                sum = 0;
+            }
+            continues
+        };
+        for chunk in entries.list.chunk_by_mut(is_same_chunk) {
+            let sources: Vec<SegmentId> = chunk.iter().map(Entry::segment).collect();
+            self.copy(chunk, &entries.inline, rewrite)?;
+            let swapped = self.swap(chunk)?;
+            rewrite.refused.extend(sources.into_iter().zip(swapped).filter(|(_, swapped)| !swapped).map(|(id, _)| id));
+        }
+        Ok(())
+    }
+
+    /// Durably copies the batches, and changes the entries to their new locations.
+    fn copy(&mut self, chunk: &mut [Entry], inline: &[u8], rewrite: &mut Rewrite) -> Result<(), StorageError> {
+        let content = self.read(chunk, inline, rewrite)?;
+        let bytes = content.len() as u64;
+        let class = chunk[0].log.class;
+        let segments = &self.engine.segments;
+        let fits = |output: &Output| output.class == class && output.file.len() + bytes <= SEGMENT_BYTES;
+        let mut output = match rewrite.output.take().filter(fits) {
+            Some(output) => output,
+            None => {
+                let (id, file) =
+                    self.reclaimer.moved_files.lock().create(|id| segments.create(id)).map_err(io_error)?;
+                Output { class, id, file }
+            }
+        };
+        let mut position = output.file.len();
+        self.write(&mut output.file, &content, rewrite).inspect_err(|_| {
+            // The file may hold the last free blocks. If it stays, the next pass finds it.
+            let _ = if position == 0 { segments.remove(output.id) } else { segments.trim(output.id, position) };
+        })?;
+        for batch in chunk.iter_mut().flat_map(|entry| &mut entry.batches) {
+            batch.location = batch.location.moved_to(output.id, position);
+            position = batch.location.range().end;
+        }
+        rewrite.copied_bytes += bytes;
+        rewrite.output = Some(output);
+        Ok(())
+    }
+
+    /// Returns the batches one after another. Bytes beyond the end of a file read as zeros.
+    fn read(&mut self, chunk: &[Entry], inline: &[u8], rewrite: &Rewrite) -> Result<Buffer, StorageError> {
+        let mut end = 0;
+        let mut places = Vec::new();
+        for batch in chunk.iter().flat_map(|entry| &entry.batches) {
+            places.push((batch.location, end));
+            end += batch.location.length as usize;
+        }
+        places.sort_unstable_by_key(|(from, _)| (from.segment, from.offset));
+        let mut content = Buffer::new(end);
+        let mut rest = &places[..];
+        while let Some(((first, _), later)) = rest.split_first() {
+            let start = first.range().start;
+            let is_near = |from: &Location| from.segment == first.segment && from.range().end <= start + PIECE;
+            let piece;
+            (piece, rest) = rest.split_at(1 + later.iter().take_while(|(from, _)| is_near(from)).count());
+            let end = piece.iter().map(|(from, _)| from.range().end).fold(start, u64::max);
+            let mut distribute = |source: &[u8]| {
+                for (from, to) in piece {
+                    let found = source.get((from.range().start - start) as usize..).unwrap_or_default();
+                    let length = found.len().min(from.length as usize);
+                    content[*to..][..length].copy_from_slice(&found[..length]);
+                }
+            };
+            if first.segment == SegmentId::INDEX {
+                distribute(&inline[start as usize..]);
+                continue;
+            }
+            self.wait_for_turn(rewrite)?;
+            let begin = Instant::now();
+            let source =
+                self.engine.segments.read_uncached(first.segment, start..end).map_err(io_error).inspect_err(|_| {
+                    self.history.retry_at.insert(first.segment, Instant::now() + RETRY_AFTER);
+                })?;
+            let cost = IoCost { operations: 1, bytes: end - start };
+            IoClass::Reclaim.run(|| self.engine.budget.record_read(cost, source.len(), begin.elapsed()));
+            distribute(&source);
+        }
+        Ok(content)
+    }
+
+    fn write(&self, file: &mut Appender, content: &[u8], rewrite: &Rewrite) -> Result<(), StorageError> {
+        for piece in content.chunks(PIECE as usize) {
+            self.wait_for_turn(rewrite)?;
+            self.engine
+                .budget
+                .write(IoClass::Reclaim, piece.len() as u64, || file.write_back(piece))
+                .map_err(io_error)?;
+        }
+        file.sync().map_err(io_error)?;
+        // The next write may be torn, and must not take a sector of these batches with it.
+        file.skip_to_next_sector();
+        Ok(())
+    }
+
+    fn wait_for_turn(&self, rewrite: &Rewrite) -> Result<(), StorageError> {
+        self.go_on()?;
+        let free = self.free()?;
+        if free < rewrite.free_min {
+            return Err(StorageError::DiskFull("the disk filled up while records were rewritten".into()));
+        }
+        // Producers may use up the space during a long rewrite.
+        if !rewrite.is_urgent && self.pressure.usable(free) > rewrite.free_min {
+            std::thread::sleep(self.engine.budget.pause(IoClass::Reclaim));
+        }
+        Ok(())
+    }
+
+    /// Replaces the entries' keys by ones with their present locations. Returns for each entry
+    /// whether that was done.
+    pub(super) fn swap(&self, mut entries: &[Entry]) -> Result<Vec<bool>, StorageError> {
+        reach(Step::Copied);
+        let mut swapped = Vec::with_capacity(entries.len());
+        while !entries.is_empty() {
+            let mut swaps = Vec::new();
+            let mut counts = Vec::new();
+            let mut bytes = 0;
+            while !entries.is_empty() && bytes < COMMIT_BYTES {
+                let (swap, count) = self.next_swap(entries);
+                entries = &entries[count..];
+                bytes += swap.changes.bytes().len();
+                swaps.push(swap);
+                counts.push(count);
+            }
+            if planted!(SwapEditedBatches) {
+                self.watch()?;
+            }
+            let results = self.reclaimer.queue.run(|writer| writer.swap(swaps))?;
+            swapped.extend(results.into_iter().zip(counts).flat_map(|(done, count)| std::iter::repeat_n(done, count)));
+            reach(Step::Swapped);
+        }
+        Ok(swapped)
+    }
+
+    /// The swap of the first entries, and their number.
+    fn next_swap(&self, entries: &[Entry]) -> (Swap, usize) {
+        let log = entries[0].log;
+        let mut batches = entries[0].batches.clone();
+        let mut count = 1;
+        while let Some(next) = entries.get(count)
+            && next.follows(&entries[count - 1])
+            && extent::can_join(&batches, &next.batches)
+        {
+            batches.extend_from_slice(&next.batches);
+            count += 1;
+        }
+        let family = self.engine.index.class_id(log.class);
+        let key = |entry: &Entry| offset_key(log.partition, entry.last().last_offset);
+        let last = &entries[count - 1];
+        let mut changes = Changes::default();
+        if count > RANGE_DELETION_MIN {
+            changes.delete_range(family, &key(&entries[0]), &key(last));
+        } else {
+            entries[..count - 1].iter().for_each(|entry| changes.delete(family, &key(entry)));
+        }
+        match batches[..] {
+            [only] if self.usages.is_none() => changes.put(family, &key(last), &only.location.encode()),
+            _ => changes.put(family, &key(last), &extent::encode(&batches)),
+        }
+        let offsets = batches[0].last_offset..last.last().last_offset + 1;
+        (Swap { range: LogRange { log, offsets }, changes }, count)
+    }
+}

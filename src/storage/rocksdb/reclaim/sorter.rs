@@ -1,0 +1,275 @@
+//! Chooses the batches that `rewrite` puts into extents.
+//!
+//! **Sorting** takes the small batches of the oldest sealed segments, or those in the index. It
+//! waits until they fill a chunk or make long runs, until they are [`WAIT_MAX`] old, or for a
+//! *flush* (`schedule`). Logs that are kept for at most an hour always wait for that age. Batches
+//! that already lie together become an extent in place.
+//!
+//! With many logs, a chunk holds little of each. **Merging** rewrites up to [`MERGED_MAX`] files
+//! whose runs are short and of similar length.
+//!
+//! # Invariants
+//!
+//! 1. **The work ends.** A sorted batch is not sorted again, and a merge at least halves its runs.
+//! 2. **Neither causes a refused write.** Both pause below twice the watermark, and skip files with
+//!    another hard link, whose space would not return.
+
+use super::rewrite::{Entry, Rewrite};
+use super::runs::{self, Run, Usage};
+use super::selection::{AGE_MIN, File};
+use super::{MIB, Pass};
+use crate::error::StorageError;
+use crate::journal::{LARGE_BATCH, SegmentId, extent};
+use crate::log_class::LogClass;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(600);
+/// Fewer unsorted bytes of a class are left alone. Tests sort their few batches.
+pub(super) const SORTED_MIN: u64 = if cfg!(test) { 1 } else { 256 << 10 };
+/// Runs of this size are read at a disk's full bandwidth, with their index blocks.
+const LONG_RUN: u64 = 192 << 10;
+const MERGED_MAX: usize = 64;
+/// Bounds the memory of a merge's plan.
+const MERGED_RUNS_MAX: u64 = 256 << 10;
+/// A merge that does not reach [`LONG_RUN`] makes runs this many times as long, unless there are
+/// too many logs for such a plan.
+const MERGE_FACTOR: u64 = 8;
+
+/// A class, and whether the batches are in the index.
+pub(super) type Group = (LogClass, bool);
+/// A class, and the logarithm of the mean length of a file's runs.
+type Tier = (LogClass, u32);
+
+/// The merge that is under way. A restart abandons it.
+#[derive(Default)]
+pub(super) struct Merge {
+    pub sources: BTreeSet<SegmentId>,
+    /// In the order of logs and offsets.
+    remaining: VecDeque<Run>,
+    /// Merging and sorting take turns.
+    goes_first: bool,
+    /// The files that were last found not to be worth a merge.
+    declined: BTreeMap<Tier, BTreeSet<SegmentId>>,
+}
+
+/// The batches of one class in one file, or in the index.
+#[derive(Clone, Copy)]
+struct Candidate {
+    segment: SegmentId,
+    class: LogClass,
+    usage: Usage,
+    age: Duration,
+}
+
+impl Pass<'_> {
+    /// Sorts and merges the files: one chunk, or more if the pass's other steps `took` long.
+    /// Returns how soon there is more to do.
+    pub(super) fn take_sorting_turn(
+        &mut self,
+        files: &[File],
+        took: Duration,
+    ) -> Result<Option<Duration>, StorageError> {
+        let unsorted: u64 = self.usages.iter().flatten().map(|(_, usage)| usage.unsorted_bytes).sum();
+        metrics::gauge!("rookery_storage_unsorted_bytes").set(unsorted as f64);
+        let mut candidates = self.candidates(files);
+        let deadline = Instant::now() + AGE_MIN.min(2 * took);
+        while !self.repeats || Instant::now() < deadline {
+            if self.reclaimer.sort_schedule(|schedule| schedule.yields()) {
+                return Ok(Some(if self.repeats { Duration::ZERO } else { AGE_MIN }));
+            }
+            let had_work = self.sort_chunk(&mut candidates)?;
+            self.repeats |= had_work;
+            self.reclaimer.sort_schedule(|schedule| schedule.end_turn(self.repeats));
+            if !had_work {
+                break;
+            }
+        }
+        Ok(if self.repeats { Some(Duration::ZERO) } else { (unsorted >= SORTED_MIN).then_some(WAIT_MAX) })
+    }
+
+    /// Removes the chunk's sources from the candidates. Returns whether there was any work.
+    fn sort_chunk(&mut self, candidates: &mut Vec<Candidate>) -> Result<bool, StorageError> {
+        let budget = self.spare()? / 4;
+        let bytes_max = self.chunk_bytes().min(budget);
+        if bytes_max < MIB {
+            self.history.merge = Merge::default();
+            return Ok(false);
+        }
+        for is_merge in [self.history.merge.goes_first, !self.history.merge.goes_first] {
+            let runs = match is_merge {
+                true => self.merged_runs(candidates, bytes_max, budget)?,
+                false => self.unsorted_runs(candidates, bytes_max)?,
+            };
+            let Some(class) = runs.first().map(|run| run.range.log.class) else { continue };
+            let sources: BTreeSet<SegmentId> = runs.iter().map(|run| run.segment).collect();
+            candidates.retain(|one| one.class != class || !sources.contains(&one.segment));
+            self.history.merge.goes_first = !is_merge;
+            return self.rewrite_runs(runs, bytes_max, is_merge).map(|()| true);
+        }
+        Ok(false)
+    }
+
+    fn rewrite_runs(&mut self, runs: Vec<Run>, bytes_max: u64, is_merge: bool) -> Result<(), StorageError> {
+        self.watch()?;
+        let sources: BTreeSet<SegmentId> = runs.iter().map(|run| run.segment).collect();
+        let ranges = runs.into_iter().map(|run| run.range).collect();
+        let mut entries = self.gather(ranges, bytes_max / 2, |batches| {
+            sources.contains(&batches[0].location.segment) && (is_merge || extent::bytes_of(batches) < LARGE_BATCH)
+        })?;
+        if !is_merge {
+            self.swap(&take_contiguous(&mut entries.list))?;
+        }
+        let mut rewrite = Rewrite::new(bytes_max, false);
+        self.rewrite(entries, &mut rewrite)?;
+        metrics::counter!("rookery_storage_sorted_bytes_total").increment(rewrite.copied_bytes);
+        Ok(())
+    }
+
+    /// In the order of their numbers.
+    fn candidates(&self, files: &[File]) -> Vec<Candidate> {
+        // An operator may be copying a short file back.
+        let complete = files.iter().filter(|file| file.live <= file.bytes);
+        let mut ages: BTreeMap<SegmentId, Duration> = complete.map(|file| (file.id, file.age)).collect();
+        ages.insert(SegmentId::INDEX, Duration::ZERO);
+        let usages = self.usages.iter().flatten();
+        usages
+            .filter_map(|(&(segment, class), &usage)| {
+                Some(Candidate { segment, class, usage, age: *ages.get(&segment)? })
+            })
+            .collect()
+    }
+
+    /// The next chunk to sort, from the class with the largest backlog.
+    fn unsorted_runs(&mut self, candidates: &[Candidate], bytes_max: u64) -> Result<Vec<Run>, StorageError> {
+        let mut groups = BTreeMap::<Group, Vec<Candidate>>::new();
+        for one in candidates.iter().filter(|one| one.usage.unsorted_bytes > 0) {
+            let is_inline = one.segment == SegmentId::INDEX;
+            if is_inline || one.class != LogClass::Hours1 || one.age >= WAIT_MAX {
+                groups.entry((one.class, is_inline)).or_default().push(*one);
+            }
+        }
+        let backlog = |group: &[Candidate]| group.iter().map(|one| one.usage.unsorted_bytes).sum::<u64>();
+        let is_ready = |(key, group): &(Group, Vec<Candidate>)| {
+            let runs = group.iter().map(|one| one.usage.runs).max().unwrap_or(0);
+            let is_overdue =
+                (self.flushes && !self.history.flushed.contains(key)) || group.iter().any(|one| one.age >= WAIT_MAX);
+            backlog(group)
+                >= if is_overdue { SORTED_MIN } else { (runs * LONG_RUN).clamp(bytes_max / 4, bytes_max / 4 * 3) }
+        };
+        let Some((key, group)) = groups.into_iter().filter(is_ready).max_by_key(|(_, group)| backlog(group)) else {
+            return Ok(Vec::new());
+        };
+        // New batches in the index would keep a flush going for ever.
+        if backlog(&group) < bytes_max / 4 {
+            self.history.flushed.insert(key);
+        }
+
+        let mut chosen = Vec::new();
+        let mut bytes = 0;
+        for one in group {
+            // A segment that is split between two chunks is read twice.
+            if bytes > 0 && bytes + one.usage.unsorted_bytes > bytes_max {
+                break;
+            }
+            let runs = runs::of_segment(self.engine.index.current()?, one.segment, Some(one.class), |run| {
+                let has_room = bytes < bytes_max;
+                // A batch from the index is in memory twice, beside its entry.
+                bytes += run.unsorted_bytes() * if run.segment == SegmentId::INDEX { 4 } else { 1 };
+                has_room
+            })?;
+            chosen.extend(runs.into_iter().filter(|run| run.unsorted_bytes() > 0));
+        }
+        Ok(chosen)
+    }
+
+    /// The next chunk of the running merge, or of a new one of at most `total_max` bytes.
+    fn merged_runs(
+        &mut self,
+        candidates: &[Candidate],
+        bytes_max: u64,
+        total_max: u64,
+    ) -> Result<Vec<Run>, StorageError> {
+        if self.history.merge.remaining.is_empty() {
+            self.plan_merge(candidates, total_max)?;
+        }
+        let remaining = &mut self.history.merge.remaining;
+        let mut bytes = 0;
+        let fits = |run: &&Run| {
+            bytes += run.bytes;
+            bytes <= bytes_max
+        };
+        let count = remaining.iter().take_while(fits).count().max(1).min(remaining.len());
+        Ok(remaining.drain(..count).collect())
+    }
+
+    fn plan_merge(&mut self, candidates: &[Candidate], total_max: u64) -> Result<(), StorageError> {
+        let mut tiers = BTreeMap::<Tier, Vec<Candidate>>::new();
+        for one in candidates.iter().filter(|one| !one.segment.is_journal() && one.usage.unsorted_bytes == 0) {
+            if let Some(tier) = (LONG_RUN * one.usage.runs)
+                .checked_div(one.usage.bytes)
+                .and_then(|shortfall| shortfall.checked_ilog(MERGE_FACTOR))
+            {
+                tiers.entry((one.class, tier)).or_default().push(*one);
+            }
+        }
+        let merge = &mut self.history.merge;
+        merge.sources.clear();
+        for (tier, files) in tiers.into_iter().rev() {
+            // Old files that never found a partner must not hide the others.
+            let starts = (0..files.len()).step_by(MERGED_MAX / 2);
+            let all: BTreeSet<SegmentId> = files.iter().map(|one| one.segment).collect();
+            for start in starts {
+                let mut total = Usage::default();
+                let fits = |one: &&Candidate| {
+                    total.bytes += one.usage.bytes;
+                    total.runs += one.usage.runs;
+                    total.bytes <= total_max && total.runs <= MERGED_RUNS_MAX
+                };
+                let sources: BTreeSet<SegmentId> =
+                    files[start..].iter().take(MERGED_MAX).take_while(fits).map(|one| one.segment).collect();
+                if sources.len() < 2 || merge.declined.get(&tier).is_some_and(|declined| sources.is_subset(declined)) {
+                    continue;
+                }
+                let mut runs = Vec::new();
+                for &segment in &sources {
+                    runs.extend(runs::of_segment(self.engine.index.current()?, segment, Some(tier.0), |_| true)?);
+                }
+                runs.sort_unstable_by_key(|run| (run.range.log, run.range.offsets.start));
+                if is_worth_merging(&runs) {
+                    merge.sources = sources;
+                    merge.remaining = runs.into();
+                    return Ok(());
+                }
+            }
+            merge.declined.insert(tier, all);
+        }
+        Ok(())
+    }
+}
+
+/// The runs are in the order of logs and offsets.
+fn is_worth_merging(runs: &[Run]) -> bool {
+    let merged = runs.chunk_by(|one, next| one.range.is_followed_by(&next.range)).count() as u64;
+    let become_long = runs.iter().map(|run| run.bytes).sum::<u64>() > merged * LONG_RUN;
+    merged > 0
+        && runs.len() as u64
+            >= merged * if become_long || merged * MERGE_FACTOR > MERGED_RUNS_MAX / 2 { 2 } else { MERGE_FACTOR }
+}
+
+/// Removes and returns the entries that form long runs with almost nothing between them.
+fn take_contiguous(entries: &mut Vec<Entry>) -> Vec<Entry> {
+    let is_near = |one: &Entry, next: &Entry| {
+        let gap = next.batches[0].location.range().start.checked_sub(one.last().location.range().end);
+        next.follows(one) && next.segment() == one.segment() && gap.is_some_and(|gap| gap < LARGE_BATCH)
+    };
+    let mut stay = Vec::with_capacity(entries.len());
+    for run in entries.chunk_by(is_near) {
+        let bytes: u64 = run.iter().map(Entry::bytes).sum();
+        let span = run[run.len() - 1].last().location.range().end - run[0].batches[0].location.range().start;
+        let stays = run[0].segment() != SegmentId::INDEX && bytes >= LONG_RUN && bytes >= span / 8 * 7;
+        stay.extend(std::iter::repeat_n(stays, run.len()));
+    }
+    let mut stay = stay.into_iter();
+    entries.extract_if(.., |_| stay.next() == Some(true)).collect()
+}
