@@ -1,6 +1,7 @@
 """Runs a cluster with a limited disk for each node, and counts I/O at the devices."""
 
 import contextlib
+import itertools
 import os
 import shutil
 import subprocess
@@ -72,7 +73,7 @@ class Disks:
         pids = self.cluster.pids()
         if len(pids) != NODES:
             raise LoadError(f"a node in {self.cluster.folder} has stopped")
-        for disk, pid in zip(self.disks, pids):
+        for disk, pid in zip(self.disks, itertools.cycle(pids)):
             disk.limit(self.volume, pid)
 
     @contextlib.contextmanager
@@ -82,6 +83,17 @@ class Disks:
             yield
         finally:
             self.limit()
+
+    @contextlib.contextmanager
+    def doubled(self) -> Iterator[None]:
+        """Restarts each node with a second disk. The cluster cannot be used afterwards."""
+        with contextlib.ExitStack() as stack:
+            for node in range(1, NODES + 1):
+                self.disks.append(stack.enter_context(mounted(self.cluster, node, self.volume.gigabytes, "data-2")))
+                self.cluster.restart(node)
+            stack.callback(self.cluster.kill)
+            self.limit()
+            yield
 
     def traffic(self) -> Traffic:
         return Traffic(*map(sum, zip(*(disk.traffic() for disk in self.disks))))
@@ -123,9 +135,9 @@ def check_machine() -> None:
 
 
 @contextlib.contextmanager
-def mounted(cluster: Cluster, node: int, gigabytes: int) -> Iterator[Disk]:
-    """Puts the data directory of a stopped node on a new disk."""
-    data = Path(cluster.folder, str(node), "data")
+def mounted(cluster: Cluster, node: int, gigabytes: int, name: str = "data") -> Iterator[Disk]:
+    """Puts a data directory of a stopped node on a new disk."""
+    data = Path(cluster.folder, str(node), name)
     formatted = data.rename(data.with_name("formatted")) if data.exists() else None
     if not formatted and not isinstance(cluster, Rookery):
         raise SystemExit(f"bench: the disk suites need PEER_CLUSTER to keep node {node}'s data in {data}")

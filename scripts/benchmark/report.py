@@ -132,6 +132,9 @@ def goals(bulk_loads, on_tmpfs):
     yield f"{storage.WRITTEN}, {storage.SMALL}", None, AT_MOST, 3.6
     yield f"{storage.WRITTEN}, {storage.LARGE}", None, AT_MOST, 1.1
     yield f"{storage.SLOW_DISK}: {storage.P99}", None, AT_MOST, 2.0
+    yield storage.TWO_DISKS, None, AT_LEAST, 1.8
+    for figure in storage.GROWTH.values():
+        yield figure, None, AT_MOST, 1.5
     for figure in storage.BESIDE.values():
         yield f"{figure}: {storage.P99}", None, AT_MOST, 1.5
     yield f"{storage.COMPACTED} at 5 MB/s: maximum", None, AT_MOST, 1.6

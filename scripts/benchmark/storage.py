@@ -13,6 +13,7 @@ from dataclasses import dataclass, fields
 
 import bulk
 import compaction
+import processes
 from clusters import NODES, LoadError, Rookery
 from disks import RETENTION_CHECK_SECONDS, Disks, Volume
 from exactly_once import Figure, create, load_command, run
@@ -34,6 +35,8 @@ SLOW_DISK = f"one slow disk, from {REACTION_SECONDS} s on"
 BESIDE = {work: f"another topic during {work}" for work in ("replay", "move", "compaction", "retention")}
 P99 = "p99 against normal"
 COMPACTED = "compacted disk against live data"
+TWO_DISKS = "throughput on two disks against one"
+GROWTH = {cost: f"ten times the batches: {cost}" for cost in ("CPU of a deletion", "restart", "memory")}
 
 
 @dataclass(frozen=True)
@@ -51,6 +54,7 @@ class Sizes:
     bulk_records: int = 1_000_000
     bulk_partitions: int = 1000
     retention_partitions: int = 4000
+    growth_records: int = 6_000_000
 
     @classmethod
     def from_environment(cls) -> "Sizes":
@@ -271,6 +275,50 @@ class Suite:
         self.disks.until_idle(self.sizes.idle)
         yield f"{name}: once idle", fullest(), ""
 
+    def two_disks(self) -> Iterator[Figure]:
+        """At a quarter of the bandwidth, so that the disks are the limit and not the CPU."""
+        if type(self.load.cluster) is not Rookery:
+            return
+        self.disks.volume = self.disks.volume._replace(mb_per_s=max(1, self.sizes.mb_per_s // 4))
+        self.disks.limit()
+
+        def throughput() -> float:
+            flags = {"partitions": self.sizes.partitions, "records": self.sizes.bulk_records // 2}
+            topic = self.topic(self.sizes.partitions)
+            bulk.touch_free_memory(bulk.TOUCHED_MB_MAX)
+            found = self.run("keyed", topic, rate=0, batch=2 * LARGE_BATCH_RECORDS, **flags)
+            return found["records"] * RECORD_BYTES / 1e6 / found["seconds"]
+
+        one = throughput()
+        yield "throughput on one disk", one, "MB/s"
+        self.clear()
+        with self.disks.doubled():
+            yield TWO_DISKS, throughput() / one, ""
+
+    def growth(self) -> Iterator[Figure]:
+        if not isinstance(self.load.cluster, Rookery):
+            return
+        sizes, cluster = self.sizes, self.load.cluster
+        topic = self.topic(sizes.partitions, replicas=1)
+
+        def costs_after(records: int) -> tuple[float, float, float]:
+            self.run("keyed", topic, partitions=sizes.partitions, records=records, rate=0)
+            self.disks.until_idle(sizes.idle)
+            self.disks.trim()
+            deleted = self.filled(sizes.partitions, sizes.records, replicas=1, rate=0)
+            restart = statistics.median(cluster.restart(node) for node in range(1, NODES + 1))
+            self.disks.limit()
+            self.disks.until_idle(sizes.idle)
+            before = processes.cpu_seconds(*cluster.pids())
+            self.load.delete_topic(deleted)
+            time.sleep(RETENTION_CHECK_SECONDS)
+            return processes.cpu_seconds(*cluster.pids()) - before, restart, processes.resident_mb(cluster.pids())
+
+        tenth = sizes.growth_records // 10
+        for name, unit, few, many in zip(GROWTH.values(), ("s", "s", "MB"), costs_after(tenth), costs_after(9 * tenth)):
+            yield name, many / few, ""
+            yield f"{name}, absolute", many, unit
+
 
 def result_of(process: subprocess.Popen[bytes]) -> dict[str, float]:
     """Closes a load's input, and waits for its figures."""
@@ -303,4 +351,6 @@ SUITES: dict[str, Callable[[Suite], Iterator[Figure]]] = {
     "disk-beside-retention": Suite.beside_retention,
     "disk-compacted-5": functools.partial(Suite.compacted_size, mb_per_s=5),
     "disk-compacted-20": functools.partial(Suite.compacted_size, mb_per_s=20),
+    "disk-two": Suite.two_disks,
+    "disk-growth": Suite.growth,
 }
