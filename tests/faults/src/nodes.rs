@@ -357,8 +357,13 @@ pub fn rack(id: impl std::fmt::Display) -> String {
 
 /// A node's counter without labels; 0 until its first increment.
 pub fn counter(id: i32, name: &str) -> Result<u64> {
-    let (_, metrics) = http::get(admin(id), "/metrics", VIEW_MAX)?;
-    Ok(metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or(0))
+    metrics(id, [name]).map(|[value]| value.unwrap_or(0))
+}
+
+/// A node's integer metrics without labels; each is `None` until it is first set.
+pub fn metrics<const N: usize>(id: i32, names: [&str; N]) -> Result<[Option<u64>; N]> {
+    let (_, text) = http::get(admin(id), "/metrics", VIEW_MAX)?;
+    Ok(names.map(|name| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())))
 }
 
 /// Run a command of an operator's.

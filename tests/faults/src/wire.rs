@@ -91,15 +91,10 @@ impl Wire {
 
     /// Write one record with acks=all; its offset.
     pub fn produce(&mut self, topic: &str, p: i32, value: i64, deadline: Instant) -> Result<Answer> {
-        self.produce_bytes(topic, p, value.to_string().as_bytes(), deadline)
-    }
-
-    /// The same with any value.
-    pub fn produce_bytes(&mut self, topic: &str, p: i32, value: &[u8], deadline: Instant) -> Result<Answer> {
         let mut batch = RecordBatchBuilder::new();
         // A record of 1970 that is alone in its log is rightly taken by retention.
         let now = std::time::UNIX_EPOCH.elapsed()?.as_millis();
-        batch.push(i64::try_from(now)?, None, Some(value), &[]);
+        batch.push(i64::try_from(now)?, None, Some(value.to_string().as_bytes()), &[]);
         self.produce_batch(topic, p, batch, deadline)
     }
 
@@ -111,27 +106,38 @@ impl Wire {
         batch: RecordBatchBuilder,
         deadline: Instant,
     ) -> Result<Answer> {
+        Ok(self.produce_batches(topic, vec![(p, batch)], deadline)?.remove(0))
+    }
+
+    /// Writes a batch to each of these partitions in one request. The results are in that order.
+    pub fn produce_batches(
+        &mut self,
+        topic: &str,
+        batches: Vec<(i32, RecordBatchBuilder)>,
+        deadline: Instant,
+    ) -> Result<Vec<Answer>> {
+        let mut partition_data = Vec::new();
+        for (index, batch) in batches {
+            partition_data.push(PartitionProduceData { index, records: Some(batch.build()?.into_bytes().into()) });
+        }
         let timeout = left(deadline)?.as_millis();
         let request = ProduceRequest {
             acks: -1,
             timeout_ms: i32::try_from(timeout).unwrap_or(i32::MAX),
-            topic_data: vec![TopicProduceData {
-                name: SmolStr::new(topic),
-                partition_data: vec![PartitionProduceData {
-                    index: p,
-                    records: Some(batch.build()?.into_bytes().into()),
-                }],
-                ..Default::default()
-            }],
+            topic_data: vec![TopicProduceData { name: SmolStr::new(topic), partition_data, ..Default::default() }],
             ..Default::default()
         };
         let response = self.ask(&request, PRODUCE, deadline)?;
-        let answer = response.responses.first().and_then(|t| t.partition_responses.first());
-        let answer = answer.context("the broker said nothing of the partition")?;
-        Ok(match answer.error_code {
-            0 => Answer::Written(answer.base_offset),
-            code => Answer::Refused(explain(code)),
-        })
+        let results = &response.responses.first().context("the response names no topic")?.partition_responses;
+        let result_of = |sent: &PartitionProduceData| {
+            let result = results.iter().find(|result| result.index == sent.index);
+            let result = result.context("the response lacks a partition")?;
+            Ok(match result.error_code {
+                0 => Answer::Written(result.base_offset),
+                code => Answer::Refused(explain(code)),
+            })
+        };
+        request.topic_data[0].partition_data.iter().map(result_of).collect()
     }
 
     /// Create a topic whose replicas are placed by hand: the first of each is the one that should lead.

@@ -184,7 +184,7 @@ fn with_a_table(world: &mut World, node: i32) -> Result<()> {
 }
 
 /// Where a file lies below the node's data.
-fn named(file: &Path) -> String {
+pub fn named(file: &Path) -> String {
     let parts: Vec<_> = file.iter().rev().take(2).map(|p| p.to_string_lossy()).collect();
     parts.into_iter().rev().collect::<Vec<_>>().join("/")
 }

@@ -37,7 +37,8 @@ pub fn kinds() -> Vec<Kind> {
         need: Need::Disks,
         inject: Box::new(move |world: &mut World, _: &str| {
             let nodes = choose(world)?;
-            fill(world, name, nodes, left)
+            let roles = nodes.iter().map(|id| world.role(*id)).collect();
+            fill(world, name, nodes, roles, left)
         }),
     };
     vec![
@@ -60,8 +61,14 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-fn fill(world: &mut World, name: &str, nodes: Vec<i32>, left: fn(&Disk) -> u64) -> Result<Box<dyn Active>> {
-    let roles: Vec<String> = nodes.iter().map(|id| world.role(*id)).collect();
+/// Fills the disks without delay, until `left` bytes are free. `roles` describes the nodes.
+pub fn fill(
+    world: &mut World,
+    name: &str,
+    nodes: Vec<i32>,
+    roles: Vec<String>,
+    left: fn(&Disk) -> u64,
+) -> Result<Box<dyn Active>> {
     let mut files = Vec::new();
     for id in &nodes {
         world.nodes.mark(*id, name);

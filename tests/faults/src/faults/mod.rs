@@ -12,6 +12,7 @@ mod delay;
 mod disk_full;
 mod disk_hang;
 mod disk_slow;
+mod filler;
 mod kill;
 mod later;
 mod loss;
@@ -25,6 +26,7 @@ mod recycled;
 mod rollback;
 mod rolling;
 mod shim;
+mod sorting;
 mod sync_error;
 mod voters;
 mod wiped;
@@ -99,7 +101,7 @@ pub enum Need {
     Disks,
     /// Those, and a kernel that limits what a process may write.
     Throttle,
-    /// [`World::disks`] with enough free space for nodes to recycle journal segments.
+    /// [`World::disks`] with enough free space for nodes to recycle and sort journal segments.
     LargeDisks,
 }
 
@@ -195,7 +197,7 @@ impl Kind {
     /// Whether `mix` may deal it. Not those that need a healthy cluster for a long time, nor those
     /// that leave no node for the second fault.
     pub fn mixes(&self) -> bool {
-        !["rolling", recycled::GROUP].contains(&self.group) && !self.name.ends_with("-all")
+        !["rolling", recycled::GROUP, sorting::GROUP].contains(&self.group) && !self.name.ends_with("-all")
     }
 
     /// Whether it is an [operator]'s, who begins while all is well.
@@ -230,6 +232,7 @@ pub fn catalogue() -> Vec<Kind> {
         clock::kinds(),
         power::kinds(),
         recycled::kinds(),
+        sorting::kinds(),
         disk_full::kinds(),
         disk_slow::kinds(),
         disk_hang::kinds(),

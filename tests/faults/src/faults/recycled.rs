@@ -2,20 +2,14 @@
 //! earlier use lie behind the new ones and a sync changes no file length.
 //!
 //! A node recycles only while it fills and frees segments quickly, with over 4 GiB free. So a
-//! filler topic gets one unreplicated partition on each victim, which is written and purged until
-//! the victim's newest segment is a file that was seen under an earlier number. The clients'
-//! records go into the same segment. The filler's last records have no other replica, so they must
-//! all be there after the restart.
+//! [filler](super::filler) writes and purges one partition on each victim, until the victim's
+//! newest segment is a file that was seen under an earlier number. The clients' records go into the
+//! same segment.
 //!
 //! Seen by: a [power loss](super::power), after which each disk has such a newest segment.
 
-use super::operator::insist;
+use super::filler::{self, Filler};
 use super::{Active, Kind, Need, Target, World, damage, power};
-use crate::cluster::address;
-use crate::history::{Clock, Journal, Offset, Op, Value};
-use crate::reader;
-use crate::run::create_topic;
-use crate::wire::{Answer, Wire};
 use anyhow::{Result, bail};
 use std::collections::HashMap;
 use std::fs;
@@ -39,7 +33,6 @@ const CHECKS: usize = 8;
 const RECYCLES_WITHIN: Duration = Duration::from_secs(180);
 /// A segment may be sealed between the last check and the power loss.
 const ATTEMPTS: usize = 5;
-const REQUEST_MAX: Duration = Duration::from_secs(30);
 
 /// A leader, all nodes.
 pub fn kinds() -> Vec<Kind> {
@@ -50,11 +43,8 @@ pub fn kinds() -> Vec<Kind> {
         need: Need::LargeDisks,
         inject: Box::new(move |world: &mut World, tag: &str| {
             let nodes = choose(world)?;
-            let topic = format!("filler-{tag}");
-            inject(world, &nodes, &topic).inspect_err(|_| {
-                // The first error is the one to report.
-                let _ = delete_topic(&world.nodes.ids(), &topic);
-            })
+            let config = format!("max.message.bytes={}", 2 * FILL_BYTES);
+            filler::with_topic(world, &nodes, tag, 1, &[&config], |world, fillers| inject(world, &nodes, fillers))
         }),
     };
     vec![
@@ -65,101 +55,74 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-fn inject(world: &mut World, nodes: &[i32], topic: &str) -> Result<Box<dyn Active>> {
-    let replicas: Vec<Vec<i32>> = nodes.iter().map(|node| vec![*node]).collect();
-    create_topic(nodes, topic, &replicas, REQUEST_MAX, &world.stop)?;
-    world.nodes.configure(topic, &format!("max.message.bytes={}", 2 * FILL_BYTES))?;
-    let mut fillers = Vec::new();
-    for (partition, node) in (0..).zip(nodes) {
-        world.nodes.mark(*node, "filling and purging segments");
-        let segments = Segments::of(world.disks.of(*node)?.data().join("log"));
-        let (node, topic) = (*node, topic.to_owned());
-        fillers.push(Filler { node, topic, partition, segments, wire: None, acked: Vec::new(), sent: 0, checks: 0 });
+fn inject(world: &mut World, nodes: &[i32], fillers: Vec<Filler>) -> Result<Box<dyn Active>> {
+    let mut victims = Vec::new();
+    for filler in fillers {
+        let segments = Segments::of(world.disks.of(filler.node)?.data().join("log"));
+        victims.push(Victim { filler, segments, checks: 0 });
     }
     for _ in 0..ATTEMPTS {
         let switch = power::Switch::new(world, nodes.to_vec())?;
-        fill_until_recycled(world, &mut fillers)?;
+        fill_until_recycled(world, &mut victims)?;
         let off = switch.off(world)?;
-        let evidence = fillers.iter_mut().map(|filler| {
-            let recycled = filler.segments.recycled()?;
-            Ok(recycled.map(|recycled| format!("node {}: {recycled}", filler.node)))
+        let evidence = victims.iter_mut().map(|victim| {
+            let recycled = victim.segments.recycled()?;
+            Ok(recycled.map(|recycled| format!("node {}: {recycled}", victim.filler.node)))
         });
         if let Some(evidence) = evidence.collect::<Result<Option<Vec<String>>>>()? {
-            return Ok(Box::new(Recycled { off, topic: topic.to_owned(), fillers, evidence: evidence.join(", ") }));
+            let fillers = victims.into_iter().map(|victim| victim.filler).collect();
+            return Ok(Box::new(Recycled { off, fillers, evidence: evidence.join(", ") }));
         }
         Box::new(off).heal(world)?;
     }
     bail!("in {ATTEMPTS} power losses a recycled segment had just been sealed")
 }
 
-fn fill_until_recycled(world: &World, fillers: &mut [Filler]) -> Result<()> {
+fn fill_until_recycled(world: &World, victims: &mut [Victim]) -> Result<()> {
     let end = Instant::now() + RECYCLES_WITHIN;
     let mut last_error = String::new();
     while Instant::now() < end {
         let next = Instant::now() + PACE;
         std::thread::scope(|scope| {
-            let steps: Vec<_> = fillers.iter_mut().map(|filler| (filler.node, scope.spawn(|| filler.step()))).collect();
+            let steps: Vec<_> =
+                victims.iter_mut().map(|victim| (victim.filler.node, scope.spawn(|| victim.step()))).collect();
             for (node, step) in steps {
                 if let Err(error) = step.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
                     last_error = format!("; last error, of node {node}: {error:#}");
                 }
             }
         });
-        if fillers.iter().all(|filler| filler.checks >= CHECKS) {
+        if victims.iter().all(|victim| victim.checks >= CHECKS) {
             return Ok(());
         }
         // A node that relocates records seals its segment every two seconds, so all nodes may be on
         // recycled segments for less than a second. The checks have to fit into that time.
-        if fillers.iter().any(|filler| filler.checks == 0) {
+        if victims.iter().any(|victim| victim.checks == 0) {
             world.stop.sleep(next.saturating_duration_since(Instant::now()))?;
         }
     }
     let seconds = RECYCLES_WITHIN.as_secs();
-    let records = fillers.iter().map(|filler| filler.sent).min().unwrap_or_default();
+    let records = victims.iter().map(|victim| victim.filler.sent).min().unwrap_or_default();
     bail!("not every node wrote into a recycled segment within {seconds} s and {records} records{last_error}")
 }
 
-fn delete_topic(nodes: &[i32], topic: &str) -> Result<()> {
-    reader::any(nodes, |wire, deadline| wire.delete_topic(topic, deadline))
-}
-
-/// One victim's partition of the filler topic.
-struct Filler {
-    node: i32,
-    topic: String,
-    partition: i32,
+struct Victim {
+    filler: Filler,
     segments: Segments,
-    wire: Option<Wire>,
-    /// Acknowledged and not purged.
-    acked: Vec<(Offset, Value)>,
-    sent: Value,
     /// Records acknowledged since the newest segment became a recycled one.
     checks: usize,
 }
 
-impl Filler {
+impl Victim {
     /// Writes one record.
     fn step(&mut self) -> Result<()> {
         let checks = std::mem::take(&mut self.checks);
         let is_recycled = self.segments.recycled()?.is_some();
-        let deadline = Instant::now() + REQUEST_MAX;
-        let mut wire = self.wire.take().map_or_else(|| Wire::open(address(self.node), deadline), Ok)?;
-        if !is_recycled
-            && self.segments.newest_bytes < PURGE_BELOW
-            && let Some((last, _)) = self.acked.pop()
-        {
-            self.acked.clear();
-            wire.delete_records(&self.topic, self.partition, last + 1, deadline)?;
+        if !is_recycled && self.segments.newest_bytes < PURGE_BELOW {
+            self.filler.purge()?;
         }
-        self.sent += 1;
-        let mut record = self.sent.to_string().into_bytes();
-        record.resize(if is_recycled { CHECK_BYTES } else { FILL_BYTES }, b'.');
-        match wire.produce_bytes(&self.topic, self.partition, &record, deadline)? {
-            Answer::Written(offset) => self.acked.push((offset, self.sent)),
-            Answer::Refused(error) => bail!("{error}"),
-        }
+        self.filler.write(if is_recycled { CHECK_BYTES } else { FILL_BYTES })?;
         self.checks = if is_recycled { checks + 1 } else { 0 };
-        self.wire = Some(wire);
         Ok(())
     }
 }
@@ -198,7 +161,6 @@ fn name(path: &Path) -> String {
 
 struct Recycled {
     off: power::Off,
-    topic: String,
     fillers: Vec<Filler>,
     evidence: String,
 }
@@ -214,27 +176,7 @@ impl Active for Recycled {
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
         Box::new(self.off).heal(world)?;
-        let (journal, since) = (Journal::create(&world.scratch, &self.topic)?, Clock::now());
-        for Filler { node, topic, partition, acked, .. } in &self.fillers {
-            let detail = match insist(&[*node], &world.stop, |ask| reader::whole(&[ask], topic, *partition)) {
-                Ok(whole) => {
-                    let lost = acked.iter().find(|record| !whole.rows.contains(record));
-                    lost.map(|(offset, _)| format!("offset {offset} is lost"))
-                }
-                Err(error) => Some(format!("{error:#}")),
-            };
-            world.stop.check()?;
-            let what = format!("node {node} has its {} acknowledged records of {topic}", acked.len());
-            journal.write(Op::Awaited {
-                what,
-                since,
-                reached: detail.is_none(),
-                detail: detail.unwrap_or_default(),
-            })?;
-        }
-        insist(&world.nodes.ids(), &world.stop, |ask| delete_topic(&[ask], &self.topic))?;
-        // The freed blocks would add up to the full size of the images.
-        self.fillers.iter().try_for_each(|filler| world.disks.of(filler.node)?.trim())
+        filler::check_and_delete(world, &self.fillers, |_| Ok(()))
     }
 }
 
