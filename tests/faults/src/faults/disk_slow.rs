@@ -3,8 +3,10 @@
 //!
 //! Control groups of version 1 with `blkio`, or of version 2 where `io` is handed on by the root group already.
 
-use super::{Active, Kind, Need, Target, World};
-use anyhow::{Context, Result, bail};
+use super::{Active, Kind, Need, Target, World, insist};
+use crate::cluster::Cluster;
+use crate::nodes::{counter, operate};
+use anyhow::{Context, Result, bail, ensure};
 use rand::RngExt;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -55,6 +57,29 @@ pub fn sweep() -> Result<()> {
         if pid.is_some_and(crate::lab::is_gone) {
             fs::remove_dir(entry.path()).with_context(|| format!("cannot remove {}", entry.path().display()))?;
         }
+    }
+    Ok(())
+}
+
+/// Ends the slow-disk marks of nodes that have relapsed, by turning detection off and on. A first
+/// mark has to end by itself, but each relapse doubles its 30 s, soon beyond a run's patience.
+pub fn end_repeated_marks(world: &mut World) -> Result<()> {
+    let is_marked = |node| counter(node, "rookery_broker_slow_disk").map(|marked| marked > 0);
+    for node in world.nodes.ids().into_iter().filter(|node| is_marked(*node).unwrap_or(false)) {
+        if world.nodes.log_since(node, 0)?.matches("this broker's disk is marked as slow").count() < 2 {
+            continue;
+        }
+        let bootstrap = world.nodes.bootstrap();
+        let configure = |verb, config| {
+            let arguments = ["config", verb, "broker", "all", config, "--bootstrap", &bootstrap];
+            insist(&[node], &world.stop, |_| operate(&world.nodes.binary, &arguments))
+        };
+        configure("set", "slow.disk.threshold.ms=0")?;
+        let ended = insist(&[node], &world.stop, |node| {
+            ensure!(!is_marked(node)?, "the disk is still marked as slow");
+            Ok(())
+        });
+        configure("unset", "slow.disk.threshold.ms").and(ended)?;
     }
     Ok(())
 }

@@ -33,7 +33,7 @@ mod wiped;
 
 pub use clone::CLONE_HOST;
 pub use delay::{Delay, Order, Pump};
-pub use disk_slow::sweep as sweep_throttles;
+pub use disk_slow::{end_repeated_marks, sweep as sweep_throttles};
 pub use later::LATER;
 pub use rollback::remove_snapshots;
 pub use shim::Shim;

@@ -418,6 +418,9 @@ impl Run {
         let mut trouble = Vec::new();
         self.wait_for("all nodes are ready and all ISRs full", PATIENCE, |run| {
             trouble = run.world.nodes.trouble();
+            if !trouble.is_empty() {
+                crate::faults::end_repeated_marks(&mut run.world)?;
+            }
             Ok(trouble.clone())
         })
     }
