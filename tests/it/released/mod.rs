@@ -55,6 +55,13 @@ fn committed_offset(cluster: &Cluster, group: &str) -> i64 {
     })
 }
 
+/// Starts one on each node that gets a replica, by deleting a topic.
+fn start_reclaim_pass(cluster: &Cluster) {
+    command(cluster, "topic create reclaimed --partitions 1 --bootstrap");
+    cluster.produce("reclaimed", 0..1);
+    command(cluster, "topic delete reclaimed --yes --bootstrap");
+}
+
 fn api_versions(cluster: &Cluster, i: usize) -> ApiVersionsResponse {
     let request = ApiVersionsRequest {
         client_software_name: "test".into(),

@@ -3,7 +3,7 @@
 //! The clients are those of the released binary. One producer writes throughout and must see no
 //! error. Each offset commit goes to a group of its own, so that no later commit can hide its loss.
 
-use super::{command, committed_offset, metadata_version, path_from, try_command};
+use super::{command, committed_offset, metadata_version, path_from, start_reclaim_pass, try_command};
 use crate::harness::{BINARY, Cluster, Role, Stream, ask, expected, refused_by, run, server_args};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::messages::UpdateFeaturesRequest;
@@ -46,6 +46,9 @@ fn an_upgrade_a_rollback_and_a_finalized_upgrade_lose_nothing() {
         command(&test.cluster, FINALIZE);
         let is_finalized = |i| metadata_version(&test.cluster, i) > released;
         test.cluster.until("every node reports the new version", || (0..NODES).all(is_finalized).then_some(()));
+        start_reclaim_pass(&test.cluster);
+        let has_sorter = |i| test.cluster.metrics(i).contains("\nrookery_storage_unsorted_bytes ");
+        test.cluster.until("every store is converted for sorting", || (0..NODES).all(has_sorter).then_some(()));
 
         test.stop(2);
         let node = &test.cluster.nodes[2];

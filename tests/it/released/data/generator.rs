@@ -1,13 +1,12 @@
 //! Makes the binary in `FIXTURE_BINARY` write a data fixture.
 
 use super::contents::{self, BATCHES_PER_RUN, CONFIGS, LOG_START, RUNS, SETTINGS, TOPIC};
-use super::{access, deleted_topics, exactly_once, queues, retained_offsets, security};
-use crate::harness::{Cluster, Role, ask, ask_on, free_ports, run};
+use super::{access, deleted_topics, exactly_once, extents, move_log_start, queues, retained_offsets, security};
+use crate::harness::{Cluster, Role, ask_on, free_ports, run};
 use crate::released::{command, fixtures, metadata_version, path_from};
 use rookery_protocol::ErrorCode;
-use rookery_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
+use rookery_protocol::messages::IncrementalAlterConfigsRequest;
 use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
-use rookery_protocol::messages::{DeleteRecordsRequest, IncrementalAlterConfigsRequest};
 use serde_json::Value;
 use std::fs;
 use std::net::TcpStream;
@@ -27,7 +26,7 @@ fn generate() {
     }
     command(&cluster, &format!("topic create {TOPIC} --partitions 1 --config retention.ms=-1 --bootstrap"));
     write_run(&cluster, 0);
-    move_log_start(&cluster);
+    move_log_start(&cluster, TOPIC, LOG_START);
     force_metadata_snapshot(&cluster);
     for run in 1..RUNS {
         if has_security && run == RUNS - 1 {
@@ -140,13 +139,10 @@ fn write_run(cluster: &Cluster, run: i64) {
     if metadata_version(cluster, 0) >= retained_offsets::METADATA_VERSION {
         retained_offsets::write(cluster, run);
     }
-}
-
-fn move_log_start(cluster: &Cluster) {
-    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: LOG_START }];
-    let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
-    let response = ask(cluster.nodes[0].kafka, 2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
-    assert_eq!(response.topics[0].partitions[0].low_watermark, LOG_START);
+    // Not in the last run, whose journal tail a reclaim pass would checkpoint.
+    if metadata_version(cluster, 0) >= extents::METADATA_VERSION && run == 1 {
+        extents::write(cluster);
+    }
 }
 
 /// Changes a config until the metadata log is long enough for a snapshot.

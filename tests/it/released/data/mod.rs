@@ -8,6 +8,7 @@ mod access;
 mod contents;
 mod deleted_topics;
 mod exactly_once;
+mod extents;
 mod generator;
 mod queues;
 mod retained_offsets;
@@ -19,13 +20,16 @@ use crate::raw_clients::Producer;
 use contents::{BATCHES_PER_RUN, CONFIGS, LOG_START, RECORDS_PER_BATCH, RECORDS_PER_RUN, RUNS, SETTINGS, TOPIC};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::batch::{RecordBatch, RecordBatches};
-use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
+use rookery_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
+use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use rookery_protocol::messages::offset_for_leader_epoch::{OffsetForLeaderPartition, OffsetForLeaderTopic};
-use rookery_protocol::messages::{FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use rookery_protocol::messages::{DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+const MAX_BYTES: usize = 1 << 20;
 
 fn archives() -> Vec<PathBuf> {
     fs::read_dir(fixtures().join("data")).unwrap().map(|entry| entry.unwrap().path()).collect()
@@ -63,6 +67,7 @@ fn every_fixture_opens_with_all_its_contents_and_accepts_writes() {
         let stored = RUNS * BATCHES_PER_RUN;
         let batches = start_and_check(&mut cluster, stored);
         let has_transactions = metadata_version(&cluster, 0) >= exactly_once::METADATA_VERSION;
+        let has_extents = metadata_version(&cluster, 0) >= extents::METADATA_VERSION;
         let has_queues = metadata_version(&cluster, 0) >= queues::METADATA_VERSION;
         if metadata_version(&cluster, 0) >= deleted_topics::METADATA_VERSION {
             (0..RUNS).for_each(|run| deleted_topics::check(&cluster, run));
@@ -82,6 +87,9 @@ fn every_fixture_opens_with_all_its_contents_and_accepts_writes() {
         }
         if !has_transactions {
             exactly_once::write(&cluster, 0);
+        }
+        if has_extents {
+            extents::check(&cluster);
         }
         let producer_id = contents::new_producer_id(&cluster);
         assert!(batches.iter().all(|batch| batch.header().producer_id != producer_id), "a producer id is reused");
@@ -125,21 +133,10 @@ fn start_and_check(cluster: &mut Cluster, count: i64) -> Vec<RecordBatch> {
 
 /// Fetches [`TOPIC`] from its log start and compares every batch with what was produced.
 fn check_batches(cluster: &Cluster, count: i64) -> Vec<RecordBatch> {
-    const MAX_BYTES: usize = 1 << 20;
     let records = |batch: &RecordBatch| batch.records(MAX_BYTES).unwrap().map(Result::unwrap).collect::<Vec<_>>();
     let check = |number: i64| {
         let offset = number * RECORDS_PER_BATCH;
-        let partition = FetchPartition {
-            fetch_offset: offset.max(LOG_START),
-            partition_max_bytes: MAX_BYTES as i32,
-            ..Default::default()
-        };
-        let topics = vec![FetchTopic { topic: TOPIC.into(), partitions: vec![partition], ..Default::default() }];
-        let request = FetchRequest { topics, ..Default::default() };
-        let fetched = cluster.until(&format!("offset {offset} can be fetched"), || {
-            let partition = ask(cluster.nodes[0].kafka, 12, &request).responses.pop()?.partitions.pop();
-            partition.filter(|partition| partition.error_code == ErrorCode::None.code())
-        });
+        let fetched = fetch(cluster, TOPIC, 0, offset.max(LOG_START));
         assert_eq!((fetched.log_start_offset, fetched.high_watermark), (LOG_START, count * RECORDS_PER_BATCH));
         let stored = RecordBatches::new(fetched.records.unwrap().into_bytes()).next().unwrap().unwrap();
         let produced = contents::batch(number, stored.header().producer_id).assign_offsets(offset, 0);
@@ -149,6 +146,24 @@ fn check_batches(cluster: &Cluster, count: i64) -> Vec<RecordBatch> {
         stored
     };
     (LOG_START / RECORDS_PER_BATCH..count).map(check).collect()
+}
+
+fn fetch(cluster: &Cluster, topic: &str, partition: i32, offset: i64) -> PartitionData {
+    let partition =
+        FetchPartition { partition, fetch_offset: offset, partition_max_bytes: MAX_BYTES as i32, ..Default::default() };
+    let topics = vec![FetchTopic { topic: topic.into(), partitions: vec![partition], ..Default::default() }];
+    let request = FetchRequest { topics, ..Default::default() };
+    cluster.until(&format!("offset {offset} can be fetched"), || {
+        let partition = ask(cluster.nodes[0].kafka, 12, &request).responses.pop()?.partitions.pop();
+        partition.filter(|partition| partition.error_code == ErrorCode::None.code())
+    })
+}
+
+fn move_log_start(cluster: &Cluster, topic: &str, offset: i64) {
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
+    let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
+    let response = ask(cluster.nodes[0].kafka, 2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
+    assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
 }
 
 fn end_of_epoch(cluster: &Cluster, leader_epoch: i32) -> i64 {
