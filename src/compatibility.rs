@@ -336,7 +336,7 @@ fn difference(key: ApiKey) -> &'static str {
         }
         ApiKey::DescribeGroups => "a repeated group is returned once, which bounds the response",
         ApiKey::CreateTopics | ApiKey::CreatePartitions => "see [internal topics](#internal-topics)",
-        ApiKey::AlterReplicaLogDirs => "a broker has one data directory; any other path gets LOG_DIR_NOT_FOUND",
+        ApiKey::AlterReplicaLogDirs => "a restart of the broker cancels unfinished moves",
         ApiKey::DescribeLogDirs => {
             "sizes exclude deleted records at once, because partitions have no segment files of their own"
         }

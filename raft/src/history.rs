@@ -21,6 +21,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 const TERMS_MAX: usize = 10_000;
+/// Per broker, including replaced disks. The one with the oldest record is forgotten first.
+const SYNCED_DIRECTORIES_MAX: usize = 256;
 
 /// The random id of one controller's leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -77,8 +79,8 @@ pub struct History {
     /// The last offset of the terms that precede those in `ended`.
     trimmed: Option<MetadataOffset>,
     recovery: Option<Recovery>,
-    /// For each broker, a directory and the offset of a stamp that it has synced there.
-    synced: RedBlackTreeMapSync<NodeId, (DirectoryId, MetadataOffset)>,
+    /// For each directory of a broker, the offset of a stamp that it has synced there.
+    synced: RedBlackTreeMapSync<NodeId, Vec<(DirectoryId, MetadataOffset)>>,
 }
 
 impl History {
@@ -125,7 +127,7 @@ impl History {
 
     /// The lowest offset that the stamp in a broker's directory has, unless it was rolled back.
     pub fn synced_offset(&self, broker: NodeId, directory: DirectoryId) -> Option<MetadataOffset> {
-        self.synced.get(&broker).filter(|(id, _)| *id == directory).map(|(_, offset)| *offset)
+        self.synced.get(&broker)?.iter().find(|(id, _)| *id == directory).map(|(_, offset)| *offset)
     }
 
     /// Records that the entry at `offset` is the first decision of a term.
@@ -162,7 +164,13 @@ impl History {
     }
 
     pub(crate) fn set_synced(&mut self, broker: NodeId, directory: DirectoryId, offset: MetadataOffset) {
-        self.synced.insert_mut(broker, (directory, offset));
+        let mut directories = self.synced.get(&broker).cloned().unwrap_or_default();
+        directories.retain(|(id, _)| *id != directory);
+        if directories.len() == SYNCED_DIRECTORIES_MAX {
+            directories.remove(0);
+        }
+        directories.push((directory, offset));
+        self.synced.insert_mut(broker, directories);
     }
 
     pub(crate) fn forget_broker(&mut self, broker: NodeId) {
@@ -183,11 +191,13 @@ impl History {
             out.i64(recovery.offset.0);
             out.bool(recovery.is_finished);
         });
-        out.count(self.synced.size());
-        for (broker, (directory, offset)) in &self.synced {
-            out.i32(broker.0);
-            out.uuid(directory.0);
-            out.i64(offset.0);
+        out.count(self.synced.values().map(Vec::len).sum());
+        for (broker, directories) in &self.synced {
+            for (directory, offset) in directories {
+                out.i32(broker.0);
+                out.uuid(directory.0);
+                out.i64(offset.0);
+            }
         }
     }
 

@@ -132,7 +132,7 @@ fn hosted(image: &MetadataImage, broker: NodeId) -> impl Iterator<Item = (&str, 
 fn describe(image: &MetadataImage, broker: NodeId, directories: &[DescribeLogDirsResult]) -> Vec<HostedReplica> {
     let mut sizes = BTreeMap::new();
     for topic in directories.iter().flat_map(|directory| &directory.topics) {
-        for log in &topic.partitions {
+        for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
             sizes.insert((topic.name.as_str(), log.partition_index), log.partition_size);
         }
     }

@@ -79,7 +79,7 @@ impl ControllerChannel {
         request: ControllerRequest,
         timeout: Duration,
     ) -> Result<(MetadataOffset, ControllerResponse), ChannelError> {
-        self.send_stamped(lane, request, None, timeout).await
+        self.send_stamped(lane, request, Vec::new(), timeout).await
     }
 
     /// Sends a request. One about this broker carries the stamp of the local image, and `stored`.
@@ -87,11 +87,11 @@ impl ControllerChannel {
         &self,
         lane: Lane,
         request: ControllerRequest,
-        stored: Option<Stamp>,
+        stored: Vec<Option<Stamp>>,
         timeout: Duration,
     ) -> Result<(MetadataOffset, ControllerResponse), ChannelError> {
         let applied = self.metadata.image().cluster.history().stamp();
-        if request.speaker().is_none() || applied.or(stored).is_none() {
+        if request.speaker().is_none() || (applied.is_none() && stored.iter().all(Option::is_none)) {
             return self.call(lane, request, timeout).await;
         }
         let command = ControllerCommand::Stamped(Box::new(StampedRequest::new(request, applied, stored)));

@@ -130,10 +130,10 @@ pub trait BrokerHooks: Send + Sync + 'static {
     /// The controller accepted the heartbeat **sent** at this time, and its metadata is applied
     /// here.
     fn confirmed(&self, sent: Instant);
-    /// The stamp that the store has synced.
+    /// The stamp that each of the `directories` has synced.
     #[doc(hidden)]
-    fn stamp(&self) -> Option<Stamp> {
-        None
+    fn stamps(&self) -> Vec<Option<Stamp>> {
+        Vec::new()
     }
 }
 
@@ -303,7 +303,7 @@ impl Lifecycle {
                 ..self.template.clone()
             };
             let request = ControllerRequest::RegisterBroker(request);
-            let asked = self.channel.send_stamped(Lane::Controller, request, self.hooks.stamp(), self.config.session);
+            let asked = self.channel.send_stamped(Lane::Controller, request, self.hooks.stamps(), self.config.session);
             let answer = tokio::select! {
                 biased;
                 answer = asked => answer.map(|(_, response)| response),
@@ -448,7 +448,7 @@ impl Lifecycle {
         });
         // A heartbeat that is late is worth less than the next one.
         let patience = self.config.session / 3;
-        let asked = self.channel.send_stamped(Lane::Heartbeat, request, self.hooks.stamp(), patience);
+        let asked = self.channel.send_stamped(Lane::Heartbeat, request, self.hooks.stamps(), patience);
         match timeout(patience, asked).await {
             Ok(Ok((there, ControllerResponse::BrokerHeartbeat(answer)))) => Ok((there, answer)),
             Ok(Ok((_, other))) => {

@@ -75,7 +75,12 @@ impl LogReporter {
             return;
         }
         reports.sort_unstable_by_key(|report| report.partition);
-        reports.iter_mut().for_each(|report| report.is_restored = self.restore_marker.is_some());
+        if let Some(marker) = &self.restore_marker {
+            // Otherwise an empty log may stand for one on another disk, whose loss is not accepted.
+            let is_whole_node = marker.directory_count() == self.replicas.stores().len();
+            let has_records = |id| self.replicas.partition(id).is_some_and(|it| it.log().offsets().log_end > 0);
+            reports.iter_mut().for_each(|report| report.is_restored = is_whole_node || has_records(report.partition));
+        }
         let work = || Work::new(Kind::Metadata, "report its logs for a leader election");
         let mut failure = None;
         for logs in reports.chunks(REPORTS_MAX) {

@@ -103,7 +103,9 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
     let cluster =
         http.as_ref().map(|http| http.get::<ClusterStatus>("/admin/v1/cluster").map(|status| status.body.view));
     let is_running = cluster.as_ref().is_some_and(|result| result.as_ref().err().is_none_or(is_access_problem));
-    let mut findings = vec![open_files(storage::open_files::most()), free_space(&config), syncs(&config.data_dir)];
+    let mut findings =
+        vec![open_files(storage::open_files::most()), free_space(&config.data_dir), syncs(&config.data_dir)];
+    findings.extend(config.log_dirs().iter().skip(1).flat_map(|path| [free_space(path), syncs(path)]));
     let warning = |found| Finding { what: "settings".to_owned(), verdict: Verdict::Warning, found };
     findings.extend(config.settings.warnings().into_iter().map(warning));
     if is_running {
@@ -178,9 +180,9 @@ fn open_files(most: Option<u64>) -> Finding {
     Finding { what: "open files".to_owned(), verdict, found }
 }
 
-fn free_space(config: &ServerConfig) -> Finding {
+fn free_space(data: &Path) -> Finding {
     let what = "disk space".to_owned();
-    let (data, there) = (&config.data_dir, existing(&config.data_dir));
+    let there = existing(data);
     let space = match FileSystemSpace::of(there) {
         Ok(space) => space,
         Err(error) => {

@@ -104,6 +104,7 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
         | "offsets.commit.timeout.ms"
         | "offsets.topic.replication.factor"
         | "replica.lag.time.max.ms" => &["effects sessions"],
+        "replica.alter.log.dirs.io.max.bytes.per.second" => &["effects log-dirs"],
         "replica.selector.class" => &["java rack-transactions", "confluent rack-leader-only"],
         "cleanup.policy" => &["effects cleanup-policy", "effects compact-and-delete"],
         "compression.gzip.level" => &["effects gzip-level"],

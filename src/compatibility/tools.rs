@@ -83,7 +83,7 @@ pub const TOOLS: &[Tool] = &[
     tool("kafka-producer-perf-test", "works", &["tools producer-perf-test"]),
     tool(
         "kafka-reassign-partitions",
-        "works; `log_dirs` in a plan must be `any` or the broker's one data directory",
+        "works",
         &["tools reassign-generate", "tools reassign", "tools reassign-list", "tools reassign-offsets-topic"],
     ),
     tool(

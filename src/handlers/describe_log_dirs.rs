@@ -5,14 +5,13 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use super::request::log_dir;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use rookery_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use rookery_raft::ids::TopicIdPartition;
+use rookery_raft::ids::{DirectoryId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_replica::Partition;
 use rookery_storage::{self as storage, disk_quota::space_of};
@@ -24,26 +23,30 @@ pub async fn handle(
     _context: &mut RequestContext,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let data_dir = handlers.broker.config.data_dir.clone();
-    let path = log_dir(handlers);
-    let mut result = DescribeLogDirsResult { log_dir: SmolStr::new(path.to_string_lossy()), ..Default::default() };
-    if handlers.replicas.store_failure().borrow().is_some() {
-        result.error_code = ErrorCode::KafkaStorageError.code();
-    } else {
-        // A size that cannot be had stays −1: the logs are there all the same.
-        if let Some(Ok(space)) = storage::blocking(move || space_of(&data_dir)).await {
-            let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-            (result.total_bytes, result.usable_bytes) = (bytes(space.total), bytes(space.available));
+    let image = handlers.broker.image();
+    let replicas = match &request.topics {
+        None => handlers.replicas.partitions(),
+        Some(topics) => named(handlers, &image, topics),
+    };
+    let mut logs = by_directory(handlers, &image, replicas);
+    let mut results = Vec::new();
+    for (path, store) in handlers.broker.config.log_dirs().into_iter().zip(handlers.replicas.stores()) {
+        let mut result = DescribeLogDirsResult { log_dir: SmolStr::new(path.to_string_lossy()), ..Default::default() };
+        if let Some(store) = store.as_ref().ok().filter(|store| store.is_online()) {
+            // A size that cannot be measured stays −1.
+            if let Some(Ok(space)) = storage::blocking(move || space_of(&path)).await {
+                let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+                (result.total_bytes, result.usable_bytes) = (bytes(space.total), bytes(space.available));
+            }
+            result.is_cordoned = image.is_cordoned(handlers.broker.config.node_id);
+            let topics = logs.remove(&store.id).into_iter().flatten();
+            result.topics = topics.map(|(name, partitions)| DescribeLogDirsTopic { name, partitions }).collect();
+        } else {
+            result.error_code = ErrorCode::KafkaStorageError.code();
         }
-        let image = handlers.broker.image();
-        result.is_cordoned = image.is_cordoned(handlers.broker.config.node_id);
-        let replicas = match &request.topics {
-            None => handlers.replicas.partitions(),
-            Some(topics) => named(handlers, &image, topics),
-        };
-        result.topics = by_topic(&image, replicas);
+        results.push(result);
     }
-    DescribeLogDirsResponse { results: vec![result], ..Default::default() }
+    DescribeLogDirsResponse { results, ..Default::default() }
 }
 
 /// Those of the named partitions that are here, each once.
@@ -57,17 +60,33 @@ fn named(handlers: &Handlers, image: &MetadataImage, topics: &[DescribableLogDir
     ids.into_iter().filter_map(|id| handlers.replicas.partition(id)).collect()
 }
 
-fn by_topic(image: &MetadataImage, replicas: Vec<Arc<Partition>>) -> Vec<DescribeLogDirsTopic> {
-    let mut topics: BTreeMap<SmolStr, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
+type LogsByTopic = BTreeMap<SmolStr, Vec<DescribeLogDirsPartition>>;
+
+fn by_directory(
+    handlers: &Handlers,
+    image: &MetadataImage,
+    replicas: Vec<Arc<Partition>>,
+) -> BTreeMap<DirectoryId, LogsByTopic> {
+    let mut directories: BTreeMap<DirectoryId, LogsByTopic> = BTreeMap::new();
     for replica in replicas {
-        // Of a topic that was deleted a moment ago nobody wants to hear.
+        // The topic may just have been deleted.
         let Some(topic) = image.topics.by_id(replica.id().topic_id) else { continue };
-        topics.entry(SmolStr::new(&topic.name)).or_default().push(DescribeLogDirsPartition {
-            partition_index: replica.id().partition,
-            partition_size: i64::try_from(replica.log().size_bytes()).unwrap_or(i64::MAX),
-            offset_lag: replica.lag(),
-            is_future_key: false,
-        });
+        let mut add = |directory, bytes: u64, offset_lag, is_future_key| {
+            let partitions = directories.entry(directory).or_default().entry(SmolStr::new(&topic.name)).or_default();
+            partitions.push(DescribeLogDirsPartition {
+                partition_index: replica.id().partition,
+                partition_size: i64::try_from(bytes).unwrap_or(i64::MAX),
+                offset_lag,
+                is_future_key,
+            });
+        };
+        // In this order, so that a move that ends in between does not look cancelled.
+        let future = handlers.replicas.future_log(replica.id());
+        let log = replica.log();
+        add(log.directory_id(), log.size_bytes(), replica.lag(), false);
+        if let Some(future) = future.filter(|future| future.directory != log.directory_id()) {
+            add(future.directory, future.bytes, (log.offsets().log_end - future.end_offset).max(0), true);
+        }
     }
-    topics.into_iter().map(|(name, partitions)| DescribeLogDirsTopic { name, partitions }).collect()
+    directories
 }

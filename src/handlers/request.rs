@@ -4,7 +4,6 @@ use super::Handlers;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::topic_configs::ConfigSource;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// The controller gets this long even if the request has a timeout of 0. Clients send 30 s or more.
@@ -34,12 +33,6 @@ pub fn controller(handlers: &Handlers, image: &MetadataImage) -> i32 {
     let alive = |id: &_| image.cluster.broker(*id).is_some_and(|b| !b.fenced);
     let active = handlers.broker.controller().filter(alive);
     active.or_else(|| image.cluster.brokers().find(|b| !b.fenced).map(|b| b.id())).map_or(-1, |id| id.0)
-}
-
-/// The path by which clients know this broker's one log directory.
-pub fn log_dir(handlers: &Handlers) -> PathBuf {
-    let data_dir = &handlers.broker.config.data_dir;
-    std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.clone())
 }
 
 /// Kafka's number of a `ConfigEntry.ConfigSource`.

@@ -12,10 +12,10 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use rookery_base::stalls::Stalls;
 use rookery_raft::controller::DiskSpace;
-use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId, TopicIdPartition};
+use rookery_raft::ids::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::FeatureLevel;
-use rookery_storage::StorageError;
+use rookery_storage::{PartitionLog, StorageError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -95,7 +95,8 @@ pub struct ReplicaContext {
     /// The partitions that have begun to hold, have a tail to save, or must be compared.
     pub(super) diverged: PartitionQueue,
     confirmations: Mutex<Confirmations>,
-    disk_space: Mutex<DiskSpace>,
+    /// By log directory. [`DirectoryId::NONE`] stands for all of them.
+    disk_space: Mutex<BTreeMap<DirectoryId, DiskSpace>>,
     /// The bytes of deleted records whose disk space has not been reclaimed yet.
     deleted_bytes: AtomicU64,
 }
@@ -191,6 +192,10 @@ impl ReplicaContext {
         self.deleted_bytes.store(0, Ordering::Relaxed);
     }
 
+    pub(super) fn take_deleted_bytes(&self) -> u64 {
+        self.deleted_bytes.swap(0, Ordering::Relaxed)
+    }
+
     /// This broker's current epoch.
     pub fn broker_epoch(&self) -> BrokerEpoch {
         self.confirmations.lock().broker_epoch
@@ -201,14 +206,27 @@ impl ReplicaContext {
         self.confirmations.lock().broker_epoch = epoch;
     }
 
-    /// The disk space level.
+    /// The disk space level of the fullest log directory.
     pub fn disk_space(&self) -> DiskSpace {
-        *self.disk_space.lock()
+        self.disk_space.lock().values().copied().max().unwrap_or_default()
+    }
+
+    pub(super) fn disk_space_in(&self, directory: DirectoryId) -> DiskSpace {
+        let levels = self.disk_space.lock();
+        levels.get(&directory).max(levels.get(&DirectoryId::NONE)).copied().unwrap_or_default()
+    }
+
+    pub(super) fn disk_space_of(&self, log: &PartitionLog) -> DiskSpace {
+        self.disk_space_in(log.directory_id())
     }
 
     /// Sets the disk space level, and returns the previous one.
     pub fn set_disk_space(&self, space: DiskSpace) -> DiskSpace {
-        std::mem::replace(&mut self.disk_space.lock(), space)
+        self.set_disk_space_in(DirectoryId::NONE, space)
+    }
+
+    pub(super) fn set_disk_space_in(&self, directory: DirectoryId, space: DiskSpace) -> DiskSpace {
+        self.disk_space.lock().insert(directory, space).unwrap_or_default()
     }
 
     /// Records that the controller has confirmed the heartbeat that was **sent** at `sent`.

@@ -81,6 +81,8 @@ pub use replica_lane::ReplicaLane;
 pub use replica_manager::cleaner::CompactionProblem;
 pub use replica_manager::delete_records::RecordsDeleted;
 pub use replica_manager::links::ReplicaLinks;
+pub use replica_manager::local_store::LocalStore;
+pub use replica_manager::log_mover::FutureLog;
 pub use replica_manager::repair::{DamageCounts, KIND_BATCH, LogNews};
 pub use replica_manager::scrub::{ScrubConfig, ScrubStatus};
 pub use replica_manager::{ReplicaCounts, ReplicaManager, ReplicaManagerConfig};

@@ -28,6 +28,7 @@ use rookery_raft::ids::{LeaderEpoch, TopicId};
 use rookery_raft::image::MetadataImage;
 use rookery_storage::producer_state::NEW_PRODUCER_BYTES;
 use rookery_storage::{self as storage, LogDirectory};
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -57,11 +58,12 @@ struct Ledger {
 }
 
 impl Ledger {
-    fn measure(&mut self, directory: &LogDirectory, image: &MetadataImage) {
-        let usage = directory.producer_usage();
+    fn measure(&mut self, directories: &[impl Borrow<LogDirectory>], image: &MetadataImage) {
+        let usage = producer_expiry::usage(directories);
         let limit = self.account.budget().limit();
         // Holders matter only near the limit, and a broker may have very many topics.
-        let measured = if usage.bytes > limit / 2 { directory.producer_bytes_by_topic() } else { BTreeMap::new() };
+        let measured =
+            if usage.bytes > limit / 2 { producer_expiry::bytes_by_topic(directories) } else { BTreeMap::new() };
         let mut previous = std::mem::take(&mut self.topics);
         for (topic_id, bytes) in &measured {
             let Some(topic) = image.topics.by_id(*topic_id) else { continue };
@@ -152,13 +154,13 @@ impl ProducerAdmission {
                 tokio::time::sleep(until_tick(MEASURE_INTERVAL)).await;
                 let limit = self.budget.limit();
                 let has_started = is_starting && replicas.knows_its_life();
-                let is_short = producer_expiry::is_short_of_memory(&replicas.directory(), limit);
+                let is_short = producer_expiry::is_short_of_memory(&replicas.directories(), limit);
                 if has_started || (!is_starting && is_short && round.is_multiple_of(SHRINK_EVERY)) {
                     is_starting = false;
                     let replicas = replicas.clone();
                     storage::blocking(move || replicas.shrink_producer_state(limit)).await;
                 }
-                self.ledger.lock().measure(&replicas.directory(), &replicas.image());
+                self.ledger.lock().measure(&replicas.directories(), &replicas.image());
             }
         };
         stop.run_until_cancelled(measuring).await;

@@ -6,7 +6,8 @@
 use super::connection_bounds::FollowedBounds;
 use super::context::NodeContext;
 use super::error::StartError;
-use super::hooks::{DirectoryReports, Hooks};
+use super::hooks::{BrokerDirectories, Hooks};
+use super::log_dirs::{DirectoryMonitor, send_assignments};
 use super::pulse::while_it_beats;
 use super::room::Room;
 use super::settings;
@@ -22,16 +23,20 @@ use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_broker::links::LinkMonitor;
 use rookery_broker::log_reports::LogReporter;
 use rookery_broker::topics::InternalTopic;
-use rookery_broker::{Broker, BrokerState, ControllerChannel, Lifecycle, Metadata, ProducerIds, Registration};
+use rookery_broker::{
+    Broker, BrokerState, ControllerChannel, Lifecycle, Metadata, ProducerIds, Registration, RegistrationRefused,
+};
 use rookery_coordinator::group::GroupCoordinator;
 use rookery_coordinator::transaction::{MarkerWriter, TransactionConfig, TransactionCoordinator};
 use rookery_coordinator::{Coordinator, Elections, ReplicaLog};
+use rookery_raft::controller::ControllerError;
 use rookery_raft::delta::MetadataPublisher;
 use rookery_raft::ids::ClusterId;
 use rookery_replica::{ProducerAdmission, ReplicaManager};
 use rookery_share::manager::{ShareManager, ShareManagerParts, resume_dead_letters};
+use rookery_storage::disk_space::SpaceReading;
 use rookery_storage::restore_marker::RestoreMarker;
-use rookery_storage::{LogConfig, LogDirectory, LogStore};
+use rookery_storage::{LogConfig, LogDirectory, LogStore, UnavailableDirectory};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +51,8 @@ pub struct BrokerParts {
     /// Used again when the store is reopened after a failure.
     pub log_config: LogConfig,
     pub space: Arc<dyn Room>,
+    /// The rest of `log.dirs`.
+    pub others: Vec<Result<OtherDirectory, UnavailableDirectory>>,
     /// The file in which the scrub records its progress.
     pub scrub_progress: Option<PathBuf>,
     /// The file that `rookery restore` has left, if it exists.
@@ -53,7 +60,14 @@ pub struct BrokerParts {
     pub rng: StdRng,
 }
 
+pub struct OtherDirectory {
+    pub logs: LogDirectory,
+    pub space: Arc<dyn Room>,
+}
+
 pub struct BrokerRole {
+    /// The free space of all log directories together.
+    pub(super) space: watch::Receiver<SpaceReading>,
     pub replicas: Arc<ReplicaManager>,
     pub groups: Arc<GroupCoordinator<ReplicaLog>>,
     pub(super) shares: Arc<ShareManager>,
@@ -74,7 +88,8 @@ pub struct BrokerRole {
 impl BrokerRole {
     /// Starts the broker, which then registers with the controller in the background.
     pub fn start(node: &NodeContext, parts: BrokerParts) -> Result<Self, StartError> {
-        let BrokerParts { cluster_id, logs, log_config, space, scrub_progress, restore_marker, mut rng } = parts;
+        let BrokerParts { cluster_id, logs, log_config, space, others, scrub_progress, restore_marker, mut rng } =
+            parts;
         let NodeContext { config, tasks, .. } = node;
         let group_budget = settings::state_budget(config, StateKind::Groups)?;
         let producer_budget = settings::state_budget(config, StateKind::Producers)?;
@@ -84,12 +99,22 @@ impl BrokerRole {
             TransactionConfig::new(config).map_err(|error| StartError::Refused(error.to_string()))?;
         let producers = Arc::new(ProducerAdmission::new(&producer_budget, &logs));
         let replica_config = settings::replicas(config, node.unpackers.clone(), scrub_progress);
-        let replicas = ReplicaManager::new(replica_config, logs, Arc::new(node.clock), node.pool.clone(), rng.random());
+        let spaces = std::iter::once(space).chain(others.iter().flatten().map(|other| other.space.clone())).collect();
+        let others = others.into_iter().map(|other| other.map(|other| other.logs)).collect();
+        let replicas = ReplicaManager::with_directories(
+            replica_config,
+            logs,
+            others,
+            Arc::new(node.clock),
+            node.pool.clone(),
+            rng.random(),
+        );
         if config.settings.text("log.cleaner.enable") != "false" {
             replicas.enable_cleaner(config.limits.memory.cleaner());
         }
-        node.balancer.report_on(replicas.clone(), space.reading());
-        let wiring = Wiring::new(node, replicas.clone(), space);
+        let wiring = Wiring::new(node, replicas.clone(), spaces);
+        let space = wiring.start_directory_tasks();
+        node.balancer.report_on(replicas.clone(), space.clone());
         let broker = wiring.start_broker();
 
         let rng = Mutex::new(rng);
@@ -121,7 +146,11 @@ impl BrokerRole {
         let admission = Admission::reporting_to(node.pool.stalls().clone(), ConnectionBounds::default());
         let bounds = Arc::new(FollowedBounds::new(config.broker_configs.clone(), admission.clone()));
         if let Some((metadata, stamp)) = node.metadata.get().zip(replicas.directory().stamp().synced()) {
-            metadata.note_store(node.identity.current().incarnation, wiring.store.identity().directory_id, stamp);
+            metadata.note_store(
+                node.identity.current().incarnation,
+                replicas.directory().store().identity().directory_id,
+                stamp,
+            );
         }
         node.replica_lane.open(replicas.clone());
         let state_budgets = [group_budget, producer_budget, transaction_budget, share_budget];
@@ -137,14 +166,15 @@ impl BrokerRole {
         let links = LinkMonitor::new(broker.clone(), replicas.links(), node.pool.clone());
         tasks.spawn_vital("the link monitor", links.run(tasks.stop_token()));
         wiring.start_log_reporter(restore_marker);
-        wiring.start_store_keeper(log_config);
-        let state = wiring.start_lifecycle(cluster_id);
+        wiring.start_store_keepers(&log_config);
+        let state = wiring.start_lifecycle(cluster_id, space.clone());
         let handlers = Handlers::new(broker, replicas.clone(), groups.clone())
             .with_producer_admission(producers)
             .with_security(node.security.clone())
             .with_transactions(transactions)
             .with_share_groups(shares.clone(), node.share_router.clone());
         Ok(Self {
+            space,
             replicas,
             groups,
             shares,
@@ -183,11 +213,11 @@ impl BrokerRole {
         self.coordinators.shut_down(CLOSE_MAX).await;
     }
 
-    /// Stops replication and writes the checkpoints. Returns the store, for the caller to close.
-    pub fn stop_replicas(&self) -> Arc<dyn LogStore> {
+    /// Stops replication and writes the checkpoints. Returns the stores, for the caller to close.
+    pub fn stop_replicas(&self) -> Vec<Arc<dyn LogStore>> {
         self.replicas.stop_fetching();
         self.replicas.checkpoint();
-        self.replicas.directory().store().clone()
+        self.replicas.stores().iter().flatten().map(|store| store.logs().store().clone()).collect()
     }
 }
 
@@ -195,9 +225,9 @@ impl BrokerRole {
 struct Wiring<'a> {
     node: &'a NodeContext,
     replicas: Arc<ReplicaManager>,
-    store: Arc<dyn LogStore>,
-    space: Arc<dyn Room>,
-    reports: Arc<DirectoryReports>,
+    /// One for each directory that has opened.
+    spaces: Vec<Arc<dyn Room>>,
+    directories: Arc<BrokerDirectories>,
     channel: ControllerChannel,
     registration: watch::Sender<Option<Registration>>,
     lifecycle: TaskGroup,
@@ -205,18 +235,16 @@ struct Wiring<'a> {
 }
 
 impl<'a> Wiring<'a> {
-    fn new(node: &'a NodeContext, replicas: Arc<ReplicaManager>, space: Arc<dyn Room>) -> Self {
-        let store = replicas.directory().store().clone();
+    fn new(node: &'a NodeContext, replicas: Arc<ReplicaManager>, spaces: Vec<Arc<dyn Room>>) -> Self {
         Self {
-            reports: Arc::new(DirectoryReports::new(store.clone(), replicas.clone())),
+            directories: Arc::new(BrokerDirectories::new(&replicas)),
             channel: node.controller_channel(),
             registration: watch::Sender::new(None),
             lifecycle: TaskGroup::default(),
             coordinators: TaskGroup::default(),
             node,
             replicas,
-            store,
-            space,
+            spaces,
         }
     }
 
@@ -286,30 +314,57 @@ impl<'a> Wiring<'a> {
         self.node.tasks.spawn_vital("the log reporter", async move { running.await.unwrap_or_default() });
     }
 
-    fn start_store_keeper(&self, logs: LogConfig) {
-        let keeper = StoreKeeper {
-            store: self.store.clone(),
-            logs,
-            clock: Arc::new(self.node.clock),
+    /// Returns the free space of all log directories together.
+    fn start_directory_tasks(&self) -> watch::Receiver<SpaceReading> {
+        let NodeContext { config, tasks, pool, .. } = self.node;
+        let first = self.spaces[0].reading();
+        if self.replicas.stores().len() == 1 {
+            return first;
+        }
+        let sending = send_assignments(config.node_id, self.replicas.clone(), self.channel.clone());
+        let sending = tasks.stop_token().run_until_cancelled_owned(sending);
+        tasks.spawn_vital("the directory assignment task", async move { sending.await.unwrap_or_default() });
+        let (total, reading) = watch::channel(*first.borrow());
+        let monitor = DirectoryMonitor {
             replicas: self.replicas.clone(),
-            reports: self.reports.clone(),
-            channel: self.channel.clone(),
-            registration: self.registration.subscribe(),
-            images: self.node.metadata.images(),
-            space: self.space.clone(),
+            paths: config.log_dirs(),
+            spaces: self.spaces.clone(),
+            total,
         };
-        self.node.tasks.spawn_vital("the data directory recovery task", keeper.run(self.node.tasks.stop_token()));
+        tasks.spawn(monitor.run(pool.stalls().clone()));
+        reading
+    }
+
+    fn start_store_keepers(&self, logs: &LogConfig) {
+        for (reports, space) in self.directories.opened().zip(&self.spaces) {
+            let keeper = StoreKeeper {
+                store: reports.store.clone(),
+                logs: logs.clone(),
+                clock: Arc::new(self.node.clock),
+                replicas: self.replicas.clone(),
+                reports: reports.clone(),
+                directories: self.directories.clone(),
+                channel: self.channel.clone(),
+                registration: self.registration.subscribe(),
+                images: self.node.metadata.images(),
+                space: space.clone(),
+            };
+            self.node.tasks.spawn_vital("the data directory recovery task", keeper.run(self.node.tasks.stop_token()));
+        }
     }
 
     /// Starts registration and heartbeats on the control runtime.
-    fn start_lifecycle(&self, cluster_id: ClusterId) -> watch::Receiver<BrokerState> {
+    fn start_lifecycle(
+        &self,
+        cluster_id: ClusterId,
+        space: watch::Receiver<SpaceReading>,
+    ) -> watch::Receiver<BrokerState> {
         let node = self.node;
         let hooks = Hooks {
             clock: node.clock,
-            store: self.store.clone(),
             replicas: self.replicas.clone(),
-            reports: self.reports.clone(),
-            space: self.space.reading(),
+            directories: self.directories.clone(),
+            space,
             metadata: node.metadata.clone(),
             runtime: Handle::current(),
         };
@@ -325,9 +380,12 @@ impl<'a> Wiring<'a> {
         let state = lifecycle.state();
         let running = while_it_beats(Handle::current(), lifecycle.run(self.lifecycle.stop.clone()));
         let vital = node.tasks.vital.clone();
+        let has_several = self.replicas.stores().len() > 1;
         let task = node.tasks.vital.task("the broker lifecycle task", async move {
             if let Err(error) = running.await {
-                vital.end(StartError::Refused(error.to_string()));
+                let is_old = matches!(error, RegistrationRefused::Refused(ControllerError::UnsupportedVersion(_)));
+                let hint = if has_several && is_old { "; several log.dirs need a finalized upgrade" } else { "" };
+                vital.end(StartError::Refused(format!("{error}{hint}")));
             }
         });
         self.lifecycle.tracker.spawn_on(task, &node.tasks.control);

@@ -2,8 +2,9 @@
 //!
 //! If the disk is full, the node waits for free space, live but not ready, instead of exiting and
 //! being restarted in a loop. Any other error ends the start with advice for the operator.
+//! Further `log.dirs` hold only partition logs, and the node starts without one that does not open.
 
-use super::broker_role::BrokerParts;
+use super::broker_role::{BrokerParts, OtherDirectory};
 use super::context::NodeContext;
 use super::error::StartError;
 use super::quorum_membership::rebuild_advice;
@@ -11,6 +12,8 @@ use super::room::{Room, Steps, until_there_is_room};
 use super::settings;
 use super::space_watch::SpaceWatch;
 use super::tasks::CLOSE_MAX;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rookery_base::config::ServerConfig;
@@ -21,8 +24,10 @@ use rookery_replica::Clock;
 use rookery_storage::disk_space::Watermarks;
 use rookery_storage::restore_marker::RestoreMarker;
 use rookery_storage::{
-    DataDirectory, LogConfig, LogDirectory, LogStore, QuorumLog, RocksDbConfig, RocksDbStore, StorageError,
+    DataDirectory, IoBudget, LogConfig, LogDirectory, LogStore, QuorumLog, RocksDbConfig, RocksDbStore, StorageError,
+    UnavailableDirectory,
 };
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,25 +46,35 @@ pub async fn open_directory(config: &ServerConfig) -> Result<DataDirectory, Star
     if config.is_broker { blocking(move || with_complete_logs(directory)).await? } else { Ok(directory) }
 }
 
+/// The locked directories of `log.dirs` after the first.
+pub type OtherDirectories = Vec<Result<DataDirectory, UnavailableDirectory>>;
+
+pub async fn open_others(
+    config: &ServerConfig,
+    mut first: DataDirectory,
+) -> Result<(DataDirectory, OtherDirectories), StartError> {
+    if !config.is_broker {
+        return Ok((first, Vec::new()));
+    }
+    let paths = config.log_dirs();
+    let opened = blocking(move || first.open_others(&paths[1..]).map(|others| (first, others))).await?;
+    opened.map_err(|error| StartError::Directory(error.to_string()))
+}
+
 /// The disk that holds the data directory.
 pub struct Disk {
     pub space: Arc<SpaceWatch>,
     /// What the start is waiting for, as the HTTP API reports it.
     pub obstacle: watch::Sender<Option<String>>,
+    /// By device.
+    budgets: Mutex<BTreeMap<u64, IoBudget>>,
 }
 
 impl Disk {
     /// Starts to monitor the free space.
     pub async fn monitor(node: &NodeContext) -> Result<Self, StartError> {
-        let NodeContext { config, tasks, .. } = node;
-        let limits = &config.limits;
-        let watermarks = Watermarks { soft: limits.free_bytes_soft, hard: limits.free_bytes_hard };
-        let path = config.data_dir.clone();
-        let reserve_bytes = limits.reserve_bytes;
-        let space = blocking(move || SpaceWatch::open(path, watermarks, reserve_bytes)).await?;
-        let space = space.map_err(|e| StartError::Directory(format!("{}: {e}", config.data_dir.display())))?;
-        tasks.spawn_vital("the disk space monitor", space.clone().run(node.pool.stalls().clone(), tasks.stop_token()));
-        Ok(Self { space, obstacle: watch::Sender::new(None) })
+        let space = watch_space(node, &node.config.data_dir).await?;
+        Ok(Self { space, obstacle: watch::Sender::new(None), budgets: Mutex::default() })
     }
 
     /// Opens the metadata log. Fails if the log lost synced data, because such a voter must not
@@ -86,43 +101,84 @@ impl Disk {
         &self,
         node: &NodeContext,
         directory: DataDirectory,
+        mut others: OtherDirectories,
         cluster_id: ClusterId,
     ) -> Result<BrokerParts, StartError> {
-        let memory = node.config.limits.memory;
-        let rocksdb = RocksDbConfig {
-            queued_bytes_max: memory.commit_queue,
-            write_buffer_bytes: self.space.reserve().write_buffer_bytes(memory.write_buffers),
-            ..RocksDbConfig::default()
-        };
-        let store = RocksDbStore::closed(directory, rocksdb).map_err(|e| StartError::Directory(e.to_string()))?;
+        for other in others.iter_mut().flatten() {
+            other.bind_cluster(cluster_id).map_err(|e| StartError::Directory(e.to_string()))?;
+        }
+        let store = self.closed_store(node, directory, &self.space)?;
         let log_config = settings::logs(&node.config);
-        let logs = tokio::select! {
-            logs = self.open_logs(node, &store, &log_config) => logs?,
+        let others = join_all(others.into_iter().map(|other| self.open_other(node, other, &log_config)));
+        let opening = async { tokio::join!(self.open_logs(node, &store, &log_config), others) };
+        let (logs, others) = tokio::select! {
+            opened = opening => opened,
             never = announce_start(node.controller_channel(), node.config.node_id) => match never {},
         };
-        self.space.count(store.clone());
-        let in_doubt = logs.in_doubt().len();
-        if store.log_lost() {
-            tracing::error!(
-                "the data directory lost synced data; its replicas must catch up before they rejoin the ISR"
-            );
-        } else if in_doubt > 0 {
-            tracing::warn!(
-                replicas = in_doubt,
-                "the machine crashed, so replicas of topics with durability=os may have lost records; they must catch \
-                 up before they rejoin the ISR"
-            );
+        let logs = logs?;
+        supervise(node, &store, &logs, &self.space);
+        let mut opened = vec![node.config.data_dir.clone()];
+        for (path, other) in node.config.log_dirs().into_iter().skip(1).zip(&others) {
+            match other {
+                Ok(_) => opened.push(path),
+                Err(offline) => tracing::error!("log directory {} is offline: {}", path.display(), offline.cause),
+            }
         }
-        tokio::spawn(node.tasks.vital.task("the commit thread", store.broken().cancelled_owned()));
         Ok(BrokerParts {
             cluster_id,
             logs,
             log_config,
             space: self.space.clone(),
+            others,
             scrub_progress: Some(node.config.data_dir.join("scrub.json")),
-            restore_marker: RestoreMarker::find(&node.config.data_dir),
+            restore_marker: RestoreMarker::find_in(&opened),
             rng: StdRng::from_seed(rand::random()),
         })
+    }
+
+    /// The stores divide the memory equally.
+    fn closed_store(
+        &self,
+        node: &NodeContext,
+        directory: DataDirectory,
+        space: &SpaceWatch,
+    ) -> Result<Arc<RocksDbStore>, StartError> {
+        let memory = node.config.limits.memory;
+        let stores = node.config.log_dirs().len();
+        let rocksdb = RocksDbConfig {
+            queued_bytes_max: memory.commit_queue / stores,
+            write_buffer_bytes: space.reserve().write_buffer_bytes(memory.write_buffers / stores),
+            ..RocksDbConfig::default()
+        };
+        let budget = self.budgets.lock().entry(space.device()).or_insert_with(IoBudget::for_disk).clone();
+        RocksDbStore::closed_on(directory, rocksdb, budget).map_err(|e| StartError::Directory(e.to_string()))
+    }
+
+    async fn open_other(
+        &self,
+        node: &NodeContext,
+        directory: Result<DataDirectory, UnavailableDirectory>,
+        config: &LogConfig,
+    ) -> Result<OtherDirectory, UnavailableDirectory> {
+        let directory = directory?;
+        let id = directory.directory_id();
+        let opening = async {
+            let space = watch_space(node, directory.path()).await?;
+            let store = self.closed_store(node, directory, &space)?;
+            let mut logs = load_logs(node, &store, config).await?;
+            if let Err(StorageError::DiskFull(_)) = logs {
+                space.clone().met_the_end().await;
+                logs = load_logs(node, &store, config).await?;
+            }
+            let logs = logs.map_err(|error| StartError::Directory(error.to_string()))?;
+            supervise(node, &store, &logs, &space);
+            Ok(OtherDirectory { logs, space })
+        };
+        let unavailable = |error: StartError| UnavailableDirectory {
+            id,
+            cause: format!("{error}; repair it, then restart this node"),
+        };
+        opening.await.map_err(unavailable)
     }
 
     async fn open_logs(
@@ -131,17 +187,10 @@ impl Disk {
         store: &Arc<RocksDbStore>,
         logs: &LogConfig,
     ) -> Result<LogDirectory, StartError> {
-        let now = node.clock.wall_ms();
         let mut steps = Steps::default();
         loop {
-            let store = store.clone();
-            let logs = logs.clone();
-            let opened = blocking(move || {
-                store.reopen()?;
-                LogDirectory::open(store, logs, now)
-            });
             let path = node.config.data_dir.join("log");
-            match opened.await? {
+            match load_logs(node, store, logs).await? {
                 Ok(opened) => {
                     self.obstacle.send_replace(None);
                     return Ok(opened);
@@ -163,6 +212,46 @@ impl Disk {
         self.space.clone().met_the_end().await;
         until_there_is_room(&*self.space, steps).await;
     }
+}
+
+async fn watch_space(node: &NodeContext, path: &Path) -> Result<Arc<SpaceWatch>, StartError> {
+    let NodeContext { config, tasks, .. } = node;
+    let limits = &config.limits;
+    let watermarks = Watermarks { soft: limits.free_bytes_soft, hard: limits.free_bytes_hard };
+    let watched = path.to_owned();
+    let reserve_bytes = limits.reserve_bytes;
+    let space = blocking(move || SpaceWatch::open(watched, watermarks, reserve_bytes)).await?;
+    let space = space.map_err(|e| StartError::Directory(format!("{}: {e}", path.display())))?;
+    tasks.spawn_vital("the disk space monitor", space.clone().run(node.pool.stalls().clone(), tasks.stop_token()));
+    Ok(space)
+}
+
+async fn load_logs(
+    node: &NodeContext,
+    store: &Arc<RocksDbStore>,
+    config: &LogConfig,
+) -> Result<Result<LogDirectory, StorageError>, StartError> {
+    let now = node.clock.wall_ms();
+    let store = store.clone();
+    let config = config.clone();
+    blocking(move || store.reopen().and_then(|_| LogDirectory::open(store, config, now))).await
+}
+
+/// Logs what an open store has lost, and watches its space and its commit thread.
+fn supervise(node: &NodeContext, store: &Arc<RocksDbStore>, logs: &LogDirectory, space: &SpaceWatch) {
+    space.count(store.clone());
+    let directory = store.identity().directory_id;
+    let in_doubt = logs.in_doubt().len();
+    if store.log_lost() {
+        tracing::error!(%directory, "the data directory lost synced data; its replicas must catch up before they rejoin the ISR");
+    } else if in_doubt > 0 {
+        tracing::warn!(
+            replicas = in_doubt,
+            "the machine crashed, so replicas of topics with durability=os may have lost records; they must catch up \
+             before they rejoin the ISR"
+        );
+    }
+    tokio::spawn(node.tasks.vital.task("the commit thread", store.broken().cancelled_owned()));
 }
 
 /// Closes the store of the partition logs, or gives up after a timeout.

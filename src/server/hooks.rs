@@ -6,9 +6,9 @@ use parking_lot::Mutex;
 use rookery_broker::{BrokerHooks, LocalMetadata, MetadataCell};
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::history::Stamp;
-use rookery_raft::ids::{BrokerEpoch, TopicIdPartition};
+use rookery_raft::ids::{BrokerEpoch, DirectoryId, TopicIdPartition};
 use rookery_raft::record::{Directory, DirectoryState};
-use rookery_replica::ReplicaManager;
+use rookery_replica::{LocalStore, ReplicaManager};
 use rookery_storage::disk_space::SpaceReading;
 use rookery_storage::{self as storage, LogDirectory, LogStore, Loss, StoreGeneration, StoreHealth};
 use std::sync::Arc;
@@ -23,11 +23,10 @@ use tokio::time::Instant;
 /// under which open of the store it was made. Under a broker epoch that began before the loss, leaders could still count what they
 /// have heard of the log, and a proposal that is on its way could bring it into an ISR.
 pub struct DirectoryReports {
-    store: Arc<dyn LogStore>,
-    replicas: Arc<ReplicaManager>,
+    pub store: Arc<dyn LogStore>,
+    pub local: Arc<LocalStore>,
     // Held for a glance only, never over a call.
     losses: Mutex<Losses>,
-    void: Notify,
 }
 
 struct Losses {
@@ -42,11 +41,11 @@ struct Losses {
 }
 
 impl DirectoryReports {
-    pub fn new(store: Arc<dyn LogStore>, replicas: Arc<ReplicaManager>) -> Self {
-        let logs = replicas.directory();
+    fn new(local: Arc<LocalStore>) -> Self {
+        let logs = local.logs();
         let (looked_at, in_doubt) = (logs.generation(), logs.in_doubt());
         let losses = Losses { looked_at, in_doubt, registered_under: None, committed: None };
-        Self { store, replicas, losses: Mutex::new(losses), void: Notify::new() }
+        Self { store: logs.store().clone(), local, losses: Mutex::new(losses) }
     }
 
     /// The store was opened anew, and these are its logs: whether it lacks what the metadata log does not know of.
@@ -61,7 +60,7 @@ impl DirectoryReports {
     /// The directory as it is now, for a broker that is registered: offline from the failure of its store until its replicas have the next open.
     pub fn now(&self) -> Directory {
         let state = match () {
-            () if self.replicas.store_failure().borrow().is_some() => DirectoryState::Offline,
+            () if !self.local.is_online() => DirectoryState::Offline,
             () if self.store.log_lost() => DirectoryState::LogLost,
             () => DirectoryState::Online,
         };
@@ -106,6 +105,36 @@ impl DirectoryReports {
     pub fn owes_a_loss(&self) -> bool {
         self.store.loss() != Loss::Nothing && self.losses.lock().committed != Some(self.store.generation())
     }
+}
+
+/// The reports of all of `log.dirs`, in their order.
+pub struct BrokerDirectories {
+    /// The id alone of a directory that did not open.
+    reports: Vec<Result<Arc<DirectoryReports>, DirectoryId>>,
+    void: Notify,
+}
+
+impl BrokerDirectories {
+    pub fn new(replicas: &ReplicaManager) -> Self {
+        let reports = replicas.stores().iter().map(|store| match store {
+            Ok(store) => Ok(Arc::new(DirectoryReports::new(store.clone()))),
+            Err(unavailable) => Err(unavailable.id),
+        });
+        Self { reports: reports.collect(), void: Notify::new() }
+    }
+
+    pub fn opened(&self) -> impl Iterator<Item = &Arc<DirectoryReports>> {
+        self.reports.iter().flatten()
+    }
+
+    pub fn now(&self) -> Vec<Directory> {
+        self.states(DirectoryReports::now)
+    }
+
+    fn states(&self, state: fn(&DirectoryReports) -> Directory) -> Vec<Directory> {
+        let offline = |id: &DirectoryId| Directory { id: *id, state: DirectoryState::Offline };
+        self.reports.iter().map(|reports| reports.as_deref().map_or_else(offline, state)).collect()
+    }
 
     /// What was said under the present broker epoch is void.
     pub fn ask_for_another_epoch(&self) {
@@ -116,9 +145,8 @@ impl DirectoryReports {
 /// Ties a broker's life to its store and its replicas.
 pub struct Hooks {
     pub clock: NodeClock,
-    pub store: Arc<dyn LogStore>,
     pub replicas: Arc<ReplicaManager>,
-    pub reports: Arc<DirectoryReports>,
+    pub directories: Arc<BrokerDirectories>,
     pub space: watch::Receiver<SpaceReading>,
     /// The metadata log lies on the same disk, if this node has one.
     pub metadata: MetadataCell,
@@ -129,7 +157,8 @@ pub struct Hooks {
 impl BrokerHooks for Hooks {
     fn oldest_unfinished_commit(&self) -> Duration {
         let metadata_log = self.metadata.get().map(LocalMetadata::disk_stall).unwrap_or_default();
-        let oldest = self.store.oldest_unfinished_commit_age().unwrap_or_default().max(metadata_log);
+        let ages = self.directories.opened().filter_map(|reports| reports.store.oldest_unfinished_commit_age());
+        let oldest = ages.fold(metadata_log, Duration::max);
         metrics::gauge!("rookery_storage_oldest_unfinished_commit_seconds").set(oldest.as_secs_f64());
         oldest
     }
@@ -139,27 +168,29 @@ impl BrokerHooks for Hooks {
     }
 
     fn directories(&self) -> Vec<Directory> {
-        vec![self.reports.for_registration()]
+        self.directories.states(DirectoryReports::for_registration)
     }
 
     fn in_doubt(&self) -> Vec<TopicIdPartition> {
-        self.reports.losses.lock().in_doubt.clone()
+        self.directories.opened().flat_map(|reports| reports.losses.lock().in_doubt.clone()).collect()
     }
 
     fn registered(&self, epoch: BrokerEpoch, reported: &[Directory]) {
         let _there = self.runtime.enter();
         self.replicas.registered(epoch);
-        for directory in reported {
-            self.reports.registered(*directory);
+        for (reports, directory) in self.directories.reports.iter().zip(reported) {
+            if let Ok(reports) = reports {
+                reports.registered(*directory);
+            }
         }
     }
 
-    fn stamp(&self) -> Option<Stamp> {
-        self.replicas.directory().stamp().synced()
+    fn stamps(&self) -> Vec<Option<Stamp>> {
+        self.replicas.stores().iter().map(|store| store.as_ref().ok()?.logs().stamp().synced()).collect()
     }
 
     fn is_void(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.reports.void.notified())
+        Box::pin(self.directories.void.notified())
     }
 
     fn confirmed(&self, sent: Instant) {

@@ -17,6 +17,7 @@
 //! | `log_repair` | rebuilds a damaged metadata log | no |
 //! | `drain` | hands leaderships over before a shutdown | yes |
 //! | `disk` | opens the data directory and its stores | no |
+//! | `log_dirs` | reports on several log directories | no |
 //! | `sockets`, `endpoints` | binds the ports; serves them | no |
 //! | `first_admin`, `security_tasks` | the first admin; audit anchors and token expiry | no |
 //! | `view`, `isr_rejoin` | the node's state for the HTTP API | no |
@@ -72,6 +73,7 @@ mod context;
 mod drain;
 mod error;
 mod hooks;
+mod log_dirs;
 mod metadata_role;
 mod peer_services;
 mod publishers;

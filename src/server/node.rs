@@ -4,7 +4,7 @@ use super::address_exchange::{AddressExchange, StoredAddresses};
 use super::broker_role::BrokerRole;
 use super::context::NodeContext;
 use super::copy_check::CopyCheck;
-use super::disk::{Disk, close_store, open_directory};
+use super::disk::{Disk, OtherDirectories, close_store, open_directory, open_others};
 use super::drain::drain;
 use super::endpoints::HttpApi;
 use super::error::StartError;
@@ -73,7 +73,7 @@ impl Node {
             bound = sockets::bind(&mut config) => bound?,
             () = &mut stop => return Ok(()),
         };
-        let mut directory = open_directory(&config).await?;
+        let (mut directory, others) = open_others(&config, open_directory(&config).await?).await?;
         let mut node = tokio::select! {
             started = Node::start(config, security, ports, control, &mut directory, prometheus, on_bound) => started?,
             // It may wait for disk space, or for the bootstrap servers.
@@ -84,7 +84,7 @@ impl Node {
             () = &mut stop => Ok(()),
             error = vital.ended() => Err(error),
             // After a successful join, the other two branches keep waiting.
-            Err(error) = node.join_cluster(directory, sockets) => Err(error),
+            Err(error) = node.join_cluster(directory, others, sockets) => Err(error),
         };
         if let Err(error) = &ended {
             tracing::error!(%error, "fatal error; stopping this node");
@@ -142,23 +142,29 @@ impl Node {
 
     /// Waits for the cluster, then starts the broker role and gossip. Each is stored in `self` as
     /// soon as it runs, so that a shutdown that interrupts this function stops it.
-    async fn join_cluster(&mut self, mut directory: DataDirectory, sockets: Sockets) -> Result<(), StartError> {
+    async fn join_cluster(
+        &mut self,
+        mut directory: DataDirectory,
+        others: OtherDirectories,
+        sockets: Sockets,
+    ) -> Result<(), StartError> {
         let context = &self.context;
         let cluster_id = self.metadata.wait_for_cluster(context).await;
         directory.bind_cluster(cluster_id).map_err(|e| StartError::Directory(e.to_string()))?;
         recovery_guard::start(context).await?;
         first_admin::ensure(context).await?;
         if context.config.is_broker {
-            let parts = self.disk.open_broker(context, directory, cluster_id).await?;
+            let parts = self.disk.open_broker(context, directory, others, cluster_id).await?;
             let broker = self.broker.insert(BrokerRole::start(context, parts)?);
             self.view.show_broker(broker);
             broker.wait_until_registered(context).await;
+            let stores = context.config.log_dirs().into_iter().zip(broker.replicas.stores());
             let monitor = SlowDiskMonitor::new(
                 context.config.clone(),
                 context.metadata.clone(),
                 context.quorum_admin.clone(),
                 &context.pool,
-                broker.replicas.directory().store().clone(),
+                stores.filter_map(|(path, store)| Some((path, store.as_ref().ok()?.logs().store().clone()))).collect(),
             );
             context.tasks.spawn_on_control(monitor.run());
             endpoints::serve_kafka(context, sockets.listeners, broker)?;
@@ -188,7 +194,7 @@ impl Node {
         tracing::info!("stopping");
         drain(&self.context, &self.metadata, self.broker.as_ref(), self.gossip.as_ref()).await;
         if let Some(broker) = self.broker {
-            close_store(broker.stop_replicas()).await;
+            futures_util::future::join_all(broker.stop_replicas().into_iter().map(close_store)).await;
         }
         if let Some(gossip) = self.gossip {
             let _ = timeout(CLOSE_MAX, gossip.leave()).await;

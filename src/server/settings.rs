@@ -10,7 +10,7 @@ use rookery_raft::controller::{ControllerConfig, RegisterBrokerRequest};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, IncarnationId, NodeId, QuorumNodeId};
 use rookery_raft::image::{MetadataImage, config_def, supported_features};
 use rookery_raft::quorum::{QuorumConfig, QuorumNode};
-use rookery_raft::record::{Address, ConfigResourceType, Listener};
+use rookery_raft::record::{Address, ConfigResourceType, FeatureLevel, Listener};
 use rookery_replica::fetcher::FetcherConfig;
 use rookery_replica::{AnswerBudget, ReplicaConfig, ReplicaManagerConfig, ScrubConfig, Unpackers};
 use rookery_storage::LogConfig;
@@ -126,6 +126,11 @@ pub fn registration(config: &ServerConfig, cluster_id: ClusterId, incarnation: I
         security_protocol: config.settings.security_protocol(&l.name),
     };
     let peer_address = address(&config.peer_advertised);
+    let mut features = supported_features();
+    // Older controllers cannot assign directories, and older releases open only one.
+    if let Some(range) = features.get_mut(FeatureLevel::METADATA_7.name).filter(|_| config.log_dirs().len() > 1) {
+        range.min = FeatureLevel::METADATA_7.level;
+    }
     RegisterBrokerRequest {
         cluster_id,
         id: config.node_id,
@@ -135,7 +140,7 @@ pub fn registration(config: &ServerConfig, cluster_id: ClusterId, incarnation: I
         gossip_address: config.timing.gossip.then(|| peer_address.clone()),
         peer_address,
         rack: config.rack.clone(),
-        features: supported_features(),
+        features,
         directories: Vec::new(),
         in_doubt: Vec::new(),
         is_controller: config.is_controller,

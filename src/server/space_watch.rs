@@ -19,8 +19,9 @@ use rookery_storage::backup;
 use rookery_storage::disk_quota::DiskQuota;
 use rookery_storage::disk_reserve::DiskReserve;
 use rookery_storage::disk_space::{FileSystemSpace, SpaceGauge, SpacePressure, SpaceReading, Watermarks};
-use rookery_storage::{LogStore, RocksDbStore};
+use rookery_storage::{LogStore, RocksDbStore, SharedGauge};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -48,6 +49,15 @@ pub struct SpaceWatch {
     /// What it still has to write counts as written, once it is open.
     store: OnceLock<Arc<RocksDbStore>>,
     reading: watch::Sender<SpaceReading>,
+    device: u64,
+    metrics: SpaceMetrics,
+}
+
+struct SpaceMetrics {
+    available: SharedGauge,
+    unflushed: SharedGauge,
+    reserve: SharedGauge,
+    level: SharedGauge,
 }
 
 impl SpaceWatch {
@@ -65,7 +75,24 @@ impl SpaceWatch {
         }
         let (gauge, reading) = (Mutex::new(SpaceGauge::new(watermarks)), watch::Sender::default());
         let quota = DiskQuota::new(path.clone());
-        let watch = Arc::new(Self { path, watermarks, reserve, quota, gauge, store: OnceLock::new(), reading });
+        let device = path.metadata()?.dev();
+        let metrics = SpaceMetrics {
+            available: SharedGauge::new("available", metrics::gauge!("rookery_storage_available_bytes"), f64::min),
+            unflushed: SharedGauge::sum("unflushed", metrics::gauge!("rookery_storage_unflushed_bytes")),
+            reserve: SharedGauge::sum("reserve", metrics::gauge!("rookery_storage_reserve_bytes")),
+            level: SharedGauge::new("level", metrics::gauge!("rookery_storage_space_level"), f64::max),
+        };
+        let watch = Arc::new(Self {
+            path,
+            watermarks,
+            reserve,
+            quota,
+            gauge,
+            store: OnceLock::new(),
+            reading,
+            device,
+            metrics,
+        });
         watch.measure();
         Ok(watch)
     }
@@ -214,10 +241,10 @@ impl SpaceWatch {
     }
 
     fn take_in(&self, level: DiskSpace, space: FileSystemSpace, unflushed: u64) {
-        metrics::gauge!("rookery_storage_available_bytes").set(space.available as f64);
-        metrics::gauge!("rookery_storage_unflushed_bytes").set(unflushed as f64);
-        metrics::gauge!("rookery_storage_reserve_bytes").set((self.reserve.size() - self.reserve.owed()) as f64);
-        metrics::gauge!("rookery_storage_space_level").set(match level {
+        self.metrics.available.set(space.available as f64);
+        self.metrics.unflushed.set(unflushed as f64);
+        self.metrics.reserve.set((self.reserve.size() - self.reserve.owed()) as f64);
+        self.metrics.level.set(match level {
             DiskSpace::Ample => 0.0,
             DiskSpace::Low => 1.0,
             DiskSpace::Reserve => 2.0,
@@ -234,7 +261,7 @@ impl SpaceWatch {
             return;
         }
         match self.reading.borrow().trouble() {
-            Some(trouble) => tracing::warn!(unflushed, "{trouble}"),
+            Some(trouble) => tracing::warn!(unflushed, path = %self.path.display(), "{trouble}"),
             None => tracing::info!(available = space.available, "disk space is available again; accepting records"),
         }
     }
@@ -243,6 +270,14 @@ impl SpaceWatch {
 impl Room for SpaceWatch {
     fn reading(&self) -> watch::Receiver<SpaceReading> {
         self.reading.subscribe()
+    }
+
+    fn device(&self) -> u64 {
+        self.device
+    }
+
+    fn is_mounted(&self) -> bool {
+        self.path.join("directory.json").exists()
     }
 
     fn met_the_end(self: Arc<Self>) -> BoxFuture<'static, DiskSpace> {

@@ -21,17 +21,17 @@
 //! Beside that the controller is told of logs that the replicas have given up, as often as they say so, until it is in the metadata; and
 //! of the directory whenever the metadata says something else of it than what is so: a report may get lost, or be overtaken by a later one.
 //!
-//! One task does all of this, so nothing here is locked; what it hears late (space, failures) is kept by the watches.
+//! Each directory has one such task, so nothing here is locked.
 
-use super::hooks::DirectoryReports;
+use super::hooks::{BrokerDirectories, DirectoryReports};
 use super::room::{RETRY, Room, Steps, until_there_is_room};
 use rookery_base::planted::planted;
 use rookery_base::stalls::{Kind, Work};
 use rookery_broker::{ControllerChannel, Registration};
-use rookery_raft::controller::{ControllerRequest, UpdateDirectoriesRequest};
+use rookery_raft::controller::{ControllerRequest, DiskSpace, UpdateDirectoriesRequest};
 use rookery_raft::image::MetadataImage;
 use rookery_replica::{Clock, LogNews, ReplicaManager};
-use rookery_storage::{self as storage, LogConfig, LogDirectory, LogStore, StorageError};
+use rookery_storage::{self as storage, LogConfig, LogDirectory, LogStore, Loss, StorageError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -45,6 +45,7 @@ pub struct StoreKeeper {
     pub clock: Arc<dyn Clock>,
     pub replicas: Arc<ReplicaManager>,
     pub reports: Arc<DirectoryReports>,
+    pub directories: Arc<BrokerDirectories>,
     pub channel: ControllerChannel,
     pub registration: watch::Receiver<Option<Registration>>,
     pub images: watch::Receiver<Arc<MetadataImage>>,
@@ -59,30 +60,30 @@ impl StoreKeeper {
     /// Until told to stop.
     pub async fn run(self, stop: CancellationToken) {
         let working = async {
-            let mut failure = self.replicas.store_failure();
+            let mut failure = self.reports.local.failure();
             let mut space = self.space.reading();
-            let mut given_up = self.replicas.given_up();
+            if self.replicas.stores().len() > 1 {
+                // The first placements need the free space.
+                space.mark_changed();
+            }
             let mut steps = Steps::default();
-            metrics::gauge!("rookery_storage_offline").set(0.0);
+            self.update_gauge();
             loop {
                 let failed = async { failure.wait_for(Option::is_some).await.ok().and_then(|error| error.clone()) };
                 tokio::select! {
                     biased;
                     failed = failed => {
                         let Some(error) = failed else { return };
-                        metrics::gauge!("rookery_storage_offline").set(1.0);
+                        self.update_gauge();
                         self.bring_back(error, &mut steps).await;
-                        metrics::gauge!("rookery_storage_offline").set(0.0);
-                    }
-                    news = self.log_news(&mut given_up) => {
-                        self.tell(false, news).await;
+                        self.update_gauge();
                     }
                     changed = space.changed() => {
                         if changed.is_err() {
                             return;
                         }
                         let level = space.borrow_and_update().level;
-                        self.replicas.set_disk_space(level);
+                        self.set_space(level);
                     }
                 }
             }
@@ -92,12 +93,13 @@ impl StoreKeeper {
             () = stop.cancelled() => {}
             () = working => {}
             () = self.keep_the_books() => {}
+            () = self.report_logs() => {}
         }
     }
 
     /// Tells the controller how the directory is until the metadata says so.
     async fn keep_the_books(&self) {
-        let (mut images, mut failure) = (self.images.clone(), self.replicas.store_failure());
+        let (mut images, mut failure) = (self.images.clone(), self.reports.local.failure());
         let mut registration = self.registration.clone();
         loop {
             let told = {
@@ -106,7 +108,7 @@ impl StoreKeeper {
                 let broker = registration.and_then(|me| image.cluster.broker(me.id).filter(|b| b.epoch() == me.epoch));
                 broker.map(|broker| broker.record.directories.clone())
             };
-            let is_wrong = told.is_some_and(|told| told != [self.reports.now()]);
+            let is_wrong = told.is_some_and(|told| !told.contains(&self.reports.now()));
             if is_wrong {
                 self.tell(false, LogNews::default()).await;
                 sleep(TELL_AGAIN).await;
@@ -120,16 +122,28 @@ impl StoreKeeper {
         }
     }
 
-    /// What the controller has to be told of logs that were given up.
-    async fn log_news(&self, given_up: &mut watch::Receiver<()>) -> LogNews {
-        loop {
-            // The sender is held by the replicas.
-            let _ = given_up.changed().await;
-            let news = self.replicas.log_news();
-            if !news.is_empty() {
-                return news;
+    /// Reports failed and replaced logs. The keeper of the first online directory does so for all.
+    async fn report_logs(&self) {
+        let mut given_up = self.replicas.given_up();
+        while given_up.changed().await.is_ok() {
+            let first = self.directories.opened().find(|reports| reports.local.is_online());
+            if first.is_some_and(|first| Arc::ptr_eq(first, &self.reports)) {
+                let news = self.replicas.log_news();
+                if !news.is_empty() {
+                    self.tell(false, news).await;
+                }
             }
         }
+    }
+
+    fn set_space(&self, level: DiskSpace) {
+        let available = self.space.reading().borrow().space.available;
+        self.replicas.set_space_of(&self.reports.local, level, available);
+    }
+
+    fn update_gauge(&self) {
+        let are_online = self.replicas.stores().iter().all(|store| store.as_ref().is_ok_and(|it| it.is_online()));
+        metrics::gauge!("rookery_storage_offline").set(u8::from(!are_online));
     }
 
     /// The store has failed: until it is open again and the controller knows.
@@ -140,7 +154,7 @@ impl StoreKeeper {
             let _ = storage::blocking(move || store.close()).await;
             if let StorageError::DiskFull(_) = error {
                 // What leads again must know before its first record that there is no room.
-                self.replicas.set_disk_space(self.space.clone().met_the_end().await);
+                self.set_space(self.space.clone().met_the_end().await);
                 until_there_is_room(&*self.space, steps).await;
             } else {
                 sleep(steps.next()).await;
@@ -161,9 +175,19 @@ impl StoreKeeper {
 
     async fn reopen(&self) -> Result<(), StorageError> {
         let (store, logs, now) = (self.store.clone(), self.logs.clone(), self.clock.wall_ms());
+        let space = self.space.clone();
+        let has_others = self.replicas.stores().len() > 1;
         let opened = storage::blocking(move || {
-            store.reopen()?;
-            LogDirectory::open(store, logs, now)
+            if has_others && !space.is_mounted() {
+                return Err(StorageError::Offline("directory.json is missing; mount the disk".into()));
+            }
+            let generation = store.reopen()?;
+            let directory = LogDirectory::open(store.clone(), logs, now)?;
+            // Nothing acknowledged is lost, and a registration would disturb the other directories.
+            if has_others && store.loss() == Loss::Unsynced && directory.in_doubt().is_empty() {
+                store.acknowledge_loss(generation)?;
+            }
+            Ok(directory)
         });
         let directory = opened.await.unwrap_or(Err(StorageError::Closed))?;
         if self.reports.finds_a_loss(&directory) && !planted!(LossyReopenKeepsEpoch) {
@@ -171,7 +195,7 @@ impl StoreKeeper {
                 "the data directory lost records that this broker had acknowledged; it registers again and must catch \
                  up before it rejoins the ISR"
             );
-            self.reports.ask_for_another_epoch();
+            self.directories.ask_for_another_epoch();
             while self.reports.owes_a_loss() || !self.replicas.knows_its_life() {
                 sleep(TELL_AGAIN).await;
             }
@@ -181,12 +205,11 @@ impl StoreKeeper {
 
     async fn tell(&self, reopened: bool, LogNews { lost, renewed }: LogNews) -> bool {
         let Some(Registration { id, epoch }) = *self.registration.borrow() else { return false };
-        let directory = self.reports.now();
         let request = ControllerRequest::UpdateDirectories(UpdateDirectoriesRequest {
             id,
             epoch,
-            directories: vec![directory],
-            reopened: if reopened { vec![directory.id] } else { Vec::new() },
+            directories: self.directories.now(),
+            reopened: if reopened { vec![self.reports.local.id] } else { Vec::new() },
             lost,
             renewed,
         });

@@ -62,6 +62,8 @@ pub struct View {
     pub gossip: OnceLock<watch::Receiver<Arc<MembershipView>>>,
     pub(super) peer_overload: OnceLock<PeerOverload>,
     pub space: watch::Receiver<SpaceReading>,
+    /// Replaces `space` once all log directories are open.
+    broker_space: OnceLock<watch::Receiver<SpaceReading>>,
     /// Why a store is not open yet, while it waits for something.
     pub obstacle: watch::Receiver<Option<String>>,
     pub prometheus: PrometheusHandle,
@@ -90,6 +92,7 @@ impl View {
             gossip: OnceLock::new(),
             peer_overload: OnceLock::new(),
             space: disk.space.reading(),
+            broker_space: OnceLock::new(),
             obstacle: disk.obstacle.subscribe(),
             prometheus,
         }
@@ -97,6 +100,7 @@ impl View {
 
     /// Adds the broker role, once it has started.
     pub fn show_broker(&self, broker: &BrokerRole) {
+        self.broker_space.get_or_init(|| broker.space.clone());
         self.state_budgets.get_or_init(|| broker.state_budgets.clone());
         self.broker.get_or_init(|| broker.state.clone());
         self.replicas.get_or_init(|| broker.replicas.clone());
@@ -188,19 +192,26 @@ impl NodeView for View {
             ));
         }
         reasons.extend(self.obstacle.borrow().clone());
-        reasons.extend(self.space.borrow().trouble());
+        reasons.extend(self.broker_space.get().unwrap_or(&self.space).borrow().trouble());
         if let Some(replicas) = self.replicas.get() {
-            if let Some(failure) = &*replicas.store_failure().borrow() {
+            // A broker stays ready while one directory works. The others show as stalls.
+            let online = replicas.stores().iter().flatten().filter(|store| store.is_online()).count();
+            if let Some(failure) = replicas.store_failure().borrow().as_ref().filter(|_| online == 0) {
                 reasons.push(format!("the data directory is offline: {failure}"));
             }
-            let oldest = replicas.directory().store().oldest_unfinished_commit_age().unwrap_or_default();
+            let oldest = replicas
+                .directories()
+                .iter()
+                .filter_map(|logs| logs.store().oldest_unfinished_commit_age())
+                .max()
+                .unwrap_or_default();
             if oldest > STALL_SHOWN {
                 reasons.push(format!(
                     "the disk of the data directory is stalled: a write has been pending for {oldest:.1?}"
                 ));
             }
             let counts = replicas.counts();
-            if counts.offline > 0 {
+            if counts.offline > 0 && (online == 0 || replicas.stores().len() == 1) {
                 reasons.push(format!("{} of {} replicas on this broker are offline", counts.offline, counts.replicas));
             }
         }
@@ -238,7 +249,8 @@ impl NodeView for View {
                 damage.nowhere_sound
             ));
         }
-        if let Some(tables) = self.replicas.get().and_then(|replicas| replicas.directory().store().table_damage()) {
+        let directories = self.replicas.get().map(|replicas| replicas.directories()).unwrap_or_default();
+        for tables in directories.iter().filter_map(|logs| logs.store().table_damage()) {
             warnings.push(format!(
                 "the index has a damaged table in {}: that table and {} MiB of segments that it may point to cannot \
                  be freed, whichever topics they hold; other deleted records are freed. To repair it, if other \

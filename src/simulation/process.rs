@@ -207,7 +207,7 @@ impl Process {
     pub fn close(self) {
         if let Some(broker) = self.node.broker.get() {
             // A store that has failed has nothing to close.
-            self.within(|| drop(broker.stop_replicas().close()));
+            self.within(|| broker.stop_replicas().iter().for_each(|store| drop(store.close())));
         }
         self.end();
     }
@@ -291,6 +291,7 @@ impl SimulatedNode {
                 .expect("the store opens"),
             log_config,
             space: start.room.clone(),
+            others: Vec::new(),
             scrub_progress: None,
             restore_marker: None,
             rng: StdRng::seed_from_u64(start.seed),

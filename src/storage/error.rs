@@ -2,7 +2,7 @@
 
 use super::leader_epoch_cache::OffsetAndEpoch;
 use super::log_store::StoreGeneration;
-use rookery_raft::ids::LeaderEpoch;
+use rookery_raft::ids::{DirectoryId, LeaderEpoch};
 use std::sync::Arc;
 
 /// Why an operation on a store or a log failed.
@@ -75,6 +75,14 @@ impl StorageError {
     pub(crate) fn corrupt(what: impl Into<String>) -> Self {
         Self::Corrupt(Arc::from(what.into()))
     }
+}
+
+/// A log directory that did not open when the node started. It is offline until the next start.
+#[derive(Debug, Clone)]
+#[doc(hidden)]
+pub struct UnavailableDirectory {
+    pub id: DirectoryId,
+    pub cause: String,
 }
 
 /// Why an append was refused. Nothing was queued, and the log is unchanged.

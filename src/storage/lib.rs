@@ -29,6 +29,7 @@
 //! | `rocksdb` | the store: commit thread, index, recovery, freeing of space; the metadata log |
 //! | `fs` | file system helpers for those two |
 //! | `io_budget` | paces background work by the latency of commits and readers |
+//! | `shared_gauge` | combines the gauges of several stores |
 //! | `saved_tails` | files with the records that a follower has truncated |
 //! | `backup` | backup and restore of a data directory |
 //! | [`disk_space`], [`disk_reserve`] | disk watermarks; space set aside for a full disk |
@@ -88,6 +89,7 @@ pub mod restore_marker;
 #[cfg(feature = "rocksdb")]
 pub mod rocksdb;
 pub mod saved_tails;
+mod shared_gauge;
 mod stamp;
 mod store_config;
 pub mod tail_cache;
@@ -107,7 +109,7 @@ pub use aborted_index::AbortedTransaction;
 pub use blocking::inline;
 pub use blocking::{blocking, start_blocking};
 pub use cleaner_meta::CompactionState;
-pub use error::{AppendError, StorageError};
+pub use error::{AppendError, StorageError, UnavailableDirectory};
 pub use io_budget::{IoBudget, IoClass};
 pub use leader_epoch_cache::{EpochEndOffset, EpochEntry, LeaderEpochCache, OffsetAndEpoch};
 pub use log_class::LogClass;
@@ -121,6 +123,7 @@ pub use partition_log::{
     RepairError, Scrubbed, TimestampType,
 };
 pub use partition_log::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
-pub use partition_log::{LeaderRecords, PeerBatch, Repaired, TailCopy, TailCopyError};
+pub use partition_log::{LeaderRecords, LogCopy, PeerBatch, Repaired, TailCopy, TailCopyError};
+pub use shared_gauge::SharedGauge;
 pub use store_config::RocksDbConfig;
 pub use verification::{CheckedAppendError, MarkerRules, TransactionCheck, Verification, VerificationGuard};

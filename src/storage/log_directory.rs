@@ -1,13 +1,14 @@
 //! All logs of one store generation.
 //!
-//! One lock guards the map, and only [`LogDirectory::get_or_create`] and [`LogDirectory::delete`]
-//! change it. After a store fails, its owner reopens it and loads a new `LogDirectory`. The logs of
-//! the old one stay failed.
+//! One lock guards the map. Only creating or deleting a log, or adopting a copy from another store,
+//! changes it. After a store fails, its owner reopens it and loads a new `LogDirectory`. The logs
+//! of the old one stay failed.
 
 use super::error::StorageError;
 use super::log_class::LogClass;
 use super::log_store::{Durability, LogStore, Loss, StoreGeneration, StoredPartition};
-use super::partition_log::{PartitionLog, ProducerTotal};
+use super::partition_log::{LogCopy, PartitionLog, ProducerTotal, discard_copy};
+use super::partition_meta::PartitionMeta;
 use super::stamp::StoreStamp;
 use parking_lot::Mutex;
 use rookery_base::state_budget::StateUsage;
@@ -89,6 +90,21 @@ impl LogDirectory {
         Ok(log)
     }
 
+    /// Adds a sealed copy. The caller ensures that the partition gets no other log here from before
+    /// the seal until this returns. **Blocks.**
+    #[doc(hidden)]
+    pub fn adopt(&self, copy: &mut LogCopy, now_ms: i64) -> Result<Arc<PartitionLog>, StorageError> {
+        let log = copy.load(self.generation, now_ms)?;
+        log.count_producers_in(Some(self.producers.clone()));
+        self.logs.lock().insert(log.topic_id_partition(), log.clone());
+        Ok(log)
+    }
+
+    #[doc(hidden)]
+    pub fn log_count(&self) -> usize {
+        self.logs.lock().len()
+    }
+
     /// Queues the deletion of a log, if it exists. Later operations on it fail. Does not block.
     pub fn delete(&self, partition: &TopicIdPartition) -> Result<(), StorageError> {
         let mut logs = self.logs.lock();
@@ -134,7 +150,10 @@ fn load_logs(
     config: &LogConfig,
     now_ms: i64,
 ) -> Result<Vec<Arc<PartitionLog>>, StorageError> {
-    let stored = store.partitions()?;
+    let mut stored = store.partitions()?;
+    for copy in stored.extract_if(.., |log| PartitionMeta::is_unfinished_copy(&log.meta)) {
+        discard_copy(&**store, store.generation(), copy.id)?;
+    }
     let summary = store.index_summary();
     let load = |part: &[StoredPartition]| -> Result<Vec<_>, StorageError> {
         part.iter()

@@ -15,6 +15,9 @@ const CLEANER_FORMAT: u8 = 3;
 /// Adds `held_from`. It is written only while a log is held, and so from `metadata.version` 7.
 const HELD_FORMAT: u8 = 4;
 
+/// The partition of a log that is still being copied from another directory.
+pub const UNFINISHED_COPY: TopicIdPartition = TopicIdPartition { topic_id: TopicId(Uuid::nil()), partition: -1 };
+
 /// From this offset on the batches are in this class's column family.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Extent {
@@ -75,6 +78,11 @@ impl PartitionMeta {
             out.put_i64(offset);
         }
         out.freeze()
+    }
+
+    /// Whether encoded metadata names [`UNFINISHED_COPY`].
+    pub fn is_unfinished_copy(bytes: &[u8]) -> bool {
+        bytes.get(1..17) == Some(&[0; 16]) && Self::decode(bytes).is_some_and(|meta| meta.partition == UNFINISHED_COPY)
     }
 
     /// `None` if the bytes are not a partition's metadata of this format.

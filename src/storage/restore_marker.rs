@@ -13,19 +13,29 @@ use std::path::{Path, PathBuf};
 
 pub(super) const RESTORED: &str = "restored.json";
 
-pub struct RestoreMarker(PathBuf);
+pub struct RestoreMarker(Vec<PathBuf>);
 
 impl RestoreMarker {
     pub fn find(data_dir: &Path) -> Option<Self> {
-        let path = data_dir.join(RESTORED);
-        path.exists().then_some(Self(path))
+        Self::find_in(&[data_dir.to_owned()])
+    }
+
+    /// One marker for those of `directories` that were restored.
+    pub fn find_in(directories: &[PathBuf]) -> Option<Self> {
+        let paths: Vec<_> = directories.iter().map(|path| path.join(RESTORED)).filter(|path| path.exists()).collect();
+        (!paths.is_empty()).then_some(Self(paths))
+    }
+
+    pub fn directory_count(&self) -> usize {
+        self.0.len()
     }
 
     /// Returns whether the removal is durable. A failure is reported as a stall.
     pub async fn remove(&self, stalls: &Stalls) -> bool {
-        let work = Work::new(Kind::Storage, format!("remove {}", self.0.display()));
-        let path = self.0.clone();
-        let Some(removed) = blocking(move || remove_durably(&path)).await else { return false };
+        let work = Work::new(Kind::Storage, format!("remove {}", self.0[0].display()));
+        let paths = self.0.clone();
+        let remove = move || paths.iter().try_for_each(|path| remove_durably(path));
+        let Some(removed) = blocking(remove).await else { return false };
         match &removed {
             Ok(()) => stalls.clear(work),
             Err(error) => stalls.failed(work, error),

@@ -17,7 +17,7 @@ use rookery_raft::quorum::{Durability, LogWrite, QuorumStorage, QuorumStorageErr
 use std::convert::Infallible;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -44,12 +44,17 @@ impl DataDirectory {
         Err(io::Error::other(NO_ENGINE))
     }
 
+    pub fn other_paths(_: &Path) -> Vec<PathBuf> {
+        Vec::new()
+    }
+
     pub fn write_addresses(_: &Path, _: &[u8]) -> io::Result<()> {
         Err(io::Error::other(NO_ENGINE))
     }
 
     uncallable! {
         pub fn read_addresses(&Self) -> io::Result<Option<Vec<u8>>>;
+        pub fn open_others(&mut Self, &[PathBuf]) -> io::Result<Vec<Result<Self, super::UnavailableDirectory>>>;
         pub fn path(&Self) -> &Path;
         pub fn directory_id(&Self) -> DirectoryId;
         pub fn voter_id(&Self) -> QuorumNodeId;
@@ -82,7 +87,11 @@ impl QuorumStorage for QuorumLog {
 }
 
 impl RocksDbStore {
-    pub fn closed(directory: DataDirectory, _: super::RocksDbConfig) -> Result<Arc<Self>, StorageError> {
+    pub fn closed_on(
+        directory: DataDirectory,
+        _: super::RocksDbConfig,
+        _: super::IoBudget,
+    ) -> Result<Arc<Self>, StorageError> {
         match directory.0 {}
     }
 

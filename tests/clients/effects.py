@@ -17,7 +17,7 @@ from pathlib import Path
 import kafka
 from kafka.admin import OffsetSpec
 from kafka.errors import KafkaError, for_code
-from kafka.protocol.admin import DescribeConfigsRequest, IncrementalAlterConfigsRequest
+from kafka.protocol.admin import AlterReplicaLogDirsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest
 from kafka.protocol.consumer import FetchRequest, OffsetCommitRequest
 from kafka.protocol.metadata import FindCoordinatorRequest, MetadataRequest
 from kafka.record import MemoryRecords
@@ -517,12 +517,38 @@ def check_brokers():
     cluster.script("stop")
 
 
+def check_log_dirs():
+    """A move between two directories keeps to its throttle."""
+    first, second = (str(SCRATCH / f"disk-{n}") for n in (1, 2))
+    cluster = Own(4, {"log.dirs": f"{first},{second}", "log.dirs.reserve.bytes": 0})
+    rate = "replica.alter.log.dirs.io.max.bytes.per.second"
+
+    def used():
+        return [found["log_dir"] for found in cluster.admin.describe_log_dirs()[0]["log_dirs"] if found["topics"]]
+
+    try:
+        cluster.create("moved")
+        wait_for(20, "the log exists", used)
+        for _ in range(3):
+            cluster.produce("moved", bytes(500_000))
+        target = second if used() == [first] else first
+        cluster.alter(rate, 1000, 1)
+        cluster.ask(AlterReplicaLogDirsRequest(dirs=[(target, [("moved", [0])])]), 1)
+        time.sleep(3)
+        expect(used() == [first, second], "the move ignores the throttle")
+        cluster.alter(rate, None, 1)
+        wait_for(20, "the move ends", lambda: used() == [target])
+    finally:
+        cluster.script("stop")
+
+
 def main():
     # Most of it is waiting.
     with ThreadPoolExecutor() as threads:
         threads.submit(check, "bounds", check_bounds)
         threads.submit(check, "brokers", check_brokers)
         threads.submit(check, "file", check_file)
+        threads.submit(lambda: check("log-dirs", check_log_dirs))
         check("topics", check_topics)
 
 

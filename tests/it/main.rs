@@ -115,6 +115,8 @@ mod kafka_settings;
 #[cfg(feature = "rocksdb")]
 mod listeners;
 #[cfg(feature = "rocksdb")]
+mod log_dirs;
+#[cfg(feature = "rocksdb")]
 mod log_elections;
 #[cfg(feature = "rocksdb")]
 mod manual;

@@ -5,6 +5,7 @@
 
 use super::balancer_control::{BalancerCommand, BalancerResponse};
 use super::config_control::ConfigControl;
+use super::directory_control::DirectoryAssignment;
 use super::log_election::ElectionCommand;
 use super::recovery_control::RecoveryCommand;
 use super::security_control::{NAME_BYTES_MAX, SecurityCommand, SecurityResponse};
@@ -47,6 +48,9 @@ pub enum ControllerCommand {
     /// Reports that a broker's disk is much slower than its peers', or that it has recovered.
     #[doc(hidden)]
     SlowDisk { broker: NodeId, epoch: BrokerEpoch, is_slow: bool },
+    /// Assigns a broker's replicas to its log directories.
+    #[doc(hidden)]
+    AssignDirectories { broker: NodeId, epoch: BrokerEpoch, assignments: Vec<DirectoryAssignment> },
 }
 
 /// The result of the [`ControllerCommand`] with the same name.
@@ -81,7 +85,7 @@ impl ControllerCommand {
         match self {
             Self::Stamped(stamped) => stamped.request.speaker(),
             Self::DedicatedController(node) | Self::Policy { node, .. } => Some(*node),
-            Self::SlowDisk { broker, .. } => Some(*broker),
+            Self::SlowDisk { broker, .. } | Self::AssignDirectories { broker, .. } => Some(*broker),
             Self::Election(command) => command.speaker(),
             Self::Security(_) | Self::Balancer(_) | Self::Recovery(_) | Self::Configs { .. } => None,
         }
@@ -94,6 +98,7 @@ impl ControllerCommand {
             Self::Stamped(_) => return Ok(()),
             Self::DedicatedController(_) | Self::Recovery(_) | Self::Election(_) => FeatureLevel::METADATA_7,
             Self::Policy { .. } | Self::Configs { .. } | Self::SlowDisk { .. } => FeatureLevel::METADATA_7,
+            Self::AssignDirectories { .. } => FeatureLevel::METADATA_7,
             Self::Security(SecurityCommand::EndSessions { .. }) => FeatureLevel::METADATA_7,
             Self::Security(_) | Self::Balancer(_) => FeatureLevel::METADATA_5,
         };
@@ -153,6 +158,9 @@ impl Controller {
             }
             ControllerCommand::SlowDisk { broker, epoch, is_slow } => {
                 self.cluster.mark_slow_disk(batch, broker, epoch, is_slow).map(|()| CommandResponse::Done)
+            }
+            ControllerCommand::AssignDirectories { broker, epoch, assignments } => {
+                self.cluster.assign_directories(batch, broker, epoch, &assignments).map(|()| CommandResponse::Done)
             }
             ControllerCommand::Recovery(command) => {
                 self.recovery_command(batch, command).map(|()| CommandResponse::Done)

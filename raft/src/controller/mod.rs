@@ -49,6 +49,8 @@ mod cluster_control;
 mod command;
 mod config;
 mod config_control;
+#[doc(hidden)]
+pub mod directory_control;
 mod election;
 mod error;
 pub mod failure_watcher;
@@ -241,7 +243,7 @@ impl Controller {
         }
         match request {
             ControllerRequest::Form(request) => form(batch, request, voters, &self.config.first_configs),
-            ControllerRequest::RegisterBroker(request) => self.register_stamped(batch, request, None, now),
+            ControllerRequest::RegisterBroker(request) => self.register_stamped(batch, request, &[], now),
             ControllerRequest::BrokerHeartbeat(request) => self.cluster.heartbeat(batch, request, now),
             ControllerRequest::UpdateDirectories(request) => self.cluster.update_directories(batch, request),
             ControllerRequest::UnregisterBroker { id } => self.cluster.unregister(batch, *id),

@@ -30,19 +30,20 @@ pub struct StampedRequest {
     pub request: ControllerRequest,
     /// The stamp of the broker's image.
     pub applied: Option<Stamp>,
-    /// The stamp that its store has synced. Only registrations and heartbeats carry it.
-    pub stored: Option<Stamp>,
+    /// The stamp that each store has synced, in the order of the registration's directories. Only
+    /// registrations and heartbeats carry them.
+    pub stored: Vec<Option<Stamp>>,
 }
 
 impl StampedRequest {
     /// Adds the stamps to a request.
-    pub fn new(request: ControllerRequest, applied: Option<Stamp>, stored: Option<Stamp>) -> Self {
+    pub fn new(request: ControllerRequest, applied: Option<Stamp>, stored: Vec<Option<Stamp>>) -> Self {
         Self { request, applied, stored }
     }
 
     fn check(&self, broker: NodeId, history: &History) -> Result<(), ControllerError> {
         let is_missing = |stamp: &Stamp| matches!(history.ancestry(*stamp), Ancestry::Ahead | Ancestry::Diverged);
-        if let Some(seen) = self.stored.into_iter().chain(self.applied).find(is_missing) {
+        if let Some(seen) = self.stored.iter().flatten().copied().chain(self.applied).find(is_missing) {
             let ours = history.stamp().map_or("an older metadata.version".to_owned(), |stamp| stamp.to_string());
             return Err(ControllerError::NotReady(format!(
                 "the quorum's metadata was rolled back: it is at {ours} and lacks {seen}, which broker {broker} has \
@@ -64,28 +65,31 @@ impl Controller {
         };
         stamped.check(broker, batch.image().cluster.history())?;
         if let ControllerRequest::RegisterBroker(request) = &stamped.request {
-            return self.register_stamped(batch, request, stamped.stored, now);
+            return self.register_stamped(batch, request, &stamped.stored, now);
         }
         let response = self.handle(batch, &stamped.request, now)?;
-        if let Some(stored) = stamped.stored {
-            record_synced(batch, broker, stored)?;
-        }
+        record_synced(batch, broker, &stamped.stored)?;
         Ok(response)
     }
 
-    /// Registers a broker whose store has the stamp `stored`.
+    /// Registers a broker whose stores have the stamps `stored`.
     pub(super) fn register_stamped(
         &mut self,
         batch: &mut Batch,
         request: &RegisterBrokerRequest,
-        stored: Option<Stamp>,
+        stored: &[Option<Stamp>],
         now: Duration,
     ) -> Answer {
         let cluster = &batch.image().cluster;
         // A rollback needs a restart. A delayed retry of this process can carry an older stamp.
         let has_restarted = cluster.broker(request.id).is_some_and(|old| old.record.incarnation != request.incarnation);
         let mut checked = request.clone();
-        for directory in &mut checked.directories {
+        for (index, directory) in checked.directories.iter_mut().enumerate() {
+            let stored = stored.get(index).copied().flatten();
+            // A directory that did not open stays offline until the next start, which checks it.
+            if index > 0 && stored.is_none() && directory.state == DirectoryState::Offline {
+                continue;
+            }
             let synced = cluster.history().synced_offset(request.id, directory.id);
             if has_restarted && stored.map(|stamp| stamp.offset) < synced {
                 directory.state = DirectoryState::LogLost;
@@ -102,14 +106,16 @@ impl Controller {
     }
 }
 
-/// Records the first synced stamp that includes the broker's registration.
-fn record_synced(batch: &mut Batch, broker: NodeId, stored: Stamp) -> Result<(), ControllerError> {
-    let cluster = &batch.image().cluster;
-    let Some(registration) = cluster.broker(broker) else { return Ok(()) };
-    let Some(directory) = registration.record.directories.first().map(|directory| directory.id) else { return Ok(()) };
+/// Records each directory's first synced stamp that includes the broker's registration.
+fn record_synced(batch: &mut Batch, broker: NodeId, stored: &[Option<Stamp>]) -> Result<(), ControllerError> {
+    let Some(registration) = batch.image().cluster.broker(broker).cloned() else { return Ok(()) };
     let since = registration.registered_at;
-    if stored.offset < since || cluster.history().synced_offset(broker, directory) >= Some(since) {
-        return Ok(());
+    for (directory, stored) in registration.record.directories.iter().map(|directory| directory.id).zip(stored) {
+        if let Some(stored) = stored.filter(|stored| stored.offset >= since)
+            && batch.image().cluster.history().synced_offset(broker, directory) < Some(since)
+        {
+            batch.push_internal(InternalRecord::StampSynced { broker, directory, offset: stored.offset })?;
+        }
     }
-    batch.push_internal(InternalRecord::StampSynced { broker, directory, offset: stored.offset })
+    Ok(())
 }

@@ -3,6 +3,7 @@
 mod authorization;
 mod balancer_configs;
 mod balancer_formats;
+mod directories;
 mod events;
 mod histories;
 mod internal_growth;

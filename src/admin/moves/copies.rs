@@ -31,7 +31,7 @@ impl Sizes {
         let mut sizes = BTreeMap::new();
         for (broker, answer) in join_all(answers).await {
             for topic in answer.into_iter().flatten().flat_map(|directory| directory.topics) {
-                for replica in topic.partitions {
+                for replica in topic.partitions.iter().filter(|replica| !replica.is_future_key) {
                     let size = u64::try_from(replica.partition_size).unwrap_or_default();
                     sizes.insert((broker, topic.name.clone(), replica.partition_index), size);
                 }

@@ -142,8 +142,8 @@ impl MovesToBegin {
         checked.collect()
     }
 
-    /// Refuses `log_dirs` that the brokers do not have. A broker has one data directory, so a valid
-    /// entry needs no further action.
+    /// Refuses `log_dirs` that the brokers do not have. This route moves nothing between
+    /// directories, so it also refuses to choose among several.
     pub(super) async fn check_log_dirs(&self, kafka: &Kafka) -> Result<(), Problem> {
         let mut named: BTreeMap<i32, BTreeSet<&str>> = BTreeMap::new();
         for partition in self.partitions.iter().flatten() {
@@ -157,6 +157,12 @@ impl MovesToBegin {
             let present = kafka.log_dirs(NodeId(broker), &request).await.map_err(|error| {
                 Problem::unavailable(format!("log_dirs: cannot check broker {broker} ({error}); use `{ANY_LOG_DIR}`"))
             })?;
+            if present.len() > 1 {
+                return Err(Problem::bad_request(format!(
+                    "log_dirs: broker {broker} has several directories; use `{ANY_LOG_DIR}`, or choose one with \
+                     kafka-reassign-partitions"
+                )));
+            }
             let exists = |path: &str| present.iter().any(|dir| Path::new(dir.log_dir.as_str()) == Path::new(path));
             if let Some(path) = paths.into_iter().find(|path| !exists(path)) {
                 let why = format!("log_dirs: broker {broker} has no directory `{path}`; use `{ANY_LOG_DIR}`");

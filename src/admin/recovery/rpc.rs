@@ -55,11 +55,11 @@ impl RecoveryService {
 
     pub(super) async fn unknown_logs(&self) -> Result<Vec<UnknownLog>, PeerError> {
         let replicas = self.replicas.manager().filter(|replicas| replicas.knows_its_life());
-        let directory = replicas.ok_or_else(|| refusal("the broker is not registered"))?.directory();
+        let directories = replicas.ok_or_else(|| refusal("the broker is not registered"))?.directories();
         let image = self.metadata.image();
         let node = self.node;
         let listed = blocking(move || {
-            let logs = directory.logs().into_iter().filter(|log| {
+            let logs = directories.iter().flat_map(|directory| directory.logs()).filter(|log| {
                 image.partition(log.topic_id_partition()).is_none_or(|partition| !partition.replicas.contains(&node))
             });
             logs.map(|log| UnknownLog { id: log.topic_id_partition(), bytes: log.size_bytes() }).collect()

@@ -28,7 +28,7 @@ pub struct ServerConfig {
     pub is_broker: bool,
     /// Whether this node can be a voter of the metadata quorum.
     pub is_controller: bool,
-    /// `log.dirs`.
+    /// The first of `log.dirs`, which also holds the metadata log.
     pub data_dir: PathBuf,
     /// `listeners` with what is advertised for each.
     pub listeners: Vec<Listener>,
@@ -220,6 +220,14 @@ impl ServerConfig {
         })
     }
 
+    /// The absolute paths of `log.dirs`. A node without the broker role uses only the first.
+    #[doc(hidden)]
+    pub fn log_dirs(&self) -> Vec<PathBuf> {
+        let others = self.settings.list("log.dirs").skip(1).filter(|_| self.is_broker).map(PathBuf::from);
+        let paths = std::iter::once(self.data_dir.clone()).chain(others);
+        paths.map(|path| std::path::absolute(&path).unwrap_or(path)).collect()
+    }
+
     /// `controller.quorum.bootstrap.servers`, unless the voters are known without it.
     pub fn bootstrap_servers(&self) -> Vec<HostPort> {
         quorum::bootstrap_servers(&self.settings).ok().filter(|_| self.voters.is_empty()).unwrap_or_default()
@@ -302,11 +310,15 @@ fn resolve_references(s: &mut Settings) -> Result<(), ConfigError> {
     }
     // `log.dir` has been copied to `log.dirs` if it counts.
     providers::resolve(s, if is_literal { &["log.dir", "log.dirs"] } else { &["log.dir"] })?;
-    if let Some(rest) = s.text("log.dirs").strip_prefix('~').filter(|_| !is_literal) {
-        let home = std::env::home_dir().and_then(|home| home.into_os_string().into_string().ok());
-        let home = home.filter(|_| rest.is_empty() || rest.starts_with('/'));
-        let path = home.ok_or_else(|| s.invalid("log.dirs", "an absolute path: the home directory is unknown"))? + rest;
-        s.replace("log.dirs", &path);
+    if !is_literal && s.list("log.dirs").any(|path| path.starts_with('~')) {
+        let expand = |path: &str| {
+            let Some(rest) = path.strip_prefix('~') else { return Some(path.to_owned()) };
+            let home = std::env::home_dir()?.into_os_string().into_string().ok()?;
+            (rest.is_empty() || rest.starts_with('/')).then(|| home + rest)
+        };
+        let paths: Option<Vec<String>> = s.list("log.dirs").map(expand).collect();
+        let paths = paths.ok_or_else(|| s.invalid("log.dirs", "an absolute path: the home directory is unknown"))?;
+        s.replace("log.dirs", &paths.join(","));
     }
     Ok(())
 }
@@ -331,10 +343,13 @@ fn node_id(s: &Settings) -> Result<NodeId, ConfigError> {
 }
 
 fn data_dir(s: &Settings) -> Result<PathBuf, ConfigError> {
-    match s.list("log.dirs").collect::<Vec<_>>()[..] {
-        [only] => Ok(PathBuf::from(only)),
-        _ => Err(s.invalid("log.dirs", "one directory; to use several disks, join them with RAID or LVM")),
+    let absolute = |path| std::path::absolute(path).unwrap_or_else(|_| PathBuf::from(path));
+    let mut paths: Vec<PathBuf> = s.list("log.dirs").map(absolute).collect();
+    paths.sort();
+    if paths.windows(2).any(|pair| pair[1].starts_with(&pair[0])) {
+        return Err(s.invalid("log.dirs", "different directories, none inside another"));
     }
+    s.list("log.dirs").next().map(PathBuf::from).ok_or_else(|| s.invalid("log.dirs", "at least one directory"))
 }
 
 impl ServerConfig {
@@ -551,7 +566,7 @@ mod tests {
             (&[("process.roles", "broker")], "to find its cluster"),
             (&[("process.roles", "zookeeper")], "`broker`, `controller`"),
             (&[("process.roles", "broker"), ("controller.quorum.voters", "1@a:1")], "has no `controller`"),
-            (&[("log.dirs", "/a,/b")], "one directory"),
+            (&[("log.dirs", "/a/c,/b,/a")], "none inside another"),
             (&[("num.partitions", "0")], "from 1 to 100000"),
             (&[("leader.imbalance.per.broker.percentage", "101")], "from 0 to 100"),
             (&[("leader.imbalance.check.interval.seconds", "0")], "from 1 to"),

@@ -21,6 +21,7 @@ use rookery_raft::controller::ControllerCommand;
 use rookery_raft::image::config_def::SLOW_DISK_THRESHOLD;
 use rookery_raft::record::FeatureLevel;
 use rookery_storage::LogStore;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -36,8 +37,9 @@ pub struct SlowDiskMonitor {
     quorum: QuorumAdmin,
     channel: ControllerChannel,
     peers: PeerPool,
-    store: Arc<dyn LogStore>,
-    probe: DiskProbe,
+    /// The slowest log directory stands for the broker.
+    stores: Vec<Arc<dyn LogStore>>,
+    probes: Vec<DiskProbe>,
 }
 
 impl SlowDiskMonitor {
@@ -46,16 +48,17 @@ impl SlowDiskMonitor {
         metadata: MetadataCell,
         quorum: QuorumAdmin,
         pool: &PeerPool,
-        store: Arc<dyn LogStore>,
+        directories: Vec<(PathBuf, Arc<dyn LogStore>)>,
     ) -> Self {
+        let (probes, stores) = directories.into_iter().map(|(path, store)| (DiskProbe::new(&path), store)).unzip();
         Self {
             channel: ControllerChannel::new(config.node_id, Arc::new(metadata.clone()), pool.clone()),
             peers: pool.dedicated("disk probes"),
-            probe: DiskProbe::new(&config.data_dir),
+            probes,
             config,
             metadata,
             quorum,
-            store,
+            stores,
         }
     }
 
@@ -81,7 +84,7 @@ impl Host for SlowDiskMonitor {
     }
 
     fn commit_age(&self) -> Option<Duration> {
-        self.store.oldest_unfinished_commit_age()
+        self.stores.iter().filter_map(|store| store.oldest_unfinished_commit_age()).max()
     }
 
     async fn compare(&self) -> Comparison {
@@ -95,8 +98,9 @@ impl Host for SlowDiskMonitor {
             let synced = DISK_PROBE.call(&self.peers, id, &NO_BODY, PEER_TIMEOUT).await;
             if matches!(synced, Ok(true)) { start.elapsed() } else { Duration::MAX }
         }));
-        let own = async { if self.probe.sync().await { start.elapsed() } else { Duration::ZERO } };
+        let own = join_all(self.probes.iter().map(|probe| async move { probe.sync().await.then(|| start.elapsed()) }));
         let (own, peers) = tokio::join!(own, peers);
+        let own = own.into_iter().flatten().max().unwrap_or_default();
         tracing::debug!(?own, ?peers, "compared sync times");
         Comparison::new(own, peers)
     }

@@ -3,7 +3,7 @@
 mod origin;
 
 use super::confirm::Confirm;
-use super::output::{self, OutputArgument, counted};
+use super::output::{self, OutputArgument, counted, say};
 use anyhow::Result;
 use clap::{ArgGroup, Args};
 use indicatif::{BinaryBytes, ProgressBar};
@@ -103,6 +103,12 @@ pub fn back_up(arguments: &BackupArguments) -> Result<()> {
     let _ = open_files::allow_most();
     let BackupArguments { data_dir, to, allow_damage, throttle, output } = arguments;
     let summary = backup::create(data_dir, to, *allow_damage, &mut Meter::reporter(throttle))?;
+    for other in rookery_storage::DataDirectory::other_paths(data_dir) {
+        say(format_args!(
+            "warning: this node also has log directory {}, which needs a backup of its own",
+            other.display()
+        ));
+    }
     output.show(&summary, || format!("Wrote and verified {}.\n{}", to.display(), describe(&summary)))
 }
 

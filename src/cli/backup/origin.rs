@@ -47,8 +47,9 @@ fn node_settings(arguments: &RestoreArguments) -> Result<Option<Settings>> {
     let lossy = |text: OsString| text.to_string_lossy().into_owned();
     settings.read_environment(std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value))));
     settings.take_other_names();
-    let configured = absolute(settings.text("log.dirs")).ok();
-    let is_target = arguments.data_dir.as_ref().is_some_and(|target| absolute(target).ok() == configured);
+    let mut configured = settings.text("log.dirs").split(',').map(|path| absolute(path.trim()).ok());
+    let is_target =
+        arguments.data_dir.as_ref().is_some_and(|target| configured.any(|path| path == absolute(target).ok()));
     Ok((arguments.from.is_some() && (arguments.config.is_some() || is_target)).then_some(settings))
 }
 

@@ -60,6 +60,12 @@ pub(super) fn decide<'a>(handlers: &Handlers, request: &'a RequestKind) -> Decis
             let target = |replicas: Option<&Vec<i32>>| replicas.map_or("cancel".to_owned(), |ids| format!("{ids:?}"));
             topic(&t.name, list(&t.partitions, |p| format!("{}={}", p.partition_index, target(p.replicas.as_ref()))))
         }),
+        AlterReplicaLogDirs(r) => {
+            let moves: Vec<_> = r.dirs.iter().flat_map(|dir| dir.topics.iter().map(move |t| (&dir.path, t))).collect();
+            each(&moves, |(path, t)| {
+                topic(&t.name, format!("partitions=[{}] log_dir={path:.256}", list(&t.partitions, |p| p.to_string())))
+            })
+        }
         ElectLeaders(r) => elections(r),
         AlterConfigs(r) if !r.validate_only => each(&r.resources, |of| {
             configs(of.resource_type, &of.resource_name, list(&of.configs, |c| config(&c.name, 0, c.value.as_deref())))
@@ -128,8 +134,6 @@ pub(super) fn decide<'a>(handlers: &Handlers, request: &'a RequestKind) -> Decis
         | UpdateFeatures(_) => return Decision::NoChange,
         // Their handlers record the topics that they create.
         Metadata(_) | StreamsGroupHeartbeat(_) => return Decision::NoChange,
-        // A broker has one log directory, so nothing moves.
-        AlterReplicaLogDirs(_) => return Decision::NoChange,
         // `net::authenticator` records logins.
         SaslAuthenticate(_) | SaslHandshake(_) => return Decision::NoChange,
         // The work of producers and consumers.

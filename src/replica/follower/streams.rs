@@ -64,7 +64,8 @@ impl FollowerStreams {
             return self.context.diverged.add(id); // called again after the comparison
         }
         let start = || FetchTask::start(leader, (cluster, self.context.node, broker_epoch), self.surroundings.clone());
-        self.lock().entry(leader).or_insert_with(start).follow(id, leader_epoch, position, self.has_space_for(id));
+        let has_space = self.has_space_for(id);
+        self.lock().entry(leader).or_insert_with(start).follow(id, leader_epoch, position, has_space);
         // A commit that completed after `position` was read had no stream to notify.
         if let Some(current) = self.table.get(id).and_then(|partition| partition.follower_position(leader_epoch).ok()) {
             self.tasks.synced(leader, id, leader_epoch, current.synced);
@@ -102,10 +103,11 @@ impl FollowerStreams {
     /// Pauses or resumes the copying of records according to the disk space level.
     pub fn apply_disk_space(&self) {
         for (id, partition) in self.table.load_full().iter() {
+            let has_space = self.has_space_for(*id);
             if let (Role::Follower(state), _) = partition.role()
                 && let Some(stream) = self.lock().get(&state.leader)
             {
-                stream.set_room(*id, self.has_space_for(*id));
+                stream.set_room(*id, has_space);
             }
         }
     }
@@ -118,6 +120,7 @@ impl FollowerStreams {
     /// Only internal topics may use the disk reserve.
     fn has_space_for(&self, id: TopicIdPartition) -> bool {
         self.context.disk_space() != DiskSpace::Reserve
+            || self.table.get(id).is_some_and(|it| self.context.disk_space_of(&it.log()) != DiskSpace::Reserve)
             || self.table.image.load().topics.by_id(id.topic_id).is_some_and(|topic| is_internal(&topic.name))
     }
 

@@ -185,7 +185,7 @@ impl Partition {
         let now = self.context.clock.now();
         let role = self.role.read();
         self.check_leads(&role, how.leader_epoch, now)?;
-        if how.origin == AppendOrigin::Client && self.context.disk_space() != DiskSpace::Ample {
+        if how.origin == AppendOrigin::Client && self.context.disk_space_of(&role.log) != DiskSpace::Ample {
             return Err(ReplicaError::ShortOfSpace.into());
         }
         let mut permit = None;

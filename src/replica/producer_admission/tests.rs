@@ -67,9 +67,9 @@ impl Broker {
     fn wait(&mut self, ms: i64) {
         self.now_ms += ms;
         self.directory.logs().iter().for_each(|log| log.checkpoint(log.offsets().log_end).unwrap());
-        producer_expiry::shrink(&self.directory, LIMIT, self.now_ms, true);
+        producer_expiry::shrink(&[&self.directory], LIMIT, self.now_ms, true);
         self.store.commit();
-        self.admission.ledger.lock().measure(&self.directory, &self.image);
+        self.admission.ledger.lock().measure(&[&self.directory], &self.image);
     }
 }
 
@@ -112,7 +112,7 @@ async fn transactional_producers_are_forgotten_only_after_finalization() {
     broker.transaction(SINK, 0, 1, 1);
     broker.wait(2 * MINUTE_MS);
     for is_finalized in [false, true] {
-        producer_expiry::shrink(&broker.directory, 0, broker.now_ms, is_finalized);
+        producer_expiry::shrink(&[&broker.directory], 0, broker.now_ms, is_finalized);
         assert_eq!(broker.log(SINK, 0).knows_producer(1), !is_finalized);
     }
 }

@@ -89,12 +89,12 @@ impl DivergedLogs {
 
     /// Runs for ever.
     pub async fn run(&self) {
-        let directory = self.logs.directory();
+        let logs = self.logs.clone();
         let context = self.context.clone();
         storage::blocking(move || {
-            let held = directory.logs().into_iter().filter(|log| log.held_from().is_some());
+            let held = logs.all().into_iter().filter(|log| log.held_from().is_some());
             held.for_each(|log| context.diverged.add(log.topic_id_partition()));
-            if let Some(Err(error)) = directory.store().saved_tails().map(|files| files.remove_partial()) {
+            if let Err(error) = saved_tails(&logs).iter().try_for_each(SavedTails::remove_partial) {
                 tracing::warn!(%error, "failed to delete partial saved tails");
             }
         })
@@ -131,7 +131,7 @@ impl DivergedLogs {
         let mut hold = None;
         let mut unreadable_since = None;
         loop {
-            let Some(log) = self.logs.directory().get(&id) else { return };
+            let Some(log) = self.logs.get(&id) else { return };
             self.report_hold(&log, &mut hold).await;
             let partition = self.table.get(id);
             let started = Instant::now();
@@ -288,7 +288,10 @@ impl DivergedLogs {
 
     async fn copy(&self, copy: &Arc<Mutex<TailCopy>>) -> Result<(), TailCopyError> {
         loop {
-            if copy.lock().written_bytes() > SHORT_TAIL_BYTES && self.context.disk_space() != DiskSpace::Ample {
+            let directory = copy.lock().directory_id();
+            if copy.lock().written_bytes() > SHORT_TAIL_BYTES
+                && self.context.disk_space_in(directory) != DiskSpace::Ample
+            {
                 return Err(io::Error::other("the disk is nearly full, so free some space").into());
             }
             let _turn = self.steps.acquire().await;
@@ -301,15 +304,15 @@ impl DivergedLogs {
     }
 
     async fn expire_regularly(&self) {
-        let Some(files) = self.logs.directory().store().saved_tails() else { return };
         loop {
             let image = self.table.image.load_full();
             let may_delete = self.reconciler.has_own_registration(&image) && !image.cluster.history().is_recovering();
             drop(image);
             let now_ms = may_delete.then(|| self.context.clock.wall_ms());
-            let files = files.clone();
-            match storage::blocking(move || expire(&files, now_ms)).await {
-                Some(Ok(kept)) => self.context.stalls.set_saved_tails(kept),
+            let files = saved_tails(&self.logs);
+            let expire_all = move || files.iter().map(|files| expire(files, now_ms)).collect::<io::Result<Vec<_>>>();
+            match storage::blocking(expire_all).await {
+                Some(Ok(kept)) => self.context.stalls.set_saved_tails(kept.concat()),
                 Some(Err(error)) => tracing::warn!(%error, "failed to list or delete saved tails"),
                 None => {}
             }
@@ -317,6 +320,10 @@ impl DivergedLogs {
             let _timed_out = timeout(EXPIRY_INTERVAL, self.saved.notified()).await;
         }
     }
+}
+
+fn saved_tails(logs: &Logs) -> Vec<SavedTails> {
+    logs.in_use().filter_map(|store| store.logs().store().saved_tails()).collect()
 }
 
 fn retry_pause(started: Instant) -> Duration {

@@ -3,6 +3,7 @@
 //! Every partition holds the router, so nothing in the router may own a partition. It runs on the
 //! produce path and on the thread that commits, and must not block.
 
+use super::local_store::LocalStore;
 use super::signals::Signals;
 use super::store_failure::StoreFailure;
 use crate::context::PartitionEvents;
@@ -27,7 +28,7 @@ pub(super) struct EventRouter {
 }
 
 impl EventRouter {
-    pub fn new(node: NodeId, table: &Arc<PartitionTable>, stalls: Stalls) -> Self {
+    pub fn new(node: NodeId, table: &Arc<PartitionTable>, stores: Vec<Arc<LocalStore>>, stalls: Stalls) -> Self {
         let signals = Arc::new(Signals::default());
         Self {
             node,
@@ -35,7 +36,7 @@ impl EventRouter {
             sessions: Arc::default(),
             fetch_tasks: Arc::default(),
             isr: Arc::new(IsrQueue::reporting_to(stalls)),
-            store_failure: Arc::new(StoreFailure::new(table, signals.clone())),
+            store_failure: Arc::new(StoreFailure::new(table, signals.clone(), stores)),
             signals,
         }
     }
@@ -65,6 +66,6 @@ impl PartitionEvents for EventRouter {
     }
 
     fn store_failed(&self, _: TopicIdPartition, error: &StorageError) {
-        self.store_failure.report(error);
+        self.store_failure.write_failed(error);
     }
 }

@@ -1,42 +1,74 @@
-//! The open log directory, and how a topic's configs apply to its logs.
+//! The open log directories, and how a topic's configs apply to its logs.
 
-use arc_swap::ArcSwap;
+use super::local_store::LocalStore;
+use crate::table::PartitionTable;
 use rookery_protocol::topics::is_internal;
-use rookery_raft::ids::TopicIdPartition;
+use rookery_raft::ids::{DirectoryId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::config_def::DURABILITY_OS;
 use rookery_raft::image::topic_configs::TopicConfigs;
-use rookery_storage::{Durability, LogClass, LogDirectory, PartitionLog, StorageError};
+use rookery_storage::{Durability, LogClass, LogDirectory, PartitionLog, StorageError, UnavailableDirectory};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(super) struct Logs {
-    /// Replaced when the store is reopened.
-    directory: ArcSwap<LogDirectory>,
+    /// In the order of `log.dirs`.
+    pub configured: Vec<Result<Arc<LocalStore>, UnavailableDirectory>>,
+    /// Those that have opened, which the first always has.
+    pub stores: Vec<Arc<LocalStore>>,
+    table: Arc<PartitionTable>,
     topic_configs: Arc<TopicConfigs>,
-    reclaim_requested: AtomicBool,
 }
 
 impl Logs {
-    pub fn new(directory: LogDirectory, topic_configs: Arc<TopicConfigs>) -> Self {
-        Self { directory: ArcSwap::from_pointee(directory), topic_configs, reclaim_requested: AtomicBool::new(false) }
+    pub fn new(
+        first: LogDirectory,
+        others: Vec<Result<LogDirectory, UnavailableDirectory>>,
+        table: Arc<PartitionTable>,
+        topic_configs: Arc<TopicConfigs>,
+    ) -> Self {
+        let configured: Vec<_> =
+            std::iter::once(Ok(first)).chain(others).map(|logs| logs.map(LocalStore::new)).collect();
+        Self { stores: configured.iter().flatten().cloned().collect(), configured, table, topic_configs }
     }
 
-    pub fn directory(&self) -> Arc<LogDirectory> {
-        self.directory.load_full()
+    pub fn has_several(&self) -> bool {
+        self.configured.len() > 1
     }
 
-    pub fn set_directory(&self, directory: LogDirectory) {
-        self.directory.store(Arc::new(directory));
+    pub fn first(&self) -> &LocalStore {
+        &self.stores[0]
     }
 
-    /// Has the next maintenance tick reclaim the space of deleted logs.
-    pub fn request_reclaim(&self) {
-        self.reclaim_requested.store(true, Ordering::Release);
+    pub fn store(&self, id: DirectoryId) -> Option<&Arc<LocalStore>> {
+        self.stores.iter().find(|store| store.id == id)
     }
 
-    pub fn take_reclaim_request(&self) -> bool {
-        self.reclaim_requested.swap(false, Ordering::AcqRel)
+    /// Skips the failed ones of several directories, because the broker runs on without them.
+    pub fn in_use(&self) -> impl Iterator<Item = &Arc<LocalStore>> {
+        self.stores.iter().filter(|store| !self.has_several() || store.is_online())
+    }
+
+    pub fn directories(&self) -> Vec<Arc<LogDirectory>> {
+        self.in_use().map(|store| store.logs()).collect()
+    }
+
+    /// A partition's log. Of several, the one that its replica uses, or else the newest.
+    pub fn get(&self, id: &TopicIdPartition) -> Option<Arc<PartitionLog>> {
+        let used = self.table.get(*id).filter(|_| self.has_several()).map(|partition| partition.log().directory_id());
+        let rank = |log: &PartitionLog| (Some(log.directory_id()) == used, log.end().epoch, log.end().offset);
+        self.in_use().filter_map(|store| store.logs().get(id)).max_by(|a, b| rank(a).cmp(&rank(b)))
+    }
+
+    /// The logs of all directories, in order of topic id and partition.
+    pub fn all(&self) -> Vec<Arc<PartitionLog>> {
+        let mut logs: Vec<_> = self.in_use().flat_map(|store| store.logs().logs()).collect();
+        logs.sort_by_key(|log| log.topic_id_partition());
+        logs
+    }
+
+    /// Queues the deletion of a partition's logs.
+    pub fn delete(&self, id: &TopicIdPartition) -> Result<(), StorageError> {
+        self.in_use().filter(|store| store.logs().get(id).is_some()).try_for_each(|store| store.delete(id))
     }
 
     /// Gets or creates a replica's log in `directory`, and configures it.

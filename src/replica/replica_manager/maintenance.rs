@@ -8,10 +8,12 @@
 //! | `log.retention.check.interval.ms` | retention |
 //!
 //! Lag checks and checkpoints skip idle replicas (`partition/idle.rs`). Retention never waits for
-//! reclaim, whose passes can take minutes.
+//! reclaim, whose passes can take minutes, and no store waits for the reclaim of another.
 
 use super::cleaner::Cleaner;
 use super::diverged::DivergedLogs;
+use super::local_store::LocalStore;
+use super::log_mover::LogMover;
 use super::open_transactions::OpenTransactions;
 use super::reconcile::Reconciler;
 use super::repair::Repair;
@@ -28,7 +30,7 @@ use rookery_storage as storage;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
@@ -47,6 +49,7 @@ pub(super) struct Maintenance {
     pub repair: Arc<Repair>,
     pub diverged: DivergedLogs,
     pub scrub: Scrub,
+    pub mover: LogMover,
     pub cleaner: Arc<Cleaner>,
     pub retention: Arc<Retention>,
     pub retention_interval: Duration,
@@ -57,42 +60,25 @@ impl Maintenance {
     pub async fn run(&self, channel: Arc<dyn IsrChannel>, stop: CancellationToken) {
         let broker_epoch = || self.context.broker_epoch();
         let proposing = self.isr.clone().run(self.context.node, broker_epoch, self.replicas.clone(), channel);
-        let every = |period: Duration| {
-            let mut ticks = interval(period.max(Duration::from_millis(10)));
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            ticks
-        };
         // Store checks and retries share this period, so a long `lag_max` must not slow it down.
         let lag_period = self.context.config.lag_max.min(Duration::from_secs(10)) / LAG_CHECKS;
         let mut health = every(lag_period);
         let mut lag = every(lag_period);
         let mut checkpoints = every(CHECKPOINT_INTERVAL);
-        let retained = Notify::new();
+        let stores = &self.retention.logs.stores;
+        let retained: Vec<Notify> = stores.iter().map(|_| Notify::new()).collect();
         let retaining = async {
             let mut ticks = every(self.retention_interval);
             loop {
                 ticks.tick().await;
                 self.run_pass(Retention::retain).await;
-                retained.notify_one();
+                retained.iter().for_each(Notify::notify_one);
             }
         };
-        let reclaiming = async {
-            let mut ticks = every(lag_period);
-            loop {
-                tokio::select! {
-                    biased;
-                    () = retained.notified() => {
-                        let is_due = self.retention.take_reclaim_due();
-                        self.run_pass(if is_due { Retention::reclaim } else { Retention::reclaim_or_merge }).await;
-                    }
-                    _ = ticks.tick() => {
-                        if self.retention.take_reclaim_due() {
-                            self.run_pass(Retention::reclaim).await;
-                        }
-                    }
-                }
-            }
-        };
+        let reclaiming: Vec<_> =
+            stores.iter().zip(&retained).map(|(store, retained)| self.reclaim(store, retained, lag_period)).collect();
+        let reclaiming = futures_util::future::join_all(reclaiming);
+        let moving = self.mover.run();
         let repairing = self.repair.run();
         let scrubbing = self.scrub.run();
         let cleaning = self.cleaner.run();
@@ -112,7 +98,7 @@ impl Maintenance {
             }
         };
         tokio::pin!(checking_lag, checkpointing, proposing, repairing, scrubbing, cleaning, resolving);
-        tokio::pin!(retaining, reclaiming);
+        tokio::pin!(retaining, reclaiming, moving);
         loop {
             tokio::select! {
                 biased;
@@ -133,13 +119,35 @@ impl Maintenance {
                 () = &mut checking_lag => return,
                 () = &mut checkpointing => return,
                 () = &mut retaining => return,
-                () = &mut reclaiming => return,
+                _ = &mut reclaiming => return,
+                () = &mut moving => return,
+                () = self.reconciler.signals.write_failed.notified() => self.reconciler.check_store(),
+            }
+        }
+    }
+
+    async fn reclaim(&self, store: &Arc<LocalStore>, retained: &Notify, period: Duration) {
+        let mut ticks = every(period);
+        loop {
+            let follows_retention = tokio::select! {
+                biased;
+                () = retained.notified() => true,
+                _ = ticks.tick() => false,
+            };
+            let store = store.clone();
+            if self.retention.logs.has_several() && !store.is_online() {
+                continue;
+            }
+            if self.retention.take_reclaim_due(&store) {
+                self.run_pass(move |retention| retention.reclaim(&store)).await;
+            } else if follows_retention {
+                self.run_pass(move |retention| retention.reclaim_or_merge(&store)).await;
             }
         }
     }
 
     /// Spawned, so that a panic ends only this pass.
-    async fn run_pass(&self, pass: fn(&Retention)) {
+    async fn run_pass(&self, pass: impl FnOnce(&Retention) + Send + 'static) {
         let retention = self.retention.clone();
         if let Err(error) = tokio::spawn(storage::blocking(move || pass(&retention))).await {
             tracing::error!(%error, "a retention or reclaim pass failed");
@@ -181,6 +189,12 @@ impl Maintenance {
     pub fn checkpoint(&self) {
         self.table.active().for_each(|partition| checkpoint(&partition));
     }
+}
+
+fn every(period: Duration) -> Interval {
+    let mut ticks = interval(period.max(Duration::from_millis(10)));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
 }
 
 fn checkpoint(partition: &Partition) {

@@ -8,10 +8,12 @@
 //! | `PartitionTable` | `../table.rs` | the local replicas and the applied image |
 //! | `Activity` | `../activity.rs` | the replicas that need periodic work |
 //! | `Reconciler` | `reconcile.rs`, `strays.rs` | applies metadata; the table's only writer |
-//! | `Logs` | `logs.rs` | the log directory; applies topic configs to logs |
+//! | `Logs` | `logs.rs` | the log directories; applies topic configs to logs |
+//! | `LocalStore` | `local_store.rs` | the state of one directory |
+//! | `Placement`, `LogMover` | `placement.rs`, `log_mover.rs` | which of several directories a replica uses |
 //! | `FollowerStreams` | `../follower/streams.rs` | one fetch stream per leader broker |
 //! | `EventRouter` | `events.rs`, `signals.rs` | passes partitions' events to the other jobs |
-//! | `StoreFailure` | `store_failure.rs` | takes all replicas offline when the store fails |
+//! | `StoreFailure` | `store_failure.rs` | takes a store's replicas offline when it fails |
 //! | `Maintenance` | `maintenance.rs` | the background task and its timers |
 //! | `Retention` | `retention.rs` | deletes expired data and reclaims space |
 //! | `Cleaner` | `cleaner/` | schedules log compaction |
@@ -51,9 +53,14 @@ mod follower_read_tests;
 mod idle_tests;
 pub(super) mod leader_epochs;
 pub(super) mod links;
+pub(super) mod local_store;
+pub(super) mod log_mover;
 mod logs;
 mod maintenance;
 mod open_transactions;
+mod placement;
+#[cfg(test)]
+mod placement_tests;
 pub(crate) mod producer_expiry;
 #[cfg(test)]
 mod read_ahead_tests;
@@ -106,6 +113,8 @@ use cleaner::{Cleaner, CleanerConfigs, CompactionProblem};
 use delete_records::{RecordDeleter, RecordsDeleted};
 use diverged::DivergedLogs;
 use events::EventRouter;
+use local_store::LocalStore;
+use log_mover::{FutureLog, LogMover};
 use logs::Logs;
 use maintenance::Maintenance;
 use open_transactions::OpenTransactions;
@@ -115,14 +124,16 @@ use retention::Retention;
 use rookery_base::stalls::Stalls;
 use rookery_peer::PeerPool;
 use rookery_raft::controller::DiskSpace;
+use rookery_raft::controller::directory_control::DirectoryAssignment;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
-use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
+use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::topic_configs::TopicConfigs;
-use rookery_storage::{LogDirectory, StorageError};
+use rookery_storage::{LogDirectory, StorageError, UnavailableDirectory};
 use scrub::{Scrub, ScrubConfig, ScrubStatus};
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -175,12 +186,25 @@ impl ReplicaManager {
         pool: PeerPool,
         session_seed: u64,
     ) -> Arc<Self> {
+        Self::with_directories(config, directory, Vec::new(), clock, pool, session_seed)
+    }
+
+    /// The same for all of `log.dirs`. Any `others` need `metadata.version` 7.
+    #[doc(hidden)]
+    pub fn with_directories(
+        config: ReplicaManagerConfig,
+        first: LogDirectory,
+        others: Vec<Result<LogDirectory, UnavailableDirectory>>,
+        clock: Arc<dyn Clock>,
+        pool: PeerPool,
+        session_seed: u64,
+    ) -> Arc<Self> {
         let node = config.node;
         let table = Arc::new(PartitionTable::new());
-        let logs = Arc::new(Logs::new(directory, config.topic_configs.clone()));
+        let logs = Arc::new(Logs::new(first, others, table.clone(), config.topic_configs.clone()));
         let traffic = Arc::new(TopicTraffic::default());
         let stalls = pool.stalls().clone();
-        let events = Arc::new(EventRouter::new(node, &table, stalls.clone()));
+        let events = Arc::new(EventRouter::new(node, &table, logs.stores.clone(), stalls.clone()));
         let identity = (node, BrokerEpoch::UNKNOWN);
         let mut context = ReplicaContext::new(identity, config.replica.clone(), clock.clone(), events.clone());
         context.activity = table.activity.clone();
@@ -235,7 +259,6 @@ impl ReplicaManager {
             traffic: traffic.clone(),
             producers_expired_ms: Default::default(),
             failed: Default::default(),
-            reclaim_stall: Default::default(),
             topic_configs: config.topic_configs.clone(),
             broker_configs: config.broker_configs.clone(),
         };
@@ -249,6 +272,14 @@ impl ReplicaManager {
             repair: repair.clone(),
             diverged: DivergedLogs::new(context.clone(), table.clone(), logs.clone(), reconciler.clone(), repair),
             scrub: Scrub::new(config.scrub.clone(), context.clone(), logs.clone()),
+            mover: LogMover {
+                context: context.clone(),
+                table: table.clone(),
+                reconciler: reconciler.clone(),
+                configs: config.broker_configs.clone(),
+                moves: Default::default(),
+                requested: Default::default(),
+            },
             cleaner,
             retention: Arc::new(retention),
             retention_interval: config.retention_interval,
@@ -314,9 +345,53 @@ impl ReplicaManager {
         &self.context.stalls
     }
 
-    /// The open logs.
+    /// The open logs of the first log directory.
     pub fn directory(&self) -> Arc<LogDirectory> {
-        self.logs.directory()
+        self.logs.first().logs()
+    }
+
+    /// The open logs of all directories in use.
+    #[doc(hidden)]
+    pub fn directories(&self) -> Vec<Arc<LogDirectory>> {
+        self.logs.directories()
+    }
+
+    /// One for each of `log.dirs`, in their order.
+    #[doc(hidden)]
+    pub fn stores(&self) -> &[Result<Arc<LocalStore>, UnavailableDirectory>] {
+        &self.logs.configured
+    }
+
+    /// Sets the disk space level and the free bytes of one directory.
+    #[doc(hidden)]
+    pub fn set_space_of(&self, store: &LocalStore, level: DiskSpace, available_bytes: u64) {
+        store.available_bytes.store(available_bytes, Ordering::Relaxed);
+        self.reconciler.set_disk_space(store.id, level);
+    }
+
+    /// Has [`run`](Self::run) move a replica to another directory, or cancel its move.
+    #[doc(hidden)]
+    pub fn move_log(&self, id: TopicIdPartition, directory: DirectoryId) {
+        self.maintenance.mover.request(id, directory);
+    }
+
+    /// The last move that was requested for a replica, until some time after it has ended.
+    #[doc(hidden)]
+    pub fn future_log(&self, id: TopicIdPartition) -> Option<FutureLog> {
+        self.maintenance.mover.moves.lock().get(&id).copied()
+    }
+
+    /// What the controller must be sent, again and again, until the list is empty. **Blocks.**
+    #[doc(hidden)]
+    pub fn directory_assignments(&self) -> (BrokerEpoch, Vec<DirectoryAssignment>) {
+        let epoch = self.context.broker_epoch();
+        (epoch, self.reconciler.assignments(epoch))
+    }
+
+    /// Waits for additions to [`Self::directory_assignments`].
+    #[doc(hidden)]
+    pub async fn directory_assignment_added(&self) {
+        self.events.signals.assignments.notified().await;
     }
 
     /// What clients have produced and consumed here, by topic.
@@ -444,7 +519,7 @@ impl ReplicaManager {
 
     /// Sets the disk space level; the module docs describe its effect.
     pub fn set_disk_space(&self, space: DiskSpace) {
-        self.reconciler.set_disk_space(space);
+        self.reconciler.set_disk_space(DirectoryId::NONE, space);
     }
 
     /// Stops all fetch streams. Call it before closing the store.
@@ -452,9 +527,9 @@ impl ReplicaManager {
         self.reconciler.stop_fetching();
     }
 
-    /// Set when the store fails. The owner reopens it and calls [`Self::store_reopened`].
+    /// Set when the first store fails. The owner reopens it and calls [`Self::store_reopened`].
     pub fn store_failure(&self) -> watch::Receiver<Option<StorageError>> {
-        self.events.store_failure.subscribe()
+        self.logs.first().failure()
     }
 
     /// Switches to the logs of a reopened store. A former leader waits for a new leader epoch.
@@ -484,7 +559,7 @@ impl ReplicaManager {
     pub(super) fn shrink_producer_state(&self, limit: usize) {
         self.maintenance.retention.expire_producers();
         let is_finalized = self.context.may_expire_producers_early();
-        producer_expiry::shrink(&self.directory(), limit, self.context.clock.wall_ms(), is_finalized);
+        producer_expiry::shrink(&self.directories(), limit, self.context.clock.wall_ms(), is_finalized);
     }
 
     /// Counts the known damage.

@@ -12,8 +12,12 @@
 //!    a deposed coordinator. That needs `metadata.version` 7, so none is forgotten before it.
 //! 3. An idempotent producer is forgotten only above the usage from which health warns.
 
+use rookery_base::state_budget::StateUsage;
+use rookery_raft::ids::TopicId;
 use rookery_storage::producer_state::ProducerClass;
 use rookery_storage::{LogDirectory, PartitionLog};
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const MINUTE_MS: i64 = 60_000;
@@ -60,25 +64,39 @@ const STEPS: [Step; 4] = [
     },
 ];
 
-/// Whether [`shrink`] may have something to do.
-pub(crate) fn is_short_of_memory(directory: &LogDirectory, limit: usize) -> bool {
-    exceeds(directory, limit, COMFORTABLE_PERCENT)
+pub(crate) fn usage(directories: &[impl Borrow<LogDirectory>]) -> StateUsage {
+    let parts = directories.iter().map(|directory| directory.borrow().producer_usage());
+    parts
+        .fold(StateUsage::default(), |sum, part| StateUsage::new(sum.bytes + part.bytes, sum.entries + part.entries, 0))
 }
 
-fn exceeds(directory: &LogDirectory, limit: usize, percent: usize) -> bool {
-    directory.producer_usage().bytes > limit / 100 * percent
+pub(crate) fn bytes_by_topic(directories: &[impl Borrow<LogDirectory>]) -> BTreeMap<TopicId, usize> {
+    let mut topics = BTreeMap::new();
+    for (topic_id, bytes) in directories.iter().flat_map(|directory| directory.borrow().producer_bytes_by_topic()) {
+        *topics.entry(topic_id).or_default() += bytes;
+    }
+    topics
+}
+
+/// Whether [`shrink`] may have something to do.
+pub(crate) fn is_short_of_memory(directories: &[impl Borrow<LogDirectory>], limit: usize) -> bool {
+    exceeds(directories, limit, COMFORTABLE_PERCENT)
+}
+
+fn exceeds(directories: &[impl Borrow<LogDirectory>], limit: usize, percent: usize) -> bool {
+    usage(directories).bytes > limit / 100 * percent
 }
 
 /// Runs the steps against a `limit` in bytes. **Blocks.**
-pub(crate) fn shrink(directory: &LogDirectory, limit: usize, now_ms: i64, is_finalized: bool) {
+pub(crate) fn shrink(directories: &[impl Borrow<LogDirectory>], limit: usize, now_ms: i64, is_finalized: bool) {
     for step in &STEPS {
-        let is_needed = || exceeds(directory, limit, step.above_percent);
+        let is_needed = || exceeds(directories, limit, step.above_percent);
         if !is_needed() || (step.class == ProducerClass::EndedTransaction && !is_finalized) {
             continue;
         }
-        let topics = directory.producer_bytes_by_topic();
+        let topics = bytes_by_topic(directories);
         let bytes_min = topics.values().max().map_or(0, |heaviest| heaviest / 100 * step.topic_percent_min);
-        let mut logs = directory.logs();
+        let mut logs: Vec<_> = directories.iter().flat_map(|directory| directory.borrow().logs()).collect();
         logs.retain(|log| topics.get(&log.topic_id_partition().topic_id).is_some_and(|bytes| *bytes >= bytes_min));
         while is_needed() {
             let mut longest_ms = 0;

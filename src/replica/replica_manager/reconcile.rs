@@ -14,7 +14,10 @@
 //! - **Work that the store refuses is retried** by the maintenance task ([`Unfinished`]).
 //!   [`super::strays`] explains which logs are deleted, and why that is safe.
 
+mod directories;
+
 use super::logs::Logs;
+use super::placement::Placement;
 use super::signals::Signals;
 use super::store_failure::StoreFailure;
 use super::strays::{Stray, stray};
@@ -37,7 +40,7 @@ use rookery_raft::delta::{LocalReplicaChanges, MetadataDelta, ReplicaChange};
 use rookery_raft::ids::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use rookery_raft::record::LeaderRecoveryState;
-use rookery_storage::{LogDirectory, PartitionLog, StorageError, StoreHealth};
+use rookery_storage::{LogDirectory, PartitionLog, StorageError};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,9 +64,11 @@ pub(super) struct Unfinished {
 pub(super) struct Reconciler {
     context: Arc<ReplicaContext>,
     table: Arc<PartitionTable>,
-    logs: Arc<Logs>,
+    pub logs: Arc<Logs>,
     replicas: Arc<LocalReplicas>,
-    signals: Arc<Signals>,
+    pub signals: Arc<Signals>,
+    /// Used only with several log directories.
+    placement: Mutex<Placement>,
     store_failure: Arc<StoreFailure>,
     /// Whether the store had a stamp at the start. If not, its strays may predate unclean elections
     /// of which the metadata has no record.
@@ -87,7 +92,8 @@ impl Reconciler {
         streams: FollowerStreams,
     ) -> Self {
         Self {
-            compares_strays: logs.directory().stamp().synced().is_some(),
+            compares_strays: logs.stores.iter().any(|store| store.logs().stamp().synced().is_some()),
+            placement: Mutex::new(Placement::new(context.clone(), logs.clone(), signals.clone())),
             context,
             table,
             logs,
@@ -116,13 +122,13 @@ impl Reconciler {
         self.streams.follow_all();
     }
 
-    pub fn set_disk_space(&self, space: DiskSpace) {
+    pub fn set_disk_space(&self, directory: DirectoryId, space: DiskSpace) {
         // Called for every measurement, which must not block a worker behind a large delta.
-        if self.context.disk_space() == space {
+        if self.context.disk_space_in(directory) == space {
             return;
         }
         let _publishing = self.publishing.lock();
-        let before = self.context.set_disk_space(space);
+        let before = self.context.set_disk_space_in(directory, space);
         if (before == DiskSpace::Reserve) != (space == DiskSpace::Reserve) {
             self.streams.apply_disk_space();
         }
@@ -144,19 +150,25 @@ impl Reconciler {
         let _publishing = self.publishing.lock();
         let image = self.table.image.load_full();
         stamp(&directory, &image);
+        if self.logs.has_several() {
+            let store = self.logs.store(directory.store().identity().directory_id).ok_or(StorageError::Closed)?;
+            self.directory_reopened(&image, store, directory);
+            return Ok(());
+        }
+        let store = self.logs.first();
         // Cleared before any replica can report a failure of the reopened store.
-        let failure = self.store_failure.replace(None);
+        let failure = store.failure.send_replace(None);
         for (id, partition) in self.table.load().iter() {
             match self.logs.open_in(&directory, &image, *id) {
                 Ok(log) => partition.store_reopened(log),
                 Err(error) => {
                     self.table.load().values().for_each(|partition| partition.store_failed());
-                    self.store_failure.replace(failure.or_else(|| Some(error.clone())));
+                    store.failure.send_replace(failure.or_else(|| Some(error.clone())));
                     return Err(error);
                 }
             }
         }
-        self.logs.set_directory(directory);
+        store.logs.store(Arc::new(directory));
         self.unfinished.lock().strays = true;
         for id in self.table.load().keys() {
             if let Some(registration) = image.partition(*id) {
@@ -172,12 +184,9 @@ impl Reconciler {
         // `store_reopened` replaces the failure and the directory under this lock. A large delta
         // holds it for seconds, so leave the check to the next call instead of blocking a worker.
         let Some(_publishing) = self.publishing.try_lock() else { return };
-        if self.store_failure.is_reported() {
-            return;
-        }
-        match self.logs.directory().store().health() {
-            StoreHealth::Online | StoreHealth::Offline(StorageError::Closed) => {}
-            StoreHealth::Offline(error) => self.store_failure.report(&error),
+        self.store_failure.poll();
+        if self.logs.has_several() {
+            self.check_directories();
         }
     }
 
@@ -212,14 +221,20 @@ impl Reconciler {
             if !is_replaceable(registration, since) || awaits_election(&image, &partition.log()) {
                 continue;
             }
-            let directory = self.logs.directory();
-            match directory.delete(id).and_then(|()| self.logs.open_in(&directory, &image, *id)) {
+            if self.is_suspended(*id) {
+                continue;
+            }
+            let store = self.logs.store(partition.log().directory_id()).map_or(self.logs.first(), Arc::as_ref);
+            match store.delete(id).and_then(|()| self.logs.open_in(&store.logs(), &image, *id)) {
                 Ok(log) => {
                     tracing::warn!(partition = %id, leader = registration.leader.0, "replicating a damaged log again from the leader");
                     metrics::counter!("rookery_replica_copied_anew_total").increment(1);
-                    self.logs.request_reclaim();
-                    partition.store_reopened(log);
-                    self.apply(&image, *id, registration);
+                    if self.logs.has_several() {
+                        self.place_all(&image, vec![*id]);
+                    } else {
+                        partition.store_reopened(log);
+                        self.apply(&image, *id, registration);
+                    }
                 }
                 Err(error) => {
                     tracing::warn!(partition = %id, %error, "failed to delete a damaged log; retrying");
@@ -265,10 +280,13 @@ impl Reconciler {
                 &missed
             }
         };
-        stamp(&self.logs.directory(), image);
+        self.logs.stores.iter().for_each(|store| stamp(&store.logs(), image));
         self.table.image.store(image.clone());
         let changes = delta.local_changes(self.context.node);
         self.apply_changes(image, &changes);
+        if self.logs.has_several() && !delta.cluster.is_empty() {
+            self.place_suspended(image);
+        }
         self.delete_strays(image);
         if !delta.cluster.is_empty() || !delta.configs.is_empty() {
             self.refresh_leaders(image, &changes);
@@ -290,6 +308,10 @@ impl Reconciler {
         // Most changes are of leaders and ISRs, and need no copy of the table.
         let mut table = Cow::Borrowed(&*before);
         for id in changes.deleted.keys() {
+            if self.is_suspended(*id) {
+                self.placement.lock().forget(*id);
+                self.unfinished.lock().strays = true;
+            }
             if let Some(partition) = table.to_mut().remove(id) {
                 self.streams.unfollow(*id, None);
                 partition.store_failed(); // fails the requests that wait on it
@@ -299,8 +321,7 @@ impl Reconciler {
                     self.unfinished.lock().strays = true;
                     continue;
                 }
-                self.logs.request_reclaim();
-                if let Err(error) = self.logs.directory().delete(id) {
+                if let Err(error) = self.logs.delete(id) {
                     tracing::warn!(partition = %id, %error, "failed to delete the log of a removed replica; retrying");
                     self.unfinished.lock().strays = true;
                 }
@@ -309,10 +330,14 @@ impl Reconciler {
         }
         let kept: Vec<(&TopicIdPartition, &ReplicaChange)> = changes.leaders.iter().chain(&changes.followers).collect();
         for (id, _) in &kept {
+            if self.logs.has_several() {
+                self.place(image, **id, &mut table);
+                continue;
+            }
             if table.contains_key(id) {
                 continue;
             }
-            match self.logs.open_in(&self.logs.directory(), image, **id) {
+            match self.logs.open_in(&self.logs.first().logs(), image, **id) {
                 Ok(log) => {
                     table.to_mut().insert(**id, self.new_partition(log));
                 }
@@ -356,7 +381,7 @@ impl Reconciler {
             let Some(registration) = image.partition(id).filter(|r| r.replicas.contains(&self.context.node)) else {
                 continue;
             };
-            match self.logs.open_in(&self.logs.directory(), image, id) {
+            match self.logs.open_in(&self.logs.first().logs(), image, id) {
                 Ok(log) => {
                     table.entry(id).or_insert_with(|| self.new_partition(log));
                     created.push((id, registration));
@@ -384,10 +409,9 @@ impl Reconciler {
         {
             return;
         }
-        let directory = self.logs.directory();
         let compared = std::mem::take(&mut self.unfinished.lock().compared_strays);
-        let (mut left, mut deleted) = (false, false);
-        for log in directory.logs() {
+        let mut left = false;
+        for log in self.logs.all() {
             let id = log.topic_id_partition();
             let Some(why) = stray(image, self.context.node, id) else { continue };
             if is_kept(image, &log) {
@@ -399,9 +423,8 @@ impl Reconciler {
                 continue;
             }
             let bytes = log.size_bytes();
-            match directory.delete(&id) {
+            match self.logs.store(log.directory_id()).map_or(Ok(()), |store| store.delete(&id)) {
                 Ok(()) => {
-                    deleted = true;
                     tracing::info!(partition = %id, bytes, why = why.as_str(), "deleted a stray log");
                 }
                 Err(error) => {
@@ -412,9 +435,6 @@ impl Reconciler {
             }
         }
         self.unfinished.lock().strays = left;
-        if deleted {
-            self.logs.request_reclaim();
-        }
     }
 
     /// Whether `image` holds this process's current broker epoch.
@@ -483,6 +503,10 @@ impl Reconciler {
 
     fn refresh_logs(&self, image: &MetadataImage) {
         for (id, partition) in self.table.load().iter() {
+            // It is configured when it gets a log again.
+            if self.is_suspended(*id) && !partition.log().is_store_online() {
+                continue;
+            }
             if let Err(error) = self.logs.configure(&partition.log(), image) {
                 tracing::warn!(partition = %id, %error, "failed to apply topic configs to the log; retrying");
                 self.report("apply the topic configs to", *id, &error);

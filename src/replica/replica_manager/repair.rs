@@ -446,7 +446,8 @@ impl Repair {
                 }
                 // A replaceable log needs no report, because it is about to be replaced.
                 Some(since) if !is_marked && !self.is_replaceable(registration, since) => news.lost.push(*id),
-                None if is_marked => news.renewed.push(*id),
+                // With several directories, `placement.rs` reports the new log and its directory.
+                None if is_marked && !self.reconciler.logs.has_several() => news.renewed.push(*id),
                 _ => {}
             }
         }

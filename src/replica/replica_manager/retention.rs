@@ -3,6 +3,7 @@
 //! Only leaders apply `retention.ms` and `retention.bytes`. Followers adopt their leader's log
 //! start offset. Both settings are suspended during a quorum recovery, whose configs may be old.
 
+use super::local_store::LocalStore;
 use super::logs::{Logs, has_retention};
 use crate::context::ReplicaContext;
 use crate::partition::Role;
@@ -35,7 +36,6 @@ pub(super) struct Retention {
     pub producers_expired_ms: AtomicI64,
     /// The partitions on which the last pass failed.
     pub failed: Mutex<BTreeMap<TopicIdPartition, StallGuard>>,
-    pub reclaim_stall: Mutex<Option<StallGuard>>,
     pub topic_configs: Arc<TopicConfigs>,
     pub broker_configs: Arc<BrokerConfigs>,
 }
@@ -97,11 +97,11 @@ impl Retention {
     }
 
     /// Follows a retention pass. Reclaims any amount of space, or else merges tables. **Blocks.**
-    pub fn reclaim_or_merge(&self) {
+    pub fn reclaim_or_merge(&self, store: &LocalStore) {
         // This also counts deletions on followers and by DeleteRecords.
-        if self.context.deleted_bytes() > 0 {
-            self.reclaim();
-        } else if let Err(error) = self.logs.directory().store().merge_tables() {
+        if self.deleted_bytes(store) > 0 {
+            self.reclaim(store);
+        } else if let Err(error) = store.logs().store().merge_tables() {
             tracing::debug!(%error, "failed to merge small index tables");
         }
     }
@@ -122,30 +122,39 @@ impl Retention {
         }
     }
 
+    /// Partitions count their deletions for the whole broker, so each store gets all of them.
+    fn deleted_bytes(&self, store: &LocalStore) -> u64 {
+        let bytes = self.context.take_deleted_bytes();
+        for store in &self.logs.stores {
+            store.deleted_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
+        store.deleted_bytes.load(Ordering::Relaxed)
+    }
+
     /// Whether the caller must run [`reclaim`](Self::reclaim). Consumes a pending request for it.
-    pub fn take_reclaim_due(&self) -> bool {
-        let deleted = self.context.deleted_bytes();
-        let is_short = self.context.disk_space() != DiskSpace::Ample;
+    pub fn take_reclaim_due(&self, store: &LocalStore) -> bool {
+        let deleted = self.deleted_bytes(store);
+        let is_short = self.context.disk_space_in(store.id) != DiskSpace::Ample;
         let is_worth_it = deleted >= DELETED_BYTES_MAX || (is_short && deleted > 0);
-        let has_deleted_logs = self.logs.take_reclaim_request();
-        has_deleted_logs || is_worth_it || self.logs.directory().store().wants_to_reclaim()
+        let has_deleted_logs = store.reclaim_requested.swap(false, Ordering::AcqRel);
+        has_deleted_logs || is_worth_it || store.logs().store().wants_to_reclaim()
     }
 
     /// Returns the space of deleted records to the file system. **Blocks.**
-    pub fn reclaim(&self) {
-        self.context.forget_deleted_bytes();
+    pub fn reclaim(&self, store: &LocalStore) {
+        store.deleted_bytes.fetch_sub(self.deleted_bytes(store), Ordering::Relaxed);
         if !self.table.image.load().configs.table(StateTable::AutomaticMoves).is_empty() {
-            self.logs.directory().store().expect_deletions();
+            store.logs().store().expect_deletions();
         }
-        let failure = match self.logs.directory().store().reclaim() {
-            Ok(()) => self.logs.directory().store().reclaim_failure(),
+        let failure = match store.logs().store().reclaim() {
+            Ok(()) => store.logs().store().reclaim_failure(),
             Err(error) => {
                 tracing::warn!(%error, "failed to reclaim disk space");
-                self.logs.request_reclaim();
+                store.request_reclaim();
                 Some(error.to_string())
             }
         };
-        let mut stall = self.reclaim_stall.lock();
+        let mut stall = store.reclaim_stall.lock();
         match (failure, stall.as_mut()) {
             (None, _) => *stall = None,
             // As for retention, one failed pass is no stall.

@@ -178,13 +178,13 @@ impl Scrub {
         let mut unwritten = 0;
         // Use the directory, not the partition table: after a restart, a pass resumes before the
         // broker has caught up with the metadata.
-        let logs: Vec<TopicIdPartition> =
-            self.logs.directory().logs().iter().map(|log| log.topic_id_partition()).collect();
+        let logs: Vec<TopicIdPartition> = self.logs.all().iter().map(|log| log.topic_id_partition()).collect();
         for id in logs.into_iter().filter(|id| from.is_none_or(|(at, _)| *id >= at)) {
             let mut next = Some(from.filter(|(at, _)| *at == id).map_or(0, |(_, offset)| offset));
             while let Some(offset) = next {
-                self.wait_for_turn().await;
-                let Some(log) = self.logs.directory().get(&id) else { break };
+                let Some(log) = self.logs.get(&id) else { break };
+                self.wait_for_turn(&log).await;
+                let Some(log) = self.logs.get(&id) else { break };
                 let step_bytes = log.io_budget().step_bytes(IoClass::Scrub, STEP_BYTES);
                 let step = match storage::blocking(move || IoClass::Scrub.run(|| log.scrub(offset, step_bytes))).await {
                     Some(Ok(step)) => step,
@@ -232,12 +232,12 @@ impl Scrub {
         }
     }
 
-    async fn wait_for_turn(&self) {
-        while self.context.disk_space() != DiskSpace::Ample {
+    async fn wait_for_turn(&self, log: &storage::PartitionLog) {
+        while self.context.disk_space_of(log) != DiskSpace::Ample {
             self.status.lock().held_up = Some("the disk is short of space".to_owned());
             sleep(PAUSE).await;
         }
-        let budget = self.logs.directory().store().io_budget();
+        let budget = log.io_budget();
         self.status.lock().held_up = (budget.pause(IoClass::Scrub) > BUSY).then(|| "the disk is busy".to_owned());
         budget.turn(IoClass::Scrub).await;
         self.status.lock().held_up = None;

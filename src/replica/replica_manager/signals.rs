@@ -9,6 +9,10 @@ pub(super) struct Signals {
     pub damage_found: Notify,
     /// Wakes the cleaner: a config has changed, or another replica waits for a pass.
     pub cleaner_needed: Notify,
+    /// Wakes the maintenance task: one of several stores has failed.
+    pub write_failed: Notify,
+    /// There are new directory assignments to send to the controller.
+    pub assignments: Notify,
 }
 
 impl Signals {

@@ -208,7 +208,7 @@ async fn failing_space_reclamation_is_reported_until_a_pass_succeeds() {
     use rookery_storage::{LogStore, StorageError};
     let store = store();
     let manager = start_with_clock(&store, Arc::new(TestClock::default()));
-    let retry = async || manager.maintenance.retention.reclaim();
+    let retry = async || manager.maintenance.retention.reclaim(manager.logs.first());
     store.crash(0);
     let expected = format!("reclaim disk space: {}", StorageError::Closed);
     manager.stalls().repeat_until_listed(&[expected.as_str()], &retry).await;

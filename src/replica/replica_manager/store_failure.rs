@@ -1,49 +1,58 @@
-//! Takes all replicas offline when the store fails, and reports the failure to the store's owner.
+//! Takes a store's replicas offline when it fails, and reports the failure to the store's owner.
 
+use super::local_store::LocalStore;
 use super::signals::Signals;
 use crate::table::PartitionTable;
-use rookery_storage::StorageError;
+use rookery_storage::{StorageError, StoreHealth};
 use std::sync::{Arc, Weak};
-use tokio::sync::watch;
 
 pub(super) struct StoreFailure {
     /// Weak, because the table's partitions report here.
     table: Weak<PartitionTable>,
     signals: Arc<Signals>,
-    failure: watch::Sender<Option<StorageError>>,
+    stores: Vec<Arc<LocalStore>>,
 }
 
 impl StoreFailure {
-    pub fn new(table: &Arc<PartitionTable>, signals: Arc<Signals>) -> Self {
-        Self { table: Arc::downgrade(table), signals, failure: watch::Sender::new(None) }
+    pub fn new(table: &Arc<PartitionTable>, signals: Arc<Signals>, stores: Vec<Arc<LocalStore>>) -> Self {
+        Self { table: Arc::downgrade(table), signals, stores }
     }
 
-    pub fn subscribe(&self) -> watch::Receiver<Option<StorageError>> {
-        self.failure.subscribe()
+    /// With several stores, this leaves the report to the reconciler, which may be switching a
+    /// replica to another one. The failed store acknowledges nothing meanwhile.
+    pub fn write_failed(&self, error: &StorageError) {
+        match &self.stores[..] {
+            [only] => self.report(only, error),
+            _ => self.signals.write_failed.notify_one(),
+        }
     }
 
-    pub fn is_reported(&self) -> bool {
-        self.failure.borrow().is_some()
+    /// Reports the stores that have failed since the last call. The caller holds `publishing`.
+    pub fn poll(&self) {
+        for store in self.stores.iter().filter(|store| store.is_online()) {
+            match store.logs().store().health() {
+                StoreHealth::Online | StoreHealth::Offline(StorageError::Closed) => {}
+                StoreHealth::Offline(error) => self.report(store, &error),
+            }
+        }
     }
 
-    /// Sets or clears the failure without touching the replicas. Returns the previous one.
-    pub fn replace(&self, failure: Option<StorageError>) -> Option<StorageError> {
-        self.failure.send_replace(failure)
-    }
-
-    /// Fails every replica: they share the store, and an idle one would only notice at its next
-    /// append.
-    pub fn report(&self, error: &StorageError) {
+    /// Fails every replica of the store, because an idle one would only notice at its next append.
+    fn report(&self, store: &LocalStore, error: &StorageError) {
         let Some(table) = self.table.upgrade() else { return };
-        table.load().values().for_each(|partition| partition.store_failed());
+        for partition in table.load().values() {
+            if self.stores.len() == 1 || partition.log().directory_id() == store.id {
+                partition.store_failed();
+            }
+        }
         self.signals.leadership_changed();
-        let first = self.failure.send_if_modified(|failure| {
+        let first = store.failure.send_if_modified(|failure| {
             let first = failure.is_none();
             *failure = Some(error.clone());
             first
         });
         if first {
-            tracing::error!(%error, "the data directory is offline; taking this broker's replicas offline");
+            tracing::error!(%error, directory = %store.id, "the data directory is offline; taking its replicas offline");
         }
     }
 }

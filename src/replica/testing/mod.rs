@@ -168,7 +168,11 @@ impl Wire {
 }
 
 pub fn start_as(node: NodeId, logs: LogDirectory, clock: Arc<dyn Clock>, pool: PeerPool) -> Arc<ReplicaManager> {
-    let config = ReplicaManagerConfig {
+    ReplicaManager::new(manager_config(node), logs, clock, pool, 1)
+}
+
+pub fn manager_config(node: NodeId) -> ReplicaManagerConfig {
+    ReplicaManagerConfig {
         node,
         replica: ReplicaConfig::default(),
         fetcher: FetcherConfig::default(),
@@ -176,8 +180,7 @@ pub fn start_as(node: NodeId, logs: LogDirectory, clock: Arc<dyn Clock>, pool: P
         retention_interval: Duration::from_secs(3600),
         broker_configs: Arc::new(BrokerConfigs::new(ME, [])),
         scrub: ScrubConfig::default(),
-    };
-    ReplicaManager::new(config, logs, clock, pool, 1)
+    }
 }
 
 /// The metadata log, as the image of all its entries.

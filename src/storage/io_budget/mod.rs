@@ -60,7 +60,8 @@ pub(crate) struct IoCost {
 pub struct IoBudget(Option<Arc<Mutex<Pacer>>>);
 
 impl IoBudget {
-    pub(crate) fn for_disk() -> Self {
+    /// A new budget, for all stores on one device.
+    pub fn for_disk() -> Self {
         Self(Some(Arc::new(Mutex::new(Pacer::new(Instant::now())))))
     }
 

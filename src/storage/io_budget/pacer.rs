@@ -23,7 +23,9 @@
 //! 3. **Latency that background work causes above the floor never becomes normal.**
 
 use super::{IoClass, IoCost};
+use crate::shared_gauge::SharedGauge;
 use rookery_base::planted::planted;
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 pub(super) const MIB: f64 = (1 << 20) as f64;
@@ -133,7 +135,9 @@ pub(super) struct Pacer {
     accounts: [Account; WEIGHTS.len()],
     commits: Latency,
     reads: Latency,
-    committing_since: Option<Instant>,
+    /// One for each store on the disk that is committing. Their order does not affect the mean.
+    committing_since: VecDeque<Instant>,
+    rate_gauge: SharedGauge,
     window_start: Instant,
     window_in_cycle: u32,
     /// In the current window.
@@ -152,7 +156,8 @@ impl Pacer {
             accounts: Default::default(),
             commits: Latency::default(),
             reads: Latency::default(),
-            committing_since: None,
+            committing_since: VecDeque::new(),
+            rate_gauge: SharedGauge::sum("budget", metrics::gauge!("rookery_storage_io_budget_bytes_per_second")),
             window_start: now,
             window_in_cycle: 0,
             committed_bytes: 0,
@@ -172,7 +177,7 @@ impl Pacer {
 
     fn end_window(&mut self) {
         let now = self.now;
-        if let Some(age) = self.committing_since.map(|since| now - since).filter(|age| *age >= WINDOW) {
+        if let Some(age) = self.committing_since.front().map(|since| now - *since).filter(|age| *age >= WINDOW) {
             self.commits.record(age.as_secs_f64(), now);
         }
         let has_background = |within| self.accounts.iter().any(|account| account.was_active(within, now));
@@ -196,7 +201,7 @@ impl Pacer {
         let committed = std::mem::take(&mut self.committed_bytes) as f64 / (now - self.window_start).as_secs_f64();
         self.floor = RATE_MIN.max(committed * FLOOR_PER_COMMITTED);
         self.rate = self.rate.min(RATE_MAX).max(self.floor);
-        metrics::gauge!("rookery_storage_io_budget_bytes_per_second").set(self.rate);
+        self.rate_gauge.set(self.rate);
     }
 
     fn is_probe(&self) -> bool {
@@ -212,11 +217,11 @@ impl Pacer {
     }
 
     pub fn begin_commit(&mut self) {
-        self.committing_since = Some(self.now);
+        self.committing_since.push_back(self.now);
     }
 
     pub fn end_commit(&mut self, bytes: usize) {
-        if let Some(since) = self.committing_since.take() {
+        if let Some(since) = self.committing_since.pop_front() {
             self.commits.record((self.now - since).as_secs_f64(), self.now);
             self.committed_bytes += bytes;
         }

@@ -106,6 +106,11 @@ pub struct TailCopy {
 }
 
 impl TailCopy {
+    /// The directory that holds the log and the file.
+    pub fn directory_id(&self) -> rookery_raft::ids::DirectoryId {
+        self.log.directory_id()
+    }
+
     pub fn new(log: Arc<PartitionLog>, header: TailHeader) -> Result<Self, TailCopyError> {
         let files = log.store.saved_tails().ok_or_else(|| io::Error::from(io::ErrorKind::Unsupported))?;
         Ok(Self { rest: header.start_offset..header.end_offset, written_bytes: 0, log, files, header })

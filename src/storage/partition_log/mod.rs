@@ -63,6 +63,7 @@ mod append;
 mod arrivals;
 mod checkpoint;
 mod compaction;
+mod copy;
 mod damage;
 #[cfg(test)]
 mod damage_tests;
@@ -108,10 +109,11 @@ use super::time_index::OpenChunk;
 use super::verification::GuardFences;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
+use rookery_raft::ids::{DirectoryId, LeaderEpoch, TopicIdPartition};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio::sync::oneshot;
 
 pub use super::producer_state::AppendOrigin;
@@ -120,6 +122,9 @@ pub use append::LeaderRecords;
 pub use append::{AppendInfo, LeaderAppend};
 #[doc(hidden)]
 pub use compaction::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
+#[doc(hidden)]
+pub use copy::LogCopy;
+pub(super) use copy::discard_copy;
 pub use damage::{Damage, RepairError, Scrubbed};
 #[doc(hidden)]
 pub use divergence::{TailCopy, TailCopyError};
@@ -227,6 +232,8 @@ pub struct PartitionLog {
     partition: TopicIdPartition,
     id: LocalPartitionId,
     generation: StoreGeneration,
+    directory_id: DirectoryId,
+    is_being_copied: AtomicBool,
     recovered_high_watermark: i64,
     recovered_durability: Durability,
     store: Arc<dyn LogStore>,
@@ -323,6 +330,18 @@ impl PartitionLog {
     /// The store generation that the log was loaded under.
     pub fn generation(&self) -> StoreGeneration {
         self.generation
+    }
+
+    /// The directory that holds the log.
+    #[doc(hidden)]
+    pub fn directory_id(&self) -> DirectoryId {
+        self.directory_id
+    }
+
+    /// Stops notifying the listener, which now uses another log.
+    #[doc(hidden)]
+    pub fn remove_listener(&self) {
+        *self.listener.lock() = None;
     }
 
     /// The budget that paces background work on this log's disk.

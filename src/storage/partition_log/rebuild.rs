@@ -192,6 +192,8 @@ impl PartitionLog {
             partition,
             id,
             generation: store.generation(),
+            directory_id: store.identity().directory_id,
+            is_being_copied: false.into(),
             recovered_high_watermark: state.high_watermark,
             recovered_durability: state.durability,
             store,

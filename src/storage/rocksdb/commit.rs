@@ -25,8 +25,9 @@ use super::super::error::StorageError;
 use super::super::log_store::{ExtendedWrite, WriteCompletion};
 use super::open_mark::OpenMark;
 use super::writer::Writer;
+use crate::shared_gauge::SharedGauge;
 use by_caller::{Failure, SmallCommitTime};
-use metrics::{Counter, Gauge, Histogram};
+use metrics::{Counter, Histogram};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rookery_raft::image::config_def::{DURABILITY_FSYNC, DURABILITY_OS};
 use std::collections::VecDeque;
@@ -95,12 +96,12 @@ pub struct CommitQueue {
     /// Notified when a group is completed or the queue fails.
     done: Condvar,
     bytes_max: usize,
-    queued_bytes: Gauge,
+    queued_bytes: SharedGauge,
 }
 
 impl CommitQueue {
     pub fn new(bytes_max: usize) -> Self {
-        let queued_bytes = metrics::gauge!("rookery_storage_queued_bytes");
+        let queued_bytes = SharedGauge::sum("queued", metrics::gauge!("rookery_storage_queued_bytes"));
         Self { state: Mutex::default(), wake: Condvar::new(), done: Condvar::new(), bytes_max, queued_bytes }
     }
 

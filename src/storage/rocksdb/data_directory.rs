@@ -4,10 +4,12 @@
 //! lost votes or records that it acknowledged under this directory id. Without the list, a lost
 //! part would look like a new one.
 
+mod others;
+
 use crate::fs::{if_present, remove_durably, sync_parent, write_durably};
 use rookery_raft::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -110,6 +112,12 @@ struct Properties {
     /// The parts that were ever created in the directory.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     parts: BTreeSet<Part>,
+    /// In the first of `log.dirs`: the other ones, as of the last start.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    other_directories: BTreeMap<String, DirectoryId>,
+    /// Whether it is one of those.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_secondary: bool,
 }
 
 /// A locked data directory. Dropping it releases the lock.
@@ -153,8 +161,16 @@ impl DataDirectory {
         let Some(text) = text else {
             let directory_id = DirectoryId::random();
             let (former_ids, cluster_id, parts) = (Vec::new(), None, BTreeSet::new());
-            let properties =
-                Properties { format_version: JOURNAL_FORMAT, node_id, directory_id, former_ids, cluster_id, parts };
+            let properties = Properties {
+                format_version: JOURNAL_FORMAT,
+                node_id,
+                directory_id,
+                former_ids,
+                cluster_id,
+                parts,
+                other_directories: BTreeMap::new(),
+                is_secondary: false,
+            };
             write_durably(&file, &to_json(&properties)).map_err(io_error)?;
             tracing::info!(path = %path.display(), %directory_id, "created a new data directory");
             return Ok(Self { path: path.to_owned(), properties, _lock: lock });

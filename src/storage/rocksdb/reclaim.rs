@@ -50,6 +50,7 @@ use super::writer::Engine;
 use crate::fs::io_error;
 use crate::io_budget::IoClass;
 use crate::journal::SegmentId;
+use crate::shared_gauge::SharedGauge;
 use ::rocksdb::BoundColumnFamily;
 use bytes::Bytes;
 use draining::Draining;
@@ -109,6 +110,8 @@ pub struct Reclaimer {
     /// Whether the next slice of the conversion is due, or will be with the first stamp.
     is_converting: AtomicBool,
     pinned_bytes: AtomicU64,
+    garbage_bytes: SharedGauge,
+    unsorted_bytes: SharedGauge,
     failure: Mutex<Option<String>>,
 }
 
@@ -149,6 +152,8 @@ impl Reclaimer {
             history: Mutex::default(),
             moved_files: Mutex::default(),
             pinned_bytes: AtomicU64::new(0),
+            garbage_bytes: SharedGauge::sum("garbage", metrics::gauge!("rookery_storage_garbage_bytes")),
+            unsorted_bytes: SharedGauge::sum("unsorted", metrics::gauge!("rookery_storage_unsorted_bytes")),
             failure: Mutex::default(),
         }
     }

@@ -127,6 +127,16 @@ impl RocksDbStore {
     /// The store of a directory that is bound to a cluster, not open yet:
     /// [`reopen`](LogStore::reopen) opens it.
     pub fn closed(directory: DataDirectory, config: RocksDbConfig) -> Result<Arc<Self>, OpenError> {
+        Self::closed_on(directory, config, IoBudget::for_disk())
+    }
+
+    /// Like [`closed`](Self::closed), with a budget that other stores on the device may share.
+    #[doc(hidden)]
+    pub fn closed_on(
+        directory: DataDirectory,
+        config: RocksDbConfig,
+        io_budget: IoBudget,
+    ) -> Result<Arc<Self>, OpenError> {
         let cluster_id = directory.cluster_id().ok_or_else(|| OpenError::NoCluster(directory.path().to_owned()))?;
         Ok(Arc::new(Self {
             path: directory.path().to_owned(),
@@ -135,7 +145,7 @@ impl RocksDbStore {
             directory: Arc::new(Mutex::new(directory)),
             raised_format: Arc::default(),
             config,
-            io_budget: IoBudget::for_disk(),
+            io_budget,
             generation: AtomicU64::new(0),
             next_partition: AtomicU32::new(0),
             loss: Mutex::new(Loss::Nothing),

@@ -35,6 +35,13 @@ impl<'a> Poll<'a> {
         let reports = &cluster.log_reports;
         let has_log = |broker: &NodeId| partition.directory_of(*broker) != Some(DirectoryId::LOST);
         let brokers: ReplicaList = partition.replicas.iter().copied().filter(has_log).collect();
+        // A broker that started without the directory has no replica that could report.
+        let can_report = |id: NodeId| {
+            let directory = partition.directory_of(id).unwrap_or_default();
+            image.cluster.broker(id).is_none_or(|broker| {
+                broker.fenced || broker.record.directories.len() == 1 || broker.can_host(directory)
+            })
+        };
         let mut replicas = Vec::new();
         let mut expected = ReplicaList::new();
         for &broker in &brokers {
@@ -47,7 +54,7 @@ impl<'a> Poll<'a> {
                     suitability: cluster.suitability(image, partition, broker),
                     waited,
                 })),
-                None if reports.is_running(image, broker, now) => expected.push(broker),
+                None if reports.is_running(image, broker, now) && can_report(broker) => expected.push(broker),
                 None => {}
             }
         }

@@ -36,7 +36,7 @@ fn restart(cluster: &mut Cluster, stored: Option<Stamp>) -> Result<DirectoryStat
     cluster.now += Duration::from_secs(60);
     let request =
         ControllerRequest::RegisterBroker(cluster.registration(1, &[(directory(1, 0), DirectoryState::Online)]));
-    submit(cluster, ControllerCommand::Stamped(Box::new(StampedRequest::new(request, None, stored))))?;
+    submit(cluster, ControllerCommand::Stamped(Box::new(StampedRequest::new(request, None, vec![stored]))))?;
     Ok(cluster.image.cluster.broker(NodeId(1)).unwrap().record.directories[0].state)
 }
 
@@ -50,7 +50,7 @@ fn heartbeat(cluster: &mut Cluster, seen: Option<Stamp>) -> Result<(), Controlle
         oldest_unfinished_commit: Duration::ZERO,
         disk_space: DiskSpace::Ample,
     });
-    submit(cluster, ControllerCommand::Stamped(Box::new(StampedRequest::new(request, seen, seen)))).map(drop)
+    submit(cluster, ControllerCommand::Stamped(Box::new(StampedRequest::new(request, seen, vec![seen])))).map(drop)
 }
 
 #[test]

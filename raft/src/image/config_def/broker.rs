@@ -18,7 +18,6 @@ const ANY_DOUBLE: ConfigType = Double(f64::MIN, f64::MAX);
 pub(super) const ACLS: &str = "the authorizer has no setting of this name";
 const JVM: &str = "there is no JVM to load plugin classes; metrics are at /metrics";
 const KERBEROS: &str = "Kerberos (GSSAPI) is not supported";
-const ONE_DIRECTORY: &str = "a node has one data directory";
 const PARKED: &str = "a request waits in the coordinator until the previous transaction is complete";
 const PEERS: &str = "nodes communicate over peer.listener, which has its own timeouts";
 const PURGATORY: &str = "completed requests leave the purgatory immediately";
@@ -91,7 +90,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("controller.quota.window.num", Int(1, INT), "11", Does("windows of unused `controller_mutation_rate` that a client may save up")),
     fixed("controller.quota.window.size.seconds", Int(1, INT), "1", Does("length of one window of `controller.quota.window.num`, in seconds")),
     fixed("controller.socket.timeout.ms", ANY_INT, "30000", Nothing(PEERS)),
-    live(CORDONED_LOG_DIRS, List, "", Does("if not empty (usually `*`, as a node has one data directory), no new partitions are placed on this broker; takes effect only as a dynamic config")),
+    live(CORDONED_LOG_DIRS, List, "", Does("if not empty (usually `*`), no new partitions are placed on any directory of this broker; takes effect only as a dynamic config")),
     fixed("create.topic.policy.class.name", Class, "", Nothing(UNENFORCED)),
     fixed("default.replication.factor", Int(1, SHORT as i32), "3", Does("default replication factor of new topics, capped at the number of brokers")),
     fixed("delegation.token.expiry.check.interval.ms", Long(1, LONG), "3600000", Does("interval at which expired delegation tokens are removed from the metadata")),
@@ -182,7 +181,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     live("log.cleaner.threads", Int(0, INT), "1", Does("number of logs that are compacted at the same time; capped at 16")),
     fixed("log.dir", List, "", Does("the data directory, if log.dirs is not set")),
     fixed("log.dir.failure.timeout.ms", Long(1, LONG), "30000", Nothing("a failed data directory is reported immediately")),
-    fixed("log.dirs", List, "rookery-data", Does("the data directory (only one); created if it does not exist")),
+    fixed("log.dirs", List, "rookery-data", Does("the data directories, one per disk, created if they do not exist; the first also holds the metadata log")),
     fixed("log.flush.offset.checkpoint.interval.ms", Int(0, INT), "60000", Nothing(SYNCED)),
     fixed("log.flush.scheduler.interval.ms", ANY_LONG, "9223372036854775807", Nothing(SYNCED)),
     fixed("log.flush.start.offset.checkpoint.interval.ms", Int(0, INT), "60000", Nothing(SYNCED)),
@@ -214,7 +213,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     live("num.network.threads", Int(1, INT), "3", Nothing(THREADS)),
     fixed("num.partitions", Int(1, 100_000), "1", Does("default number of partitions of new topics")),
     live("num.recovery.threads.per.data.dir", Int(1, INT), "2", Nothing("there are no per-partition segments to recover at startup")),
-    fixed("num.replica.alter.log.dirs.threads", ANY_INT, "", Nothing(ONE_DIRECTORY)),
+    fixed("num.replica.alter.log.dirs.threads", ANY_INT, "", Nothing("a broker moves one replica at a time between its log directories")),
     live("num.replica.fetchers", Int(1, INT), "1", Nothing("there is always one fetcher per source broker")),
     fixed("offset.metadata.max.bytes", ANY_INT, "4096", Does("maximum size of a committed offset's metadata, in bytes")),
     fixed("offsets.commit.timeout.ms", Int(1, INT), "5000", Does("timeout for replicating an offset commit or a group assignment, in milliseconds")),
@@ -258,7 +257,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("remote.log.storage.manager.class.path", Text, "", Nothing(TIERED)),
     fixed("remote.log.storage.manager.impl.prefix", Text, "rsm.config.", Nothing(TIERED)),
     fixed("remote.log.storage.system.enable", Boolean, "false", Nothing(TIERED)),
-    live("replica.alter.log.dirs.io.max.bytes.per.second", Long(0, LONG), "9223372036854775807", Nothing(ONE_DIRECTORY)),
+    live("replica.alter.log.dirs.io.max.bytes.per.second", Long(0, LONG), "9223372036854775807", Does("limits the rate at which a broker moves replicas between its log directories")),
     fixed("replica.fetch.backoff.ms", Int(0, INT), "1000", Nothing("replica fetchers choose their own backoff")),
     fixed("replica.fetch.max.bytes", Int(0, INT), "1048576", Does("maximum bytes per partition in a replica fetch")),
     fixed("replica.fetch.min.bytes", ANY_INT, "1", Nothing("the leader sends each batch to its followers immediately")),

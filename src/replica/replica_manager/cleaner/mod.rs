@@ -180,9 +180,9 @@ impl Cleaner {
             None | Some(Ok(None) | Err(StorageError::QueueFull { .. })) => return Ok(()),
             Some(Err(error)) => return Err(CleanerError::Storage(error).into()),
         };
-        while self.may_continue(id, &policy) && !partition.is_diverged() {
+        while self.may_continue(id, &policy) && !partition.is_diverged() && !partition.log().is_being_copied() {
             // Survivors are written before the space of the old batches is reclaimed.
-            if self.context.disk_space() == DiskSpace::Reserve {
+            if self.context.disk_space_of(&partition.log()) == DiskSpace::Reserve {
                 return Err(PassError::DiskFull);
             }
             let log = partition.log();

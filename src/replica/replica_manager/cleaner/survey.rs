@@ -77,7 +77,9 @@ impl Cleaner {
             let last = TopicIdPartition { partition: i32::MAX, ..first };
             next = table.range((Bound::Excluded(last), Bound::Unbounded)).next().map(|(id, _)| *id);
             let Some(policy) = self.policy(first) else { continue };
-            for (_, partition) in table.range(first..=last).filter(|(_, partition)| partition.role().0 != Role::Offline)
+            for (_, partition) in table
+                .range(first..=last)
+                .filter(|(_, partition)| partition.role().0 != Role::Offline && !partition.log().is_being_copied())
             {
                 compacted.push(partition.id());
                 // This fails on a follower. The next survey retries a refused write.

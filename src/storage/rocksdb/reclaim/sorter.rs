@@ -71,7 +71,7 @@ impl Pass<'_> {
         took: Duration,
     ) -> Result<Option<Duration>, StorageError> {
         let unsorted: u64 = self.usages.iter().flatten().map(|(_, usage)| usage.unsorted_bytes).sum();
-        metrics::gauge!("rookery_storage_unsorted_bytes").set(unsorted as f64);
+        self.reclaimer.unsorted_bytes.set(unsorted as f64);
         let mut candidates = self.candidates(files);
         let deadline = Instant::now() + AGE_MIN.min(2 * took);
         while !self.repeats || Instant::now() < deadline {

@@ -82,7 +82,7 @@ impl Pass<'_> {
         let has_shrunk = dead.iter().map(|dead| dead.bytes).sum::<u64>() > GARBAGE_MIN.max(stored / 2);
         self.history.seals_next = self.has_deletions && has_shrunk || self.is_cleaner_busy;
         self.garbage = files.garbage(Duration::ZERO);
-        metrics::gauge!("rookery_storage_garbage_bytes").set((self.garbage + pinned) as f64);
+        self.reclaimer.garbage_bytes.set((self.garbage + pinned) as f64);
 
         let mut next = None;
         for (family, live) in keys {

@@ -1,0 +1,61 @@
+//! [`LocalStore`]: the state of one of the broker's log directories.
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use rookery_base::stalls::StallGuard;
+use rookery_raft::ids::{DirectoryId, TopicIdPartition};
+use rookery_storage::{LogDirectory, StorageError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use tokio::sync::watch;
+
+/// A log directory that opened when the node started.
+#[doc(hidden)]
+pub struct LocalStore {
+    pub id: DirectoryId,
+    /// Replaced when the store is reopened.
+    pub(super) logs: ArcSwap<LogDirectory>,
+    /// Set from a failure until the replicas have the logs of the reopened store.
+    pub(super) failure: watch::Sender<Option<StorageError>>,
+    pub(super) available_bytes: AtomicU64,
+    /// Bytes that the broker has deleted, in any directory, since this one last reclaimed space.
+    pub(super) deleted_bytes: AtomicU64,
+    pub(super) reclaim_requested: AtomicBool,
+    pub(super) reclaim_stall: Mutex<Option<StallGuard>>,
+}
+
+impl LocalStore {
+    pub(super) fn new(logs: LogDirectory) -> Arc<Self> {
+        Arc::new(Self {
+            id: logs.store().identity().directory_id,
+            logs: ArcSwap::from_pointee(logs),
+            failure: watch::Sender::new(None),
+            available_bytes: AtomicU64::new(0),
+            deleted_bytes: AtomicU64::new(0),
+            reclaim_requested: AtomicBool::new(false),
+            reclaim_stall: Mutex::new(None),
+        })
+    }
+
+    pub fn logs(&self) -> Arc<LogDirectory> {
+        self.logs.load_full()
+    }
+
+    pub fn failure(&self) -> watch::Receiver<Option<StorageError>> {
+        self.failure.subscribe()
+    }
+
+    pub fn is_online(&self) -> bool {
+        self.failure.borrow().is_none()
+    }
+
+    /// Queues the deletion of a log.
+    pub(super) fn delete(&self, id: &TopicIdPartition) -> Result<(), StorageError> {
+        self.logs().delete(id).inspect(|()| self.request_reclaim())
+    }
+
+    /// Has the next maintenance tick reclaim the space of deleted logs.
+    pub(super) fn request_reclaim(&self) {
+        self.reclaim_requested.store(true, Ordering::Release);
+    }
+}

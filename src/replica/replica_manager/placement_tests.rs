@@ -1,0 +1,352 @@
+//! A broker with two log directories: placement, failures, and moves that are interrupted.
+
+use super::*;
+use crate::Role;
+use crate::testing::*;
+use futures_util::FutureExt;
+use rookery_peer::{AddressBook, PeerConfig, PeerEvents};
+use rookery_protocol::batch::{RecordBatchBuilder, TransactionMarker};
+use rookery_raft::controller::directory_control::AssignmentKind;
+use rookery_raft::record::{Directory, DirectoryState, MetadataRecord, PartitionChange};
+use rookery_storage::memory_store::Fault;
+use rookery_storage::{LogCopy, LogStore, MarkerRules, MemoryStore, ReadLimit};
+
+const A: DirectoryId = DirectoryId(uuid::Uuid::from_u128(101));
+const B: DirectoryId = DirectoryId(uuid::Uuid::from_u128(102));
+
+struct Broker {
+    stores: [Arc<MemoryStore>; 2],
+    clock: Arc<TestClock>,
+    metadata: Log,
+    manager: Arc<ReplicaManager>,
+}
+
+impl Broker {
+    fn new() -> Self {
+        rookery_storage::inline::turn_on();
+        Self::start([A, B].map(|id| MemoryStore::new(id, ClusterId::NONE, Arc::new(|| Duration::ZERO))), Log::new())
+    }
+
+    fn start(stores: [Arc<MemoryStore>; 2], mut metadata: Log) -> Self {
+        let pool =
+            PeerPool::new(identity(ME), AddressBook::new(), PeerConfig::default(), PeerEvents::new(), Arc::new(|| 0.5));
+        let clock = Arc::new(TestClock::default());
+        let others = vec![Ok(open(&stores[1]))];
+        let manager =
+            ReplicaManager::with_directories(manager_config(ME), open(&stores[0]), others, clock.clone(), pool, 1);
+        manager.logs.stores.iter().for_each(|store| manager.set_space_of(store, DiskSpace::Ample, 1 << 30));
+        let epoch = BrokerEpoch(metadata.0.offset.0 + 1);
+        metadata.register(&manager, epoch.0);
+        let directories = [A, B].map(|id| Directory { id, state: DirectoryState::Online }).to_vec();
+        metadata.tell(&manager, &[MetadataRecord::BrokerDirectories { id: ME, epoch, directories }]);
+        Self { stores, clock, metadata, manager }
+    }
+
+    fn after_power_loss(&self) -> Self {
+        Self::start(self.stores.each_ref().map(|store| store.durable_copy()), Log(self.metadata.0.clone()))
+    }
+
+    fn create(&mut self, mut records: Vec<MetadataRecord>) {
+        let MetadataRecord::Partition { registration, .. } = &mut records[1] else { unreachable!() };
+        registration.directories[0] = A;
+        self.metadata.tell(&self.manager, &records);
+    }
+
+    fn change(&mut self, id: TopicIdPartition, edit: impl FnOnce(&mut PartitionChange)) {
+        let old = self.metadata.0.partition(id).unwrap();
+        let mut change = PartitionChange::new(id.topic_id, id.partition, old.partition_epoch.next());
+        change.leader_epoch = Some(old.leader_epoch.next());
+        change.directories = Some(old.directories.clone());
+        edit(&mut change);
+        self.metadata.tell(&self.manager, &[MetadataRecord::PartitionChange(change)]);
+    }
+
+    /// Grants the pending assignments, as the controller does.
+    fn assign(&mut self) -> Vec<(DirectoryId, AssignmentKind)> {
+        let (_, assignments) = self.manager.directory_assignments();
+        for assignment in &assignments {
+            self.change(assignment.partition, |change| {
+                assert_eq!(change.partition_epoch, assignment.partition_epoch.next());
+                change.directories.as_mut().unwrap()[0] = assignment.directory;
+            });
+        }
+        assignments.iter().map(|assignment| (assignment.directory, assignment.kind)).collect()
+    }
+
+    fn commit(&self) {
+        for store in &self.stores {
+            store.commit();
+        }
+    }
+
+    /// Runs the periodic work, and counts the logs in each store, unfinished copies included.
+    fn tick(&self) -> [usize; 2] {
+        self.manager.reconciler.check_store();
+        self.commit();
+        self.stores.each_ref().map(|store| store.durable_copy().partitions().unwrap().len())
+    }
+
+    fn fail(&self, store: usize) {
+        self.stores[store].inject(Fault::FsyncFails { kept: 0 });
+        // Any write reveals the fault.
+        let other = TopicIdPartition { partition: 9, ..P };
+        self.manager.logs.stores[store].logs().get_or_create(other, self.replica().log().class()).unwrap();
+        self.commit();
+        self.tick();
+    }
+
+    fn reopen(&self, store: usize) {
+        self.stores[store].reopen().unwrap();
+        self.manager.store_reopened(open(&self.stores[store])).unwrap();
+    }
+
+    fn replica(&self) -> Arc<Partition> {
+        self.manager.partition(P).unwrap()
+    }
+
+    /// Appends an aborted transaction and `bytes` of records, if the replica leads.
+    fn write(&self, bytes: usize) -> bool {
+        let replica = self.replica();
+        let producer = replica.log().offsets().log_end;
+        let how = || acks_of_leader(LeaderEpoch::NONE);
+        if replica.append_as_leader(transactional_batch(producer, 0, 0), how()).is_err() {
+            return false;
+        }
+        let mut batch = RecordBatchBuilder::new();
+        batch.push(producer, None, Some(&vec![7; bytes]), &[]);
+        replica.append_as_leader(batch.build().unwrap().into_bytes(), how()).unwrap();
+        let marker = TransactionMarker::new(producer, 0, 0, false);
+        replica.append_marker(marker, MarkerRules::default(), replica.role().1).unwrap();
+        self.stores[usize::from(replica.log().directory_id() == B)].commit();
+        true
+    }
+
+    /// All that a move must preserve.
+    fn contents(&self) -> impl PartialEq + use<> {
+        let log = self.replica().log();
+        let offsets = log.offsets();
+        let store = &self.stores[usize::from(log.directory_id() == B)];
+        let id = store.partitions().unwrap()[0].id;
+        (
+            log.read(offsets.log_start, offsets.log_end, ReadLimit { max_bytes: usize::MAX, at_least_one: true })
+                .unwrap(),
+            store.read_batches(id, log.class(), 0..i64::MAX, usize::MAX).unwrap().len(),
+            store.time_entries(id, 0..i64::MAX, usize::MAX).unwrap(),
+            store.aborted_transactions(id, 0..i64::MAX, usize::MAX).unwrap(),
+            (offsets, log.end(), log.size_bytes(), log.producers().producers().len()),
+        )
+    }
+}
+
+/// Moves `P` to `B` under writes and a deletion, and calls `visit` after each event. Returns the
+/// number of events.
+async fn run_move(broker: &mut Broker, mut visit: impl FnMut(&mut Broker, usize)) -> usize {
+    broker.create(alone("t", TOPIC));
+    (0..3).for_each(|_| assert!(broker.write(600_000)));
+    let manager = broker.manager.clone();
+    manager.move_log(P, B);
+    let mut moving = Box::pin(manager.maintenance.mover.run());
+    let mut expected = broker.contents();
+    for event in 0..500 {
+        match event % 5 {
+            0 => {
+                tokio::time::advance(Duration::from_secs(1)).await;
+                assert!(moving.as_mut().now_or_never().is_none());
+            }
+            1 => {
+                if event == 11 {
+                    broker.replica().delete_records(3).unwrap();
+                }
+                if broker.write(100) {
+                    expected = broker.contents();
+                }
+            }
+            2 => broker.commit(),
+            3 => drop(broker.assign()),
+            _ => drop(broker.tick()),
+        }
+        visit(broker, event);
+        assert!(broker.contents() == expected, "after event {event}");
+        if manager.future_log(P).is_none() {
+            return event;
+        }
+    }
+    panic!("the move does not end");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_power_loss_at_any_step_of_a_move_leaves_one_complete_log() {
+    let mut broker = Broker::new();
+    let mut outcomes = Vec::new();
+    run_move(&mut broker, |broker, event| {
+        let restarted = broker.after_power_loss();
+        assert!(restarted.contents() == broker.contents(), "after event {event}");
+        outcomes.push((restarted.manager.logs.all().len(), restarted.tick()));
+    })
+    .await;
+    outcomes.dedup();
+    assert_eq!(outcomes, [(1, [1, 0]), (2, [1, 0]), (2, [0, 1]), (1, [0, 1])]);
+    assert!(broker.write(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_survives_a_store_failure_or_a_partition_change_at_any_step() {
+    for at in 0..run_move(&mut Broker::new(), |_, _| ()).await {
+        for failing in [Some(0), Some(1), None] {
+            let mut broker = Broker::new();
+            run_move(&mut broker, |broker, event| match failing {
+                _ if event != at => {}
+                Some(store) => {
+                    broker.fail(store);
+                    broker.reopen(store);
+                    if broker.metadata.0.partition(P).unwrap().directories[0] == [A, B][store] {
+                        broker.change(P, |_| ());
+                    }
+                }
+                None => broker.change(P, |change| change.leader_epoch = None),
+            })
+            .await;
+            assert_eq!((broker.tick(), broker.write(1)), ([0, 1], true), "{failing:?} at {at}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_copy_that_lacks_an_append_or_a_truncation_is_never_sealed() {
+    let mut broker = Broker::new();
+    broker.create(alone("t", TOPIC));
+    broker.write(1);
+    let log = broker.replica().log();
+    let mut copy = LogCopy::begin(log.clone(), broker.stores[1].clone()).unwrap();
+    assert_eq!(copy.step(1 << 20), Ok(true));
+    append(&broker.manager, P, 0).unwrap();
+    broker.commit();
+    assert!(copy.seal().is_err());
+    assert_eq!(copy.step(1 << 20), Ok(true));
+    log.truncate_to(3, log.end(), 0).unwrap();
+    append(&broker.manager, P, 0).unwrap();
+    broker.commit();
+    assert!(copy.step(1 << 20).is_err() && copy.seal().is_err());
+    drop(copy);
+    assert_eq!(broker.tick(), [1, 0]);
+}
+
+#[tokio::test]
+async fn a_full_or_failed_directory_affects_only_its_replicas() {
+    let mut broker = Broker::new();
+    broker.create(alone("t", TOPIC));
+    broker.create(alone("u", OTHER_TOPIC));
+    assert!(broker.manager.partition(Q).is_none(), "the metadata does not name its directory yet");
+    assert_eq!(broker.assign(), [(B, AssignmentKind::Placed)]);
+    broker.manager.set_space_of(broker.manager.logs.first(), DiskSpace::Low, 0);
+    assert_eq!([P, Q].map(|id| append(&broker.manager, id, -1)), [Err(ReplicaError::ShortOfSpace), Ok(0)]);
+    broker.fail(0);
+    assert_eq!([P, Q].map(|id| append(&broker.manager, id, -1)), [Err(ReplicaError::NotLeaderOrFollower), Ok(1)]);
+}
+
+fn lead_elsewhere(change: &mut PartitionChange) {
+    change.leader = Some(OTHER);
+    change.isr = Some([OTHER].into_iter().collect());
+}
+
+#[tokio::test]
+async fn a_replica_is_rebuilt_only_from_a_leader_and_its_old_log_never_returns() {
+    let mut broker = Broker::new();
+    broker.create(topic("t", TOPIC, ME));
+    broker.write(1);
+    broker.fail(0);
+    broker.clock.advance(Duration::from_secs(60));
+    assert_eq!((broker.tick(), broker.assign()), ([1, 0], vec![]), "it is still in the ISR");
+    broker.change(P, |change| {
+        change.leader = Some(NodeId::NONE);
+        change.isr = Some(Default::default());
+    });
+    assert_eq!((broker.tick(), broker.assign()), ([1, 0], vec![]), "it may be the last copy");
+    broker.change(P, lead_elsewhere);
+    assert_eq!(broker.after_power_loss().replica().log().offsets().log_end, 3);
+    broker.reopen(0);
+    assert_eq!(broker.replica().role().0, Role::Offline, "the request can still take effect");
+    assert_eq!(broker.assign(), [(B, AssignmentKind::Rebuilt)]);
+    assert_eq!(broker.tick(), [1, 1]);
+    let mut broker = broker.after_power_loss();
+    assert_eq!(broker.replica().log().directory_id(), B);
+    broker.change(P, |change| change.isr = Some([ME, OTHER].into_iter().collect()));
+    assert_eq!(broker.tick(), [0, 1]);
+}
+
+#[tokio::test]
+async fn a_damaged_log_is_replaced_in_its_directory() {
+    let mut broker = Broker::new();
+    broker.create(alone("u", OTHER_TOPIC));
+    broker.create(topic("t", TOPIC, ME));
+    broker.assign();
+    broker.write(1);
+    broker.replica().give_up("test");
+    assert_eq!(broker.manager.log_news().lost, [P]);
+    broker.change(P, |change| {
+        lead_elsewhere(change);
+        change.directories.as_mut().unwrap()[0] = DirectoryId::LOST;
+    });
+    broker.manager.maintenance.repair.mend(&mut Default::default()).await;
+    assert!(broker.manager.log_news().is_empty());
+    assert_eq!(broker.assign(), [(B, AssignmentKind::Rebuilt)]);
+    assert!(matches!(broker.replica().role().0, Role::Follower(_)));
+    assert_eq!((broker.replica().log().offsets().log_end, broker.tick()), (0, [1, 1]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn recovered_metadata_that_lacks_a_move_finds_the_log() {
+    let mut broker = Broker::new();
+    let mut before = None;
+    run_move(&mut broker, |broker, _| {
+        before.get_or_insert(broker.metadata.0.clone());
+    })
+    .await;
+    broker.metadata.0 = before.unwrap();
+    let mut recovered = broker.after_power_loss();
+    assert_eq!(recovered.tick(), [0, 1]);
+    assert_eq!(recovered.assign(), [(B, AssignmentKind::Placed)]);
+    assert!(recovered.contents() == broker.contents());
+}
+
+#[tokio::test]
+async fn a_complete_log_that_returns_is_kept_and_preferred_to_a_partial_rebuild() {
+    let mut broker = Broker::new();
+    broker.create(topic("t", TOPIC, ME));
+    broker.write(1);
+    let old = broker.replica().log();
+    let first = old.read(0, 1, ReadLimit { max_bytes: 0, at_least_one: true }).unwrap().batches.remove(0);
+    old.checkpoint(3).unwrap();
+    broker.commit();
+    broker.fail(0);
+    broker.clock.advance(Duration::from_secs(60));
+    broker.change(P, lead_elsewhere);
+    broker.assign();
+    let rebuilt = broker.replica().log();
+    rebuilt.append_as_follower(first, rebuilt.end(), 0).unwrap();
+    broker.reopen(0);
+    broker.change(P, |change| change.isr = Some([ME, OTHER].into_iter().collect()));
+    assert_eq!(broker.tick(), [1, 1]);
+    broker.change(P, |change| {
+        change.leader = Some(NodeId::NONE);
+        change.isr = Some(Default::default());
+    });
+    assert_eq!(broker.assign(), [(A, AssignmentKind::Moved)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_target_that_hangs_does_not_keep_the_replica_suspended() {
+    let mut broker = Broker::new();
+    broker.create(alone("t", TOPIC));
+    broker.write(1);
+    let manager = broker.manager.clone();
+    manager.move_log(P, B);
+    let mut moving = Box::pin(manager.maintenance.mover.run());
+    while !manager.reconciler.is_suspended(P) {
+        broker.commit();
+        moving.as_mut().now_or_never();
+    }
+    tokio::time::timeout(Duration::from_secs(60), moving).await.unwrap_err();
+    assert_eq!(broker.assign(), [(A, AssignmentKind::Moved)]);
+    assert!(broker.write(1));
+}

@@ -1,0 +1,99 @@
+//! The tasks that only a broker with several log directories runs.
+
+use super::room::Room;
+use rookery_base::stalls::{Kind, Stalls, Work};
+use rookery_broker::ControllerChannel;
+use rookery_raft::controller::ControllerCommand;
+use rookery_raft::controller::directory_control::ASSIGNMENTS_MAX;
+use rookery_raft::ids::NodeId;
+use rookery_replica::ReplicaManager;
+use rookery_storage::disk_space::{FileSystemSpace, SpaceReading};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+const INTERVAL: Duration = Duration::from_millis(200);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Sends the replicas' directory assignments to the controller until the metadata decides them.
+pub async fn send_assignments(broker: NodeId, replicas: Arc<ReplicaManager>, channel: ControllerChannel) {
+    let mut stall = channel.stalls().guard(Work::new(Kind::Metadata, "assign replicas to log directories"));
+    loop {
+        let manager = replicas.clone();
+        let Some((epoch, pending)) = rookery_storage::blocking(move || manager.directory_assignments()).await else {
+            return;
+        };
+        if pending.is_empty() {
+            stall.succeeded();
+            replicas.directory_assignment_added().await;
+            continue;
+        }
+        for assignments in pending.chunks(ASSIGNMENTS_MAX) {
+            let command = ControllerCommand::AssignDirectories { broker, epoch, assignments: assignments.to_vec() };
+            match channel.command(command, COMMAND_TIMEOUT).await {
+                Ok(_) => stall.succeeded(),
+                Err(error) => stall.failed(error),
+            }
+        }
+        let _timed_out = timeout(INTERVAL, replicas.directory_assignment_added()).await;
+    }
+}
+
+/// Shows offline and full directories in health, and sums up the space of the online ones.
+pub struct DirectoryMonitor {
+    pub replicas: Arc<ReplicaManager>,
+    /// All of `log.dirs`.
+    pub paths: Vec<PathBuf>,
+    /// Of those that have opened.
+    pub spaces: Vec<Arc<dyn Room>>,
+    /// Has the best level, because the controller applies it to all replicas of the broker.
+    pub total: watch::Sender<SpaceReading>,
+}
+
+impl DirectoryMonitor {
+    /// Runs until the future is dropped.
+    pub async fn run(self, stalls: Stalls) {
+        let work = |path: &PathBuf| Work::new(Kind::Storage, format!("write to log directory {}", path.display()));
+        let mut guards: Vec<_> = self.paths.iter().map(|path| stalls.guard(work(path))).collect();
+        loop {
+            for (guard, problem) in guards.iter_mut().zip(self.check()) {
+                match problem {
+                    Some(problem) => guard.failed(problem),
+                    None => guard.succeeded(),
+                }
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Updates the total, and returns each directory's problem.
+    fn check(&self) -> Vec<Option<String>> {
+        let mut spaces = self.spaces.iter();
+        let mut devices = BTreeMap::new();
+        let problems = self.replicas.stores().iter().map(|store| {
+            let store = match store {
+                Ok(store) => store,
+                Err(unavailable) => return Some(unavailable.cause.clone()),
+            };
+            let space = spaces.next()?;
+            if let Some(error) = &*store.failure().borrow() {
+                return Some(error.to_string());
+            }
+            let reading = *space.reading().borrow();
+            devices.insert(space.device(), reading);
+            reading.trouble()
+        });
+        let problems = problems.collect();
+        if let Some(best) = devices.values().min_by_key(|reading| reading.level) {
+            let space = FileSystemSpace {
+                available: devices.values().map(|reading| reading.space.available).sum(),
+                total: devices.values().map(|reading| reading.space.total).sum(),
+            };
+            self.total.send_replace(SpaceReading { space, ..*best });
+        }
+        problems
+    }
+}

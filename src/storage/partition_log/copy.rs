@@ -1,0 +1,212 @@
+//! [`LogCopy`]: copies a log that is in use into another store, key by key.
+//!
+//! # Invariants
+//!
+//! 1. **A store never holds part of a log under its partition.** Until the last write, the copy's
+//!    metadata names [`UNFINISHED_COPY`]. It is deleted when it is dropped, or by the next open.
+//! 2. **The finished copy is what a restart would load from the source**: its batches, time index,
+//!    aborted transactions, producer snapshots and metadata.
+//! 3. The source may grow and advance its start meanwhile. After a truncation or a cleaner's write,
+//!    every step fails, and the caller begins again.
+
+use super::version::LogVersion;
+use super::{PartitionLog, ReadLimit};
+use crate::batch_header::header_of;
+use crate::error::StorageError;
+use crate::log_class::LogClass;
+use crate::log_store::{
+    Durability, ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, StoreGeneration, StoreOp, StoreWrite,
+    StoredPartition, WriteCompletion,
+};
+use crate::partition_meta::UNFINISHED_COPY;
+use smallvec::{SmallVec, smallvec};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Entries of each index that one step copies.
+const ENTRIES_MAX: usize = 4096;
+
+/// A copy in progress. Await [`Self::settled`] before each step, and after the seal.
+pub struct LogCopy {
+    source: Arc<PartitionLog>,
+    version: (LogVersion, u64),
+    /// An empty log that owns the copy's id and tracks its writes.
+    target: Arc<PartitionLog>,
+    classes: BTreeSet<LogClass>,
+    first_offset: i64,
+    next_offset: i64,
+    next_time_entry: i64,
+    next_aborted: i64,
+    is_caught_up: bool,
+    bytes: u64,
+    sealed: Option<StoredPartition>,
+    is_loaded: bool,
+}
+
+impl PartitionLog {
+    /// Whether a [`LogCopy`] reads this log. Cleaning it would make that copy fail.
+    #[doc(hidden)]
+    pub fn is_being_copied(&self) -> bool {
+        self.is_being_copied.load(Ordering::Relaxed)
+    }
+}
+
+impl LogCopy {
+    /// Does not block.
+    pub fn begin(source: Arc<PartitionLog>, store: Arc<dyn LogStore>) -> Result<Self, StorageError> {
+        let target = PartitionLog::fresh(store, UNFINISHED_COPY, source.class(), source.config.clone());
+        target.create_in_store()?;
+        source.is_being_copied.store(true, Ordering::Relaxed);
+        let start = source.offsets().log_start;
+        Ok(Self {
+            version: (source.version(), source.cleaner_rewrites()),
+            source,
+            target,
+            classes: BTreeSet::new(),
+            first_offset: start,
+            next_offset: start,
+            next_time_entry: start,
+            next_aborted: start,
+            is_caught_up: false,
+            bytes: 0,
+            sealed: None,
+            is_loaded: false,
+        })
+    }
+
+    /// The bytes of batches copied so far.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The first offset that is not copied yet.
+    pub fn next_offset(&self) -> i64 {
+        self.next_offset
+    }
+
+    /// Waits for the queued writes of the source and of the copy.
+    pub async fn settled(&self) -> Result<(), StorageError> {
+        for written in [self.source.when_written(), self.target.when_written()] {
+            written.await.unwrap_or(Err(StorageError::Closed))?;
+        }
+        Ok(())
+    }
+
+    /// Queues about `max_bytes` of batches. Returns whether that reached the source's synced end.
+    /// An error changes nothing. **Blocks** (reads).
+    pub fn step(&mut self, max_bytes: usize) -> Result<bool, StorageError> {
+        let source = &self.source;
+        let offsets = source.offsets();
+        let from = self.next_offset.max(offsets.log_start);
+        let read = source.read(from, offsets.synced_end, ReadLimit { max_bytes, at_least_one: true });
+        self.check_unchanged()?;
+        let read = read?;
+        let end = read.next_offset;
+        let entries = source.store.time_entries(source.id, self.next_time_entry..end, ENTRIES_MAX)?;
+        let aborted = source.store.aborted_transactions(source.id, self.next_aborted..end, ENTRIES_MAX)?;
+        let extents = source.state.lock().extents.clone();
+        let mut ops = SmallVec::new();
+        for batch in read.batches {
+            let last_offset = header_of(&batch)?.last_offset();
+            let class = extents.iter().rfind(|extent| extent.from_offset <= last_offset).unwrap_or(&extents[0]).class;
+            self.classes.insert(class);
+            ops.push(StoreOp::PutBatch { class, last_offset, batch });
+        }
+        ops.extend(entries.iter().copied().map(StoreOp::PutTimeEntry));
+        self.submit(ops, aborted.iter().copied().map(ExtendedOp::PutAborted).collect())?;
+        self.bytes += read.size as u64;
+        self.next_offset = end;
+        self.next_time_entry = entries.last().map_or(self.next_time_entry, |entry| entry.last_offset + 1);
+        self.next_aborted = aborted.last().map_or(self.next_aborted, |entry| entry.marker_offset + 1);
+        self.is_caught_up = end >= offsets.synced_end && entries.len().max(aborted.len()) < ENTRIES_MAX;
+        Ok(self.is_caught_up)
+    }
+
+    /// Queues the last write. Fails unless the copy has all of the source.
+    pub fn seal(&mut self) -> Result<(), StorageError> {
+        let (meta, producer_snapshots, log_end) = {
+            let state = self.source.state.lock();
+            state.check_online()?;
+            (self.source.meta(&state), Vec::from(state.snapshots.clone()), state.log_end)
+        };
+        self.check_unchanged()?;
+        if !self.is_caught_up || self.next_offset != log_end {
+            return Err(StorageError::OffsetOutOfRange {
+                offset: self.next_offset,
+                log_start: meta.log_start,
+                log_end,
+            });
+        }
+        let mut ops: SmallVec<[StoreOp; 4]> = smallvec![StoreOp::PutMeta(meta.encode())];
+        let mut extended = Vec::new();
+        let deleted = self.first_offset..meta.log_start;
+        if !deleted.is_empty() {
+            ops.extend(
+                self.classes.iter().map(|&class| StoreOp::DeleteBatches { class, last_offsets: deleted.clone() }),
+            );
+            ops.push(StoreOp::DeleteTimeEntries(deleted.clone()));
+            extended.push(ExtendedOp::DeleteAborted(deleted));
+        }
+        let snapshots = producer_snapshots.iter().cloned();
+        ops.extend(snapshots.map(|(offset, snapshot)| StoreOp::PutProducerSnapshot { offset, snapshot }));
+        self.submit(ops, extended)?;
+        self.target.store.note_deleted(self.bytes.saturating_sub(self.source.size_bytes()));
+        self.sealed = Some(StoredPartition { id: self.target.id, meta: meta.encode(), producer_snapshots });
+        Ok(())
+    }
+
+    /// Loads the sealed copy, if its store has been in `generation` throughout. **Blocks.**
+    pub(crate) fn load(&mut self, generation: StoreGeneration, now_ms: i64) -> Result<Arc<PartitionLog>, StorageError> {
+        let stored = self.sealed.as_ref().expect("the caller has sealed the copy");
+        let log = PartitionLog::load(self.target.store.clone(), stored, None, self.target.config.clone(), now_ms)?;
+        if log.generation != generation || self.target.generation != generation {
+            return Err(StorageError::StaleGeneration { held: generation, current: log.generation });
+        }
+        log.state.lock().check_online()?;
+        let end = self.source.end();
+        log.state.lock().check_end(end)?;
+        self.is_loaded = true;
+        Ok(log)
+    }
+
+    fn check_unchanged(&self) -> Result<(), StorageError> {
+        if self.version == (self.source.version(), self.source.cleaner_rewrites()) {
+            return Ok(());
+        }
+        Err(StorageError::Truncated { new_end: self.source.offsets().log_end })
+    }
+
+    fn submit(&self, ops: SmallVec<[StoreOp; 4]>, extended: Vec<ExtendedOp>) -> Result<(), StorageError> {
+        if ops.is_empty() && extended.is_empty() {
+            return Ok(());
+        }
+        self.target.submit_extended(&mut self.target.state.lock(), ops, extended, None, None)
+    }
+}
+
+impl Drop for LogCopy {
+    fn drop(&mut self) {
+        self.source.is_being_copied.store(false, Ordering::Relaxed);
+        // Only a failed store refuses this, and its next open finds the copy.
+        if !self.is_loaded && discard_copy(&*self.target.store, self.target.generation, self.target.id).is_ok() {
+            self.target.store.note_deleted(self.bytes);
+        }
+    }
+}
+
+/// Queues the deletion of a copy.
+pub(crate) fn discard_copy(
+    store: &dyn LogStore,
+    generation: StoreGeneration,
+    partition: LocalPartitionId,
+) -> Result<(), StorageError> {
+    struct Unobserved;
+    impl WriteCompletion for Unobserved {
+        fn complete(&self, _: u64, _: &Result<(), StorageError>) {}
+    }
+    let ops = smallvec![StoreOp::DeletePartition { classes: LogClass::ALL.to_vec() }];
+    let write = StoreWrite { partition, durability: Durability::Fsync, ops };
+    let write = ExtendedWrite { write, ops: vec![ExtendedOp::IgnoreQueueLimit] };
+    store.submit_extended(generation, write, Arc::new(Unobserved), 0)
+}

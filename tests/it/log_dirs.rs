@@ -1,0 +1,256 @@
+//! Brokers with two `log.dirs`: placement, moves, and disks that fail, fill up or are replaced.
+
+use crate::harness::{BINARY, Cluster, Role, ask, expected, refused, rookery, server_args};
+use crate::small_disk::SmallDisk;
+use rookery_protocol::messages::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use rookery_protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const SETTINGS: [&str; 2] = ["--set=log.dirs.reserve.bytes=0", "--set=replica.lag.time.max.ms=4000"];
+
+fn directories(cluster: &Cluster, i: usize) -> [PathBuf; 2] {
+    [cluster.data_dir(i), cluster.data_dir(i).with_extension("second")]
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+fn args(cluster: &Cluster, i: usize, paths: &[PathBuf]) -> Vec<String> {
+    let node = &cluster.nodes[i];
+    let list = paths.iter().map(|path| text(path)).collect::<Vec<_>>().join(",");
+    let mut args =
+        server_args(i + 1, Role::Both, Path::new(&list), [node.kafka, node.peer, node.http], &cluster.voters());
+    args.extend(SETTINGS.map(str::to_owned));
+    args
+}
+
+fn launch(cluster: &mut Cluster, i: usize, paths: &[PathBuf]) {
+    let mut command = Command::new(BINARY);
+    command.args(args(cluster, i, paths));
+    cluster.spawn(i, command);
+}
+
+fn restart(cluster: &mut Cluster, paths: &[PathBuf]) {
+    launch(cluster, 0, paths);
+    cluster.wait_ready(0);
+}
+
+/// The topic `t` has four partitions and 400 records. `disks` are those of the first node.
+fn start(nodes: usize, disks: &[SmallDisk]) -> (Cluster, [PathBuf; 2]) {
+    let mut cluster = Cluster::planned(&vec![Role::Both; nodes]);
+    let paths = directories(&cluster, 0);
+    disks.iter().zip(&paths).for_each(|(disk, path)| disk.place(path));
+    for i in 0..nodes {
+        let paths = directories(&cluster, i);
+        launch(&mut cluster, i, &paths);
+    }
+    (0..nodes).for_each(|i| cluster.wait_ready(i));
+    cluster.rookery(&["topic", "create", "t", "--partitions", "4"], "");
+    wait_for_counts(&cluster, "t", [2, 2]);
+    for (partition, lines) in expected(400).chunks(100).enumerate() {
+        cluster.rookery(&["produce", "t", "--partition", &partition.to_string()], &(lines.join("\n") + "\n"));
+    }
+    (cluster, paths)
+}
+
+/// The partitions in each directory of the first node, future replicas included.
+fn placed(cluster: &Cluster, topic: &str) -> Vec<Vec<i32>> {
+    let results = ask(cluster.nodes[0].kafka, 4, &DescribeLogDirsRequest { topics: None }).results;
+    let of_topic = results.into_iter().map(|result| result.topics.into_iter().filter(|found| found.name == topic));
+    of_topic.map(|found| found.flat_map(|it| it.partitions).map(|it| it.partition_index).collect()).collect()
+}
+
+fn wait_for_counts(cluster: &Cluster, topic: &str, counts: [usize; 2]) {
+    let what = format!("the directories hold {counts:?} replicas of {topic}");
+    cluster.until(&what, || placed(cluster, topic).iter().map(Vec::len).eq(counts).then_some(()));
+}
+
+/// Returns the first error code.
+fn move_all(cluster: &Cluster, path: &Path) -> i16 {
+    let topics = vec![AlterReplicaLogDirTopic { name: "t".into(), partitions: vec![0, 1, 2, 3] }];
+    let request = AlterReplicaLogDirsRequest { dirs: vec![AlterReplicaLogDir { path: text(path).into(), topics }] };
+    ask(cluster.nodes[0].kafka, 2, &request).results[0].partitions[0].error_code
+}
+
+fn wait_for_offline(cluster: &Cluster, partitions: usize) {
+    let what = format!("{partitions} partitions are offline");
+    cluster.until(&what, || (cluster.view(0)?["partitions"]["offline"] == partitions).then_some(()));
+}
+
+/// Reads `t` from the first node's own logs.
+fn check_copies(cluster: &Cluster, records: usize) {
+    cluster.wait_in_sync(0);
+    let entries: Vec<_> =
+        (0..4).map(|n| serde_json::json!({ "topic": "t", "partition": n, "replicas": [1] })).collect();
+    let body = serde_json::json!({ "partitions": entries }).to_string();
+    let request = cluster.agent().post(cluster.url(0, "/admin/v1/reassignments")).content_type("application/json");
+    assert!(request.send(body).unwrap().status().is_success());
+    cluster.until("the first node leads", || {
+        ["0", "1", "2", "3"].iter().all(|n| cluster.describe("t", n)[0] == "1").then_some(())
+    });
+    assert_eq!(cluster.consume("t"), expected(records));
+}
+
+fn disks() -> Option<[SmallDisk; 2]> {
+    Some([SmallDisk::new(384)?, SmallDisk::new(384)?])
+}
+
+#[test]
+fn replicas_move_between_directories_under_load() {
+    let (mut cluster, paths) = start(3, &[]);
+    cluster.rookery(&["topic", "delete", "t"], "");
+    wait_for_counts(&cluster, "t", [0, 0]);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "4"], "");
+    wait_for_counts(&cluster, "t", [2, 2]);
+    let stream = cluster.stream("t");
+    for (path, counts) in [(&paths[0], [4, 0]), (&paths[1], [0, 4])] {
+        let before = stream.written();
+        cluster.until("records arrive", || (stream.written() > before + 200).then_some(()));
+        assert_eq!(move_all(&cluster, path), 0);
+        wait_for_counts(&cluster, "t", counts);
+    }
+    let written = stream.finish();
+    assert_eq!(move_all(&cluster, &paths[0]), 0);
+    cluster.kill(0);
+    restart(&mut cluster, &paths);
+    check_copies(&cluster, written);
+}
+
+#[test]
+fn the_replicas_of_a_failed_disk_are_rebuilt_and_its_old_logs_are_deleted() {
+    let Some(disks) = disks() else { return };
+    let (mut cluster, paths) = start(3, &disks);
+    disks[1].break_down();
+    // Every change of the metadata writes a stamp to each disk.
+    cluster.rookery(&["topic", "create", "later", "--partitions", "2"], "");
+    cluster.produce("t", 400..800);
+    wait_for_counts(&cluster, "t", [4, 0]);
+    wait_for_counts(&cluster, "later", [2, 0]);
+    cluster.wait_in_sync(0);
+    cluster.wait_ready(0);
+    assert!(cluster.metrics(0).contains("rookery_storage_offline 1"));
+    cluster.until("health names the directory", || {
+        cluster.admin(&["health", "--cluster"]).1.contains(text(&paths[1])).then_some(())
+    });
+
+    cluster.kill(0);
+    disks[1].repair();
+    restart(&mut cluster, &paths);
+    wait_for_counts(&cluster, "t", [4, 0]);
+    // A move waits until the old log is deleted.
+    assert_eq!(move_all(&cluster, &paths[1]), 0);
+    wait_for_counts(&cluster, "t", [0, 4]);
+    check_copies(&cluster, 800);
+}
+
+#[test]
+fn either_directory_can_be_wiped() {
+    let (mut cluster, paths) = start(3, &[]);
+    for path in &paths {
+        cluster.wait_in_sync(0);
+        cluster.kill(0);
+        fs::remove_dir_all(path).unwrap();
+        restart(&mut cluster, &paths);
+    }
+    wait_for_counts(&cluster, "t", [4, 0]);
+    cluster.kill(0);
+    fs::create_dir(&paths[1]).unwrap();
+    fs::write(paths[1].join(".replaced"), "").unwrap();
+    restart(&mut cluster, &paths);
+    cluster.rookery(&["topic", "create", "later", "--partitions", "2"], "");
+    wait_for_counts(&cluster, "later", [0, 2]);
+    check_copies(&cluster, 400);
+}
+
+#[test]
+fn a_full_disk_refuses_only_its_own_partitions() {
+    let Some(disks) = disks() else { return };
+    let (cluster, _) = start(1, &disks);
+    let partitions = placed(&cluster, "t");
+    let produce = |disk: usize| cluster.produce_once(0, "t", partitions[disk][0]);
+    disks[1].fill();
+    cluster.until("the full disk refuses records", || (produce(1) != "NONE").then_some(()));
+    assert_eq!(produce(0), "NONE");
+    cluster.until("the gauge shows it", || cluster.metrics(0).contains("rookery_storage_space_level 2").then_some(()));
+    cluster.rookery(&["topic", "create", "later", "--partitions", "4"], "");
+    wait_for_counts(&cluster, "later", [4, 0]);
+    disks[1].drop_filling();
+    cluster.until("it accepts records again", || (produce(1) == "NONE").then_some(()));
+}
+
+#[test]
+fn the_last_copy_waits_for_an_unmounted_disk_and_does_not_lead_from_an_older_one() {
+    let (mut cluster, paths) = start(1, &[]);
+    let [away, older] = ["away", "older"].map(|name| paths[1].with_extension(name));
+    cluster.terminate(0);
+    assert!(Command::new("cp").arg("-a").args([&paths[1], &older]).status().unwrap().success());
+    fs::rename(&paths[1], &away).unwrap();
+    restart(&mut cluster, &paths);
+    wait_for_offline(&cluster, 2);
+    assert_eq!(move_all(&cluster, &paths[1]), rookery_protocol::error::ErrorCode::KafkaStorageError.code());
+    cluster.terminate(0);
+    assert!(!paths[1].exists());
+
+    fs::rename(&away, &paths[1]).unwrap();
+    restart(&mut cluster, &paths);
+    cluster.produce("t", 400..800);
+    assert_eq!(cluster.consume("t"), expected(800));
+    cluster.terminate(0);
+
+    fs::remove_dir_all(&paths[1]).unwrap();
+    fs::rename(&older, &paths[1]).unwrap();
+    restart(&mut cluster, &paths);
+    wait_for_offline(&cluster, 2);
+}
+
+#[test]
+fn a_directory_is_removed_only_on_purpose_and_its_last_copies_can_return() {
+    let (mut cluster, paths) = start(1, &[]);
+    let lost = placed(&cluster, "t").remove(1);
+    cluster.terminate(0);
+    let reversed = [paths[1].clone(), paths[0].clone()];
+    for (wrong, cause) in [
+        (&paths[..1], "missing from log.dirs"),
+        (&reversed[..], "must stay the first"),
+        (&paths[1..], "must stay the first"),
+    ] {
+        let (errors, _) = refused(&args(&cluster, 0, wrong));
+        assert!(errors.contains(cause), "{errors}");
+    }
+    let renamed = [paths[0].clone(), paths[1].with_extension("renamed")];
+    fs::rename(&paths[1], &renamed[1]).unwrap();
+    restart(&mut cluster, &paths[..1]);
+    wait_for_offline(&cluster, 2);
+    cluster.terminate(0);
+    restart(&mut cluster, &renamed);
+    wait_for_counts(&cluster, "t", [2, 2]);
+    for partition in lost {
+        cluster.rookery(&["topic", "elect", "t", &partition.to_string(), "--unclean", "--accept-data-loss"], "");
+    }
+    assert_eq!(cluster.consume("t"), expected(400));
+}
+
+#[test]
+fn the_backups_of_all_directories_restore_the_node() {
+    let (mut cluster, paths) = start(1, &[]);
+    let run = |args: &[&str]| {
+        let output = rookery(args, "");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    let backups = ["backup-0", "backup-1"].map(|name| paths[0].with_extension(name));
+    let warnings = [1, 0].map(|n| run(&["backup", "--data-dir", text(&paths[n]), "--to", text(&backups[n])]));
+    assert!(warnings[1].contains(text(&paths[1])), "{warnings:?}");
+    cluster.kill(0);
+    for (path, backup) in paths.iter().zip(&backups) {
+        fs::remove_dir_all(path).unwrap();
+        run(&["restore", "--from", text(backup), "--data-dir", text(path)]);
+    }
+    restart(&mut cluster, &paths);
+    wait_for_offline(&cluster, 0);
+    assert_eq!(cluster.consume("t"), expected(400));
+    cluster.until("the restore ends", || paths.iter().all(|path| !path.join("restored.json").exists()).then_some(()));
+}
