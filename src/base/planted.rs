@@ -415,6 +415,10 @@ mod switch {
         RefuseBatchAcrossLogStart,
         /// A broker applies metadata that predates its own registration.
         ActOnEarlierLifesMetadata,
+        /// A duplicate log is deleted although the replica lacks its committed records.
+        DeleteUncoveredDuplicate,
+        /// A rebuilt replica is reported as moved, so it stays eligible.
+        RebuildCountsAsMove,
     }
 
     thread_local! {

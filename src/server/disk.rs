@@ -28,14 +28,19 @@ use rookery_storage::{
     UnavailableDirectory,
 };
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// How often the mark of the metadata log follows its commits.
 pub const MARK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A further log directory that takes longer for one sync during the start stays offline.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Locks and identifies the data directory.
 pub async fn open_directory(config: &ServerConfig) -> Result<DataDirectory, StartError> {
@@ -162,6 +167,11 @@ impl Disk {
     ) -> Result<OtherDirectory, UnavailableDirectory> {
         let directory = directory?;
         let id = directory.directory_id();
+        let path = directory.path().to_owned();
+        let probe = move || {
+            let path = path.clone();
+            blocking(move || touch(&path))
+        };
         let opening = async {
             let space = watch_space(node, directory.path()).await?;
             let store = self.closed_store(node, directory, &space)?;
@@ -178,7 +188,7 @@ impl Disk {
             id,
             cause: format!("{error}; repair it, then restart this node"),
         };
-        opening.await.map_err(unavailable)
+        unless_hung(opening, probe).await.map_err(unavailable)
     }
 
     async fn open_logs(
@@ -212,6 +222,33 @@ impl Disk {
         self.space.clone().met_the_end().await;
         until_there_is_room(&*self.space, steps).await;
     }
+}
+
+/// Waits for `opening` as long as each `probe` returns, so that a long recovery can finish.
+async fn unless_hung<T, P: Future>(
+    opening: impl Future<Output = Result<T, StartError>>,
+    mut probe: impl FnMut() -> P,
+) -> Result<T, StartError> {
+    let hung = async move {
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            if timeout(PROBE_TIMEOUT, probe()).await.is_err() {
+                break;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        opened = opening => opened,
+        () = hung => Err(StartError::Directory("its disk does not respond".to_owned())),
+    }
+}
+
+/// Rewrites and syncs the inode of a directory. Blocks.
+fn touch(path: &Path) -> std::io::Result<()> {
+    let directory = File::open(path)?;
+    directory.set_modified(directory.metadata()?.modified()?)?;
+    directory.sync_all()
 }
 
 async fn watch_space(node: &NodeContext, path: &Path) -> Result<Arc<SpaceWatch>, StartError> {
@@ -308,4 +345,20 @@ fn damaged_logs(path: &Path, error: &StorageError) -> StartError {
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StartError> {
     tokio::task::spawn_blocking(work).await.map_err(|e| StartError::Directory(e.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_start_waits_for_a_slow_disk_but_not_for_a_hung_one() {
+        for (sync, opens) in [(PROBE_TIMEOUT / 2, true), (PROBE_TIMEOUT * 2, false)] {
+            let opening = async {
+                sleep(PROBE_TIMEOUT * 10).await;
+                Ok(())
+            };
+            assert_eq!(unless_hung(opening, || sleep(sync)).await.is_ok(), opens);
+        }
+    }
 }

@@ -164,7 +164,9 @@ impl BrokerHooks for Hooks {
     }
 
     fn disk_space(&self) -> DiskSpace {
-        self.space.borrow().level
+        // `Reserve` would also remove the replicas of the other directories from their ISRs.
+        let least = if self.replicas.has_full_directory() { DiskSpace::Low } else { DiskSpace::Ample };
+        self.space.borrow().level.max(least)
     }
 
     fn directories(&self) -> Vec<Directory> {

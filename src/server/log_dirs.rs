@@ -16,17 +16,21 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_millis(200);
+/// An assignment usually takes two commands, with one sync of its target between them.
+const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends the replicas' directory assignments to the controller until the metadata decides them.
 pub async fn send_assignments(broker: NodeId, replicas: Arc<ReplicaManager>, channel: ControllerChannel) {
     let mut stall = channel.stalls().guard(Work::new(Kind::Metadata, "assign replicas to log directories"));
+    let mut backoff = BACKOFF_MIN;
     loop {
         let manager = replicas.clone();
         let Some((epoch, pending)) = rookery_storage::blocking(move || manager.directory_assignments()).await else {
             return;
         };
         if pending.is_empty() {
+            backoff = BACKOFF_MIN;
             stall.succeeded();
             replicas.directory_assignment_added().await;
             continue;
@@ -38,7 +42,8 @@ pub async fn send_assignments(broker: NodeId, replicas: Arc<ReplicaManager>, cha
                 Err(error) => stall.failed(error),
             }
         }
-        let _timed_out = timeout(INTERVAL, replicas.directory_assignment_added()).await;
+        let _timed_out = timeout(backoff, replicas.directory_assignment_added()).await;
+        backoff = INTERVAL.min(backoff * 2);
     }
 }
 

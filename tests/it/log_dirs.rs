@@ -254,3 +254,14 @@ fn the_backups_of_all_directories_restore_the_node() {
     assert_eq!(cluster.consume("t"), expected(400));
     cluster.until("the restore ends", || paths.iter().all(|path| !path.join("restored.json").exists()).then_some(()));
 }
+
+#[test]
+fn one_full_disk_moves_leadership() {
+    let Some(disks) = disks() else { return };
+    let (cluster, _) = start(3, &disks);
+    cluster.wait_in_sync(0);
+    let leads = || ["0", "1", "2", "3"].iter().any(|n| cluster.describe("t", n)[0] == "1");
+    cluster.until("the first node leads", || leads().then_some(()));
+    disks[1].fill();
+    cluster.until("other nodes lead", || (!leads()).then_some(()));
+}

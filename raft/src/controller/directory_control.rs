@@ -8,14 +8,17 @@
 //!    concluded from the partition's state still holds.
 //! 2. One that counts ends that partition epoch, even if the directory stays. So the broker learns
 //!    from its image alone when a delayed command can no longer take effect.
+//! 3. A replica changes its directory only after the controller has recorded a stamp that the
+//!    target synced after it got the log. So an earlier copy of the target counts as rolled back
+//!    (`stamp_control`), and a power loss does not. The broker repeats the command until then.
 
 use super::cluster_control::ClusterControl;
 use super::partition_change_builder::TopicRules;
 use super::{Batch, ControllerError};
-use crate::ids::{BrokerEpoch, DirectoryId, NodeId, PartitionEpoch, TopicIdPartition};
-use crate::record::{Cause, MetadataRecord, PartitionChange};
+use crate::ids::{BrokerEpoch, DirectoryId, MetadataOffset, NodeId, PartitionEpoch, TopicIdPartition};
+use crate::record::{Cause, InternalRecord, MetadataRecord, PartitionChange};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most assignments in one command.
 pub const ASSIGNMENTS_MAX: usize = 1000;
@@ -27,6 +30,10 @@ pub struct DirectoryAssignment {
     pub partition_epoch: PartitionEpoch,
     pub directory: DirectoryId,
     pub kind: AssignmentKind,
+    /// The offset of the broker's image when `directory` had the log.
+    pub requested_at: MetadataOffset,
+    /// The offset of the stamp that `directory` has synced.
+    pub synced: Option<MetadataOffset>,
 }
 
 /// How the log in the new directory relates to the replica's previous one.
@@ -55,14 +62,30 @@ impl ClusterControl {
             return Err(ControllerError::InvalidRequest(why));
         }
         batch.examined += assignments.len();
+        let history = image.cluster.history();
+        let mut stamps = BTreeMap::new();
         let mut seen = BTreeSet::new();
         let records = assignments.iter().filter_map(|assignment| {
-            let DirectoryAssignment { partition: id, partition_epoch, directory, kind } = *assignment;
+            let DirectoryAssignment { partition: id, partition_epoch, directory, kind, requested_at, synced } =
+                *assignment;
             let topic = image.topics.by_id(id.topic_id)?;
             let partition = topic.partition(id.partition)?;
             if partition.partition_epoch != partition_epoch || !partition.replicas.contains(&broker) || !seen.insert(id)
             {
                 return None;
+            }
+            if registration.can_host(directory) && partition.directory_of(broker) != Some(directory) {
+                let synced = synced?;
+                // In an idle cluster, this record is what gives the broker a newer stamp.
+                let is_idle = history.stamp().is_none_or(|head| head.offset <= requested_at);
+                if synced > requested_at || is_idle {
+                    let offset =
+                        stamps.entry(directory).or_insert(history.synced_offset(broker, directory).unwrap_or(synced));
+                    *offset = synced.max(*offset);
+                }
+                if synced <= requested_at {
+                    return None;
+                }
             }
             let builder = TopicRules::of(&image, &topic.name).builder(id, partition);
             let builder = match kind {
@@ -74,6 +97,10 @@ impl ClusterControl {
             let unchanged = PartitionChange::new(id.topic_id, id.partition, partition_epoch.next());
             Some(self.build(&image, id, partition, builder).unwrap_or(MetadataRecord::PartitionChange(unchanged)))
         });
-        batch.push_required(Cause::DirectoriesReported { broker, reopened: false }, records.collect())
+        let records: Vec<MetadataRecord> = records.collect();
+        for (directory, offset) in stamps {
+            batch.push_internal(InternalRecord::StampSynced { broker, directory, offset })?;
+        }
+        batch.push_required(Cause::DirectoriesReported { broker, reopened: false }, records)
     }
 }

@@ -12,7 +12,8 @@
 //!    this, and only for the stored stamp: the broker must first load the recovered metadata.
 //! 2. **An intact disk never counts as rolled back.** The controller records a stamp only after the
 //!    broker reports it as synced. It does so once per registration, so it detects every copy from
-//!    before the broker's previous start. Elections compare the logs to detect later ones.
+//!    before the broker's previous start, and again when it assigns a replica to the directory
+//!    (`directory_control`). Elections compare the logs to detect later copies.
 
 use super::{Answer, Batch, Controller, ControllerError, ControllerRequest, RegisterBrokerRequest};
 use crate::history::{Ancestry, History, Stamp};

@@ -381,6 +381,16 @@ impl ReplicaManager {
         self.maintenance.mover.moves.lock().get(&id).copied()
     }
 
+    /// Whether one of several directories is online and has logs, but no space for their records.
+    #[doc(hidden)]
+    pub fn has_full_directory(&self) -> bool {
+        self.logs.has_several()
+            && self
+                .logs
+                .in_use()
+                .any(|store| self.context.disk_space_in(store.id) != DiskSpace::Ample && store.logs().log_count() > 0)
+    }
+
     /// What the controller must be sent, again and again, until the list is empty. **Blocks.**
     #[doc(hidden)]
     pub fn directory_assignments(&self) -> (BrokerEpoch, Vec<DirectoryAssignment>) {

@@ -30,6 +30,7 @@ use super::local_store::LocalStore;
 use super::logs::Logs;
 use super::signals::Signals;
 use crate::context::ReplicaContext;
+use rookery_base::planted::planted;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::controller::directory_control::{AssignmentKind, DirectoryAssignment};
 use rookery_raft::ids::{BrokerEpoch, DirectoryId, LeaderEpoch, TopicIdPartition};
@@ -165,7 +166,8 @@ impl Placement {
         if let Some(target) = target.or_else(|| self.emptiest(image)) {
             self.logs.open_in(&target.logs(), image, id)?;
             tracing::warn!(partition = %id, from = %offline, to = %target.id, "rebuilding a replica of an offline log directory");
-            self.request(replica, target.id, AssignmentKind::Rebuilt);
+            let kind = if planted!(RebuildCountsAsMove) { AssignmentKind::Moved } else { AssignmentKind::Rebuilt };
+            self.request(replica, target.id, kind);
         }
         Ok(())
     }
@@ -197,19 +199,27 @@ impl Placement {
 
     pub fn request(&mut self, replica: &AssignedReplica<'_>, directory: DirectoryId, kind: AssignmentKind) {
         let PartitionRegistration { partition_epoch, leader_epoch, .. } = *replica.registration;
-        let assignment = DirectoryAssignment { partition: replica.id, partition_epoch, directory, kind };
+        let assignment = DirectoryAssignment {
+            partition: replica.id,
+            partition_epoch,
+            directory,
+            kind,
+            requested_at: replica.image.offset,
+            synced: None,
+        };
         let broker_epoch = self.broker_epoch(replica.image);
         self.pending.insert(replica.id, PendingAssignment { assignment, broker_epoch, leader_epoch });
         self.may_have_duplicates = true;
         self.signals.assignments.notify_one();
     }
 
-    /// The undecided requests that were made under `epoch`.
+    /// The undecided requests that were made under `epoch`, with their targets' current stamps.
     pub fn assignments(&self, epoch: BrokerEpoch) -> Vec<DirectoryAssignment> {
+        let synced = |id: DirectoryId| Some(self.logs.store(id)?.logs().stamp().synced()?.offset);
         self.pending
             .values()
             .filter(|pending| pending.broker_epoch == epoch)
-            .map(|pending| pending.assignment)
+            .map(|pending| DirectoryAssignment { synced: synced(pending.assignment.directory), ..pending.assignment })
             .collect()
     }
 
@@ -245,6 +255,9 @@ impl Placement {
 
 /// Whether `used` has, or has deleted, the last committed record of `duplicate`.
 fn covers(used: &PartitionLog, duplicate: &PartitionLog) -> bool {
+    if planted!(DeleteUncoveredDuplicate) {
+        return true;
+    }
     let last = duplicate.stored_high_watermark().min(duplicate.offsets().log_end) - 1;
     let offsets = used.offsets();
     last < offsets.log_start.max(duplicate.offsets().log_start)

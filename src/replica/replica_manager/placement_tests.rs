@@ -4,9 +4,11 @@ use super::*;
 use crate::Role;
 use crate::testing::*;
 use futures_util::FutureExt;
+use rookery_base::planted::{Mistake, plant};
 use rookery_peer::{AddressBook, PeerConfig, PeerEvents};
 use rookery_protocol::batch::{RecordBatchBuilder, TransactionMarker};
 use rookery_raft::controller::directory_control::AssignmentKind;
+use rookery_raft::history::{Stamp, TermId};
 use rookery_raft::record::{Directory, DirectoryState, MetadataRecord, PartitionChange};
 use rookery_storage::memory_store::Fault;
 use rookery_storage::{LogCopy, LogStore, MarkerRules, MemoryStore, ReadLimit};
@@ -266,7 +268,7 @@ async fn a_replica_is_rebuilt_only_from_a_leader_and_its_old_log_never_returns()
     assert_eq!(broker.after_power_loss().replica().log().offsets().log_end, 3);
     broker.reopen(0);
     assert_eq!(broker.replica().role().0, Role::Offline, "the request can still take effect");
-    assert_eq!(broker.assign(), [(B, AssignmentKind::Rebuilt)]);
+    assert_eq!(broker.assign(), [(B, AssignmentKind::Rebuilt)], "the new log may lack records");
     assert_eq!(broker.tick(), [1, 1]);
     let mut broker = broker.after_power_loss();
     assert_eq!(broker.replica().log().directory_id(), B);
@@ -326,7 +328,7 @@ async fn a_complete_log_that_returns_is_kept_and_preferred_to_a_partial_rebuild(
     rebuilt.append_as_follower(first, rebuilt.end(), 0).unwrap();
     broker.reopen(0);
     broker.change(P, |change| change.isr = Some([ME, OTHER].into_iter().collect()));
-    assert_eq!(broker.tick(), [1, 1]);
+    assert_eq!(broker.tick(), [1, 1], "only the duplicate is complete");
     broker.change(P, |change| {
         change.leader = Some(NodeId::NONE);
         change.isr = Some(Default::default());
@@ -349,4 +351,46 @@ async fn a_target_that_hangs_does_not_keep_the_replica_suspended() {
     tokio::time::timeout(Duration::from_secs(60), moving).await.unwrap_err();
     assert_eq!(broker.assign(), [(A, AssignmentKind::Moved)]);
     assert!(broker.write(1));
+}
+
+#[tokio::test]
+async fn an_assignment_reports_only_a_stamp_that_its_target_has_synced() {
+    let mut broker = Broker::new();
+    broker.create(alone("t", TOPIC));
+    broker.create(alone("u", OTHER_TOPIC));
+    let requested_at = broker.metadata.0.offset;
+    broker.change(P, |_| ());
+    let offset = broker.metadata.0.offset;
+    broker.manager.logs.stores[1].logs().stamp().advance(Stamp { term_id: TermId(1), offset }).unwrap();
+    for synced in [None, Some(offset)] {
+        let assignment = broker.manager.directory_assignments().1[0];
+        assert_eq!((assignment.requested_at, assignment.synced), (requested_at, synced));
+        broker.commit();
+    }
+}
+
+#[tokio::test]
+async fn a_full_directory_costs_leadership_only_while_it_is_online_and_has_logs() {
+    let mut broker = Broker::new();
+    broker.create(alone("t", TOPIC));
+    for (store, expected) in [(1, false), (0, true)] {
+        broker.manager.set_space_of(&broker.manager.logs.stores[store], DiskSpace::Low, 0);
+        assert_eq!(broker.manager.has_full_directory(), expected);
+    }
+    broker.fail(0);
+    assert!(!broker.manager.has_full_directory());
+}
+
+#[test]
+#[should_panic(expected = "the new log may lack records")]
+fn a_rebuild_that_counts_as_a_move_is_caught() {
+    let _planted = plant(Mistake::RebuildCountsAsMove);
+    a_replica_is_rebuilt_only_from_a_leader_and_its_old_log_never_returns();
+}
+
+#[test]
+#[should_panic(expected = "only the duplicate is complete")]
+fn the_deletion_of_an_uncovered_duplicate_is_caught() {
+    let _planted = plant(Mistake::DeleteUncoveredDuplicate);
+    a_complete_log_that_returns_is_kept_and_preferred_to_a_partial_rebuild();
 }
