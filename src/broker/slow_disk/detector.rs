@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 const TICK: Duration = Duration::from_millis(200);
 /// How many times slower than its peers a slow disk is.
 const RATIO: u32 = 5;
-const ROUNDS: u32 = 4;
+const ROUNDS: u32 = 3;
 const CONFIRMATION: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -153,7 +153,7 @@ async fn await_recovery(host: &impl Host, probation: Duration) {
 
 /// Syncs several times, because an idle disk with a rate limit passes a single sync at once.
 async fn is_fast(host: &impl Host, threshold: Duration) -> bool {
-    for _ in 0..ROUNDS {
+    for _ in 0..=ROUNDS {
         let comparison = host.compare().await;
         if comparison.own > comparison.limit(threshold) / 2 {
             return false;

@@ -69,6 +69,8 @@ impl SlowDiskMonitor {
         let _ = images
             .wait_for(|image| image.cluster.len() > 1 && image.features.is_finalized(FeatureLevel::METADATA_7))
             .await;
+        // The first probe creates its file, which takes a slow disk many operations.
+        join_all(self.probes.iter().map(DiskProbe::sync)).await;
         detector::watch(&self).await;
     }
 }
