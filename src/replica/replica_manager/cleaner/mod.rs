@@ -180,6 +180,8 @@ impl Cleaner {
             None | Some(Ok(None) | Err(StorageError::QueueFull { .. })) => return Ok(()),
             Some(Err(error)) => return Err(CleanerError::Storage(error).into()),
         };
+        let end = partition.log().offsets().log_end;
+        let is_behind = self.tracked.lock().get(&id).is_some_and(|log| log.is_behind);
         while self.may_continue(id, &policy) && !partition.is_diverged() && !partition.log().is_being_copied() {
             // Survivors are written before the space of the old batches is reclaimed.
             if self.context.disk_space_of(&partition.log()) == DiskSpace::Reserve {
@@ -190,7 +192,9 @@ impl Cleaner {
                 // If the write fails, so does the next step.
                 let _written = log.when_written().await;
             }
-            let budget = log.io_budget();
+            // At the budget's floor, the cleaner is slower than the log's producers.
+            let is_outpaced = is_behind && log.offsets().log_end > end;
+            let budget = if is_outpaced { storage::IoBudget::default() } else { log.io_budget() };
             let step_bytes = budget.step_bytes(IoClass::Cleaner, settings.step_bytes);
             let permit = self.steps.acquire().await.ok();
             let now_ms = self.context.clock.wall_ms();

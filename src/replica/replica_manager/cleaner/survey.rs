@@ -25,6 +25,14 @@ const HELD_BACK_GRACE: Duration = Duration::from_secs(600);
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
 
+/// A smaller backlog is cleaned within seconds at any rate.
+const BEHIND_BYTES_MIN: u64 = 16 << 20;
+
+/// Whether a log has twice the dirty bytes that make a pass due.
+fn is_behind(backlog: &CleanerBacklog, min_dirty_ratio: f64) -> bool {
+    backlog.dirty_bytes >= BEHIND_BYTES_MIN && backlog.dirty_ratio >= 2.0 * min_dirty_ratio / (1.0 + min_dirty_ratio)
+}
+
 /// Why a compacted log keeps records that it should have removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CompactionProblem {
@@ -54,6 +62,8 @@ impl Lag {
 #[derive(Default)]
 pub(super) struct TrackedLog {
     is_cleaning: bool,
+    /// As of the last survey.
+    pub is_behind: bool,
     /// No pass starts before this time.
     paused_until: Duration,
     retry_pause: Duration,
@@ -87,6 +97,7 @@ impl Cleaner {
                 let _started = partition.start_delete_retention(&policy);
                 match partition.cleaner_backlog(&policy) {
                     Ok(backlog) => {
+                        self.track(partition.id(), |log| log.is_behind = is_behind(&backlog, policy.min_dirty_ratio));
                         let priority = self.assess(partition, &policy, &backlog);
                         due.extend(priority.map(|priority| (priority, partition.clone())));
                         backlogs.push(backlog);
@@ -182,4 +193,13 @@ impl Cleaner {
         metrics::gauge!("rookery_cleaner_uncleanable_partitions").set(count(|log| log.failure.is_some()));
         metrics::gauge!("rookery_cleaner_held_back_partitions").set(count(|log| log.held_back_by.is_some()));
     }
+}
+
+#[test]
+fn a_large_log_is_behind_at_twice_the_dirty_bytes_that_make_it_due() {
+    let is_behind_with = |(clean, dirty): (u64, u64)| {
+        let dirty_ratio = dirty as f64 / (clean + dirty) as f64;
+        is_behind(&CleanerBacklog { dirty_bytes: dirty << 20, dirty_ratio, ..CleanerBacklog::default() }, 0.2)
+    };
+    assert_eq!([(400, 199), (400, 201), (0, 15), (0, 16)].map(is_behind_with), [false, true, false, true]);
 }

@@ -115,8 +115,12 @@ impl Pass<'_> {
         let bytes = self.number(family, TABLE_BYTES);
         // In bytes or in keys.
         let (stored, kept) = if live.is_estimate {
-            // Without deletions the garbage is the sorter's, and RocksDB compacts it soon.
-            let tolerated = if self.has_deletions || self.flushes { FILE_GARBAGE_MIN } else { GARBAGE_MIN };
+            // While the sorter or the cleaner keeps writing, RocksDB compacts their garbage soon.
+            let tolerated = if (self.has_deletions || self.flushes) && !self.is_cleaner_busy {
+                FILE_GARBAGE_MIN
+            } else {
+                GARBAGE_MIN
+            };
             (bytes, live.bytes + tolerated)
         } else {
             // RocksDB's estimate already subtracts the keys that log compaction deleted one by one.
