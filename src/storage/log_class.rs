@@ -62,7 +62,7 @@ impl LogClass {
         hours.iter().position(|h| retention_ms <= h * HOUR_MS).map_or(Self::Longer, |i| buckets[i])
     }
 
-    /// The class with this number in a stored extent.
+    /// The class with this number in a stored class range.
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|class| *class as u8 == number)
     }

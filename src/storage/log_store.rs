@@ -80,7 +80,7 @@ pub struct StoreWrite {
 pub enum StoreOp {
     /// Stores a batch under its last offset.
     PutBatch {
-        /// The column family of its extent.
+        /// The column family of its class range.
         class: LogClass,
         /// The key.
         last_offset: i64,
@@ -89,7 +89,7 @@ pub enum StoreOp {
     },
     /// Removes every batch whose last offset is in the range.
     DeleteBatches {
-        /// The column family of the extent.
+        /// The column family of the class range.
         class: LogClass,
         /// Last offsets.
         last_offsets: Range<i64>,
@@ -110,12 +110,12 @@ pub enum StoreOp {
         /// The key it was put under.
         offset: i64,
     },
-    /// Replaces the partition's metadata (log start, end floor, extents, leader epochs, high
+    /// Replaces the partition's metadata (log start, end floor, class ranges, leader epochs, high
     /// watermark). The first one of a partition creates it.
     PutMeta(Bytes),
     /// Removes everything the store knows of the partition in these classes.
     DeletePartition {
-        /// Every class an extent of the partition ever used.
+        /// Every class a class range of the partition ever used.
         classes: Vec<LogClass>,
     },
 }
@@ -163,7 +163,7 @@ pub enum ExtendedOp {
     DeleteAborted(Range<i64>),
     /// Like [`StoreOp::PutBatch`], for a result of [`LogStore::stage_batches`].
     PutStaged {
-        /// The column family of its extent.
+        /// The column family of its class range.
         class: LogClass,
         /// The key.
         last_offset: i64,
@@ -172,7 +172,7 @@ pub enum ExtendedOp {
     },
     /// Removes one batch. Many small [`StoreOp::DeleteBatches`] would slow down every read.
     DeleteBatch {
-        /// The column family of its extent.
+        /// The column family of its class range.
         class: LogClass,
         /// The key.
         last_offset: i64,

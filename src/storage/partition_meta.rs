@@ -20,7 +20,7 @@ pub const UNFINISHED_COPY: TopicIdPartition = TopicIdPartition { topic_id: Topic
 
 /// From this offset on the batches are in this class's column family.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Extent {
+pub struct ClassRange {
     pub from_offset: i64,
     pub class: LogClass,
 }
@@ -38,7 +38,7 @@ pub struct PartitionMeta {
     /// ([`Durability::Os`](super::log_store::Durability::Os)).
     pub acks_from_cache: bool,
     /// Ascending, never empty.
-    pub extents: Vec<Extent>,
+    pub class_ranges: Vec<ClassRange>,
     pub epochs: LeaderEpochCache,
     pub(crate) cleaner: CleanerMeta,
     /// A leader lacked the committed records from this offset on, so the log must be kept.
@@ -47,7 +47,7 @@ pub struct PartitionMeta {
 
 impl PartitionMeta {
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(64 + self.extents.len() * 9 + self.epochs.entries().len() * 12);
+        let mut out = BytesMut::with_capacity(64 + self.class_ranges.len() * 9 + self.epochs.entries().len() * 12);
         let format = match self.held_from {
             Some(_) => HELD_FORMAT,
             None if self.cleaner != CleanerMeta::default() => CLEANER_FORMAT,
@@ -60,10 +60,10 @@ impl PartitionMeta {
         out.put_u64(self.start_position);
         out.put_i64(self.end_floor);
         out.put_i64(self.high_watermark);
-        out.put_u32(self.extents.len() as u32);
-        for extent in &self.extents {
-            out.put_i64(extent.from_offset);
-            out.put_u8(extent.class as u8);
+        out.put_u32(self.class_ranges.len() as u32);
+        for class_range in &self.class_ranges {
+            out.put_i64(class_range.from_offset);
+            out.put_u8(class_range.class as u8);
         }
         out.put_u32(self.epochs.entries().len() as u32);
         for entry in self.epochs.entries() {
@@ -95,10 +95,10 @@ impl PartitionMeta {
         let start_position = input.try_get_u64().ok()?;
         let end_floor = input.try_get_i64().ok()?;
         let high_watermark = input.try_get_i64().ok()?;
-        let mut extents = Vec::new();
+        let mut class_ranges = Vec::new();
         for _ in 0..input.try_get_u32().ok()? {
             let from_offset = input.try_get_i64().ok()?;
-            extents.push(Extent { from_offset, class: LogClass::from_number(input.try_get_u8().ok()?)? });
+            class_ranges.push(ClassRange { from_offset, class: LogClass::from_number(input.try_get_u8().ok()?)? });
         }
         let mut entries = Vec::new();
         for _ in 0..input.try_get_u32().ok()? {
@@ -108,9 +108,9 @@ impl PartitionMeta {
         let acks_from_cache = format > 1 && input.try_get_u8().ok()? != 0;
         let cleaner = if format >= CLEANER_FORMAT { CleanerMeta::decode(input)? } else { CleanerMeta::default() };
         let held_from = if format == HELD_FORMAT { Some(input.try_get_i64().ok()?) } else { None };
-        let ascending = extents.windows(2).all(|w| w[0].from_offset < w[1].from_offset);
+        let ascending = class_ranges.windows(2).all(|w| w[0].from_offset < w[1].from_offset);
         let epochs = LeaderEpochCache::from_entries(entries)?;
-        let sane = input.is_empty() && !extents.is_empty() && ascending && log_start >= 0 && end_floor >= 0;
+        let sane = input.is_empty() && !class_ranges.is_empty() && ascending && log_start >= 0 && end_floor >= 0;
         sane.then_some(Self {
             partition,
             log_start,
@@ -118,7 +118,7 @@ impl PartitionMeta {
             end_floor,
             high_watermark,
             acks_from_cache,
-            extents,
+            class_ranges,
             epochs,
             cleaner,
             held_from,
@@ -136,9 +136,9 @@ mod tests {
         epochs.assign(LeaderEpoch(3), 10);
         epochs.assign(LeaderEpoch(5), 20);
         let partition = TopicIdPartition { topic_id: TopicId::random(), partition: 4 };
-        let extents = vec![
-            Extent { from_offset: 0, class: LogClass::Hours4 },
-            Extent { from_offset: 15, class: LogClass::Compacted },
+        let class_ranges = vec![
+            ClassRange { from_offset: 0, class: LogClass::Hours4 },
+            ClassRange { from_offset: 15, class: LogClass::Compacted },
         ];
         let start_position = 1 << 40;
         let meta = PartitionMeta {
@@ -148,7 +148,7 @@ mod tests {
             end_floor: 12,
             high_watermark: 11,
             acks_from_cache: true,
-            extents,
+            class_ranges,
             epochs,
             cleaner: CleanerMeta::default(),
             held_from: None,

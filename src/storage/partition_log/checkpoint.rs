@@ -15,7 +15,7 @@
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_store::{Durability, StoreOp};
-use super::super::partition_meta::Extent;
+use super::super::partition_meta::ClassRange;
 use super::super::producer_state::ProducerState;
 use super::{LogState, PartitionLog, notify};
 use bytes::Bytes;
@@ -158,15 +158,15 @@ impl PartitionLog {
         if state.class() == class {
             return Ok(());
         }
-        let mut extents = state.extents.clone();
-        extents.retain(|e| e.from_offset < state.log_end);
-        // If an empty extent was just removed, the previous one may already have this class.
-        if extents.last().is_none_or(|last| last.class != class) {
-            extents.push(Extent { from_offset: state.log_end, class });
+        let mut class_ranges = state.class_ranges.clone();
+        class_ranges.retain(|e| e.from_offset < state.log_end);
+        // If an empty class range was just removed, the previous one may already have this class.
+        if class_ranges.last().is_none_or(|last| last.class != class) {
+            class_ranges.push(ClassRange { from_offset: state.log_end, class });
         }
-        let meta = super::PartitionMeta { extents: extents.clone(), ..self.meta(&state) };
+        let meta = super::PartitionMeta { class_ranges: class_ranges.clone(), ..self.meta(&state) };
         self.submit(&mut state, smallvec![StoreOp::PutMeta(meta.encode())], None, None)?;
-        state.extents = extents;
+        state.class_ranges = class_ranges;
         Ok(())
     }
 
@@ -202,7 +202,7 @@ impl PartitionLog {
             Ok(()) | Err(StorageError::Corrupt(_)) => {}
             Err(error) => return Err(error),
         }
-        let mut classes: Vec<LogClass> = state.extents.iter().map(|e| e.class).collect();
+        let mut classes: Vec<LogClass> = state.class_ranges.iter().map(|e| e.class).collect();
         classes.sort_unstable();
         classes.dedup();
         self.submit(&mut state, smallvec![StoreOp::DeletePartition { classes }], None, None)?;

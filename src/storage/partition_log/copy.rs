@@ -105,11 +105,15 @@ impl LogCopy {
         let end = read.next_offset;
         let entries = source.store.time_entries(source.id, self.next_time_entry..end, ENTRIES_MAX)?;
         let aborted = source.store.aborted_transactions(source.id, self.next_aborted..end, ENTRIES_MAX)?;
-        let extents = source.state.lock().extents.clone();
+        let class_ranges = source.state.lock().class_ranges.clone();
         let mut ops = SmallVec::new();
         for batch in read.batches {
             let last_offset = header_of(&batch)?.last_offset();
-            let class = extents.iter().rfind(|extent| extent.from_offset <= last_offset).unwrap_or(&extents[0]).class;
+            let class = class_ranges
+                .iter()
+                .rfind(|class_range| class_range.from_offset <= last_offset)
+                .unwrap_or(&class_ranges[0])
+                .class;
             self.classes.insert(class);
             ops.push(StoreOp::PutBatch { class, last_offset, batch });
         }

@@ -344,13 +344,14 @@ impl PartitionLog {
         if epoch != Some(header.partition_leader_epoch) && !planted!(RepairFromAnotherEpoch) {
             return Err(wrong("its leader epoch differs"));
         }
-        let extent = state.extents.iter().rposition(|extent| extent.from_offset <= last_offset).unwrap_or(0);
+        let class_range =
+            state.class_ranges.iter().rposition(|class_range| class_range.from_offset <= last_offset).unwrap_or(0);
         // The log start is no lower bound for the copy, because the first batch may span it.
-        let before = self.last_offset_below(&state, extent, last_offset)?;
+        let before = self.last_offset_below(&state, class_range, last_offset)?;
         if before.is_some_and(|before| header.base_offset <= before) {
             return Err(wrong("it overlaps the previous batch"));
         }
-        let class = state.extents[extent].class;
+        let class = state.class_ranges[class_range].class;
         let write: SmallVec<[StoreOp; 4]> = smallvec![
             StoreOp::DeleteBatches { class, last_offsets: last_offset..last_offset + 1 },
             StoreOp::PutBatch { class, last_offset, batch: Bytes::copy_from_slice(copy) }
@@ -393,13 +394,13 @@ impl PartitionLog {
     fn last_offset_below(
         &self,
         state: &LogState,
-        extent: usize,
+        class_range: usize,
         last_offset: i64,
     ) -> Result<Option<i64>, StorageError> {
-        for i in (0..=extent).rev() {
-            let next = state.extents.get(i + 1).map_or(i64::MAX, |e| e.from_offset);
-            let range = state.extents[i].from_offset..next.min(last_offset);
-            if let Some(found) = self.store.last_offset_in(self.id, state.extents[i].class, range)? {
+        for i in (0..=class_range).rev() {
+            let next = state.class_ranges.get(i + 1).map_or(i64::MAX, |e| e.from_offset);
+            let range = state.class_ranges[i].from_offset..next.min(last_offset);
+            if let Some(found) = self.store.last_offset_in(self.id, state.class_ranges[i].class, range)? {
                 return Ok(Some(found));
             }
         }

@@ -105,8 +105,8 @@ impl PartitionLog {
         meta.end_floor = meta.end_floor.max(offset);
         meta.high_watermark = meta.high_watermark.max(offset);
         meta.epochs.truncate_from_start(offset - 1);
-        let spent = meta.extents.partition_point(|e| e.from_offset <= offset).saturating_sub(1);
-        meta.extents.drain(..spent);
+        let spent = meta.class_ranges.partition_point(|e| e.from_offset <= offset).saturating_sub(1);
+        meta.class_ranges.drain(..spent);
         ops.push(StoreOp::PutMeta(meta.encode()));
         let aborted = state.delete_aborted(state.log_start..offset);
         let ticket = state.next_ticket;
@@ -128,7 +128,7 @@ impl PartitionLog {
         state.end_floor = meta.end_floor;
         state.high_watermark = meta.high_watermark;
         state.epochs.truncate_from_start(offset - 1);
-        state.extents = meta.extents;
+        state.class_ranges = meta.class_ranges;
         Ok(size_before.saturating_sub(state.size_bytes()))
     }
 

@@ -102,7 +102,7 @@ use super::log_store::{
     Durability, ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, StoreGeneration, StoreHealth, StoreOp,
     StoreWrite, WriteCompletion,
 };
-use super::partition_meta::{Extent, PartitionMeta};
+use super::partition_meta::{ClassRange, PartitionMeta};
 use super::producer_state::ProducerState;
 use super::tail_cache::{EvictTail, Tail};
 use super::time_index::OpenChunk;
@@ -201,7 +201,7 @@ struct LogState {
     durability: Durability,
     /// The durability of new writes. It becomes `Os` only once the config is synced (invariant 6).
     counts_from: Durability,
-    extents: Vec<Extent>,
+    class_ranges: Vec<ClassRange>,
     epochs: LeaderEpochCache,
     producers: ProducerState,
     aborted: AbortedCache,
@@ -260,7 +260,7 @@ impl LogState {
             held_from: meta.held_from,
             durability,
             counts_from: durability,
-            extents: meta.extents,
+            class_ranges: meta.class_ranges,
             epochs,
             producers: ProducerState::default(),
             aborted: AbortedCache::default(),
@@ -306,7 +306,7 @@ impl LogState {
     }
 
     fn class(&self) -> LogClass {
-        self.extents.last().expect("a log always has an extent").class
+        self.class_ranges.last().expect("a log always has a class").class
     }
 
     /// Up to here the store's time index has no entry that a queued truncation is about to remove.
@@ -528,7 +528,7 @@ impl PartitionLog {
             end_floor: state.end_floor,
             high_watermark: state.high_watermark,
             acks_from_cache: state.durability == Durability::Os,
-            extents: state.extents.clone(),
+            class_ranges: state.class_ranges.clone(),
             epochs,
             cleaner: state.cleaner.stored.clone(),
             held_from: state.held_from,

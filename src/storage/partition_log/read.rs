@@ -3,7 +3,7 @@
 use super::super::batch_header::{checked, header_of};
 use super::super::error::StorageError;
 use super::super::log_store::StoredBatch;
-use super::super::partition_meta::Extent;
+use super::super::partition_meta::ClassRange;
 use super::{LogState, PartitionLog};
 use bytes::Bytes;
 use rookery_protocol::batch::RecordBatchHeader;
@@ -67,7 +67,7 @@ impl LogState {
     }
 
     pub(super) fn disk_pass(&self, from: i64, to: i64) -> DiskPass {
-        DiskPass { from, to, extents: self.extents.clone(), truncations: self.truncations }
+        DiskPass { from, to, class_ranges: self.class_ranges.clone(), truncations: self.truncations }
     }
 
     /// Continues a read that has reached the tail.
@@ -85,7 +85,7 @@ pub(super) struct DiskPass {
     pub from: i64,
     /// Exclusive bound of last offsets: for a read never above the start of the tail.
     pub to: i64,
-    pub extents: Vec<Extent>,
+    pub class_ranges: Vec<ClassRange>,
     pub truncations: u64,
 }
 
@@ -178,21 +178,23 @@ impl PartitionLog {
             }
             // The store stopped before the end of its range, usually at the byte limit. Another
             // pass would read a batch only to drop it.
-            if read.next_offset < pass.to && pass.extents.iter().all(|extent| extent.from_offset != read.next_offset) {
+            if read.next_offset < pass.to
+                && pass.class_ranges.iter().all(|class_range| class_range.from_offset != read.next_offset)
+            {
                 return Ok(read);
             }
         }
     }
 
-    /// Reads and validates batches from the first extent that has any in the range. Returns the
-    /// first batch even if it exceeds `max_bytes`.
+    /// Reads and validates batches from the first class range that has any in the range. Returns
+    /// the first batch even if it exceeds `max_bytes`.
     pub(super) fn read_disk(&self, pass: &DiskPass, max_bytes: usize) -> Result<Vec<DiskBatch>, StorageError> {
         let mut found = Vec::new();
-        for (i, extent) in pass.extents.iter().enumerate() {
-            let next = pass.extents.get(i + 1).map_or(i64::MAX, |e| e.from_offset);
-            let range = extent.from_offset.max(pass.from)..next.min(pass.to);
+        for (i, class_range) in pass.class_ranges.iter().enumerate() {
+            let next = pass.class_ranges.get(i + 1).map_or(i64::MAX, |e| e.from_offset);
+            let range = class_range.from_offset.max(pass.from)..next.min(pass.to);
             if !range.is_empty() {
-                found = self.store.read_batches(self.id, extent.class, range, max_bytes)?;
+                found = self.store.read_batches(self.id, class_range.class, range, max_bytes)?;
             }
             if !found.is_empty() {
                 break;

@@ -9,7 +9,7 @@ use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_config::LogConfig;
 use super::super::log_store::{IndexSummary, LocalPartitionId, LogStore, StoredPartition};
-use super::super::partition_meta::{Extent, PartitionMeta};
+use super::super::partition_meta::{ClassRange, PartitionMeta};
 use super::super::producer_state::ProducerState;
 use super::super::time_index::{OpenChunk, TimeIndexEntry};
 use super::compaction::StepWrite;
@@ -96,11 +96,11 @@ fn stored_end(
 ) -> Result<i64, StorageError> {
     let mut end = meta.end_floor.max(meta.log_start);
     let mut damage = None;
-    for extent in meta.extents.iter().rev() {
-        let last = match summary.and_then(|summary| summary.batches.get(&extent.class)) {
-            Some(of_class) => of_class.get(&stored.id).copied().filter(|last| *last >= extent.from_offset),
+    for class_range in meta.class_ranges.iter().rev() {
+        let last = match summary.and_then(|summary| summary.batches.get(&class_range.class)) {
+            Some(of_class) => of_class.get(&stored.id).copied().filter(|last| *last >= class_range.from_offset),
             None => {
-                let found = store.find_last_offset(stored.id, extent.class, extent.from_offset..i64::MAX)?;
+                let found = store.find_last_offset(stored.id, class_range.class, class_range.from_offset..i64::MAX)?;
                 damage = damage.or(found.damage);
                 found.offset
             }
@@ -128,7 +128,7 @@ impl PartitionLog {
             end_floor: 0,
             high_watermark: 0,
             acks_from_cache: false,
-            extents: vec![Extent { from_offset: 0, class }],
+            class_ranges: vec![ClassRange { from_offset: 0, class }],
             epochs: LeaderEpochCache::default(),
             cleaner: CleanerMeta::default(),
             held_from: None,

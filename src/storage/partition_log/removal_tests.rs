@@ -190,7 +190,7 @@ fn a_read_that_a_deletion_overtakes_is_out_of_range() {
 }
 
 #[test]
-fn a_read_that_is_overtaken_between_two_extents_ends_before_the_hole() {
+fn a_read_that_is_overtaken_between_two_classes_ends_before_the_hole() {
     let rig = follower(3);
     rig.log.set_class(LogClass::Hours4).unwrap();
     for _ in 0..3 {

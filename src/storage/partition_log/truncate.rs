@@ -8,7 +8,7 @@ use super::super::cleaner_meta::CleanerMeta;
 use super::super::error::StorageError;
 use super::super::leader_epoch_cache::OffsetAndEpoch;
 use super::super::log_store::StoreOp;
-use super::super::partition_meta::Extent;
+use super::super::partition_meta::ClassRange;
 use super::super::time_index::OpenChunk;
 use super::read::DiskBatch;
 use super::{Answered, LogState, PartitionLog, notify};
@@ -22,11 +22,11 @@ impl LogState {
     /// touches.
     pub(super) fn delete_batches(&self, last_offsets: Range<i64>) -> SmallVec<[StoreOp; 4]> {
         let mut ops = SmallVec::new();
-        for (i, extent) in self.extents.iter().enumerate() {
-            let next = self.extents.get(i + 1).map_or(i64::MAX, |e| e.from_offset);
-            let part = extent.from_offset.max(last_offsets.start)..next.min(last_offsets.end);
+        for (i, class_range) in self.class_ranges.iter().enumerate() {
+            let next = self.class_ranges.get(i + 1).map_or(i64::MAX, |e| e.from_offset);
+            let part = class_range.from_offset.max(last_offsets.start)..next.min(last_offsets.end);
             if !part.is_empty() {
-                ops.push(StoreOp::DeleteBatches { class: extent.class, last_offsets: part });
+                ops.push(StoreOp::DeleteBatches { class: class_range.class, last_offsets: part });
             }
         }
         ops
@@ -106,7 +106,7 @@ impl PartitionLog {
         meta.end_floor = end;
         meta.high_watermark = meta.high_watermark.min(end);
         meta.held_from = meta.held_from.filter(|from| *from < end);
-        meta.extents = truncated_extents(&state.extents, end);
+        meta.class_ranges = truncated_classes(&state.class_ranges, end);
         ops.push(StoreOp::PutMeta(meta.encode()));
         let needs_snapshot = rebuilt.producers.has_transactions() && state.snapshots.iter().all(|s| s.0 > end);
         let snapshot = needs_snapshot.then(|| rebuilt.producers.encode());
@@ -116,7 +116,7 @@ impl PartitionLog {
         self.submit_extended(&mut state, ops, aborted, Some(end), Some(end))?;
 
         state.epochs = meta.epochs;
-        state.extents = meta.extents;
+        state.class_ranges = meta.class_ranges;
         state.held_from = meta.held_from;
         state.snapshots.retain(|s| s.0 <= end);
         state.snapshots.extend(snapshot.map(|snapshot| (end, snapshot)));
@@ -142,8 +142,9 @@ impl PartitionLog {
         let mut state = self.state.lock();
         state.check_online()?;
         state.check_end(expected)?;
-        let delete_all = |extent: &Extent| StoreOp::DeleteBatches { class: extent.class, last_offsets: 0..i64::MAX };
-        let mut ops: SmallVec<[StoreOp; 4]> = state.extents.iter().map(delete_all).collect();
+        let delete_all =
+            |class_range: &ClassRange| StoreOp::DeleteBatches { class: class_range.class, last_offsets: 0..i64::MAX };
+        let mut ops: SmallVec<[StoreOp; 4]> = state.class_ranges.iter().map(delete_all).collect();
         ops.push(StoreOp::DeleteTimeEntries(0..i64::MAX));
         ops.extend(state.snapshots.iter().map(|s| StoreOp::DeleteProducerSnapshot { offset: s.0 }));
         let mut meta = self.meta(&state);
@@ -154,7 +155,7 @@ impl PartitionLog {
         meta.high_watermark = offset;
         meta.held_from = None;
         meta.start_position = state.chunk.position();
-        meta.extents = vec![Extent { from_offset: offset, class: state.class() }];
+        meta.class_ranges = vec![ClassRange { from_offset: offset, class: state.class() }];
         ops.push(StoreOp::PutMeta(meta.encode()));
         let aborted = state.delete_aborted(0..i64::MAX);
         // `truncates_to` is 0, because this write removes every entry of the time index.
@@ -167,7 +168,7 @@ impl PartitionLog {
         state.held_from = None;
         state.start_position = meta.start_position;
         state.epochs = meta.epochs;
-        state.extents = meta.extents;
+        state.class_ranges = meta.class_ranges;
         state.snapshots.clear();
         state.aborted.truncate(0);
         state.damaged.clear();
@@ -183,12 +184,12 @@ impl PartitionLog {
     }
 }
 
-/// The extents after a truncation to `end`. New batches keep the current class.
-fn truncated_extents(extents: &[Extent], end: i64) -> Vec<Extent> {
-    let class = extents.last().expect("a log always has an extent").class;
-    let mut kept: Vec<Extent> = extents.iter().copied().filter(|e| e.from_offset < end).collect();
+/// The class ranges after a truncation to `end`. New batches keep the current class.
+fn truncated_classes(class_ranges: &[ClassRange], end: i64) -> Vec<ClassRange> {
+    let class = class_ranges.last().expect("a log always has a class").class;
+    let mut kept: Vec<ClassRange> = class_ranges.iter().copied().filter(|e| e.from_offset < end).collect();
     if kept.last().is_none_or(|last| last.class != class) {
-        kept.push(Extent { from_offset: end, class });
+        kept.push(ClassRange { from_offset: end, class });
     }
     kept
 }

@@ -14,7 +14,7 @@ use crate::LogClass;
 use crate::cleaner_meta::CleanerMeta;
 use crate::error::StorageError;
 use crate::log_store::{ExtendedOp, StoreOp};
-use crate::partition_meta::Extent;
+use crate::partition_meta::ClassRange;
 use crate::time_index::{OpenChunk, TimeIndexEntry};
 use bytes::Bytes;
 use rookery_base::planted::planted;
@@ -202,7 +202,7 @@ impl CleanerPass {
         span: Range<i64>,
         changes: &mut Changes,
     ) -> Result<(SmallVec<[StoreOp; 4]>, Vec<ExtendedOp>), StorageError> {
-        let extents = self.log.state.lock().extents.clone();
+        let class_ranges = self.log.state.lock().class_ranges.clone();
         let deletions = self.log.state.lock().delete_batches(span);
         self.log.noted(self.log.check_cuts(&deletions))?;
         let moves_all = changes.step.garbage_bytes * BYTES_PER_CHANGED >= changes.step.read_bytes;
@@ -218,7 +218,7 @@ impl CleanerPass {
         }
         let mut extended = Vec::new();
         for Survivor { last_offset, batch, is_changed } in changes.survivors.drain(..) {
-            let class = class_at(&extents, last_offset);
+            let class = class_at(&class_ranges, last_offset);
             if let Some(staged) = staged.next() {
                 extended.push(ExtendedOp::PutStaged { class, last_offset, batch: staged });
                 if !is_changed {
@@ -233,7 +233,7 @@ impl CleanerPass {
             }
         }
         for &last_offset in &changes.deleted {
-            extended.push(ExtendedOp::DeleteBatch { class: class_at(&extents, last_offset), last_offset });
+            extended.push(ExtendedOp::DeleteBatch { class: class_at(&class_ranges, last_offset), last_offset });
         }
         extended.extend(changes.abort_markers.iter().map(|&marker| ExtendedOp::DeleteAborted(marker..marker + 1)));
         Ok((ops, extended))
@@ -250,6 +250,7 @@ fn raise_basis(state: &LogState, meta: &mut CleanerMeta) {
     }
 }
 
-fn class_at(extents: &[Extent], last_offset: i64) -> LogClass {
-    extents[extents.partition_point(|extent| extent.from_offset <= last_offset).saturating_sub(1)].class
+fn class_at(class_ranges: &[ClassRange], last_offset: i64) -> LogClass {
+    class_ranges[class_ranges.partition_point(|class_range| class_range.from_offset <= last_offset).saturating_sub(1)]
+        .class
 }

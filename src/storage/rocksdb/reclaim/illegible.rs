@@ -42,12 +42,12 @@ impl Pass<'_> {
         while let Some((key, value)) = entries.item().filter(|(key, _)| key.starts_with(&[META_PREFIX])) {
             let Some((id, meta)) = partition_of_meta(key).zip(PartitionMeta::decode(value)) else { return true };
             let mut end = i64::MAX;
-            for extent in meta.extents.iter().rev() {
-                let offsets = extent.from_offset.max(meta.log_start)..end;
-                if extent.class.column_family() == family && overlaps(id, offsets) {
+            for class_range in meta.class_ranges.iter().rev() {
+                let offsets = class_range.from_offset.max(meta.log_start)..end;
+                if class_range.class.column_family() == family && overlaps(id, offsets) {
                     return true;
                 }
-                end = extent.from_offset;
+                end = class_range.from_offset;
             }
             entries.next();
         }
