@@ -30,7 +30,7 @@ const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 const STEP_BYTES: usize = 1 << 20;
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a move waits for its disks while the replica is suspended, and while it serves.
-const SUSPENDED_MAX: Duration = Duration::from_secs(5);
+pub(super) const SUSPENDED_MAX: Duration = Duration::from_secs(5);
 const WRITE_MAX: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(2);
 

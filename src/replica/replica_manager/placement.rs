@@ -27,6 +27,7 @@
 //! change is made under the reconciler's `publishing` lock.
 
 use super::local_store::LocalStore;
+use super::log_mover::SUSPENDED_MAX;
 use super::logs::Logs;
 use super::signals::Signals;
 use crate::context::ReplicaContext;
@@ -132,6 +133,14 @@ impl Placement {
         };
         let is_same_broker = broker_epoch == self.broker_epoch(image);
         if is_same_broker && assignment.partition_epoch == registration.partition_epoch {
+            // At most one of the two requests counts, and both logs have the same records.
+            if assignment.kind == AssignmentKind::Moved
+                && self.is_hung(assignment.directory)
+                && !self.is_hung(named)
+                && self.is_usable(image, named)
+            {
+                self.request(replica, named, AssignmentKind::Moved);
+            }
             return true;
         }
         self.pending.remove(&id);
@@ -181,10 +190,15 @@ impl Placement {
     /// Free space alone would put all partitions of a new topic on one disk.
     fn emptiest(&self, image: &MetadataImage) -> Option<Arc<LocalStore>> {
         let has_space = |id| self.is_usable(image, id) && self.context.disk_space_in(id) == DiskSpace::Ample;
-        let stores = self.logs.stores.iter().rev().filter(|store| has_space(store.id));
+        let stores = self.logs.stores.iter().rev().filter(|store| has_space(store.id) && !self.is_hung(store.id));
         stores
             .max_by_key(|store| store.available_bytes.load(Ordering::Relaxed) / (store.logs().log_count() as u64 + 1))
             .cloned()
+    }
+
+    fn is_hung(&self, directory: DirectoryId) -> bool {
+        let age = self.logs.store(directory).and_then(|store| store.logs().store().oldest_unfinished_commit_age());
+        age.is_some_and(|age| age >= SUSPENDED_MAX)
     }
 
     /// Whether a directory is online, also for the controller.

@@ -353,6 +353,30 @@ async fn a_target_that_hangs_does_not_keep_the_replica_suspended() {
     assert!(broker.write(1));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_move_returns_to_its_source_if_the_target_hangs_before_the_assignment() {
+    rookery_storage::inline::turn_on();
+    let start = tokio::time::Instant::now();
+    let stores = [A, B].map(|id| MemoryStore::new(id, ClusterId::NONE, Arc::new(move || start.elapsed())));
+    let mut broker = Broker::start(stores, Log::new());
+    broker.create(alone("t", TOPIC));
+    broker.write(1);
+    let manager = broker.manager.clone();
+    manager.move_log(P, B);
+    let mut moving = Box::pin(manager.maintenance.mover.run());
+    while manager.directory_assignments().1.is_empty() {
+        broker.commit();
+        moving.as_mut().now_or_never();
+    }
+    broker.stores[0].commit();
+    let stamp = Stamp { term_id: TermId(1), offset: broker.metadata.0.offset };
+    manager.logs.stores[1].logs().stamp().advance(stamp).unwrap();
+    tokio::time::advance(log_mover::SUSPENDED_MAX).await;
+    manager.reconciler.check_store();
+    assert_eq!(broker.assign(), [(A, AssignmentKind::Moved)]);
+    assert!(broker.write(1));
+}
+
 #[tokio::test]
 async fn an_assignment_reports_only_a_stamp_that_its_target_has_synced() {
     let mut broker = Broker::new();
