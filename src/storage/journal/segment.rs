@@ -77,9 +77,7 @@ impl Segments {
             let entry = entry?;
             let Some(id) = entry.file_name().to_str().and_then(SegmentId::of_name) else { continue };
             let metadata = entry.metadata()?;
-            // The clock may have been set back.
-            #[expect(clippy::disallowed_methods, reason = "file times are never simulated")]
-            let age = metadata.modified()?.elapsed().unwrap_or(Duration::MAX);
+            let age = age_of(&metadata)?;
             found.push(Segment { id, bytes: metadata.len(), age, is_linked: is_linked(&metadata) });
         }
         found.sort_by_key(|segment| segment.id);
@@ -176,9 +174,13 @@ impl Segments {
     }
 
     /// Reads as much of a range as the file has, past the page cache if possible. Nothing keeps the
-    /// segment from being removed meanwhile. **Blocks.**
-    pub fn read_uncached(&self, id: SegmentId, range: Range<u64>) -> io::Result<Bytes> {
+    /// segment from being removed meanwhile. Fails if the file is too short but was modified
+    /// `recently`, because an operator may be copying it back. **Blocks.**
+    pub fn read_uncached(&self, id: SegmentId, range: Range<u64>, recently: Duration) -> io::Result<Bytes> {
         let OpenSegment { file, bytes, block } = self.open_file(id, false)?;
+        if bytes < range.end && age_of(&file.metadata()?)? < recently {
+            return Err(io::Error::other(format!("{} is shorter than its batches need", id.name())));
+        }
         let start = range.start / block * block;
         let length = range.end.next_multiple_of(block).min(bytes).saturating_sub(start) as usize;
         let mut buffer = Buffer::for_read(length);
@@ -207,4 +209,10 @@ impl Segments {
         let _ = File::open(self.path(id)).map(|file| rustix::fs::fadvise(file, 0, None, Advice::DontNeed));
         self.trash.put(&self.path(id))
     }
+}
+
+/// The time since the last write, or the maximum if the clock was set back.
+#[expect(clippy::disallowed_methods, reason = "file times are never simulated")]
+fn age_of(file: &fs::Metadata) -> io::Result<Duration> {
+    Ok(file.modified()?.elapsed().unwrap_or(Duration::MAX))
 }

@@ -215,7 +215,12 @@ impl Reclaimer {
         }
         if self.engine.has_extents() {
             let converts = pass.can_have_runs() && !pass.history.is_converted;
-            let goes_on = converts && pass.convert().inspect_err(|error| pass.note_failed_census(error)) == Ok(true);
+            let goes_on = converts
+                && pass.convert().unwrap_or_else(|error| {
+                    tracing::warn!(%error, "failed to list the contents of segments");
+                    pass.note_failed_census(&error);
+                    !matches!(error, StorageError::Corrupt(_) | StorageError::DiskFull(_))
+                });
             self.is_converting.store(goes_on, Ordering::Relaxed);
         }
         let walks = pass.uses_runs() || self.is_due(space) || pass.is_worth_a_walk(space);

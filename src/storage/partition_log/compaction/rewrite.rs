@@ -203,10 +203,18 @@ impl CleanerPass {
         changes: &mut Changes,
     ) -> Result<(SmallVec<[StoreOp; 4]>, Vec<ExtendedOp>), StorageError> {
         let class_ranges = self.log.state.lock().class_ranges.clone();
+        // A span from the tail cache has not shown that its part of the index is readable.
+        let is_cached = self.log.is_cached(span.end - 1);
         let deletions = self.log.state.lock().delete_batches(span);
         self.log.noted(self.log.check_cuts(&deletions))?;
         let moves_all = changes.step.garbage_bytes * BYTES_PER_CHANGED >= changes.step.read_bytes;
         let replaces_span = moves_all && self.log.store.has_extents();
+        if is_cached && !replaces_span {
+            let changed = changes.survivors.iter().filter(|one| one.is_changed).map(|one| &one.last_offset);
+            let delete =
+                |&at: &i64| StoreOp::DeleteBatches { class: class_at(&class_ranges, at), last_offsets: at..at + 1 };
+            self.log.noted(self.log.check_cuts(&changed.chain(&changes.deleted).map(delete).collect::<Vec<_>>()))?;
+        }
         let moves = |survivor: &Survivor| replaces_span || (moves_all && survivor.batch.len() >= MOVED_BATCH_MIN);
         changes.survivors.retain(|survivor| survivor.is_changed || moves(survivor));
         let batches: Vec<Bytes> = changes.survivors.iter().map(|survivor| survivor.batch.clone()).collect();

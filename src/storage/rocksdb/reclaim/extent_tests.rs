@@ -309,8 +309,10 @@ fn a_segment_that_is_being_copied_back_is_not_sorted() {
     let segment = files_ending(node.temp.path(), "journal").pop_first().unwrap();
     let content = fs::read(&segment).unwrap();
     fs::write(&segment, &content[..40_960]).unwrap();
-    sweep(&node.disk.0);
+    node.disk.0.reclaim().unwrap();
+    assert!(node.disk.0.reclaim_failure().unwrap().contains("shorter"));
     fs::write(&segment, content).unwrap();
+    node.disk.0.with_reclaimer(|reclaimer| reclaimer.history.lock().retry_at.clear());
     assert_eq!((node.sort(), node.contents()[0].len()), (2, 50));
 }
 

@@ -219,10 +219,14 @@ impl Pass<'_> {
             }
             self.wait_for_turn(rewrite)?;
             let begin = Instant::now();
-            let source =
-                self.engine.segments.read_uncached(first.segment, start..end).map_err(io_error).inspect_err(|_| {
-                    self.history.retry_at.insert(first.segment, Instant::now() + RETRY_AFTER);
-                })?;
+            let source = self
+                .engine
+                .segments
+                .read_uncached(first.segment, start..end, RETRY_AFTER)
+                .map_err(io_error)
+                .inspect_err(|_| {
+                self.history.retry_at.insert(first.segment, Instant::now() + RETRY_AFTER);
+            })?;
             let cost = IoCost { operations: 1, bytes: end - start };
             IoClass::Reclaim.run(|| self.engine.budget.record_read(cost, source.len(), begin.elapsed()));
             distribute(&source);

@@ -47,6 +47,8 @@ pub(super) struct Merge {
     pub sources: BTreeSet<SegmentId>,
     /// In the order of logs and offsets.
     remaining: VecDeque<Run>,
+    /// Whether that was during a flush, which accepts less.
+    declined_in_flush: bool,
     /// Merging and sorting take turns.
     goes_first: bool,
     /// The files that were last found not to be worth a merge.
@@ -128,9 +130,7 @@ impl Pass<'_> {
 
     /// In the order of their numbers.
     fn candidates(&self, files: &[File]) -> Vec<Candidate> {
-        // An operator may be copying a short file back.
-        let complete = files.iter().filter(|file| file.live <= file.bytes);
-        let mut ages: BTreeMap<SegmentId, Duration> = complete.map(|file| (file.id, file.age)).collect();
+        let mut ages: BTreeMap<SegmentId, Duration> = files.iter().map(|file| (file.id, file.age)).collect();
         ages.insert(SegmentId::INDEX, Duration::ZERO);
         let usages = self.usages.iter().flatten();
         usages
@@ -215,6 +215,10 @@ impl Pass<'_> {
         }
         let merge = &mut self.history.merge;
         merge.sources.clear();
+        if !std::mem::replace(&mut merge.declined_in_flush, self.flushes) && self.flushes {
+            // Only the newest files, because old ones have seen earlier flushes.
+            merge.declined.values_mut().for_each(|declined| _ = declined.pop_last());
+        }
         for (tier, files) in tiers.into_iter().rev() {
             // Old files that never found a partner must not hide the others.
             let starts = (0..files.len()).step_by(MERGED_MAX / 2);
@@ -236,7 +240,8 @@ impl Pass<'_> {
                     runs.extend(runs::of_segment(self.engine.index.current()?, segment, Some(tier.0), |_| true)?);
                 }
                 runs.sort_unstable_by_key(|run| (run.range.log, run.range.offsets.start));
-                if is_worth_merging(&runs) {
+                // While more is coming, waiting gives longer runs for the same copy.
+                if is_worth_merging(&runs, if self.flushes { LONG_RUN } else { 2 * LONG_RUN }) {
                     merge.sources = sources;
                     merge.remaining = runs.into();
                     return Ok(());
@@ -249,9 +254,9 @@ impl Pass<'_> {
 }
 
 /// The runs are in the order of logs and offsets.
-fn is_worth_merging(runs: &[Run]) -> bool {
+fn is_worth_merging(runs: &[Run], long_run: u64) -> bool {
     let merged = runs.chunk_by(|one, next| one.range.is_followed_by(&next.range)).count() as u64;
-    let become_long = runs.iter().map(|run| run.bytes).sum::<u64>() > merged * LONG_RUN;
+    let become_long = runs.iter().map(|run| run.bytes).sum::<u64>() > merged * long_run;
     merged > 0
         && runs.len() as u64
             >= merged * if become_long || merged * MERGE_FACTOR > MERGED_RUNS_MAX / 2 { 2 } else { MERGE_FACTOR }
