@@ -68,6 +68,10 @@ class Cluster:
             with open(os.pidfd_open(int(pid)), "rb", buffering=0) as exited:
                 self.run("signal", node, "KILL")
                 select.select([exited], [], [], 30)  # the next cluster may need its ports
+        # A peer's script takes a process for alive until it is reaped.
+        end = time.monotonic() + 30
+        while self.pids() and time.monotonic() < end:
+            time.sleep(0.2)
 
     def restart(self, node):
         """Seconds until a node that was shut down is ready again."""
