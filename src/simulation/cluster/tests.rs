@@ -198,7 +198,7 @@ fn a_queue_finishes_every_record_once_and_in_order_under_faults() {
         "failed_coordinators",
         "failed_dead_letter_leaders",
     ];
-    these_see(seeds(2, 4), schedules::queues, &expected);
+    these_see(seeds(4, 4), schedules::queues, &expected);
 }
 
 #[test]
