@@ -207,8 +207,6 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_storage_oldest_unfinished_commit_seconds", Gauge, "", "age of the oldest unfinished commit; grows while the disk is stalled"),
     metric("rookery_storage_pending_compaction_bytes", Gauge, "store", "RocksDB's estimate of the bytes awaiting compaction"),
     metric("rookery_storage_queued_bytes", Gauge, "", "bytes queued for commit"),
-    metric("rookery_storage_sorted_bytes_total", Counter, "", "bytes of records copied to sort them by partition"),
-    metric("rookery_storage_unsorted_bytes", Gauge, "", "bytes of small batches that are not sorted by partition yet"),
     metric("rookery_storage_relocated_bytes_total", Counter, "", "bytes of live records copied to reclaim the space of deleted ones"),
     metric("rookery_storage_reserve_bytes", Gauge, "", "size of the reserve file that is released when the disk is full"),
     metric("rookery_storage_scrub_batches_total", Counter, "", "batches checked by scrubs"),
@@ -220,10 +218,12 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_storage_scrub_last_logs_unread", Gauge, "", "logs that the last completed scrub could not read"),
     metric("rookery_storage_scrub_passes_total", Counter, "", "completed scrubs"),
     metric("rookery_storage_scrub_running", Gauge, "", "1 while a scrub is running"),
+    metric("rookery_storage_sorted_bytes_total", Counter, "", "bytes of records copied to sort them by partition"),
     metric("rookery_storage_space_level", Gauge, "", "disk space level of the fullest data directory. 0: enough space; 1: produce requests are rejected; 2: replication to this broker also stops"),
     metric("rookery_storage_sync_seconds", Histogram, "", "time that a commit spent in the disk's write and fsync"),
     metric("rookery_storage_tail_bytes", Gauge, "", "size of the cache of recently written batches"),
     metric("rookery_storage_unflushed_bytes", Gauge, "", "bytes of index entries and small batches that are in memory and in the journal, but not yet flushed to RocksDB tables"),
+    metric("rookery_storage_unsorted_bytes", Gauge, "", "bytes of small batches that are not sorted by partition yet"),
     metric("rookery_storage_writes_stopped", Gauge, "store", "1 while RocksDB has stopped writes because flushes cannot keep up"),
 ];
 
