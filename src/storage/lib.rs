@@ -116,8 +116,6 @@ pub use log_class::LogClass;
 pub use log_directory::{LogConfig, LogDirectory};
 pub use log_store::{Durability, LocalPartitionId, LogStore, Loss, StoreGeneration, StoreHealth};
 pub use memory_store::MemoryStore;
-#[cfg(test)]
-pub(crate) use model_test::transactions::simulate as simulate_transactions;
 pub use partition_log::{
     AppendInfo, AppendOrigin, Damage, LeaderAppend, LogListener, LogOffsets, LogRead, PartitionLog, ReadLimit,
     RepairError, Scrubbed, TimestampType,

@@ -4,7 +4,7 @@ use rookery_testing::mutations::{Simulation, check};
 
 const SIMULATIONS: &[(&str, Simulation)] = &[
     ("log", |seed| {
-        crate::simulate_transactions(seed);
+        crate::model_test::transactions::simulate(seed);
         Ok(())
     }),
     ("io_budget", |seed| {

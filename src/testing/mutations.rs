@@ -211,9 +211,10 @@ mod tests {
                 panic!("{file} has no {test}")
             };
             let attributes = before.rsplit("\n\n").next().unwrap();
-            assert!(attributes.contains("#[test]") && !attributes.contains("#[ignore"), "{test} does not run");
+            let is_test = attributes.contains("#[test]") || attributes.contains("#[tokio::test");
+            assert!(is_test && !attributes.contains("#[ignore"), "{test} does not run");
             assert!(!attributes.contains("#[should_panic]"), "{test} accepts any panic");
-            let indent = before.rsplit('\n').next().unwrap();
+            let indent = before.rsplit('\n').next().unwrap().trim_end_matches("async ");
             let body = after.split(&format!("\n{indent}}}")).next().unwrap();
             let plants = body.contains("plant(") || body.contains("simulate_and_mutate(");
             let names_all = row[0].split(' ').all(|name| body.contains(&format!("::{name}")));
