@@ -47,7 +47,11 @@ fn an_upgrade_a_rollback_and_a_finalized_upgrade_lose_nothing() {
         let is_finalized = |i| metadata_version(&test.cluster, i) > released;
         test.cluster.until("every node reports the new version", || (0..NODES).all(is_finalized).then_some(()));
         start_reclaim_pass(&test.cluster);
-        let has_sorter = |i| test.cluster.metrics(i).contains("\nrookery_storage_unsorted_bytes ");
+        let has_sorter = |i| {
+            let metrics = test.cluster.metrics(i);
+            let is_zero = |name: &&str| metrics.contains(&format!("\nrookery_storage_{name} 0\n"));
+            !["unsorted_bytes", "sorted_bytes_total"].iter().all(is_zero)
+        };
         test.cluster.until("every store is converted for sorting", || (0..NODES).all(has_sorter).then_some(()));
 
         test.stop(2);

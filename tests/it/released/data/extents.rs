@@ -22,11 +22,18 @@ const TOTAL_BYTES: f64 = PARTITIONS as f64 * BATCHES as f64 * VALUE_BYTES as f64
 const LOG_START: i64 = 5;
 
 const SORTED: &str = "rookery_storage_sorted_bytes_total";
-/// First set when a reclaim pass has removed unused files and reached the sorter.
 const UNSORTED: &str = "rookery_storage_unsorted_bytes";
 
 fn metric(cluster: &Cluster, name: &str) -> Option<f64> {
     cluster.metrics(0).lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+}
+
+/// A pass reports the padding in the sealed files once it has removed the unused ones.
+fn run_reclaim_pass(cluster: &Cluster) {
+    start_reclaim_pass(cluster);
+    cluster.until("a reclaim pass has run", || {
+        metric(cluster, "rookery_storage_garbage_bytes").filter(|bytes| *bytes > 0.0)
+    });
 }
 
 fn batch(partition: i32, offset: i64) -> RecordBatch {
@@ -79,11 +86,10 @@ fn check_batches(cluster: &Cluster, first_log_start: i64) {
 /// Reads the batches before and after a reclaim pass, which must find them sorted.
 fn check_sorted(cluster: &Cluster, first_log_start: i64) {
     check_batches(cluster, first_log_start);
-    start_reclaim_pass(cluster);
-    let unsorted = cluster.until("a reclaim pass reaches the sorter", || metric(cluster, UNSORTED));
-    let found = unsorted + metric(cluster, SORTED).unwrap_or(0.0);
-    assert!(found < TOTAL_BYTES / 4.0, "{found} bytes were not sorted");
+    run_reclaim_pass(cluster);
     check_batches(cluster, first_log_start);
+    let found = metric(cluster, UNSORTED).unwrap() + metric(cluster, SORTED).unwrap();
+    assert!(found < TOTAL_BYTES / 4.0, "{found} bytes were not sorted");
 }
 
 pub fn write(cluster: &Cluster) {
@@ -102,10 +108,9 @@ fn a_released_directory_is_sorted_only_after_finalization() {
     cluster.launch_with(0, SETTINGS);
     cluster.wait_ready(0);
     produce_interleaved(&cluster);
-    start_reclaim_pass(&cluster);
-    cluster.until("a reclaim pass has run", || metric(&cluster, "rookery_storage_garbage_bytes"));
+    run_reclaim_pass(&cluster);
     check_batches(&cluster, 0);
-    assert_eq!([SORTED, UNSORTED].map(|name| metric(&cluster, name)), [None, None]);
+    assert_eq!([SORTED, UNSORTED].map(|name| metric(&cluster, name)), [Some(0.0); 2]);
 
     command(&cluster, "cluster finalize-upgrade --http");
     start_reclaim_pass(&cluster);
