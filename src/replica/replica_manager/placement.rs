@@ -1,7 +1,7 @@
 //! Decides which log a replica uses, on a broker with several log directories.
 //!
-//! The metadata names each replica's directory. The controller puts a new replica into the first
-//! online one, and changes that at the broker's request (`controller::directory_control`).
+//! The metadata names each replica's directory. The controller puts a new replica into any online
+//! one, and changes that at the broker's request (`controller::directory_control`).
 //!
 //! | the named directory | the broker |
 //! |---|---|
@@ -125,7 +125,7 @@ impl Placement {
         Ok(None)
     }
 
-    /// Whether a request is undecided. Renews one for a move that another change has overtaken.
+    /// Whether a request is undecided. Renews one that another change has overtaken.
     fn is_pending(&mut self, replica: &AssignedReplica<'_>, named: DirectoryId) -> bool {
         let AssignedReplica { image, id, registration, .. } = *replica;
         let Some(&PendingAssignment { assignment, broker_epoch, leader_epoch }) = self.pending.get(&id) else {
@@ -144,6 +144,17 @@ impl Placement {
             return true;
         }
         self.pending.remove(&id);
+        // A new replica need not wait for a failed directory in which it never had a log.
+        let is_unused =
+            self.logs.store(named).is_some_and(|store| !store.is_online() && store.logs().get(&id).is_none());
+        if is_same_broker
+            && assignment.kind == AssignmentKind::Placed
+            && is_unused
+            && self.is_usable(image, assignment.directory)
+        {
+            self.request(replica, assignment.directory, AssignmentKind::Placed);
+            return true;
+        }
         if !is_same_broker || assignment.kind != AssignmentKind::Moved || named == DirectoryId::LOST {
             return false;
         }

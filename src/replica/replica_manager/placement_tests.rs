@@ -378,6 +378,17 @@ async fn a_move_returns_to_its_source_if_the_target_hangs_before_the_assignment(
 }
 
 #[tokio::test]
+async fn a_new_replica_is_placed_although_the_directory_that_the_controller_chose_fails() {
+    let mut broker = Broker::new();
+    broker.create(alone("t", TOPIC));
+    broker.create(alone("u", OTHER_TOPIC));
+    broker.commit();
+    broker.fail(0);
+    broker.change(TopicIdPartition { topic_id: OTHER_TOPIC, ..P }, |_| ());
+    assert_eq!(broker.assign(), [(B, AssignmentKind::Placed)]);
+}
+
+#[tokio::test]
 async fn an_assignment_reports_only_a_stamp_that_its_target_has_synced() {
     let mut broker = Broker::new();
     broker.create(alone("t", TOPIC));
