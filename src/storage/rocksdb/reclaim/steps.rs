@@ -51,7 +51,7 @@ impl Pass<'_> {
     /// After damage, a walk finds out which table it is in.
     pub(super) fn note_failed_census(&mut self, error: &StorageError) {
         if let StorageError::Corrupt(cause) = error {
-            tracing::warn!(%cause, "the index is damaged; records are no longer sorted");
+            tracing::warn!(%cause, "the index is damaged; new batches are not grouped by partition, so replays get slower");
             self.history.has_unreadable_entry = true;
         }
     }
