@@ -1,7 +1,9 @@
 //! The order of a pass's steps, and what each leaves to the next.
 
 use super::schedule::SpaceState;
-use super::selection::{AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE, crowds, is_urgent};
+use super::selection::{
+    AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE, Portion, crowds, is_urgent,
+};
 use super::{FamilyKeys, Pass, TABLE_BYTES, census, runs};
 use crate::disk_quota::discard_scan;
 use crate::error::StorageError;
@@ -21,6 +23,15 @@ use std::time::{Duration, Instant};
 const SEALED_PER_ACTIVE: u64 = 64;
 /// A pass that only checks again waits this many times as long as the last walk took.
 const REST_PER_WALK: u32 = 10;
+
+/// What a pass may copy.
+struct RewritePlan {
+    /// The segments to relocate.
+    portion: Option<Portion>,
+    sortable: Vec<File>,
+    /// Whether there is garbage that a later pass may be able to free.
+    is_waiting: bool,
+}
 
 impl Pass<'_> {
     fn segment_bytes(&self) -> Result<u64, StorageError> {
@@ -63,17 +74,37 @@ impl Pass<'_> {
         let begin = Instant::now();
         let (mut files, keys) = self.count(active)?;
         let walked = begin.elapsed().saturating_sub(self.pauses.taken);
-        let stored: u64 = files.sealed.iter().map(|file| file.bytes).sum();
         self.reclaimer.schedule.lock().walked = walked;
         self.reclaimer.schedule.lock().changes = match self.usages {
             Some(_) => SEGMENT_BYTES / 2,
             None => GARBAGE_MIN.max(files.live / LIVE_PER_GARBAGE / 4),
         };
+        let has_shrunk = self.remove_unused(&mut files)?;
+
+        let mut next = None;
+        for (family, live) in keys {
+            next = [next, self.compact(family, live)?].into_iter().flatten().min();
+        }
+        self.merge_tables()?;
+
+        let RewritePlan { portion, sortable, is_waiting } = self.plan_rewrites(files)?;
+        if let Some(portion) = portion {
+            return Ok(Some(if self.relocate(portion)? { Duration::ZERO } else { AGE_MIN }));
+        }
+        let sorts_next = if self.usages.is_some() { self.take_sorting_turn(&sortable, begin.elapsed())? } else { None };
+        let rest = if self.pressure.is_short { AGE_MIN } else { AGE_MIN.max(walked * REST_PER_WALK) };
+        let next = next.or((has_shrunk || is_waiting || !self.history.retry_at.is_empty()).then_some(rest));
+        Ok(next.into_iter().chain(sorts_next).min())
+    }
+
+    /// Removes the segments without live batches, and takes them and the pinned ones off the list.
+    /// Returns whether the store has lost most of its size.
+    fn remove_unused(&mut self, files: &mut Files) -> Result<bool, StorageError> {
+        let stored: u64 = files.sealed.iter().map(|file| file.bytes).sum();
         let frees_space = self.usages.is_none() || self.has_deletions || files.sealed.iter().any(|file| file.live == 0);
         if frees_space && !planted!(RemoveBeforeCheckpoint) {
             self.checkpoint()?;
         }
-
         let pinned = files.set_aside(|file| self.pinned.contains(&file.id));
         self.reclaimer.pinned_bytes.store(pinned, Ordering::Relaxed);
         let dead: Vec<File> = files.sealed.extract_if(.., |file| file.live == 0).collect();
@@ -83,13 +114,10 @@ impl Pass<'_> {
         self.history.seals_next = self.has_deletions && has_shrunk || self.is_cleaner_busy;
         self.garbage = files.garbage(Duration::ZERO);
         self.reclaimer.garbage_bytes.set((self.garbage + pinned) as f64);
+        Ok(has_shrunk)
+    }
 
-        let mut next = None;
-        for (family, live) in keys {
-            next = [next, self.compact(family, live)?].into_iter().flatten().min();
-        }
-        self.merge_tables()?;
-
+    fn plan_rewrites(&mut self, mut files: Files) -> Result<RewritePlan, StorageError> {
         self.history.retry_at.retain(|id, at| *at > Instant::now() && files.sealed.iter().any(|file| file.id == *id));
         let deferred = files.set_aside(|file| self.history.retry_at.contains_key(&file.id));
         // Another link keeps the file's blocks allocated, so a copy would only add to them.
@@ -110,12 +138,10 @@ impl Pass<'_> {
             files.set_aside(|file| self.history.merge.sources.contains(&file.id));
         }
         let remnants = || files.remnants(usable).filter(|_| self.usages.is_some());
-        if let Some(portion) = files.choose(free, self.pressure, &mut self.history.backlog).or_else(remnants) {
-            self.repeats = is_urgent || (self.usages.is_some() && !self.pressure.is_short);
-            return Ok(Some(if self.relocate(portion)? { Duration::ZERO } else { AGE_MIN }));
-        }
-        let sorts_next = if self.usages.is_some() { self.take_sorting_turn(&sortable, begin.elapsed())? } else { None };
-        let is_blocked = self.pressure.is_short && pinned + deferred + linked >= FILE_GARBAGE_MIN;
+        let portion = files.choose(free, self.pressure, &mut self.history.backlog).or_else(remnants);
+        self.repeats = portion.is_some() && (is_urgent || (self.usages.is_some() && !self.pressure.is_short));
+        let pinned = self.reclaimer.pinned_bytes();
+        let is_blocked = portion.is_none() && self.pressure.is_short && pinned + deferred + linked >= FILE_GARBAGE_MIN;
         if is_blocked {
             tracing::warn!(
                 hard_linked_bytes = linked,
@@ -130,10 +156,7 @@ impl Pass<'_> {
             || files.has_too_much(Duration::ZERO)
             || (crowds(garbage, usable) && garbage - files.garbage(AGE_MIN) >= GARBAGE_MIN);
         let was_cut = pinned > 0 && self.usages.is_some();
-        let is_waiting = was_cut || awaits_draining || awaits_age || !self.history.retry_at.is_empty();
-        let rest = if self.pressure.is_short { AGE_MIN } else { AGE_MIN.max(walked * REST_PER_WALK) };
-        let next = next.or((has_shrunk || is_waiting || is_blocked).then_some(rest));
-        Ok(next.into_iter().chain(sorts_next).min())
+        Ok(RewritePlan { portion, sortable, is_waiting: was_cut || awaits_draining || awaits_age || is_blocked })
     }
 
     /// Seals the cleaner's segments, and the active one if it is large enough to matter. Returns
