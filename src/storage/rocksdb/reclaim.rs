@@ -133,6 +133,8 @@ struct History {
     merge: sorter::Merge,
     /// Whether deletions that the last pass saw may have left garbage in unsealed segments.
     seals_next: bool,
+    /// Whether batches were deleted since a pass last got as far as its copies.
+    has_deletions: bool,
     expects_deletions: bool,
     /// File numbers of the tables that failed a checksum.
     damaged_tables: BTreeSet<u64>,
@@ -298,8 +300,6 @@ struct Pass<'a> {
     repeats: bool,
     /// The result of this pass's census. `None` if it walks.
     usages: Option<Usages>,
-    /// Whether batches were deleted since the last pass.
-    has_deletions: bool,
     /// Bytes of changes to runs that it has committed.
     counted_bytes: u64,
     /// See `schedule`.
@@ -330,7 +330,6 @@ impl<'a> Pass<'a> {
             garbage: 0,
             repeats: false,
             usages: None,
-            has_deletions: false,
             counted_bytes: 0,
             begins_flush: false,
             flushes: false,

@@ -334,6 +334,24 @@ fn a_full_disk_stops_the_sorter_and_gets_back_the_deleted_part_of_an_extent() {
 }
 
 #[test]
+fn the_pass_after_a_failed_one_frees_deleted_batches_in_the_active_segment() {
+    let node = Node::new(1);
+    node.sort();
+    super::super::tests::append(&node.logs[0], 20, 100_000);
+    node.directory.delete(&node.logs[0].topic_id_partition()).unwrap();
+    // The listing of the segments fails.
+    let [directory, away] = ["log", "away"].map(|name| node.temp.path().join(name));
+    node.disk.0.commit_queue(node.disk.0.generation()).unwrap().settle().unwrap();
+    node.disk.0.with_engine(Engine::checkpoint).unwrap();
+    fs::rename(&directory, &away).unwrap();
+    node.disk.0.reclaim().unwrap();
+    fs::rename(&away, &directory).unwrap();
+    assert!(node.disk.0.reclaim_failure().is_some());
+    node.disk.0.reclaim().unwrap();
+    assert!(stored(node.temp.path()) < 1_000_000);
+}
+
+#[test]
 fn a_backup_at_any_step_of_a_conversion_restores_everything() {
     let node = Node::unfinalized(2);
     node.write(50, 1000);

@@ -69,7 +69,8 @@ impl Pass<'_> {
 
     fn run_steps(&mut self) -> Result<Option<Duration>, StorageError> {
         self.flushes = self.reclaimer.sort_schedule.lock().is_flushing;
-        self.has_deletions = self.reclaimer.queue.run(|writer| Ok(std::mem::take(&mut writer.edits.has_deletions)))?;
+        self.history.has_deletions |=
+            self.reclaimer.queue.run(|writer| Ok(std::mem::take(&mut writer.edits.has_deletions)))?;
         let active = self.seal()?;
         let begin = Instant::now();
         let (mut files, keys) = self.count(active)?;
@@ -86,6 +87,7 @@ impl Pass<'_> {
             next = [next, self.compact(family, live)?].into_iter().flatten().min();
         }
         self.merge_tables()?;
+        self.history.has_deletions = false;
 
         let RewritePlan { portion, sortable, is_waiting } = self.plan_rewrites(files)?;
         if let Some(portion) = portion {
@@ -101,7 +103,8 @@ impl Pass<'_> {
     /// Returns whether the store has lost most of its size.
     fn remove_unused(&mut self, files: &mut Files) -> Result<bool, StorageError> {
         let stored: u64 = files.sealed.iter().map(|file| file.bytes).sum();
-        let frees_space = self.usages.is_none() || self.has_deletions || files.sealed.iter().any(|file| file.live == 0);
+        let frees_space =
+            self.usages.is_none() || self.history.has_deletions || files.sealed.iter().any(|file| file.live == 0);
         if frees_space && !planted!(RemoveBeforeCheckpoint) {
             self.checkpoint()?;
         }
@@ -111,7 +114,7 @@ impl Pass<'_> {
         dead.iter().try_for_each(|dead| self.remove(dead.id))?;
         // In a store that has shrunk this much, the active segment may now be worth sealing.
         let has_shrunk = dead.iter().map(|dead| dead.bytes).sum::<u64>() > GARBAGE_MIN.max(stored / 2);
-        self.history.seals_next = self.has_deletions && has_shrunk || self.is_cleaner_busy;
+        self.history.seals_next = self.history.has_deletions && has_shrunk || self.is_cleaner_busy;
         self.garbage = files.garbage(Duration::ZERO);
         self.reclaimer.garbage_bytes.set((self.garbage + pinned) as f64);
         Ok(has_shrunk)
@@ -164,7 +167,8 @@ impl Pass<'_> {
     fn seal(&self) -> Result<SegmentId, StorageError> {
         let flushes = self.begins_flush && self.uses_runs();
         // Without deletions, the sorter frees a segment's padding once it is full.
-        let frees_space = self.has_deletions || self.pressure.is_short || self.history.seals_next || !self.uses_runs();
+        let frees_space =
+            self.history.has_deletions || self.pressure.is_short || self.history.seals_next || !self.uses_runs();
         // Only full segments are reused.
         if self.is_cleaner_busy || !(flushes || frees_space) {
             return self.reclaimer.queue.run(|writer| Ok(writer.end().segment));

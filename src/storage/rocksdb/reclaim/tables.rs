@@ -116,7 +116,7 @@ impl Pass<'_> {
         // In bytes or in keys.
         let (stored, kept) = if live.is_estimate {
             // While the sorter or the cleaner keeps writing, RocksDB compacts their garbage soon.
-            let tolerated = if (self.has_deletions || self.flushes) && !self.is_cleaner_busy {
+            let tolerated = if (self.history.has_deletions || self.flushes) && !self.is_cleaner_busy {
                 FILE_GARBAGE_MIN
             } else {
                 GARBAGE_MIN
