@@ -6,7 +6,8 @@
 //! 3. **relocates** live batches out of segments that also hold garbage, into files of one
 //!    retention class each. `selection` chooses the segments and `rewrite` copies. Those that a
 //!    busy log cleaner or the balancer is emptying anyway wait (`draining`), unless space is short.
-//! 4. **sorts** or merges a chunk (`sorter`), if nothing had to be relocated.
+//! 4. **sorts** or merges a chunk (`sorter`) instead. The two take turns, unless the relocation is
+//!    urgent.
 //!
 //! A pass tolerates some garbage to avoid copying, and less of it as free space falls. While the
 //! disk is short of space ([`SpacePressure`]), it copies much more, in steps that fit.
@@ -113,6 +114,7 @@ pub struct Reclaimer {
     garbage_bytes: SharedGauge,
     unsorted_bytes: SharedGauge,
     failure: Mutex<Option<String>>,
+    sorting_problem: Mutex<Option<String>>,
 }
 
 /// What one pass leaves for the next.
@@ -131,6 +133,8 @@ struct History {
     /// What the running flush has finished.
     flushed: BTreeSet<sorter::Group>,
     merge: sorter::Merge,
+    /// Whether the last pass relocated, so that the sorter is next.
+    has_relocated: bool,
     /// Whether deletions that the last pass saw may have left garbage in unsealed segments.
     seals_next: bool,
     /// Whether batches were deleted since a pass last got as far as its copies.
@@ -157,6 +161,7 @@ impl Reclaimer {
             garbage_bytes: SharedGauge::sum("garbage", metrics::gauge!("rookery_storage_garbage_bytes")),
             unsorted_bytes: SharedGauge::sum("unsorted", metrics::gauge!("rookery_storage_unsorted_bytes")),
             failure: Mutex::default(),
+            sorting_problem: Mutex::default(),
         }
     }
 
@@ -186,6 +191,11 @@ impl Reclaimer {
     /// Why the last pass failed, or had to postpone a segment.
     pub fn failure(&self) -> Option<String> {
         self.failure.lock().clone()
+    }
+
+    /// Set while the sorter is far behind or has stopped, as of the last pass.
+    pub fn sorting_problem(&self) -> Option<String> {
+        self.sorting_problem.lock().clone()
     }
 
     /// See [`LogStore::stage_batches`](crate::LogStore::stage_batches). Does not wait for

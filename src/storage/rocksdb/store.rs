@@ -218,8 +218,8 @@ impl RocksDbStore {
     }
 
     #[cfg(test)]
-    pub(super) fn with_reclaimer(&self, work: impl FnOnce(&Reclaimer)) {
-        work(&online(&self.open.read()).unwrap().reclaimer);
+    pub(super) fn with_reclaimer<T>(&self, work: impl FnOnce(&Reclaimer) -> T) -> T {
+        work(&online(&self.open.read()).unwrap().reclaimer)
     }
 
     fn read<T>(&self, read: impl FnOnce(&Database) -> Result<T, StorageError>) -> Result<T, StorageError> {

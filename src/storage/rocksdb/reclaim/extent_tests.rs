@@ -160,6 +160,10 @@ impl Node {
         (table, position)
     }
 
+    fn sorting_problem(&self) -> Option<String> {
+        self.disk.0.with_reclaimer(|reclaimer| reclaimer.sorting_problem())
+    }
+
     fn moved(&self) -> BTreeSet<PathBuf> {
         files_ending(self.temp.path(), "moved")
     }
@@ -167,6 +171,11 @@ impl Node {
 
 fn contents(log: &PartitionLog) -> Vec<Bytes> {
     log.read(log.offsets().log_start, i64::MAX, EVERYTHING).unwrap().batches
+}
+
+fn set_age(path: &Path, age: Duration) {
+    let file = fs::File::open(path).unwrap();
+    file.set_modified(file.metadata().unwrap().modified().unwrap() - age).unwrap();
 }
 
 fn overwrite(path: &Path, at: u64, bytes: &[u8]) {
@@ -282,6 +291,7 @@ fn a_damaged_extent_is_never_served_with_a_gap_and_space_is_still_freed() {
     kept.truncate_to(10, kept.end(), 0).unwrap();
     sweep(&node.disk.0);
     assert!(contents(&kept) == written[0][..10]);
+    assert!(node.sorting_problem().unwrap().contains("damaged"));
     node.logs.iter().for_each(|log| directory.delete(&log.topic_id_partition()).unwrap());
     sweep(&node.disk.0);
     assert_eq!(node.moved().len(), 0);
@@ -323,9 +333,12 @@ fn a_full_disk_stops_the_sorter_and_gets_back_the_deleted_part_of_an_extent() {
     node.write(400, 1000);
     let refused_below = space_of(node.temp.path()).unwrap().available / 4 * 3;
     node.disk.0.set_space_pressure(SpacePressure { is_short: false, refused_below });
-    assert_eq!(node.sort(), 800);
+    assert_eq!((node.sort(), node.sorting_problem()), (800, None));
+    files_ending(node.temp.path(), "journal").iter().for_each(|path| set_age(path, Duration::from_secs(3601)));
+    node.sort();
+    assert!(node.sorting_problem().unwrap().contains("over an hour"));
     node.disk.0.set_space_pressure(SpacePressure::default());
-    assert_eq!(node.sort(), 2);
+    assert_eq!((node.sort(), node.sorting_problem()), (2, None));
     node.logs[0].advance_log_start(390).unwrap();
     node.disk.0.set_space_pressure(SHORT);
     node.sort();
@@ -349,6 +362,36 @@ fn the_pass_after_a_failed_one_frees_deleted_batches_in_the_active_segment() {
     assert!(node.disk.0.reclaim_failure().is_some());
     node.disk.0.reclaim().unwrap();
     assert!(stored(node.temp.path()) < 1_000_000);
+}
+
+#[test]
+fn steady_relocation_leaves_the_sorter_its_turns() {
+    let node = Node::new(2);
+    node.sort();
+    node.write(600, 1000);
+    let other = node.directory.get_or_create(new_partition(), LogClass::Infinite).unwrap();
+    let store = node.disk.0.clone();
+    let path = node.temp.path().to_owned();
+    // Each relocation is followed by a new segment that is nearly all garbage.
+    let add_garbage = move || {
+        let older = files_ending(&path, "journal").pop_last().unwrap();
+        super::super::tests::append(&other, 90, 200_000);
+        other.advance_log_start(other.offsets().log_end - 1).unwrap();
+        seal(&store);
+        set_age(&older, 2 * AGE_MIN);
+    };
+    add_garbage();
+    let store = node.disk.0.clone();
+    let mut copies = 0;
+    let hook = move |step| {
+        if step == Step::Swapped && entries(&store, CLASS).len() > 2 {
+            copies += 1;
+            assert!(copies < 3, "the sorter starves");
+            add_garbage();
+        }
+    };
+    with_hook(hook, || sweep(&node.disk.0));
+    assert_eq!(entries(&node.disk.0, CLASS).len(), 2);
 }
 
 #[test]

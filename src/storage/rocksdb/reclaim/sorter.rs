@@ -27,6 +27,9 @@ use std::time::{Duration, Instant};
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(600);
 /// Fewer unsorted bytes of a class are left alone. Tests sort their few batches.
 pub(super) const SORTED_MIN: u64 = if cfg!(test) { 1 } else { 256 << 10 };
+/// Health warns of this many unsorted bytes in files that are [`LATE_AFTER`] old.
+const LATE_MIN: u64 = 1024 * SORTED_MIN;
+const LATE_AFTER: Duration = Duration::from_secs(3600);
 /// Runs of this size are read at a disk's full bandwidth, with their index blocks.
 const LONG_RUN: u64 = 192 << 10;
 const MERGED_MAX: usize = 64;
@@ -64,30 +67,53 @@ struct Candidate {
     age: Duration,
 }
 
+pub(super) enum SortingTurn {
+    /// The pass's usages are now outdated.
+    Worked,
+    /// With how soon there may be work.
+    Idle(Option<Duration>),
+}
+
 impl Pass<'_> {
+    fn unsorted_bytes(&self) -> u64 {
+        self.usages.iter().flatten().map(|(_, usage)| usage.unsorted_bytes).sum()
+    }
+
+    /// Updates the metric and the health warning.
+    pub(super) fn report_backlog(&self, files: &[File]) {
+        self.reclaimer.unsorted_bytes.set(self.unsorted_bytes() as f64);
+        let late = self.candidates(files).into_iter().filter(|one| one.age >= LATE_AFTER);
+        let late_bytes: u64 = late.map(|one| one.usage.unsorted_bytes).sum();
+        *self.reclaimer.sorting_problem.lock() = if self.engine.has_extents() && !self.can_have_runs() {
+            Some("sorting has stopped because the index is damaged".into())
+        } else {
+            (late_bytes >= LATE_MIN)
+                .then(|| format!("{} MiB of small batches have waited for over an hour to be sorted", late_bytes / MIB))
+        };
+    }
+
     /// Sorts and merges the files: one chunk, or more if the pass's other steps `took` long.
-    /// Returns how soon there is more to do.
-    pub(super) fn take_sorting_turn(
-        &mut self,
-        files: &[File],
-        took: Duration,
-    ) -> Result<Option<Duration>, StorageError> {
-        let unsorted: u64 = self.usages.iter().flatten().map(|(_, usage)| usage.unsorted_bytes).sum();
-        self.reclaimer.unsorted_bytes.set(unsorted as f64);
+    pub(super) fn take_sorting_turn(&mut self, files: &[File], took: Duration) -> Result<SortingTurn, StorageError> {
+        if self.usages.is_none() {
+            return Ok(SortingTurn::Idle(None));
+        }
         let mut candidates = self.candidates(files);
         let deadline = Instant::now() + AGE_MIN.min(2 * took);
-        while !self.repeats || Instant::now() < deadline {
+        let mut has_worked = false;
+        let mut next = (self.unsorted_bytes() >= SORTED_MIN).then_some(WAIT_MAX);
+        while !has_worked || Instant::now() < deadline {
             if self.reclaimer.sort_schedule(|schedule| schedule.yields()) {
-                return Ok(Some(if self.repeats { Duration::ZERO } else { AGE_MIN }));
+                next = Some(AGE_MIN);
+                break;
             }
             let had_work = self.sort_chunk(&mut candidates)?;
-            self.repeats |= had_work;
-            self.reclaimer.sort_schedule(|schedule| schedule.end_turn(self.repeats));
+            has_worked |= had_work;
+            self.reclaimer.sort_schedule(|schedule| schedule.end_turn(has_worked));
             if !had_work {
                 break;
             }
         }
-        Ok(if self.repeats { Some(Duration::ZERO) } else { (unsorted >= SORTED_MIN).then_some(WAIT_MAX) })
+        Ok(if has_worked { SortingTurn::Worked } else { SortingTurn::Idle(next) })
     }
 
     /// Removes the chunk's sources from the candidates. Returns whether there was any work.

@@ -4,6 +4,7 @@ use super::schedule::SpaceState;
 use super::selection::{
     AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE, Portion, crowds, is_urgent,
 };
+use super::sorter::SortingTurn;
 use super::{FamilyKeys, Pass, TABLE_BYTES, census, runs};
 use crate::disk_quota::discard_scan;
 use crate::error::StorageError;
@@ -80,6 +81,7 @@ impl Pass<'_> {
             Some(_) => SEGMENT_BYTES / 2,
             None => GARBAGE_MIN.max(files.live / LIVE_PER_GARBAGE / 4),
         };
+        self.report_backlog(&files.sealed);
         let has_shrunk = self.remove_unused(&mut files)?;
 
         let mut next = None;
@@ -90,10 +92,17 @@ impl Pass<'_> {
         self.history.has_deletions = false;
 
         let RewritePlan { portion, sortable, is_waiting } = self.plan_rewrites(files)?;
+        let has_relocated = std::mem::take(&mut self.history.has_relocated);
+        let may_sort = portion.as_ref().is_none_or(|portion| has_relocated && !portion.is_urgent);
+        let turn = if may_sort { self.take_sorting_turn(&sortable, begin.elapsed())? } else { SortingTurn::Idle(None) };
+        let SortingTurn::Idle(sorts_next) = turn else {
+            self.repeats = true;
+            return Ok(Some(Duration::ZERO));
+        };
         if let Some(portion) = portion {
+            self.history.has_relocated = true;
             return Ok(Some(if self.relocate(portion)? { Duration::ZERO } else { AGE_MIN }));
         }
-        let sorts_next = if self.usages.is_some() { self.take_sorting_turn(&sortable, begin.elapsed())? } else { None };
         let rest = if self.pressure.is_short { AGE_MIN } else { AGE_MIN.max(walked * REST_PER_WALK) };
         let next = next.or((has_shrunk || is_waiting || !self.history.retry_at.is_empty()).then_some(rest));
         Ok(next.into_iter().chain(sorts_next).min())
