@@ -10,6 +10,10 @@
 //! frees and allocates no blocks, the disk discards nothing, and no sync has to record a new file
 //! size. PostgreSQL recycles its WAL in the same way.
 //!
+//! The sorter frees a few segments at once, and a slow writer takes minutes to use them. It gains
+//! most, because it would fill a new file with zeros first (`appender`). So the newest [`RESERVED`]
+//! spares stay for as long as the writer needs to fill that many.
+//!
 //! Deleting the other files at full speed would occupy the disk for seconds and delay commits. So
 //! each file has a deadline of [`WITHIN`], and the thread uses the lowest rate that meets all
 //! deadlines. After a topic deletion that would still be too fast, so the rate is capped at
@@ -44,6 +48,8 @@ use std::time::{Duration, Instant};
 const ENDING: &str = "deleted";
 /// Longer than the 10 s between two retention checks.
 const SPARE_FOR: Duration = Duration::from_secs(15);
+const RESERVED: u32 = 4;
+const RESERVED_FOR_MAX: Duration = Duration::from_secs(600);
 /// Together with the retention check and [`SPARE_FOR`], this frees space within a minute.
 const WITHIN: Duration = Duration::from_secs(20);
 /// Recycling a smaller file would save little, and much of a larger one would stay unused.
@@ -85,6 +91,8 @@ struct Files {
     doomed: VecDeque<Dead>,
     /// When a spare was last wanted.
     asked: Option<Instant>,
+    /// The time between the last two requests.
+    interval: Duration,
     is_closed: bool,
 }
 
@@ -93,9 +101,20 @@ impl Files {
         self.spare.iter().chain(&self.doomed).map(|file| file.bytes).sum()
     }
 
-    /// Schedules the deletion of files that have been spare for at least `age`.
-    fn doom(&mut self, age: Duration, now: Instant) {
-        let old = self.spare.partition_point(|file| now.saturating_duration_since(file.since) >= age);
+    fn reserved_for(&self) -> Duration {
+        (self.interval * RESERVED).clamp(SPARE_FOR, RESERVED_FOR_MAX)
+    }
+
+    fn take(&mut self, now: Instant) -> Option<Dead> {
+        self.interval = now - self.asked.replace(now).unwrap_or(now);
+        self.spare.pop_back()
+    }
+
+    /// Schedules the deletion of the spares that have expired, or of all if space `is_short`.
+    fn doom(&mut self, is_short: bool, now: Instant) {
+        let older_than = |age| self.spare.partition_point(|file| is_short || now >= file.since + age);
+        let unreserved = self.spare.len().saturating_sub(RESERVED as usize);
+        let old = older_than(SPARE_FOR).min(unreserved).max(older_than(self.reserved_for()));
         self.doomed.extend(self.spare.drain(..old).map(|file| Dead { since: now, ..file }));
     }
 }
@@ -175,7 +194,8 @@ impl Trash {
             return Ok(());
         }
         let mut files = self.bin.files.lock();
-        let is_wanted = SPARE_BYTES.contains(&dead.bytes) && files.asked.is_some_and(|at| at.elapsed() < SPARE_FOR);
+        let is_wanted =
+            SPARE_BYTES.contains(&dead.bytes) && files.asked.is_some_and(|at| at.elapsed() < files.reserved_for());
         if is_wanted { &mut files.spare } else { &mut files.doomed }.push_back(dead);
         self.bin.changed.notify_one();
         Ok(())
@@ -183,9 +203,7 @@ impl Trash {
 
     /// Hands the caller a file to overwrite. Picks the newest spare, so that surplus ones expire.
     pub fn take(&self) -> Option<PathBuf> {
-        let mut files = self.bin.files.lock();
-        files.asked = Some(Instant::now());
-        files.spare.pop_back().map(|spare| spare.path)
+        self.bin.files.lock().take(Instant::now()).map(|spare| spare.path)
     }
 }
 
@@ -215,9 +233,9 @@ impl Bin {
 
     /// Deletes the next doomed file, or waits for one. Returns `None` once the trash is dropped.
     fn delete_next(&self) -> Option<()> {
-        let spare_for = if self.is_short(0) { Duration::ZERO } else { SPARE_FOR };
+        let is_short = self.is_short(0);
         let (mut files, mut last) = (self.files.lock(), Instant::now());
-        files.doom(spare_for, last);
+        files.doom(is_short, last);
         let Some(doomed) = files.doomed.front().cloned() else {
             match (files.is_closed, files.spare.is_empty()) {
                 (true, _) => return None,
@@ -327,6 +345,22 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_writer_keeps_a_few_spares_until_it_can_use_them() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let spares_left = |interval, is_short, age: u64| {
+            let mut files = Files::default();
+            files.take(at(0));
+            files.take(at(interval));
+            files.spare = vec![Dead { path: PathBuf::new(), bytes: 1, since: at(interval), rate_max: 1.0 }; 6].into();
+            files.doom(is_short, at(interval + age));
+            files.spare.len()
+        };
+        assert_eq!([14, 15, 119, 120].map(|age| spares_left(30, false, age)), [6, 4, 4, 0]);
+        assert_eq!([spares_left(1, false, 15), spares_left(9000, false, 600), spares_left(30, true, 0)], [0; 3]);
+    }
+
+    #[test]
     fn a_full_quota_is_a_shortage() {
         let temp = tempfile::tempdir().unwrap();
         let trash = Trash::on(temp.path(), 1).unwrap();
@@ -383,7 +417,7 @@ mod tests {
         put(SEGMENT_BYTES);
         assert_eq!(trash.take(), None, "nobody had asked for one");
         put(SEGMENT_BYTES);
-        trash.bin.files.lock().doom(SPARE_FOR, Instant::now() + SPARE_FOR);
+        trash.bin.files.lock().doom(false, Instant::now() + SPARE_FOR);
         [SEGMENT_BYTES + 1, SEGMENT_BYTES + 2, PIECE, 2 * SEGMENT_BYTES].into_iter().for_each(put);
         let taken: Vec<u64> = std::iter::from_fn(|| trash.take()).map(|path| path.metadata().unwrap().len()).collect();
         assert_eq!(taken, [SEGMENT_BYTES + 2, SEGMENT_BYTES + 1]);
