@@ -169,10 +169,30 @@ class Suite:
         yield f"keyed records per batch, {name}", found["records"] / found["batches"], ""
 
     def write_small(self) -> Iterator[Figure]:
-        return self.written(SMALL, records=self.sizes.records, rate=self.sizes.rate)
+        """Long enough that most segments are recycled, as they are on a node in service."""
+        return self.written(SMALL, records=4 * self.sizes.records, rate=self.sizes.rate)
 
     def write_large(self) -> Iterator[Figure]:
         return self.written(LARGE, records=self.sizes.bulk_records, rate=0, batch=LARGE_BATCH_RECORDS)
+
+    def sort(self) -> Iterator[Figure]:
+        """Writes at full speed, and counts the time until the sorter's last read."""
+        written = self.sizes.bulk_records * RECORD_BYTES
+        for partitions in self.sizes.partitions, self.sizes.bulk_partitions:
+            topic = self.topic(partitions)
+            bulk.touch_free_memory(bulk.TOUCHED_MB_MAX)
+            before, start = self.disks.traffic(), time.monotonic()
+            self.run("keyed", topic, partitions=partitions, records=self.sizes.bulk_records, rate=0, batch=8)
+            end = time.monotonic()
+            while time.monotonic() < end + self.sizes.idle:
+                last = self.disks.traffic()
+                time.sleep(1)
+                if self.disks.traffic().since(last).read_bytes > self.sizes.mb_per_s * 1e6 / 10:
+                    end = time.monotonic()
+            name = f"writing and sorting {partitions} partitions"
+            yield f"{name}: throughput", written / 1e6 / (end - start), "MB/s"
+            yield f"{name}: {WRITTEN}", self.disks.traffic().since(before).written_bytes / REPLICAS / written, ""
+            self.clear()
 
     def latencies(self, topic: str, work: Callable[[], object], skipped: int) -> dict[str, float]:
         """Of a steady load while `work` runs, but for at least `seconds` after the skipped ones."""
@@ -318,6 +338,8 @@ class Suite:
         for name, unit, few, many in zip(GROWTH.values(), ("s", "s", "MB"), costs_after(tenth), costs_after(9 * tenth)):
             yield name, many / few, ""
             yield f"{name}, absolute", many, unit
+        tables = (table for disk in self.disks.disks for table in disk.mount.glob("log/*.sst"))
+        yield "index per stored batch", sum(table.stat().st_size for table in tables) / (10 * tenth), "B"
 
 
 def result_of(process: subprocess.Popen[bytes]) -> dict[str, float]:
@@ -344,6 +366,7 @@ SUITES: dict[str, Callable[[Suite], Iterator[Figure]]] = {
     "disk-replay-partition": Suite.replay_partition,
     "disk-write-small": Suite.write_small,
     "disk-write-large": Suite.write_large,
+    "disk-sort": Suite.sort,
     "disk-slow": Suite.slow_disk,
     "disk-beside-replay": functools.partial(Suite.beside_reads, work="replay", replicas=REPLICAS),
     "disk-beside-move": functools.partial(Suite.beside_reads, work="move", replicas=NODES - 1),
