@@ -131,6 +131,11 @@ pub trait NodeView: Send + Sync + 'static {
     fn not_ready(&self) -> Vec<String>;
     /// What an operator should look at, in words, though clients are served.
     fn warnings(&self) -> Vec<String>;
+    /// Further warnings in the node's own health. They do not put the cluster at risk.
+    #[doc(hidden)]
+    fn performance_warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
     /// How far the scrub of the data directory is, as JSON; nothing where there is none.
     fn scrub(&self) -> Option<serde_json::Value>;
     /// The cluster as this node sees it; voters are asked how they are.

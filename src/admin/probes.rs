@@ -56,7 +56,12 @@ fn readiness(caller: &Caller, reasons: Vec<String>) -> Response {
         true => Health {
             status: status.to_owned(),
             reasons,
-            warnings: [caller.view().warnings(), ClusterStalls::local(caller).warnings()].concat(),
+            warnings: [
+                caller.view().warnings(),
+                caller.view().performance_warnings(),
+                ClusterStalls::local(caller).warnings(),
+            ]
+            .concat(),
         },
         false => Health::of(status),
     };

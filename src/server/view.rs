@@ -31,6 +31,7 @@ use rookery_share::manager::ShareManager;
 use rookery_storage::DataDirectory;
 use rookery_storage::disk_space::SpaceReading;
 use rookery_storage::open_files::ListenerShares;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -46,6 +47,7 @@ pub struct View {
     /// Whether `rookery quorum rebuild` has replaced its metadata log.
     pub was_rebuilt: bool,
     security: Arc<Security>,
+    log_dirs: Vec<PathBuf>,
     pub metadata: MetadataCell,
     pub admin: QuorumAdmin,
     channel: ControllerChannel,
@@ -77,6 +79,7 @@ impl View {
             is_broker: node.config.is_broker,
             was_rebuilt: !directory.former_ids().is_empty(),
             security: node.security.clone(),
+            log_dirs: node.config.log_dirs(),
             metadata: node.metadata.clone(),
             admin: node.quorum_admin.clone(),
             channel: node.controller_channel(),
@@ -268,6 +271,15 @@ impl NodeView for View {
         warnings
     }
 
+    fn performance_warnings(&self) -> Vec<String> {
+        let Some(replicas) = self.replicas.get() else { return Vec::new() };
+        let warnings = self.log_dirs.iter().zip(replicas.stores()).filter_map(|(path, store)| {
+            let logs = store.as_ref().ok()?.logs();
+            Some(sorting_warning(path, &logs.store().sorting_problem()?, logs.store().damaged_tables() > 0))
+        });
+        warnings.collect()
+    }
+
     fn scrub(&self) -> Option<serde_json::Value> {
         serde_json::to_value(self.replicas.get()?.scrub_status()).ok()
     }
@@ -345,4 +357,15 @@ impl NodeView for View {
         }
         .boxed()
     }
+}
+
+fn sorting_warning(path: &Path, problem: &str, is_damaged: bool) -> String {
+    let remedy = match is_damaged {
+        true => "if other replicas have everything, stop this node, move `log` out of that directory and start it",
+        false => {
+            "after an upgrade, wait while it falls; otherwise use a faster disk or larger producer batches, \
+             remove hard-linked backups, and keep over twice log.dirs.free.bytes.soft free"
+        }
+    };
+    format!("in {}, {problem}, so replays and moves are slower: {remedy}", path.display())
 }

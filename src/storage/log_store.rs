@@ -459,6 +459,12 @@ pub trait LogStore: Send + Sync + 'static {
         None
     }
 
+    /// A clause that says why small batches stay unsorted, if that needs attention. Never blocks.
+    #[doc(hidden)]
+    fn sorting_problem(&self) -> Option<String> {
+        None
+    }
+
     /// Where followers save what they truncate. Without it, those outside the ISR cannot truncate.
     #[doc(hidden)]
     fn saved_tails(&self) -> Option<SavedTails> {

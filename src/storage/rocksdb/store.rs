@@ -462,6 +462,11 @@ impl LogStore for RocksDbStore {
         online(&self.open.read()).ok()?.reclaimer.failure()
     }
 
+    fn sorting_problem(&self) -> Option<String> {
+        let open = self.open.try_read()?;
+        online(&open).ok()?.reclaimer.sorting_problem()
+    }
+
     fn merge_tables(&self) -> Result<(), StorageError> {
         let open = self.open.read();
         let open = online(&open)?;
