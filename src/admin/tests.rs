@@ -21,6 +21,9 @@ impl NodeView for Fake {
     fn warnings(&self) -> Vec<String> {
         vec!["one batch is damaged".into()]
     }
+    fn performance_warnings(&self) -> Vec<String> {
+        vec!["sorting is behind".into()]
+    }
     fn scrub(&self) -> Option<serde_json::Value> {
         None
     }
@@ -119,6 +122,15 @@ async fn a_node_that_is_not_ready_says_why() {
     assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("no controller is known"), "{answer}");
     assert!(ask(&[], &get_of("/health/ready")).await.starts_with("HTTP/1.1 200"));
     assert!(ask(&["x"], &get_of("/health/live")).await.starts_with("HTTP/1.1 200"));
+}
+
+#[tokio::test]
+async fn a_performance_warning_shows_only_in_the_health_of_its_node() {
+    for (path, is_shown) in [("/health/ready", true), ("/admin/v1/health", false)] {
+        let response = ask(&[], &get_of(path)).await;
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        assert_eq!(response.contains("sorting is behind"), is_shown, "{response}");
+    }
 }
 
 #[tokio::test]

@@ -369,3 +369,16 @@ fn sorting_warning(path: &Path, problem: &str, is_damaged: bool) -> String {
     };
     format!("in {}, {problem}, so replays and moves are slower: {remedy}", path.display())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sorting_warning_names_the_directory_the_cause_and_its_remedy() {
+        for (is_damaged, remedy) in [(false, "a faster disk"), (true, "move `log` out")] {
+            let warning = sorting_warning(Path::new("/disk2"), "the cause", is_damaged);
+            assert!(warning.starts_with("in /disk2, the cause") && warning.contains(remedy), "{warning}");
+        }
+    }
+}

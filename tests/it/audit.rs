@@ -3,8 +3,11 @@
 use crate::harness::{Cluster, Role, ask_on, rookery};
 use crate::raw_clients::streams_join;
 use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use rookery_protocol::messages::streams_group_heartbeat::{Subtopology, TopicInfo};
-use rookery_protocol::messages::{CreateDelegationTokenRequest, FindCoordinatorRequest, RenewDelegationTokenRequest};
+use rookery_protocol::messages::{
+    AlterReplicaLogDirsRequest, CreateDelegationTokenRequest, FindCoordinatorRequest, RenewDelegationTokenRequest,
+};
 use serde_json::Value;
 use std::fs;
 
@@ -41,12 +44,23 @@ fn any_node_lists_the_entries_and_detects_a_removed_tail() {
             !cluster.rookery_as(&cluster.client_config("alice", password), &["produce", "t"], "x").status.success()
         );
     }
+    let dirs = [cluster.data_dir(1), cluster.data_dir(1).join("unknown")].map(|path| AlterReplicaLogDir {
+        path: path.to_str().unwrap().into(),
+        topics: vec![AlterReplicaLogDirTopic { name: "t".into(), partitions: vec![0] }],
+    });
+    let moves = AlterReplicaLogDirsRequest { dirs: dirs.into() };
+    let mut admin = cluster.login(1, "admin", &cluster.admin_password());
+    cluster.until("the replica exists", || {
+        (ask_on(&mut admin, 2, &moves).results[0].partitions[0].error_code == 0).then_some(())
+    });
     let listed = run(&cluster, &format!("audit list --limit 500 --http {}", cluster.url(0, "")));
     let words = listed.split_whitespace().collect::<Vec<_>>().join(" ");
     for expected in [
         "change success CreateFirstAdmin User:admin",
         "2 change success User:admin 127.0.0.1 AlterUserScramCredentials User:alice set Sha512",
         "2 change success User:admin 127.0.0.1 CreateTopics Topic:t partitions=1",
+        "2 change success User:admin 127.0.0.1 AlterReplicaLogDirs Topic:t partitions=[0] log_dir=/",
+        "2 change failure User:admin 127.0.0.1 AlterReplicaLogDirs Topic:t",
         "AlterClientQuotas Quota:user=bob request_percentage=5",
         "CreateAcls Topic:t permission=Allow operation=Describe pattern=Literal host=* principal=User:alice",
         "2 login failure User:alice 127.0.0.1 SCRAM-SHA-512",

@@ -70,7 +70,11 @@ fn wait_for_counts(cluster: &Cluster, topic: &str, counts: [usize; 2]) {
 
 /// Returns the first error code.
 fn move_all(cluster: &Cluster, path: &Path) -> i16 {
-    let topics = vec![AlterReplicaLogDirTopic { name: "t".into(), partitions: vec![0, 1, 2, 3] }];
+    move_partitions(cluster, vec![0, 1, 2, 3], path)
+}
+
+fn move_partitions(cluster: &Cluster, partitions: Vec<i32>, path: &Path) -> i16 {
+    let topics = vec![AlterReplicaLogDirTopic { name: "t".into(), partitions }];
     let request = AlterReplicaLogDirsRequest { dirs: vec![AlterReplicaLogDir { path: text(path).into(), topics }] };
     ask(cluster.nodes[0].kafka, 2, &request).results[0].partitions[0].error_code
 }
@@ -92,6 +96,18 @@ fn check_copies(cluster: &Cluster, records: usize) {
         ["0", "1", "2", "3"].iter().all(|n| cluster.describe("t", n)[0] == "1").then_some(())
     });
     assert_eq!(cluster.consume("t"), expected(records));
+}
+
+/// Runs an offline command, and returns its warnings.
+fn run(args: &[&str]) -> String {
+    let output = rookery(args, "");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+fn restore(path: &Path, backup: &Path) {
+    fs::remove_dir_all(path).unwrap();
+    run(&["restore", "--from", text(backup), "--data-dir", text(path)]);
 }
 
 fn disks() -> Option<[SmallDisk; 2]> {
@@ -197,6 +213,13 @@ fn the_last_copy_waits_for_an_unmounted_disk_and_does_not_lead_from_an_older_one
     fs::rename(&away, &paths[1]).unwrap();
     restart(&mut cluster, &paths);
     cluster.produce("t", 400..800);
+    // It also disappears from a running node, whose open files still accept writes.
+    wait_for_offline(&cluster, 0);
+    fs::rename(&paths[1], &away).unwrap();
+    wait_for_offline(&cluster, 2);
+    assert!(!paths[1].exists());
+    fs::rename(&away, &paths[1]).unwrap();
+    wait_for_offline(&cluster, 0);
     assert_eq!(cluster.consume("t"), expected(800));
     cluster.terminate(0);
 
@@ -236,23 +259,71 @@ fn a_directory_is_removed_only_on_purpose_and_its_last_copies_can_return() {
 #[test]
 fn the_backups_of_all_directories_restore_the_node() {
     let (mut cluster, paths) = start(1, &[]);
-    let run = |args: &[&str]| {
-        let output = rookery(args, "");
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stderr).unwrap()
-    };
     let backups = ["backup-0", "backup-1"].map(|name| paths[0].with_extension(name));
     let warnings = [1, 0].map(|n| run(&["backup", "--data-dir", text(&paths[n]), "--to", text(&backups[n])]));
     assert!(warnings[1].contains(text(&paths[1])), "{warnings:?}");
     cluster.kill(0);
     for (path, backup) in paths.iter().zip(&backups) {
-        fs::remove_dir_all(path).unwrap();
-        run(&["restore", "--from", text(backup), "--data-dir", text(path)]);
+        restore(path, backup);
     }
     restart(&mut cluster, &paths);
     wait_for_offline(&cluster, 0);
     assert_eq!(cluster.consume("t"), expected(400));
     cluster.until("the restore ends", || paths.iter().all(|path| !path.join("restored.json").exists()).then_some(()));
+
+    // The restore of one directory loses only its own newer records.
+    for (partitions, record) in placed(&cluster, "t").iter().zip(["kept\n", "lost\n"]) {
+        cluster.rookery(&["produce", "t", "--partition", &partitions[0].to_string()], record);
+    }
+    cluster.kill(0);
+    restore(&paths[1], &backups[1]);
+    restart(&mut cluster, &paths);
+    wait_for_offline(&cluster, 0);
+    let records = cluster.consume("t");
+    assert!(records.len() == 401 && records.iter().any(|record| record == "kept"), "{records:?}");
+}
+
+#[test]
+fn either_directory_catches_up_from_an_older_backup() {
+    let (mut cluster, paths) = start(3, &[]);
+    let backups = ["backup-0", "backup-1"].map(|name| paths[0].with_extension(name));
+    for (path, backup) in paths.iter().zip(&backups) {
+        run(&["backup", "--data-dir", text(path), "--to", text(backup)]);
+    }
+    for (partition, lines) in expected(800)[400..].chunks(100).enumerate() {
+        cluster.rookery(&["produce", "t", "--partition", &partition.to_string()], &(lines.join("\n") + "\n"));
+    }
+    for (path, backup) in paths.iter().zip(&backups) {
+        cluster.wait_in_sync(0);
+        cluster.kill(0);
+        restore(path, backup);
+        restart(&mut cluster, &paths);
+        cluster.until("the restore ends", || (!path.join("restored.json").exists()).then_some(()));
+    }
+    check_copies(&cluster, 800);
+}
+
+#[test]
+fn a_move_continues_after_a_restart() {
+    let (mut cluster, paths) = start(1, &[]);
+    let throttle = |cluster: &Cluster, rate: u32| {
+        let setting = format!("replica.alter.log.dirs.io.max.bytes.per.second={rate}");
+        cluster.rookery(&["config", "set", "broker", "all", &setting], "");
+    };
+    throttle(&cluster, 1);
+    let partition = placed(&cluster, "t")[0][0];
+    // The throttle applies from the second batch on.
+    cluster.rookery(&["produce", "t", "--partition", &partition.to_string()], "another\n");
+    assert_eq!(move_partitions(&cluster, vec![partition], &paths[1]), 0);
+    let saved = || fs::read_to_string(paths[0].join("moves.json")).ok();
+    cluster.until("the move is saved", saved);
+    cluster.kill(0);
+    restart(&mut cluster, &paths);
+    wait_for_counts(&cluster, "t", [2, 3]);
+    throttle(&cluster, 1 << 30);
+    wait_for_counts(&cluster, "t", [1, 3]);
+    assert_eq!(cluster.consume("t").len(), 401);
+    cluster.until("no move is saved", || saved().filter(|moves| moves == "[]"));
 }
 
 #[test]

@@ -354,6 +354,27 @@ async fn a_target_that_hangs_does_not_keep_the_replica_suspended() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_move_that_waits_or_times_out_is_a_stall_until_it_is_cancelled() {
+    for (has_duplicate, cause) in [(true, "an earlier log"), (false, "timed out")] {
+        let mut broker = Broker::new();
+        broker.create(alone("t", TOPIC));
+        broker.write(1);
+        let manager = &broker.manager;
+        if has_duplicate {
+            manager.logs.stores[1].logs().get_or_create(P, broker.replica().log().class()).unwrap();
+        }
+        let run_for = |seconds| tokio::time::timeout(Duration::from_secs(seconds), manager.maintenance.mover.run());
+        manager.move_log(P, B);
+        run_for(150).await.unwrap_err();
+        let stalls = manager.stalls().list();
+        assert!(stalls.iter().any(|it| it.work.partition == Some(P) && it.cause.contains(cause)), "{stalls:?}");
+        manager.move_log(P, A);
+        run_for(1).await.unwrap_err();
+        assert_eq!(manager.stalls().list(), []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_move_returns_to_its_source_if_the_target_hangs_before_the_assignment() {
     rookery_storage::inline::turn_on();
     let start = tokio::time::Instant::now();

@@ -15,7 +15,7 @@ mod retained_offsets;
 mod security;
 
 use super::{command, committed_offset, fixtures, metadata_version};
-use crate::harness::{Cluster, Role, ask, expected};
+use crate::harness::{Cluster, Role, ask, expected, refused, server_args};
 use crate::raw_clients::Producer;
 use contents::{BATCHES_PER_RUN, CONFIGS, LOG_START, RECORDS_PER_BATCH, RECORDS_PER_RUN, RUNS, SETTINGS, TOPIC};
 use rookery_protocol::ErrorCode;
@@ -105,6 +105,19 @@ fn every_fixture_opens_with_all_its_contents_and_accepts_writes() {
         (0..if has_transactions { RUNS } else { 1 }).for_each(|run| exactly_once::check_and_commit(&cluster, run));
         (0..if has_queues { RUNS } else { 1 }).for_each(|run| queues::check(&cluster, run));
     }
+}
+
+#[test]
+fn a_second_log_directory_is_refused_before_finalization_and_can_be_taken_out_again() {
+    let archive = archives().into_iter().find(|path| path.to_str().unwrap().ends_with("-metadata-6.tar.gz"));
+    let mut cluster = extract(&archive.unwrap());
+    let list = format!("{0},{0}.second", cluster.data_dir(0).display());
+    let node = &cluster.nodes[0];
+    let mut args = server_args(1, Role::Both, Path::new(&list), [node.kafka, node.peer, node.http], &cluster.voters());
+    args.extend(SETTINGS.iter().map(|arg| (*arg).to_owned()));
+    let (error, _) = refused(&args);
+    assert!(error.contains("several log.dirs need a finalized upgrade"), "{error}");
+    start_and_check(&mut cluster, RUNS * BATCHES_PER_RUN);
 }
 
 /// Starts the node and checks all contents, given that [`TOPIC`] has received `count` batches.
