@@ -62,7 +62,7 @@ pub(super) fn decide<'a>(handlers: &Handlers, request: &'a RequestKind) -> Decis
         }),
         AlterReplicaLogDirs(r) => {
             let moves: Vec<_> = r.dirs.iter().flat_map(|dir| dir.topics.iter().map(move |t| (&dir.path, t))).collect();
-            each(&moves, |(path, t)| {
+            numbered(&moves, |(path, t)| {
                 topic(&t.name, format!("partitions=[{}] log_dir={path:.256}", list(&t.partitions, |p| p.to_string())))
             })
         }

@@ -62,7 +62,9 @@ impl Results {
             CreatePartitions(r) => r.results.iter().for_each(|t| self.add(&t.name, [t.error_code])),
             DeleteRecords(r) => r.topics.iter().for_each(|t| self.add(&t.name, codes!(t.partitions))),
             AlterPartitionReassignments(r) => r.responses.iter().for_each(|t| self.add(&t.name, codes!(t.partitions))),
-            AlterReplicaLogDirs(r) => r.results.iter().for_each(|t| self.add(&t.topic_name, codes!(t.partitions))),
+            AlterReplicaLogDirs(r) => {
+                r.results.iter().enumerate().for_each(|(index, t)| self.add(index, codes!(t.partitions)))
+            }
             ElectLeaders(r) => r.replica_election_results.iter().for_each(|t| {
                 self.add(&t.topic, codes!(t.partition_result));
                 self.add("", codes!(t.partition_result));
