@@ -5,12 +5,12 @@
 //! | not listed | is empty | formatted |
 //! | listed | is empty, unreadable or hung | offline under its old id: the disk may only be unmounted |
 //! | listed | holds nothing but [`REPLACED`] | formatted; the old id is gone |
-//! | listed | is not listed, but still holds its directory | refused, as a likely mistake |
+//! | listed | is not listed, but may still hold replicas | refused, as a likely mistake |
 //!
 //! The controller takes the replicas of an id that is gone for wiped. Those of an offline directory
 //! stay eligible, so that a partition's last copy can return.
 
-use super::{DataDirectory, DirectoryError, PROPERTIES, Part, Properties};
+use super::{DataDirectory, DirectoryError, PROPERTIES, Part, Properties, STAMP_FORMAT};
 use crate::error::UnavailableDirectory;
 use crate::fs::remove_durably;
 use rookery_raft::ids::{DirectoryId, NodeId};
@@ -51,7 +51,8 @@ impl DataDirectory {
         }
         for (path, id) in &self.properties.other_directories {
             let path = Path::new(path);
-            let is_ours = |found: Properties| found.directory_id == *id && found.cluster_id.is_some();
+            // A directory gets a stamp before its first replica.
+            let is_ours = |found: Properties| found.directory_id == *id && found.format_version >= STAMP_FORMAT;
             if !ids.contains(id) && within(OPEN_TIMEOUT, path, read_properties).ok().flatten().is_some_and(is_ours) {
                 let why = "this log directory is missing from log.dirs; list it again or, to discard its replicas, \
                            unmount or rename it";
