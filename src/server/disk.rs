@@ -7,6 +7,7 @@
 use super::broker_role::{BrokerParts, OtherDirectory};
 use super::context::NodeContext;
 use super::error::StartError;
+use super::log_dirs::watch_mount;
 use super::quorum_membership::rebuild_advice;
 use super::room::{Room, Steps, until_there_is_room};
 use super::settings;
@@ -277,6 +278,9 @@ async fn load_logs(
 /// Logs what an open store has lost, and watches its space and its commit thread.
 fn supervise(node: &NodeContext, store: &Arc<RocksDbStore>, logs: &LogDirectory, space: &SpaceWatch) {
     space.count(store.clone());
+    if node.config.log_dirs().len() > 1 {
+        node.tasks.spawn(watch_mount(store.clone()));
+    }
     let directory = store.identity().directory_id;
     let in_doubt = logs.in_doubt().len();
     if store.log_lost() {

@@ -7,6 +7,7 @@ use rookery_raft::controller::ControllerCommand;
 use rookery_raft::controller::directory_control::ASSIGNMENTS_MAX;
 use rookery_raft::ids::NodeId;
 use rookery_replica::ReplicaManager;
+use rookery_storage::LogStore;
 use rookery_storage::disk_space::{FileSystemSpace, SpaceReading};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -44,6 +45,17 @@ pub async fn send_assignments(broker: NodeId, replicas: Arc<ReplicaManager>, cha
         }
         let _timed_out = timeout(backoff, replicas.directory_assignment_added()).await;
         backoff = INTERVAL.min(backoff * 2);
+    }
+}
+
+/// Takes a store offline when its directory disappears. It would otherwise acknowledge writes to
+/// its open files, and take every batch that it cannot read for damaged.
+pub async fn watch_mount(store: Arc<dyn LogStore>) {
+    loop {
+        let store = store.clone();
+        // The store's health reports the error.
+        let _ = rookery_storage::blocking(move || store.check_mounted()).await;
+        sleep(INTERVAL).await;
     }
 }
 

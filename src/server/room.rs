@@ -18,11 +18,6 @@ pub trait Room: Send + Sync {
         0
     }
 
-    /// Whether the data directory is still at its path. Blocks.
-    fn is_mounted(&self) -> bool {
-        true
-    }
-
     /// A store has met the end of the disk: its reserve is given free. What there is from now on.
     fn met_the_end(self: Arc<Self>) -> BoxFuture<'static, DiskSpace>;
 }

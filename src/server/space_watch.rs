@@ -276,10 +276,6 @@ impl Room for SpaceWatch {
         self.device
     }
 
-    fn is_mounted(&self) -> bool {
-        self.path.join("directory.json").exists()
-    }
-
     fn met_the_end(self: Arc<Self>) -> BoxFuture<'static, DiskSpace> {
         async move {
             let this = self.clone();

@@ -175,11 +175,10 @@ impl StoreKeeper {
 
     async fn reopen(&self) -> Result<(), StorageError> {
         let (store, logs, now) = (self.store.clone(), self.logs.clone(), self.clock.wall_ms());
-        let space = self.space.clone();
         let has_others = self.replicas.stores().len() > 1;
         let opened = storage::blocking(move || {
-            if has_others && !space.is_mounted() {
-                return Err(StorageError::Offline("directory.json is missing; mount the disk".into()));
+            if has_others {
+                store.check_mounted()?;
             }
             let generation = store.reopen()?;
             let directory = LogDirectory::open(store.clone(), logs, now)?;

@@ -436,6 +436,12 @@ pub trait LogStore: Send + Sync + 'static {
     /// Whether the store accepts writes.
     fn health(&self) -> StoreHealth;
 
+    /// Fails, and takes an open store offline, if its directory is no longer at its path. Blocks.
+    #[doc(hidden)]
+    fn check_mounted(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// How long the current commit has been running, which reveals a hung disk. Writes queued
     /// behind it do not count: a disk that is merely slow keeps finishing commits.
     fn oldest_unfinished_commit_age(&self) -> Option<Duration>;

@@ -434,6 +434,18 @@ impl LogStore for RocksDbStore {
         failure.map_or(StoreHealth::Online, StoreHealth::Offline)
     }
 
+    fn check_mounted(&self) -> Result<(), StorageError> {
+        let queue = self.commit_queue(self.generation());
+        if !DataDirectory::is_missing(&self.path, self.identity.directory_id) {
+            return Ok(());
+        }
+        let error = StorageError::Offline("directory.json is missing or has another id; mount the disk".into());
+        let failure = error.clone();
+        // Only a store that is offline already refuses this.
+        let _ = queue.and_then(|queue| queue.post(move |_| Err(failure)));
+        Err(error)
+    }
+
     fn oldest_unfinished_commit_age(&self) -> Option<Duration> {
         self.queue.lock().as_ref().and_then(|(_, queue)| queue.oldest_unfinished_age())
     }

@@ -110,6 +110,15 @@ impl DataDirectory {
         Ok(Ok(other))
     }
 
+    /// Whether `path` holds no directory, or another than `id`. Other errors, such as a lack of
+    /// file descriptors, prove neither. Blocks.
+    pub(crate) fn is_missing(path: &Path, id: DirectoryId) -> bool {
+        match read_properties(path) {
+            Some(found) => found.directory_id != id && !found.former_ids.contains(&id),
+            None => matches!(path.join(PROPERTIES).try_exists(), Ok(false)),
+        }
+    }
+
     /// The node's other log directories, if `path` is its first. Takes no lock. Blocks.
     #[doc(hidden)]
     pub fn other_paths(path: &Path) -> Vec<PathBuf> {
