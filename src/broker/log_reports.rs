@@ -78,8 +78,13 @@ impl LogReporter {
         if let Some(marker) = &self.restore_marker {
             // Otherwise an empty log may stand for one on another disk, whose loss is not accepted.
             let is_whole_node = marker.directory_count() == self.replicas.stores().len();
-            let has_records = |id| self.replicas.partition(id).is_some_and(|it| it.log().offsets().log_end > 0);
-            reports.iter_mut().for_each(|report| report.is_restored = is_whole_node || has_records(report.partition));
+            let stores = self.replicas.stores().iter().flatten().zip(&marker.restored);
+            let restored: Vec<_> = stores.filter(|(_, is_restored)| **is_restored).map(|(store, _)| store.id).collect();
+            for report in &mut reports {
+                let log = self.replicas.partition(report.partition).map(|replica| replica.log());
+                report.is_restored = is_whole_node
+                    || log.is_some_and(|log| log.offsets().log_end > 0 && restored.contains(&log.directory_id()));
+            }
         }
         let work = || Work::new(Kind::Metadata, "report its logs for a leader election");
         let mut failure = None;

@@ -13,7 +13,11 @@ use std::path::{Path, PathBuf};
 
 pub(super) const RESTORED: &str = "restored.json";
 
-pub struct RestoreMarker(Vec<PathBuf>);
+pub struct RestoreMarker {
+    paths: Vec<PathBuf>,
+    /// Whether each of the directories that were searched has the file.
+    pub restored: Vec<bool>,
+}
 
 impl RestoreMarker {
     pub fn find(data_dir: &Path) -> Option<Self> {
@@ -23,17 +27,18 @@ impl RestoreMarker {
     /// One marker for those of `directories` that were restored.
     pub fn find_in(directories: &[PathBuf]) -> Option<Self> {
         let paths: Vec<_> = directories.iter().map(|path| path.join(RESTORED)).filter(|path| path.exists()).collect();
-        (!paths.is_empty()).then_some(Self(paths))
+        let restored = directories.iter().map(|path| paths.contains(&path.join(RESTORED))).collect();
+        (!paths.is_empty()).then_some(Self { paths, restored })
     }
 
     pub fn directory_count(&self) -> usize {
-        self.0.len()
+        self.paths.len()
     }
 
     /// Returns whether the removal is durable. A failure is reported as a stall.
     pub async fn remove(&self, stalls: &Stalls) -> bool {
-        let work = Work::new(Kind::Storage, format!("remove {}", self.0[0].display()));
-        let paths = self.0.clone();
+        let work = Work::new(Kind::Storage, format!("remove {}", self.paths[0].display()));
+        let paths = self.paths.clone();
         let remove = move || paths.iter().try_for_each(|path| remove_durably(path));
         let Some(removed) = blocking(remove).await else { return false };
         match &removed {
