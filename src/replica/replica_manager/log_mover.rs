@@ -69,6 +69,7 @@ impl LogMover {
         let mut moves = self.moves.lock();
         if moves.get(&id).is_some_and(|future| future.directory == directory) {
             moves.remove(&id);
+            self.context.stalls.clear(work(id));
         }
     }
 
@@ -84,7 +85,7 @@ impl LogMover {
             for (id, future) in moves {
                 if let Err(error) = self.advance(id, future.directory).await {
                     tracing::warn!(partition = %id, %error, "failed to move the log to another directory; retrying");
-                    self.context.stalls.failed(Work::new(Kind::Storage, "move the log of").on(id), error);
+                    self.context.stalls.timed_out(work(id), error);
                     pause = RETRY;
                 }
             }
@@ -103,8 +104,14 @@ impl LogMover {
                 tracing::warn!(partition = %id, %directory, "cancelled a move: the log directory is offline or full");
                 self.remove(id, directory);
             }
-            // A held log stays as it is, and an earlier duplicate must be deleted first.
-            Some((source, target)) if source.held_from().is_some() || target.logs().get(&id).is_some() => {}
+            Some((source, _)) if source.held_from().is_some() => {
+                self.context.stalls.failed(work(id), "the replica has diverged from its leader");
+            }
+            Some((_, target)) if target.logs().get(&id).is_some() => {
+                let cause =
+                    "the target keeps an earlier log until the replica is in sync and has its committed records";
+                self.context.stalls.failed(work(id), cause);
+            }
             Some((source, target)) => {
                 // The copy would fail there again, so wait for the repair.
                 if let Some(damage) = source.damaged().first() {
@@ -213,6 +220,10 @@ impl LogMover {
         let now_ms = self.context.clock.wall_ms();
         storage::blocking(move || logs.adopt(&mut copy, now_ms)).await.ok_or(StorageError::Closed)?
     }
+}
+
+fn work(id: TopicIdPartition) -> Work {
+    Work::new(Kind::Storage, "move the log of").on(id)
 }
 
 async fn step(
