@@ -152,6 +152,21 @@ impl Disk {
         run("fsfreeze", &["--unfreeze", &text(&self.mount)]).map(drop)
     }
 
+    /// Reports an error to the file system, which then refuses all writes.
+    pub fn fail(&self) -> Result<()> {
+        let file = format!("/sys/fs/ext4/{}/trigger_fs_error", self.name());
+        fs::write(&file, "a fault test").context(file)
+    }
+
+    /// Checks and remounts a failed file system, which must not be in use.
+    pub fn repair(&self) -> Result<()> {
+        self.unmount()?;
+        // A check that corrects something exits with 1.
+        let check = || run("e2fsck", &["-f", "-y", &self.device]);
+        check().or_else(|_| check())?;
+        self.mount()
+    }
+
     /// Power is back. What the journal holds is played into the file system.
     pub fn mount(&self) -> Result<()> {
         run("mount", &["-o", "errors=remount-ro", &self.device, &text(&self.mount)]).map(drop)

@@ -136,6 +136,8 @@ pub struct Nodes {
     pub environment: Vec<(i32, String, String)>,
     /// Libraries that every node loads before its own.
     pub preload: Vec<PathBuf>,
+    /// The second of `log.dirs`, for nodes that have one. Injected sync errors then hit only it.
+    pub second_directories: Vec<(i32, PathBuf)>,
     /// Data that lies elsewhere than in `dir`.
     places: Vec<(i32, PathBuf)>,
     processes: Processes,
@@ -167,6 +169,7 @@ impl Nodes {
             roles: roles.to_vec(),
             environment: Vec::new(),
             preload: Vec::new(),
+            second_directories: Vec::new(),
             places: Vec::new(),
             processes: Processes::new(dir, "node", i32::try_from(roles.len())?),
         })
@@ -203,12 +206,14 @@ impl Nodes {
 
     /// The command that runs node `id` on `host`, without `--voters`.
     pub fn command(&self, lab: &Lab, id: i32, host: Port, data: &Path) -> Result<Command> {
+        let second = self.second_directories.iter().find(|(node, _)| *node == id).map(|(_, path)| path.as_path());
+        let log_dirs: Vec<String> = [data].into_iter().chain(second).map(|path| path.display().to_string()).collect();
         let mut environment: Vec<String> =
             self.environment.iter().filter(|(node, ..)| *node == id).map(|(_, k, v)| format!("{k}={v}")).collect();
         if !self.preload.is_empty() {
             let libraries: Vec<String> = self.preload.iter().map(|l| l.display().to_string()).collect();
             environment.push(format!("LD_PRELOAD={}", libraries.join(":")));
-            environment.push(format!("FAULTS_DATA={}", data.display()));
+            environment.push(format!("FAULTS_DATA={}", second.unwrap_or(data).display()));
         }
         let role = self.roles[usize::try_from(id - 1)?];
         let mut command = lab.command(host, "env");
@@ -224,7 +229,7 @@ impl Nodes {
             .args(["--listen", &listener, "--http", &format!("{}:{HTTP_PORT}", host.address())])
             .args(["--peer", &peer(host)])
             .arg("--data-dir")
-            .arg(data);
+            .arg(log_dirs.join(","));
         for setting in &self.settings {
             command.args(["--set", setting]);
         }

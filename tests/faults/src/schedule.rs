@@ -1,6 +1,6 @@
 //! Which fault comes when: everything from the seed, except which node it hits, which depends on who leads by then.
 
-use crate::faults::Kind;
+use crate::faults::{Kind, Need};
 use anyhow::{Result, bail};
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The name that stands for two faults at once.
 const MIX: &str = "mix";
-/// The name that stands for every fault.
+/// The name that stands for every default fault.
 const ALL: &str = "all";
 /// The name that, given alone, stands for a run without faults.
 pub const NONE: &str = "none";
@@ -73,6 +73,12 @@ impl<'a> Schedule<'a> {
         if cards.is_empty() {
             bail!("no fault was chosen");
         }
+        let chosen = || cards.iter().flatten().flatten();
+        if chosen().any(|kind| kind.need == Need::SecondDisks)
+            && let Some(kind) = chosen().find(|kind| kind.assumes_one_directory())
+        {
+            bail!("{} assumes one log directory, so it cannot run with log-dirs", kind.name);
+        }
         Ok(Schedule { cards, deck: Vec::new() })
     }
 
@@ -86,9 +92,11 @@ impl<'a> Schedule<'a> {
         self.cards.len()
     }
 
-    /// The next turn.
+    /// The next turn. A conversion comes first, and only once.
     pub fn deal(&mut self, random: &mut StdRng) -> Turn<'a> {
-        if self.deck.is_empty() {
+        let converts = |card: &mut Card<'a>| card.iter().flatten().any(|kind| kind.need == Need::OldCluster);
+        let first = self.cards.extract_if(.., converts).last();
+        if first.is_none() && self.deck.is_empty() {
             self.deck.extend(0..self.cards.len());
             self.deck.shuffle(random);
             let is_outage =
@@ -98,8 +106,9 @@ impl<'a> Schedule<'a> {
                 self.deck.swap(outage, early);
             }
         }
+        let card = first.as_ref().or_else(|| self.deck.pop().map(|card| &self.cards[card]));
         Turn {
-            faults: self.deck.pop().and_then(|card| self.cards[card].choose(random)).cloned().unwrap_or_default(),
+            faults: card.and_then(|card| card.choose(random)).cloned().unwrap_or_default(),
             stagger: Duration::from_millis(random.random_range(0..2000)),
             hold: Duration::from_millis(random.random_range(2500..8000)),
             rest: Duration::from_millis(random.random_range(1500..3000)),
@@ -109,7 +118,8 @@ impl<'a> Schedule<'a> {
 
 /// The faults that a word stands for.
 fn named<'a>(all: &'a [Kind], word: &str) -> Result<Vec<&'a Kind>> {
-    let named: Vec<&Kind> = all.iter().filter(|kind| [ALL, kind.name, kind.group].contains(&word)).collect();
+    let is_named = |kind: &&Kind| (word == ALL && kind.is_default()) || [kind.name, kind.group].contains(&word);
+    let named: Vec<&Kind> = all.iter().filter(is_named).collect();
     if named.is_empty() {
         let mut groups: Vec<&str> = all.iter().map(|k| k.group).collect();
         groups.dedup();
@@ -169,10 +179,17 @@ mod tests {
         let random = &mut StdRng::seed_from_u64(1);
         let dealt = (0..schedule.round()).flat_map(|_| schedule.deal(random).faults);
         let mut dealt: Vec<&str> = dealt.map(|kind| kind.name).collect();
-        let mut names: Vec<&str> = all.iter().map(|kind| kind.name).collect();
+        let mut names: Vec<&str> = all.iter().filter(|kind| kind.is_default()).map(|kind| kind.name).collect();
         dealt.sort_unstable();
         names.sort_unstable();
         assert_eq!(dealt, names);
+    }
+
+    #[test]
+    fn a_conversion_comes_first_and_once() {
+        for (turn, (names, _)) in dealt(1, &["log-dirs", "conversion"], 20).into_iter().enumerate() {
+            assert_eq!(names[0] == "conversion", turn == 0);
+        }
     }
 
     #[test]
@@ -195,7 +212,7 @@ mod tests {
     #[test]
     fn voters_change_under_every_fault_that_leaves_their_disks() {
         let turns = dealt(3, &["all+voters"], 2000);
-        for kind in catalogue().iter().filter(|kind| kind.group != "voters") {
+        for kind in catalogue().iter().filter(|kind| kind.is_default() && kind.group != "voters") {
             let came = turns.iter().any(|(names, _)| names[0].starts_with("voters") && names[1] == kind.name);
             assert_eq!(came, !["damage", "recovery"].contains(&kind.group), "{}", kind.name);
         }
@@ -218,9 +235,13 @@ mod tests {
     #[test]
     fn the_campaign_names_only_existing_groups() {
         let line = include_str!("../campaign").lines().find_map(|l| l.strip_prefix("groups=${GROUPS_OF_FAULTS:-"));
-        let words: Vec<String> = line.unwrap().trim_end_matches('}').split([' ', ',']).map(str::to_owned).collect();
         let all = catalogue();
-        Schedule::new(&all, &words).unwrap();
+        let mut words = Vec::new();
+        for run in line.unwrap().trim_end_matches('}').split(' ') {
+            let wanted: Vec<String> = run.split(',').map(str::to_owned).collect();
+            Schedule::new(&all, &wanted).unwrap();
+            words.extend(wanted);
+        }
         for kind in &all {
             assert!(words.iter().any(|word| word == kind.group), "no run has {} by itself", kind.name);
         }

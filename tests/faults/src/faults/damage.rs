@@ -6,15 +6,15 @@
 //! | garbage behind the end of its journal and of its metadata log, as a torn write leaves it | starts, nothing is missing |
 //! | the newest segment of the journal is cut | says that synced data is missing, fetches what it lost from others |
 //! | a bit in it is flipped | corrects the bit and says so; nothing is missing |
-//! | bits flipped in a table and a sealed segment | serves them to nobody; an operator replaces the node |
+//! | bits flipped in a table, a sealed segment and all sorted files | never serves them; an operator replaces the node |
 //! | the newest write-ahead log of the metadata log is cut | keeps that log aside, and rebuilds it from the other voters |
 
-use super::{Active, Kind, Need, Target, World, power, wiped};
+use super::{Active, Kind, Need, Target, World, journal, power, wiped};
 use crate::cluster::Cluster;
 use crate::history::{Journal, Op};
 use crate::reader;
 use crate::run::{PARTITIONS, TOPIC};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rustix::process::Signal;
@@ -29,6 +29,10 @@ pub const GROUP: &str = "damage";
 const SAYS_WITHIN: Duration = Duration::from_secs(60);
 /// In which a damaged node should lead something again, so that it can be read from there.
 const LEADS_WITHIN: Duration = Duration::from_secs(20);
+
+/// The wait for a synced commit in the newest segment.
+const MARKS_WITHIN: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Bytes of a table's block.
 const BLOCK: u64 = 4096;
@@ -68,7 +72,11 @@ pub fn kinds() -> Vec<Kind> {
             if then == Then::Hides {
                 with_a_table(world, node)?;
             }
-            let off = power::off(world, vec![node])?;
+            let switch = power::Switch::new(world, vec![node])?;
+            if matches!(then, Then::Says(_)) {
+                pause_with_marked_segment(world, node)?;
+            }
+            let off = switch.off(world)?;
             let edit = match edit(&world.disks.of(node)?.data(), &mut world.random) {
                 Ok(edit) => edit,
                 Err(error) => {
@@ -83,7 +91,7 @@ pub fn kinds() -> Vec<Kind> {
             match then {
                 Then::Goes => {}
                 Then::Says(what) | Then::Rebuilds(what) => damaged.said = listen(world, node, before, what)?,
-                Then::Hides => damaged.said = read_from(world, node, tag)?,
+                Then::Hides => damaged.said = read_from(world, node, tag, before)?,
             }
             Ok(Box::new(damaged) as Box<dyn Active>)
         }),
@@ -100,9 +108,9 @@ pub fn kinds() -> Vec<Kind> {
         ),
         of(
             "cut-log",
-            "power loss, and the newest segment of the journal has lost its second half",
+            "power loss, and the newest segment of the journal has lost at least its second half",
             Then::Says("synced data is missing"),
-            |data, _| cut(&newest_journal(&data.join("log"))?),
+            |data, _| cut(&newest_journal(&data.join("log"))?, marked_position(data)?),
         ),
         of(
             "flip-log",
@@ -112,15 +120,16 @@ pub fn kinds() -> Vec<Kind> {
         ),
         of(
             "flip-table",
-            "power loss, and a bit flipped in each block of a table and of a sealed segment of the partition logs; \
+            "power loss, and a bit flipped in each block of a table, a sealed segment and all sorted files; \
              mended by an operator: directory moved away",
             Then::Hides,
             |data, random| {
                 let mut sealed = files(&data.join("log"), &["journal"])?;
                 sealed.pop();
-                sealed.extend(files(&data.join("log"), &["moved"])?);
+                // The sorter may have emptied any segment, so its files are all damaged.
+                let moved = files(&data.join("log"), &["moved"])?.into_iter().map(|(path, _)| path);
                 let segment = sealed.into_iter().max_by_key(|(_, length)| *length).map(|(path, _)| path);
-                let hit = [largest_table(&data.join("log"))?].into_iter().chain(segment);
+                let hit = [largest_table(&data.join("log"))?].into_iter().chain(segment).chain(moved);
                 Ok(hit.map(|file| flip_blocks(&file, random)).collect::<Result<Vec<_>>>()?.join("; "))
             },
         ),
@@ -128,7 +137,7 @@ pub fn kinds() -> Vec<Kind> {
             "cut-metadata",
             "power loss, and the newest write-ahead log of the metadata log has lost its second half",
             Then::Rebuilds("rebuilds its metadata log"),
-            |data, _| cut(&newest_wal(&data.join("quorum/log"))?),
+            |data, _| cut(&newest_wal(&data.join("quorum/log"))?, u64::MAX),
         ),
     ]
 }
@@ -167,6 +176,35 @@ fn newest_journal(database: &Path) -> Result<PathBuf> {
     Ok(found.with_context(|| format!("{} has nothing in its journal", database.display()))?.0)
 }
 
+/// A position inside the commit that `sync.mark` names, if that is in the newest segment.
+fn marked_position(data: &Path) -> Result<u64> {
+    let marked = journal::marked_commit(data)?;
+    let newest = paths(&data.join("log"), &["journal"])?.pop().context("the journal has no segment")?;
+    let commit = journal::commits(&File::open(newest)?, 0).into_iter().find(|commit| commit.number == marked);
+    Ok(commit.context("the newest segment lacks the commit in sync.mark")?.changes.start)
+}
+
+/// Pauses the node at a time when it can detect damage to its newest segment. One that has just
+/// begun may be empty, hold only recycled records, or be ahead of `sync.mark`.
+fn pause_with_marked_segment(world: &mut World, node: i32) -> Result<()> {
+    let data = world.nodes.data_of(node);
+    let end = Instant::now() + MARKS_WITHIN;
+    while Instant::now() < end {
+        let is_marked = marked_position(&data).is_ok();
+        // Lets the node sync a mark that it has just written.
+        world.stop.sleep(POLL_INTERVAL)?;
+        if is_marked {
+            world.nodes.signal(node, Signal::STOP)?;
+            world.stop.sleep(POLL_INTERVAL)?;
+            if marked_position(&data).is_ok() {
+                return Ok(());
+            }
+            world.nodes.signal(node, Signal::CONT)?;
+        }
+    }
+    bail!("node {node} marked no commit of its newest segment within {} s", MARKS_WITHIN.as_secs())
+}
+
 fn largest_table(database: &Path) -> Result<PathBuf> {
     let found = files(database, &["sst"])?.into_iter().max_by_key(|(_, length)| *length);
     Ok(found.with_context(|| format!("{} has no table yet", database.display()))?.0)
@@ -189,12 +227,12 @@ pub fn named(file: &Path) -> String {
     parts.into_iter().rev().collect::<Vec<_>>().join("/")
 }
 
-/// Its length without the zeros that a journal has ahead. A few stay: a record may end with some.
+/// Its length, without the zeros or the recycled content at the end of a journal segment.
 fn written(file: &Path) -> Result<u64> {
-    let content = fs::read(file)?;
-    let is_journal = file.extension().is_some_and(|end| end == "journal");
-    let zeros = content.iter().rev().take_while(|byte| is_journal && **byte == 0).count();
-    Ok((content.len() - zeros.saturating_sub(64)) as u64)
+    if file.extension().is_some_and(|end| end == "journal") {
+        return Ok(journal::commits(&File::open(file)?, 0).last().map_or(0, |commit| commit.changes.end));
+    }
+    Ok(fs::metadata(file)?.len())
 }
 
 fn tear(file: &Path, random: &mut StdRng) -> Result<String> {
@@ -204,34 +242,29 @@ fn tear(file: &Path, random: &mut StdRng) -> Result<String> {
     Ok(format!("{} bytes behind the {length} of {}", garbage.len(), named(file)))
 }
 
-fn cut(file: &Path) -> Result<String> {
+fn cut(file: &Path, kept_max: u64) -> Result<String> {
     let length = written(file)?;
-    OpenOptions::new().write(true).open(file)?.set_len(length / 2)?;
-    Ok(format!("{} cut from {length} bytes to {}", named(file), length / 2))
+    let kept = kept_max.min(length / 2);
+    OpenOptions::new().write(true).open(file)?.set_len(kept)?;
+    Ok(format!("{} cut from {length} bytes to {kept}", named(file)))
 }
 
 /// In the last record of a journal segment but one: a checkpoint hardly ever covers it, and the
-/// power loss has not torn it. `src/storage/journal/record.rs` describes a record's header.
+/// power loss has not torn it.
 fn flip(file: &Path, random: &mut StdRng) -> Result<String> {
-    const HEADER: usize = 40;
-    let content = fs::read(file)?;
-    let number = |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
-    // Every header begins with the salt of the first. A recycled segment has older ones behind.
-    let headers = (0..).zip(content.windows(HEADER)).filter(|(_, header)| header[..8] == content[..8]);
-    let mut records: Vec<(u64, &[u8])> = headers.collect();
-    records.sort_by_key(|(_, header)| number(&header[8..16]));
-    let &(begin, header) = records.iter().rev().take(2).next_back().context("the segment has no record")?;
-    let end = begin + HEADER as u64 + number(&header[24..28]) + number(&header[28..32]);
-    let (at, bit, length) = (random.random_range(begin..end), random.random_range(0..8), content.len());
+    let commits = journal::commits(&File::open(file)?, 0);
+    let commit = commits.iter().rev().take(2).next_back().context("the segment has no record")?;
+    let at = random.random_range(commit.begin..commit.changes.end);
+    let bit = random.random_range(0..8);
     flip_bit(&OpenOptions::new().read(true).write(true).open(file)?, at, bit)?;
-    Ok(format!("bit {bit} of byte {at} of {length} in {} flipped", named(file)))
+    Ok(format!("bit {bit} of byte {at} in {} flipped", named(file)))
 }
 
 /// One bit of each block, but in the file's head and index.
 fn flip_blocks(file: &Path, random: &mut StdRng) -> Result<String> {
     let length = fs::metadata(file)?.len();
     let open = OpenOptions::new().read(true).write(true).open(file)?;
-    let (mut at, mut flipped) = (length / 8 + random.random_range(0..BLOCK), 0);
+    let (mut at, mut flipped) = (length / 8 + random.random_range(0..(length / 2).clamp(1, BLOCK)), 0);
     while at < length / 4 * 3 {
         flip_bit(&open, at, random.random_range(0..8))?;
         (at, flipped) = (at + BLOCK, flipped + 1);
@@ -257,13 +290,13 @@ fn listen(world: &mut World, node: i32, before: u64, what: &str) -> Result<Optio
         if Instant::now() > end {
             return Ok(None);
         }
-        world.stop.sleep(Duration::from_millis(50))?;
+        world.stop.sleep(POLL_INTERVAL)?;
     }
 }
 
 /// Read every partition that the node leads from it: what it serves is kept with the history, and checkers look at it. What it
 /// refuses to serve is what it has noticed.
-fn read_from(world: &mut World, node: i32, tag: &str) -> Result<Option<String>> {
+fn read_from(world: &mut World, node: i32, tag: &str, before: u64) -> Result<Option<String>> {
     let end = Instant::now() + LEADS_WITHIN;
     let journal = Journal::create(&world.scratch, &format!("reader-{tag}"))?;
     let mut read: Vec<i32> = Vec::new();
@@ -287,10 +320,13 @@ fn read_from(world: &mut World, node: i32, tag: &str) -> Result<Option<String>> 
             }
         }
     }
-    Ok(Some(match refused {
-        Some(refused) => format!("noticed: {refused}"),
-        None => format!("{} partitions read from it", read.len()),
-    }))
+    // A node that finds the damage by itself may never lead.
+    let log = world.nodes.log_since(node, before)?;
+    let logged = log.lines().find(|line| line.contains("damaged") || line.to_lowercase().contains("corrupt"));
+    Ok(match refused.as_deref().or(logged) {
+        Some(noticed) => Some(format!("noticed: {noticed}")),
+        None => (!read.is_empty()).then(|| format!("{} partitions read from it", read.len())),
+    })
 }
 
 impl Active for Damaged {
@@ -347,17 +383,26 @@ mod tests {
         let wal = newest_wal(temp.path()).unwrap();
         assert!(wal.ends_with("000007.log"), "an empty one holds nothing to damage");
         let bits = |file: &Path| fs::read(file).unwrap().iter().map(|b| b.count_ones()).sum::<u32>();
-        flip(&wal, random).unwrap();
-        assert_eq!((bits(&wal), fs::read(&wal).unwrap().len()), (1, 100));
         tear(&wal, random).unwrap();
         let torn = fs::read(&wal).unwrap();
-        assert!(torn.len() > 100 && torn[..100].iter().map(|b| b.count_ones()).sum::<u32>() == 1);
+        assert!(torn.len() > 100 && torn[..100] == [0; 100]);
         fs::write(&wal, [0; 100]).unwrap();
-        assert!(cut(&wal).unwrap().contains("from 100 bytes to 50"));
+        assert!(cut(&wal, u64::MAX).unwrap().contains("from 100 bytes to 50"));
         assert_eq!(fs::read(&wal).unwrap(), [0; 50]);
         let journal = temp.path().join("0000000002.journal");
-        fs::write(&journal, [[1; 136].as_slice(), &[0; 1000]].concat()).unwrap();
-        assert!(cut(&journal).unwrap().contains("from 200 bytes to 100"), "not in the zeros ahead");
+        // Two commits of 100 bytes, and two of the file's earlier use.
+        let mut content = vec![0; 4 * 4096];
+        for (sector, number) in content.chunks_mut(4096).zip([8, 9, 3, 4]) {
+            sector[15] = number;
+            sector[31] = 60;
+        }
+        fs::write(&journal, &content).unwrap();
+        let before = bits(&journal);
+        flip(&journal, random).unwrap();
+        assert_eq!(bits(&journal).abs_diff(before), 1);
+        assert!(fs::read(&journal).unwrap().ends_with(&content[100..]));
+        fs::write(&journal, &content).unwrap();
+        assert!(cut(&journal, u64::MAX).unwrap().contains("from 4196 bytes to 2098"));
         let table = largest_table(temp.path()).unwrap();
         assert!(table.ends_with("000008.sst"));
         fs::write(&table, vec![0; 100_000]).unwrap();

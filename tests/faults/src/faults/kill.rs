@@ -47,7 +47,8 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-fn kill(world: &mut World, nodes: Vec<i32>) -> Result<Box<dyn Active>> {
+/// Kills the nodes, and holds them until the fault is healed.
+pub fn kill(world: &mut World, nodes: Vec<i32>) -> Result<Box<dyn Active>> {
     let roles: Vec<String> = nodes.iter().map(|id| world.role(*id)).collect();
     for id in &nodes {
         world.nodes.mark(*id, "kill -9");

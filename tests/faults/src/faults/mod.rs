@@ -7,14 +7,17 @@
 mod balancer;
 mod clock;
 mod clone;
+mod conversion;
 mod damage;
 mod delay;
 mod disk_full;
 mod disk_hang;
 mod disk_slow;
 mod filler;
+mod journal;
 mod kill;
 mod later;
+mod log_dirs;
 mod loss;
 mod majority;
 mod operator;
@@ -41,7 +44,7 @@ pub use shim::Shim;
 pub use operator::insist;
 pub use partition::between;
 
-use crate::disks::{self, Disks};
+use crate::disks::{self, Disk, Disks};
 use crate::lab::{Lab, Stop};
 use crate::nodes::Nodes;
 use anyhow::{Context, Result};
@@ -63,6 +66,10 @@ pub struct World {
     pub stop: Stop,
     /// File systems of the nodes' own; after the processes that use them, which end with the lab.
     pub disks: Disks,
+    /// Those of their second log directories.
+    pub second_disks: Disks,
+    /// A released binary, which need not exist.
+    pub old_binary: PathBuf,
     /// Wall clocks that can be set wrong.
     pub clocks: Shim,
     /// Syncs that can be made to fail.
@@ -103,22 +110,43 @@ pub enum Need {
     Throttle,
     /// [`World::disks`] with enough free space for nodes to recycle and sort journal segments.
     LargeDisks,
+    /// [`World::disks`], [`World::second_disks`] and [`World::syncs`].
+    SecondDisks,
+    /// Large disks, with a cluster that [`World::old_binary`] has created.
+    OldCluster,
 }
 
 impl World {
     /// Set up what these faults need, as far as this machine has it. Before the nodes start.
-    pub fn prepare(&mut self, needs: &[Need]) {
+    pub fn prepare(&mut self, needs: &[Need]) -> Result<()> {
+        let needs_any = |wanted: &[Need]| wanted.iter().any(|need| needs.contains(need));
         if needs.contains(&Need::Clocks) {
             self.clocks = Shim::set_up(self, "clock");
         }
-        if needs.iter().any(|need| [Need::Disks, Need::Throttle, Need::LargeDisks].contains(need)) {
-            let bytes = if needs.contains(&Need::LargeDisks) { disks::LARGE } else { disks::SMALL };
+        let is_large = needs_any(&[Need::LargeDisks, Need::SecondDisks, Need::OldCluster]);
+        if is_large || needs_any(&[Need::Disks, Need::Throttle]) {
+            let bytes = if is_large { disks::LARGE } else { disks::SMALL };
             self.disks = Disks::set_up(&self.scratch, &self.nodes.ids(), bytes);
             self.nodes.place(self.disks.data());
         }
-        if needs.contains(&Need::Syncs) {
+        if needs_any(&[Need::Syncs, Need::SecondDisks]) {
             self.syncs = Shim::set_up(self, "sync");
         }
+        if needs.contains(&Need::SecondDisks) {
+            let directory = self.scratch.join("second");
+            std::fs::create_dir_all(&directory)?;
+            self.second_disks = Disks::set_up(&directory, &self.nodes.ids(), disks::LARGE);
+        }
+        if needs.contains(&Need::OldCluster) && self.missing(Need::OldCluster).is_none() {
+            return conversion::create_old_cluster(self);
+        }
+        self.nodes.second_directories = self.second_disks.data();
+        Ok(())
+    }
+
+    /// The one or two disks of a node.
+    pub fn disks_of(&self, id: i32) -> Result<Vec<&Disk>> {
+        Ok([self.disks.of(id)?].into_iter().chain(self.second_disks.of(id).ok()).collect())
     }
 
     /// Why this machine does not have what a fault needs; nothing if it does.
@@ -132,6 +160,11 @@ impl World {
             Need::Clocks => self.clocks.missing(),
             Need::Syncs => self.syncs.missing(),
             Need::Disks | Need::LargeDisks => self.disks.missing(),
+            Need::SecondDisks => self.disks.missing().or(self.second_disks.missing()).or(self.syncs.missing()),
+            Need::OldCluster => self.disks.missing().or_else(|| {
+                let why = "not available here: needs a released binary; run `make test-upgrade`, or set ROOKERY_OLD";
+                (!self.old_binary.is_file()).then(|| why.to_owned())
+            }),
             Need::Throttle => self.disks.missing().or_else(|| {
                 let why = "not available here: needs control groups with blkio (version 1) or io (version 2)";
                 disk_slow::Throttle::find().is_none().then(|| why.to_owned())
@@ -190,8 +223,19 @@ impl Kind {
     pub fn goes_with(&self, other: &Kind) -> bool {
         // Of two voters, one that loses its disk takes the quorum with it for ever.
         let costs_a_vote = |kind: &Kind| [damage::GROUP, voters::GROUP].contains(&kind.group);
-        let comes_alone = [self.group, other.group].contains(&rollback::GROUP);
+        let comes_alone = [self, other].iter().any(|kind| kind.group == rollback::GROUP || !kind.is_default());
         self.group != other.group && !comes_alone && !(costs_a_vote(self) && costs_a_vote(other))
+    }
+
+    /// Whether `all` includes it. The others need a cluster that is set up differently.
+    pub fn is_default(&self) -> bool {
+        ![Need::SecondDisks, Need::OldCluster].contains(&self.need)
+    }
+
+    /// Whether it works only on nodes with one log directory.
+    pub fn assumes_one_directory(&self) -> bool {
+        let uses_disk = [Need::Disks, Need::Throttle, Need::LargeDisks].contains(&self.need);
+        (uses_disk && self.group != "power") || [damage::GROUP, rollback::GROUP].contains(&self.group)
     }
 
     /// Whether `mix` may deal it. Not those that need a healthy cluster for a long time, nor those
@@ -233,6 +277,8 @@ pub fn catalogue() -> Vec<Kind> {
         power::kinds(),
         recycled::kinds(),
         sorting::kinds(),
+        conversion::kinds(),
+        log_dirs::kinds(),
         disk_full::kinds(),
         disk_slow::kinds(),
         disk_hang::kinds(),

@@ -71,7 +71,7 @@ impl Switch {
         command.arg(world.programs.join("power.py"));
         for id in &nodes {
             let pid = world.nodes.pid(*id)?.as_raw_nonzero();
-            command.arg(format!("{pid}:{}", world.disks.of(*id)?.mount.display()));
+            command.args(world.disks_of(*id)?.iter().map(|disk| format!("{pid}:{}", disk.mount.display())));
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         Ok(Switch { nodes, roles, script: command.spawn().context("needs python3")? })
@@ -87,19 +87,20 @@ impl Switch {
         // If the script has failed, its output says why.
         let _ = script.stdin.take().map(|mut input| input.write_all(b"\n"));
         let done = script.wait_with_output()?;
-        if !done.status.success() || String::from_utf8_lossy(&done.stdout).lines().count() != nodes.len() {
+        if !done.status.success() || String::from_utf8_lossy(&done.stdout).lines().count() < nodes.len() {
             bail!("power.py: {}", String::from_utf8_lossy(&done.stderr).trim());
         }
         let (mut signals, mut forgot) = (Vec::new(), true);
         for id in &nodes {
             signals.push(world.nodes.wait(*id)?.signal());
-            let disk = world.disks.of(*id)?;
-            disk.unmount()?;
-            disk.mount()?;
-            let unsynced = disk.mount.join("unsynced");
-            forgot &= !fs::read(&unsynced).is_ok_and(|found| found.contains(&b'x'));
-            if unsynced.exists() {
-                fs::remove_file(unsynced)?;
+            for disk in world.disks_of(*id)? {
+                disk.unmount()?;
+                disk.mount()?;
+                let unsynced = disk.mount.join("unsynced");
+                forgot &= !fs::read(&unsynced).is_ok_and(|found| found.contains(&b'x'));
+                if unsynced.exists() {
+                    fs::remove_file(unsynced)?;
+                }
             }
         }
         Ok(Off { nodes, detail: roles.join(", "), signals, forgot })

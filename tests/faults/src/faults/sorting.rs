@@ -36,8 +36,10 @@ const ATTEMPTS: usize = 4;
 /// The lag keeps the log cleaner, which also writes `*.moved` files, away from the filler.
 const COMPACTED: &[&str] = &["min.compaction.lag.ms=3600000", "cleanup.policy=compact"];
 
-const SORTED: &str = "rookery_storage_sorted_bytes_total";
+/// Counts the bytes that the sorter has copied.
+pub const SORTED: &str = "rookery_storage_sorted_bytes_total";
 const UNSORTED: &str = "rookery_storage_unsorted_bytes";
+const GARBAGE: &str = "rookery_storage_garbage_bytes";
 
 /// Waits for a sort on one of the nodes, and interrupts it. `None` if it missed.
 type Interrupt = fn(&mut World, &[i32]) -> Result<Option<(Box<dyn Active>, Sort)>>;
@@ -72,7 +74,8 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-fn while_filling<T>(fillers: &mut [Filler], work: impl FnOnce() -> T) -> T {
+/// Writes small batches while `work` runs, at most enough for three segments.
+pub fn while_filling<T>(fillers: &mut [Filler], work: impl FnOnce() -> T) -> T {
     let is_done = &AtomicBool::new(false);
     std::thread::scope(|scope| {
         for filler in fillers {
@@ -151,9 +154,11 @@ fn await_sort(world: &mut World, nodes: &[i32]) -> Result<Option<Sort>> {
 
 impl Sort {
     fn check_resumed(&self) -> Result<()> {
-        let [sorted, unsorted] = metrics(self.node, [SORTED, UNSORTED])?;
+        let [sorted, unsorted, garbage] = metrics(self.node, [SORTED, UNSORTED, GARBAGE])?;
+        // After a restart, both gauges are 0 until the first pass.
+        let has_counted = unsorted.max(garbage) > Some(0);
         // A relocation also puts batches into extents, and only lowers the backlog.
-        let has_shrunk = unsorted.is_some_and(|unsorted| unsorted < self.unsorted);
+        let has_shrunk = has_counted && unsorted.is_some_and(|unsorted| unsorted < self.unsorted);
         ensure!(has_shrunk || sorted > Some(self.sorted), "the interrupted sort has not resumed");
         Ok(())
     }

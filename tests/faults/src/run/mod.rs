@@ -73,6 +73,9 @@ pub struct RunArguments {
     /// Configs of the topics, such as durability=os
     #[arg(long, env = "CONFIGS", value_delimiter = ',', value_name = "NAME=VALUE")]
     configs: Vec<String>,
+    /// A released binary, which creates the cluster for the fault `conversion`
+    #[arg(long, env = "ROOKERY_OLD")]
+    rookery_old: Option<PathBuf>,
     #[command(flatten)]
     place: Place,
 }
@@ -163,6 +166,8 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         random: StdRng::seed_from_u64(seed),
         stop,
         disks: Disks::none(),
+        second_disks: Disks::none(),
+        old_binary: arguments.rookery_old.clone().unwrap_or_default(),
         clocks: Shim::none(),
         syncs: Shim::none(),
         programs: arguments.place.runtimes.programs.clone(),
@@ -186,7 +191,9 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     run.start(arguments, &chosen, seed)?;
     run.faults(arguments, &mut schedule, &chosen)?;
     run.settle()?;
-    let (dir, data, images) = (run.dir.clone(), run.world.nodes.data(), run.world.disks.images());
+    let dir = run.dir.clone();
+    let data = run.world.nodes.data();
+    let images = [run.world.disks.images(), run.world.second_disks.images()].concat();
     drop(run);
     let code = report::again(&dir)?;
     // What a run without anomaly leaves behind is of no use to anybody.
@@ -219,7 +226,7 @@ struct Run {
 impl Run {
     fn start(&mut self, arguments: &RunArguments, chosen: &[&Kind], seed: u64) -> Result<()> {
         let needs: Vec<Need> = chosen.iter().map(|k| k.need).collect();
-        self.world.prepare(&needs);
+        self.world.prepare(&needs)?;
         let World { lab, nodes, stop, .. } = &mut self.world;
         nodes.start_all(lab, stop)?;
         self.goal.bootstrap = nodes.bootstrap();
@@ -275,7 +282,9 @@ impl Run {
 
     fn faults(&mut self, arguments: &RunArguments, schedule: &mut Schedule<'_>, chosen: &[&Kind]) -> Result<()> {
         self.journal.write(Op::Phase { name: Phase::Faults })?;
-        self.set_administration(Mode::Administering);
+        // Consumers may stall if a topic is recreated before the upgrade is finalized.
+        let is_old = chosen.iter().any(|kind| kind.need == Need::OldCluster);
+        self.set_administration(if is_old { Mode::Writing } else { Mode::Administering });
         if chosen.is_empty() {
             return self.rest(Duration::from_secs(arguments.seconds), "the start");
         }
@@ -293,6 +302,9 @@ impl Run {
         let mut round = 0..schedule.round();
         while if arguments.once { round.next().is_some() } else { Instant::now() < end } {
             let turn = schedule.deal(&mut self.world.random);
+            if turn.faults.is_empty() {
+                return self.rest(end.saturating_duration_since(Instant::now()), "the last fault");
+            }
             if turn.faults.iter().any(|k| missing.iter().any(|(name, _)| *name == k.name)) {
                 if missing.len() >= chosen.len() {
                     bail!("none of the chosen faults is available here");
