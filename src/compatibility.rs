@@ -336,7 +336,7 @@ fn difference(key: ApiKey) -> &'static str {
         }
         ApiKey::DescribeGroups => "a repeated group is returned once, which bounds the response",
         ApiKey::CreateTopics | ApiKey::CreatePartitions => "see [internal topics](#internal-topics)",
-        ApiKey::AlterReplicaLogDirs => "a restart of the broker cancels unfinished moves",
+        ApiKey::AlterReplicaLogDirs => "after a restart of the broker, an unfinished copy starts over",
         ApiKey::DescribeLogDirs => {
             "sizes exclude deleted records at once, because partitions have no segment files of their own"
         }

@@ -7,7 +7,7 @@ use super::connection_bounds::FollowedBounds;
 use super::context::NodeContext;
 use super::error::StartError;
 use super::hooks::{BrokerDirectories, Hooks};
-use super::log_dirs::{DirectoryMonitor, send_assignments};
+use super::log_dirs::{DirectoryMonitor, resume_moves, send_assignments};
 use super::pulse::while_it_beats;
 use super::room::Room;
 use super::settings;
@@ -55,6 +55,8 @@ pub struct BrokerParts {
     pub others: Vec<Result<OtherDirectory, UnavailableDirectory>>,
     /// The file in which the scrub records its progress.
     pub scrub_progress: Option<PathBuf>,
+    /// Where unfinished moves between log directories are saved.
+    pub moves_file: Option<PathBuf>,
     /// The file that `rookery restore` has left, if it exists.
     pub restore_marker: Option<RestoreMarker>,
     pub rng: StdRng,
@@ -88,8 +90,17 @@ pub struct BrokerRole {
 impl BrokerRole {
     /// Starts the broker, which then registers with the controller in the background.
     pub fn start(node: &NodeContext, parts: BrokerParts) -> Result<Self, StartError> {
-        let BrokerParts { cluster_id, logs, log_config, space, others, scrub_progress, restore_marker, mut rng } =
-            parts;
+        let BrokerParts {
+            cluster_id,
+            logs,
+            log_config,
+            space,
+            others,
+            scrub_progress,
+            moves_file,
+            restore_marker,
+            mut rng,
+        } = parts;
         let NodeContext { config, tasks, .. } = node;
         let group_budget = settings::state_budget(config, StateKind::Groups)?;
         let producer_budget = settings::state_budget(config, StateKind::Producers)?;
@@ -111,6 +122,9 @@ impl BrokerRole {
         );
         if config.settings.text("log.cleaner.enable") != "false" {
             replicas.enable_cleaner(config.limits.memory.cleaner());
+        }
+        if let Some(file) = moves_file.filter(|_| replicas.stores().len() > 1) {
+            tasks.spawn(resume_moves(file, replicas.clone()));
         }
         let wiring = Wiring::new(node, replicas.clone(), spaces);
         let space = wiring.start_directory_tasks();

@@ -137,6 +137,7 @@ impl Disk {
             space: self.space.clone(),
             others,
             scrub_progress: Some(node.config.data_dir.join("scrub.json")),
+            moves_file: Some(node.config.data_dir.join("moves.json")),
             restore_marker: RestoreMarker::find_in(&opened),
             rng: StdRng::from_seed(rand::random()),
         })

@@ -5,10 +5,10 @@ use rookery_base::stalls::{Kind, Stalls, Work};
 use rookery_broker::ControllerChannel;
 use rookery_raft::controller::ControllerCommand;
 use rookery_raft::controller::directory_control::ASSIGNMENTS_MAX;
-use rookery_raft::ids::NodeId;
+use rookery_raft::ids::{DirectoryId, NodeId, TopicIdPartition};
 use rookery_replica::ReplicaManager;
-use rookery_storage::LogStore;
 use rookery_storage::disk_space::{FileSystemSpace, SpaceReading};
+use rookery_storage::{LogStore, write_durably};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -45,6 +45,31 @@ pub async fn send_assignments(broker: NodeId, replicas: Arc<ReplicaManager>, cha
         }
         let _timed_out = timeout(backoff, replicas.directory_assignment_added()).await;
         backoff = INTERVAL.min(backoff * 2);
+    }
+}
+
+/// Repeats the moves in `file`, and returns the task that keeps it current. The file is only a
+/// hint, so that replicas can leave a first directory that is full. Blocks.
+pub fn resume_moves(file: PathBuf, replicas: Arc<ReplicaManager>) -> impl Future<Output = ()> {
+    let content = std::fs::read(&file).unwrap_or_default();
+    let mut saved: Vec<(TopicIdPartition, DirectoryId)> = serde_json::from_slice(&content).unwrap_or_default();
+    saved.iter().for_each(|(id, directory)| replicas.move_log(*id, *directory));
+    async move {
+        loop {
+            sleep(INTERVAL).await;
+            let moves = replicas.log_moves();
+            if moves == saved {
+                continue;
+            }
+            let file = file.clone();
+            let content = serde_json::to_vec(&moves).expect("ids have a JSON form");
+            // An outdated list would repeat a cancelled move.
+            let save = move || write_durably(&file, &content).inspect_err(|_| drop(std::fs::remove_file(&file)));
+            match rookery_storage::blocking(save).await {
+                Some(Err(error)) => replicas.stalls().failed(Work::new(Kind::Storage, "write moves.json"), error),
+                _ => saved = moves,
+            }
+        }
     }
 }
 

@@ -293,6 +293,7 @@ impl SimulatedNode {
             space: start.room.clone(),
             others: Vec::new(),
             scrub_progress: None,
+            moves_file: None,
             restore_marker: None,
             rng: StdRng::seed_from_u64(start.seed),
         };

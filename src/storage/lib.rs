@@ -110,6 +110,8 @@ pub use blocking::inline;
 pub use blocking::{blocking, start_blocking};
 pub use cleaner_meta::CompactionState;
 pub use error::{AppendError, StorageError, UnavailableDirectory};
+#[doc(hidden)]
+pub use fs::write_durably;
 pub use io_budget::{IoBudget, IoClass};
 pub use leader_epoch_cache::{EpochEndOffset, EpochEntry, LeaderEpochCache, OffsetAndEpoch};
 pub use log_class::LogClass;

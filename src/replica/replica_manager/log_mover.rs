@@ -8,7 +8,7 @@
 //! | 4. delete the source | serves from the copy | the source is a duplicate |
 //!
 //! `placement.rs` runs steps 3 and 4. The replica stays in the ISR, and a leader continues in a new
-//! epoch. Requests are not stored, so a restart cancels a move that has not reached step 3.
+//! epoch. After a restart, the server repeats the requests, and an unfinished copy starts over.
 
 use super::local_store::LocalStore;
 use super::reconcile::Reconciler;
@@ -94,7 +94,7 @@ impl LogMover {
     }
 
     async fn advance(&self, id: TopicIdPartition, directory: DirectoryId) -> Result<(), StorageError> {
-        if self.reconciler.is_suspended(id) {
+        if self.is_replica_expected(id) || self.reconciler.is_suspended(id) {
             return Ok(());
         }
         let source = self.table.get(id).map(|partition| partition.log()).filter(|log| log.directory_id() != directory);
@@ -123,6 +123,13 @@ impl LogMover {
             }
         }
         Ok(())
+    }
+
+    /// A request from before a restart arrives before its replica exists.
+    fn is_replica_expected(&self, id: TopicIdPartition) -> bool {
+        let image = self.table.image.load();
+        let is_assigned = image.partition(id).is_some_and(|it| it.replicas.contains(&self.context.node));
+        self.table.get(id).is_none() && (is_assigned || !self.reconciler.has_own_registration(&image))
     }
 
     fn has_space(&self, store: &LocalStore) -> bool {

@@ -381,6 +381,12 @@ impl ReplicaManager {
         self.maintenance.mover.moves.lock().get(&id).copied()
     }
 
+    /// The target of each [`future_log`](Self::future_log).
+    #[doc(hidden)]
+    pub fn log_moves(&self) -> Vec<(TopicIdPartition, DirectoryId)> {
+        self.maintenance.mover.moves.lock().iter().map(|(id, future)| (*id, future.directory)).collect()
+    }
+
     /// Whether one of several directories is online and has logs, but no space for their records.
     #[doc(hidden)]
     pub fn has_full_directory(&self) -> bool {
