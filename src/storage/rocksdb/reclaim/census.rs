@@ -123,6 +123,10 @@ impl Pass<'_> {
                 changes.put(FamilyId::DEFAULT, CONVERSION, &position);
                 self.commit(changes)?;
                 if Instant::now() > deadline {
+                    tracing::info!(
+                        segments = usages.len(),
+                        "listing the contents of segments; sorting begins afterwards"
+                    );
                     break;
                 }
             }
