@@ -147,9 +147,17 @@ impl Found {
     fn cut(&mut self) {
         let content = self.buffer.take().map_or_else(Bytes::new, Bytes::from_owner);
         // A slice keeps the whole buffer alive, but memory accounting sees only its own length.
-        let is_dense = self.in_buffer.iter().map(Range::len).sum::<usize>() >= content.len() / 4 * 3;
-        let batch = |range| if is_dense { content.slice(range) } else { Bytes::copy_from_slice(&content[range]) };
-        self.batches.extend(self.in_buffer.drain(..).map(batch));
+        let bytes = self.in_buffer.iter().map(Range::len).sum::<usize>();
+        if bytes >= content.len() / 4 * 3 {
+            self.batches.extend(self.in_buffer.drain(..).map(|range| content.slice(range)));
+        } else {
+            let mut copy = Vec::with_capacity(bytes);
+            for adjacent in self.in_buffer.chunk_by(|one, next| one.end == next.start) {
+                copy.extend_from_slice(&content[adjacent[0].start..adjacent[adjacent.len() - 1].end]);
+            }
+            let mut copy = Bytes::from(copy);
+            self.batches.extend(self.in_buffer.drain(..).map(|range| copy.split_to(range.len())));
+        }
         self.filled = 0;
     }
 }
