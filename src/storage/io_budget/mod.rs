@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 pub enum IoClass {
     Reclaim,
     Cleaner,
-    /// Reads for a replica outside the ISR.
+    /// Reads for a replica outside the ISR, and moves between log directories.
     Copy,
     Scrub,
 }
@@ -87,6 +87,11 @@ impl IoBudget {
     /// The bytes of batches that the next step of `class` may read, up to `max_bytes`.
     pub fn step_bytes(&self, class: IoClass, max_bytes: usize) -> usize {
         self.with(|pacer| pacer.step_bytes(class, max_bytes)).unwrap_or(max_bytes)
+    }
+
+    /// Announces that `bytes` of the next commits are a copy, for which no producer waits.
+    pub fn expect_copy(&self, bytes: usize) {
+        self.with(|pacer| pacer.expect_copy(bytes));
     }
 
     /// Runs a commit of `bytes`, and records its latency.

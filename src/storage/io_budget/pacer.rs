@@ -21,6 +21,8 @@
 //!    floor, and no pause exceeds [`PAUSE_MAX`].
 //! 2. **The floor exceeds the rate of commits**, so that a copy of large batches catches up.
 //! 3. **Latency that background work causes above the floor never becomes normal.**
+//! 4. **Received copies are not foreground.** Brokers that copy to each other would otherwise raise
+//!    each other's floors without end.
 
 use super::{IoClass, IoCost};
 use crate::shared_gauge::SharedGauge;
@@ -142,6 +144,9 @@ pub(super) struct Pacer {
     window_in_cycle: u32,
     /// In the current window.
     committed_bytes: usize,
+    /// Bytes of copies that the next commits contain, and when the last were announced.
+    queued_copy_bytes: usize,
+    copy_queued_at: Instant,
     /// When the rate last delayed or shortened a step.
     limited_until: Instant,
 }
@@ -161,6 +166,8 @@ impl Pacer {
             window_start: now,
             window_in_cycle: 0,
             committed_bytes: 0,
+            queued_copy_bytes: 0,
+            copy_queued_at: now,
             limited_until: now,
         }
     }
@@ -179,6 +186,10 @@ impl Pacer {
         let now = self.now;
         if let Some(age) = self.committing_since.front().map(|since| now - *since).filter(|age| *age >= WINDOW) {
             self.commits.record(age.as_secs_f64(), now);
+        }
+        // The log may have refused a copy.
+        if now >= self.copy_queued_at + ACTIVE_FOR {
+            self.queued_copy_bytes = 0;
         }
         let has_background = |within| self.accounts.iter().any(|account| account.was_active(within, now));
         let is_at_floor = self.rate <= self.floor && !planted!(KeepOldNormalLatency);
@@ -220,10 +231,17 @@ impl Pacer {
         self.committing_since.push_back(self.now);
     }
 
+    pub fn expect_copy(&mut self, bytes: usize) {
+        self.queued_copy_bytes += bytes;
+        self.copy_queued_at = self.now;
+    }
+
     pub fn end_commit(&mut self, bytes: usize) {
-        if let Some(since) = self.committing_since.pop_front() {
+        let copied = bytes.min(self.queued_copy_bytes);
+        self.queued_copy_bytes -= copied;
+        if let Some(since) = self.committing_since.pop_front().filter(|_| bytes > copied) {
             self.commits.record((self.now - since).as_secs_f64(), self.now);
-            self.committed_bytes += bytes;
+            self.committed_bytes += bytes - copied;
         }
     }
 

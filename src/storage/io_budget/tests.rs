@@ -144,3 +144,28 @@ fn steps_grow_for_a_copy_that_waits_only_for_the_network() {
     }
     assert_eq!(pacer.step_bytes(IoClass::Copy, 2 << 20), 2 << 20);
 }
+
+#[test]
+fn received_copies_do_not_raise_the_floor_and_a_refused_one_is_forgotten() {
+    let cost = IoCost { operations: 1, bytes: 10 * MIB as u64 };
+    let pause_after = |announced: [usize; 20], produced| {
+        let mut now = Instant::now();
+        let mut pacer = Pacer::new(now);
+        for bytes in announced {
+            if bytes > 0 {
+                pacer.expect_copy(bytes);
+            }
+            pacer.begin_commit();
+            pacer.end_commit(cost.bytes as usize + produced);
+            now += 100 * TICK;
+            pacer.advance(now);
+        }
+        pacer.charge(IoClass::Copy, cost, Duration::ZERO);
+        pacer.pause(IoClass::Copy)
+    };
+    let copies = [cost.bytes as usize; 20];
+    assert!(pause_after(copies, 4096) > 250 * TICK);
+    assert_eq!(pause_after(copies, 0), Duration::ZERO);
+    let refused = std::array::from_fn(|window| if window == 0 { 1 << 40 } else { 0 });
+    assert!((TICK..100 * TICK).contains(&pause_after(refused, 0)));
+}

@@ -282,7 +282,7 @@ fn background_steps_are_small_while_there_are_commits_and_each_batch_takes_a_rea
         commit(writer, (0..20).flat_map(|offset| [put(offset, 1000), put(100 + offset, 20_000)]));
         let step_after = |class: IoClass, offsets| {
             class.run(|| store.read_batches(PARTITION, CLASS, offsets, usize::MAX)).unwrap();
-            budget.commit(0, || {});
+            budget.commit(1, || {});
             budget.step_bytes(class, 1 << 20)
         };
         assert!(step_after(IoClass::Copy, 0..20) < 32 << 10);

@@ -1,7 +1,8 @@
 //! Sends copy requests on a connection of their own, and applies their responses.
 
-use super::{Fetched, Stream, Written};
+use super::{FetchEvent, Fetched, Stream, Written};
 use crate::message::ReplicaFetchRequest;
+use bytes::Bytes;
 use rookery_base::stalls::{Kind, Work};
 use rookery_peer::kind;
 use std::time::Duration;
@@ -42,6 +43,11 @@ impl Stream {
         let ids: Vec<_> = response.partitions.iter().map(|partition| partition.id).collect();
         let events = self.fetcher.lock().on_copy(Some(response), now);
         for event in events {
+            if let FetchEvent::Records { id, batches, .. } = &event
+                && let Some(replica) = self.surroundings.replicas.replica(*id)
+            {
+                replica.log().io_budget().expect_copy(batches.iter().map(Bytes::len).sum());
+            }
             self.apply(event, &states, &producers).await;
         }
         let replicas = ids.into_iter().filter_map(|id| self.surroundings.replicas.replica(id));
