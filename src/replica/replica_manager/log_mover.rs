@@ -163,6 +163,7 @@ impl LogMover {
         // Copied bytes that the throttle has not waited for yet.
         let mut owed = 0_u64;
         let mut least_lag = i64::MAX;
+        let mut is_outpaced = false;
         let mut stall = self.context.stalls.guard(Work::new(Kind::Storage, "finish moving the log of").on(id));
         while self.is_requested(id, target.id) && self.has_space(target) {
             let rate = self.configs.number(&self.context.image.load(), RATE).max(1).unsigned_abs();
@@ -172,17 +173,21 @@ impl LogMover {
                 owed -= paid;
                 continue;
             }
-            let mut max_bytes = rate.min(STEP_BYTES as u64) as usize;
-            for budget in &budgets {
-                budget.turn(IoClass::Copy).await;
-                max_bytes = budget.step_bytes(IoClass::Copy, max_bytes);
+            // The target's budget does not know how fast the log grows.
+            if !is_outpaced {
+                for budget in &budgets {
+                    budget.turn(IoClass::Copy).await;
+                }
             }
+            // A budget sizes steps by the cost of earlier reads, which only the source has.
+            let max_bytes = source.io_budget().step_bytes(IoClass::Copy, rate.min(STEP_BYTES as u64) as usize);
             let before = copy.bytes();
             let result;
             (copy, result) = step(copy, max_bytes, Instant::now() + WRITE_MAX).await?;
             owed += copy.bytes() - before;
             let lag = source.offsets().log_end - copy.next_offset();
-            if lag > least_lag {
+            is_outpaced = lag > least_lag;
+            if is_outpaced {
                 stall.failed("the log grows faster than it is copied");
             } else {
                 least_lag = lag;

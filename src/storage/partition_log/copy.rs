@@ -118,7 +118,10 @@ impl LogCopy {
             ops.push(StoreOp::PutBatch { class, last_offset, batch });
         }
         ops.extend(entries.iter().copied().map(StoreOp::PutTimeEntry));
-        self.submit(ops, aborted.iter().copied().map(ExtendedOp::PutAborted).collect())?;
+        let budget = self.target.io_budget();
+        budget.expect_copy(read.size);
+        let extended = aborted.iter().copied().map(ExtendedOp::PutAborted).collect();
+        budget.write(crate::IoClass::Copy, read.size as u64, || self.submit(ops, extended))?;
         self.bytes += read.size as u64;
         self.next_offset = end;
         self.next_time_entry = entries.last().map_or(self.next_time_entry, |entry| entry.last_offset + 1);
