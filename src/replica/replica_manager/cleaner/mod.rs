@@ -195,7 +195,8 @@ impl Cleaner {
             // At the budget's floor, the cleaner is slower than the log's producers.
             let is_outpaced = is_behind && log.offsets().log_end > end;
             let budget = if is_outpaced { storage::IoBudget::default() } else { log.io_budget() };
-            let step_bytes = budget.step_bytes(IoClass::Cleaner, settings.step_bytes);
+            let step_bytes = if is_outpaced { settings.outpaced_step_bytes } else { settings.step_bytes };
+            let step_bytes = budget.step_bytes(IoClass::Cleaner, step_bytes);
             let permit = self.steps.acquire().await.ok();
             let now_ms = self.context.clock.wall_ms();
             let pass = pass.clone();

@@ -29,6 +29,8 @@ pub(super) struct CleanerSettings {
     pub map_bytes: usize,
     /// What one step reads. It needs as much again for its output.
     pub step_bytes: usize,
+    /// The same while producers outpace the cleaner.
+    pub outpaced_step_bytes: usize,
     /// Reads plus writes of all passes.
     pub bytes_per_second: u64,
 }
@@ -47,13 +49,15 @@ impl CleanerConfigs {
         // Not divided among the threads, as it is in Kafka, because each step costs two syncs.
         let buffer = number("log.cleaner.io.buffer.size").min(per_thread(memory_bytes / 4));
         let step_bytes = buffer.clamp(BUFFER_MIN, STEP_BYTES_MAX);
-        let map_bytes_max = per_thread(memory_bytes).saturating_sub(2 * step_bytes);
+        let outpaced_step_bytes = per_thread(memory_bytes / 8).clamp(step_bytes, STEP_BYTES_MAX);
+        let map_bytes_max = per_thread(memory_bytes).saturating_sub(2 * outpaced_step_bytes);
         let rate = double(self.broker.text(image, "log.cleaner.io.max.bytes.per.second"));
         CleanerSettings {
             threads: if memory_bytes == 0 { 0 } else { threads },
             backoff: Duration::from_millis(number("log.cleaner.backoff.ms") as u64).max(BACKOFF_MIN),
             map_bytes: per_thread(number("log.cleaner.dedupe.buffer.size")).min(map_bytes_max).max(BUFFER_MIN),
             step_bytes,
+            outpaced_step_bytes,
             bytes_per_second: if rate > 0.0 { (rate.ceil() as u64).min(UNLIMITED) } else { UNLIMITED },
         }
     }

@@ -211,8 +211,9 @@ async fn all_threads_together_fit_the_memory_whatever_is_configured() {
         broker.set("log.cleaner.threads", threads);
         broker.set("log.cleaner.dedupe.buffer.size", bytes);
         broker.set("log.cleaner.io.buffer.size", bytes);
-        let CleanerSettings { threads, map_bytes, step_bytes, .. } = broker.cleaner.settings();
-        assert!(threads * map_bytes * step_bytes > 0 && threads * (map_bytes + 2 * step_bytes) <= MEMORY);
+        let CleanerSettings { threads, map_bytes, step_bytes, outpaced_step_bytes, .. } = broker.cleaner.settings();
+        assert!(outpaced_step_bytes >= step_bytes);
+        assert!(threads * map_bytes * step_bytes > 0 && threads * (map_bytes + 2 * outpaced_step_bytes) <= MEMORY);
     }
     broker.cleaner.enable(0);
     assert_eq!(broker.cleaner.settings().threads, 0);
