@@ -19,8 +19,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 const CLIENT_ID: &str = "rookery-faults";
-/// A broker answers with what it was asked for.
-const FRAME_BYTES_MAX: usize = 64 << 20;
+/// Fits a fetch response with a record that fills a journal segment.
+const FRAME_BYTES_MAX: usize = 128 << 20;
 
 /// Request versions, which all name topics. The Metadata response also has their ids.
 const METADATA: i16 = 12;

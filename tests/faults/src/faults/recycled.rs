@@ -19,12 +19,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// The name of these faults together.
 pub const GROUP: &str = "power-recycled";
-/// Records that fill segments. One per [`PACE`] is 40 MiB/s: a segment of 64 MiB has to fill
-/// between two reclaim passes, which come every 10 s or sooner and seal it.
-const FILL_BYTES: usize = 4 << 20;
-const PACE: Duration = Duration::from_millis(100);
-/// A purge starts a reclaim pass, so it is done only while the newest segment is smaller than this.
-const PURGE_BELOW: u64 = 16 << 20;
+/// One record fills a segment. The administration workload causes a reclaim pass every two seconds,
+/// which would seal a partly filled one.
+const FILL_BYTES: usize = 64 << 20;
+const PACE: Duration = Duration::from_millis(2500);
 /// Records written into a recycled segment: small enough to leave most of its old content.
 const CHECK_BYTES: usize = 3000;
 /// How many of those each victim acknowledges before the power loss.
@@ -43,7 +41,7 @@ pub fn kinds() -> Vec<Kind> {
         need: Need::LargeDisks,
         inject: Box::new(move |world: &mut World, tag: &str| {
             let nodes = choose(world)?;
-            let config = format!("max.message.bytes={}", 2 * FILL_BYTES);
+            let config = format!("max.message.bytes={}", FILL_BYTES + CHECK_BYTES);
             filler::with_topic(world, &nodes, tag, 1, &[&config], |world, fillers| inject(world, &nodes, fillers))
         }),
     };
@@ -114,15 +112,16 @@ struct Victim {
 }
 
 impl Victim {
-    /// Writes one record.
+    /// Fills the newest segment unless it is recycled, and writes a small record.
     fn step(&mut self) -> Result<()> {
-        let checks = std::mem::take(&mut self.checks);
-        let is_recycled = self.segments.recycled()?.is_some();
-        if !is_recycled && self.segments.newest_bytes < PURGE_BELOW {
+        let mut checks = std::mem::take(&mut self.checks);
+        if self.segments.recycled()?.is_none() {
+            checks = 0;
             self.filler.purge()?;
+            self.filler.write(FILL_BYTES)?;
         }
-        self.filler.write(if is_recycled { CHECK_BYTES } else { FILL_BYTES })?;
-        self.checks = if is_recycled { checks + 1 } else { 0 };
+        self.filler.write(CHECK_BYTES)?;
+        self.checks = if self.segments.recycled()?.is_some() { checks + 1 } else { 0 };
         Ok(())
     }
 }
@@ -132,13 +131,11 @@ struct Segments {
     directory: PathBuf,
     /// By inode and time of creation: a new file may get the inode of a deleted one.
     first_names: HashMap<(u64, SystemTime), PathBuf>,
-    /// The length of the newest segment, as last seen.
-    newest_bytes: u64,
 }
 
 impl Segments {
     fn of(directory: PathBuf) -> Self {
-        Self { directory, first_names: HashMap::new(), newest_bytes: 0 }
+        Self { directory, first_names: HashMap::new() }
     }
 
     /// Describes the newest segment if its file had another name at an earlier call.
@@ -149,7 +146,6 @@ impl Segments {
             let Ok(file) = fs::metadata(&path) else { continue };
             let first = self.first_names.entry((file.ino(), file.created()?)).or_insert_with(|| path.clone());
             newest = (*first != path).then(|| format!("{} was {}", name(&path), name(first)));
-            self.newest_bytes = file.len();
         }
         Ok(newest)
     }
