@@ -3,7 +3,7 @@
 //! | a file | becomes | when |
 //! |---|---|---|
 //! | spare | a new segment | the writer or the log cleaner has filled a segment, and [takes](Trash::take) the newest spare |
-//! | spare | doomed | it is not taken within [`SPARE_FOR`]; at once if no spare was requested in that time, or its size is far from a segment's |
+//! | spare | doomed | it is not taken within [`SPARE_FOR`], or longer if it is reserved; at once if no spare was requested in that time, or its size is far from a segment's |
 //! | doomed | deleted | the deletion thread has truncated it piece by piece (see [`PIECE`]) |
 //!
 //! When retention deletes as much as producers write, every file is recycled. The file system then
@@ -48,9 +48,11 @@ use std::time::{Duration, Instant};
 const ENDING: &str = "deleted";
 /// Longer than the 10 s between two retention checks.
 const SPARE_FOR: Duration = Duration::from_secs(15);
+/// The number of spares that may stay longer, up to [`RESERVED_FOR_MAX`].
 const RESERVED: u32 = 4;
 const RESERVED_FOR_MAX: Duration = Duration::from_secs(600);
-/// Together with the retention check and [`SPARE_FOR`], this frees space within a minute.
+/// Together with the retention check and [`SPARE_FOR`], this frees all but the reserved spares
+/// within a minute.
 const WITHIN: Duration = Duration::from_secs(20);
 /// Recycling a smaller file would save little, and much of a larger one would stay unused.
 const SPARE_BYTES: RangeInclusive<u64> = SEGMENT_BYTES / 2..=SEGMENT_BYTES / 4 * 5;
