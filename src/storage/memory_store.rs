@@ -86,6 +86,7 @@ pub struct MemoryStore {
     clock: MonotonicClock,
     inner: Mutex<Inner>,
     before_read: Mutex<Option<ReadHook>>,
+    budget: Mutex<crate::IoBudget>,
 }
 
 impl MemoryStore {
@@ -115,7 +116,14 @@ impl MemoryStore {
             clock,
             inner: Mutex::new(inner),
             before_read: Mutex::new(None),
+            budget: Mutex::default(),
         })
+    }
+
+    /// Gives the store a budget, which it reports but does not charge.
+    #[doc(hidden)]
+    pub fn set_io_budget(&self, budget: crate::IoBudget) {
+        *self.budget.lock() = budget;
     }
 
     /// Commits all queued writes, and returns their number. After [`inject`](Self::inject), the
@@ -438,6 +446,10 @@ fn in_class(class: LogClass, range: &Range<i64>) -> Range<(LogClass, i64)> {
 }
 
 impl LogStore for MemoryStore {
+    fn io_budget(&self) -> crate::IoBudget {
+        self.budget.lock().clone()
+    }
+
     fn generation(&self) -> StoreGeneration {
         self.inner.lock().generation
     }

@@ -11,7 +11,7 @@ use rookery_raft::controller::directory_control::AssignmentKind;
 use rookery_raft::history::{Stamp, TermId};
 use rookery_raft::record::{Directory, DirectoryState, MetadataRecord, PartitionChange};
 use rookery_storage::memory_store::Fault;
-use rookery_storage::{LogCopy, LogStore, MarkerRules, MemoryStore, ReadLimit};
+use rookery_storage::{IoBudget, IoClass, LogCopy, LogStore, MarkerRules, MemoryStore, ReadLimit};
 
 const A: DirectoryId = DirectoryId(uuid::Uuid::from_u128(101));
 const B: DirectoryId = DirectoryId(uuid::Uuid::from_u128(102));
@@ -211,6 +211,26 @@ async fn a_move_survives_a_store_failure_or_a_partition_change_at_any_step() {
             assert_eq!((broker.tick(), broker.write(1)), ([0, 1], true), "{failing:?} at {at}");
         }
     }
+}
+
+/// A broker with 2 MB to move, and the budget of its second device.
+fn with_second_device() -> (Broker, IoBudget) {
+    let mut broker = Broker::new();
+    let budget = IoBudget::for_disk();
+    broker.stores[1].set_io_budget(budget.clone());
+    broker.create(alone("t", TOPIC));
+    (0..100).for_each(|_| assert!(broker.write(20_000)));
+    (broker, budget)
+}
+
+#[tokio::test]
+async fn a_refused_step_of_a_move_does_not_hide_the_commits_of_producers() {
+    let (broker, budget) = with_second_device();
+    let mut copy = LogCopy::begin(broker.replica().log(), broker.stores[1].clone()).unwrap();
+    broker.fail(1);
+    assert!(copy.step(1 << 20).is_err());
+    budget.commit(4096, || ());
+    assert!(budget.step_bytes(IoClass::Scrub, 1 << 20) < 1 << 20, "background work yields to the producer");
 }
 
 #[tokio::test]

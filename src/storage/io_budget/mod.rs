@@ -94,8 +94,13 @@ impl IoBudget {
         self.with(|pacer| pacer.expect_copy(bytes));
     }
 
+    /// Takes back the announcement of a copy that was refused. It would hide producers' commits.
+    pub fn withdraw_copy(&self, bytes: usize) {
+        self.with(|pacer| pacer.withdraw_copy(bytes));
+    }
+
     /// Runs a commit of `bytes`, and records its latency.
-    pub(crate) fn commit<T>(&self, bytes: usize, commit: impl FnOnce() -> T) -> T {
+    pub fn commit<T>(&self, bytes: usize, commit: impl FnOnce() -> T) -> T {
         self.with(Pacer::begin_commit);
         let result = commit();
         self.with(|pacer| pacer.end_commit(bytes));

@@ -187,7 +187,7 @@ impl Pacer {
         if let Some(age) = self.committing_since.front().map(|since| now - *since).filter(|age| *age >= WINDOW) {
             self.commits.record(age.as_secs_f64(), now);
         }
-        // The log may have refused a copy.
+        // A store that fails drops its queued copies.
         if now >= self.copy_queued_at + ACTIVE_FOR {
             self.queued_copy_bytes = 0;
         }
@@ -234,6 +234,10 @@ impl Pacer {
     pub fn expect_copy(&mut self, bytes: usize) {
         self.queued_copy_bytes += bytes;
         self.copy_queued_at = self.now;
+    }
+
+    pub fn withdraw_copy(&mut self, bytes: usize) {
+        self.queued_copy_bytes = self.queued_copy_bytes.saturating_sub(bytes);
     }
 
     pub fn end_commit(&mut self, bytes: usize) {

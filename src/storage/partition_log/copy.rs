@@ -121,7 +121,8 @@ impl LogCopy {
         let budget = self.target.io_budget();
         budget.expect_copy(read.size);
         let extended = aborted.iter().copied().map(ExtendedOp::PutAborted).collect();
-        budget.write(crate::IoClass::Copy, read.size as u64, || self.submit(ops, extended))?;
+        let submitted = budget.write(crate::IoClass::Copy, read.size as u64, || self.submit(ops, extended));
+        submitted.inspect_err(|_| budget.withdraw_copy(read.size))?;
         self.bytes += read.size as u64;
         self.next_offset = end;
         self.next_time_entry = entries.last().map_or(self.next_time_entry, |entry| entry.last_offset + 1);

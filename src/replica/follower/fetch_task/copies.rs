@@ -43,12 +43,21 @@ impl Stream {
         let ids: Vec<_> = response.partitions.iter().map(|partition| partition.id).collect();
         let events = self.fetcher.lock().on_copy(Some(response), now);
         for event in events {
+            let mut announced = None;
             if let FetchEvent::Records { id, batches, .. } = &event
                 && let Some(replica) = self.surroundings.replicas.replica(*id)
             {
-                replica.log().io_budget().expect_copy(batches.iter().map(Bytes::len).sum());
+                let log = replica.log();
+                let bytes = batches.iter().map(Bytes::len).sum();
+                log.io_budget().expect_copy(bytes);
+                announced = Some((log.offsets().log_end, log, bytes));
             }
             self.apply(event, &states, &producers).await;
+            if let Some((end, log, bytes)) = announced
+                && log.offsets().log_end <= end
+            {
+                log.io_budget().withdraw_copy(bytes);
+            }
         }
         let replicas = ids.into_iter().filter_map(|id| self.surroundings.replicas.replica(id));
         writes.extend(replicas.map(|replica| replica.log().when_written()));
