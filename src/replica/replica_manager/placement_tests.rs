@@ -233,6 +233,20 @@ async fn a_refused_step_of_a_move_does_not_hide_the_commits_of_producers() {
     assert!(budget.step_bytes(IoClass::Scrub, 1 << 20) < 1 << 20, "background work yields to the producer");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_move_to_a_busy_device_takes_large_steps() {
+    let (broker, budget) = with_second_device();
+    broker.manager.move_log(P, B);
+    let mut moving = Box::pin(broker.manager.maintenance.mover.run());
+    let first_step = (0..10).find_map(|_| {
+        budget.commit(4096, || ());
+        assert!(moving.as_mut().now_or_never().is_none());
+        broker.commit();
+        Some(broker.manager.future_log(P).unwrap().bytes).filter(|bytes| *bytes > 0)
+    });
+    assert!(first_step > Some(500_000), "{first_step:?}");
+}
+
 #[tokio::test]
 async fn a_copy_that_lacks_an_append_or_a_truncation_is_never_sealed() {
     let mut broker = Broker::new();
