@@ -3,7 +3,7 @@
 use crate::security::{self, Stream};
 use anyhow::{Context, Result, bail};
 use rookery_protocol::SmolStr;
-use rookery_protocol::batch::RecordBatchBuilder;
+use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use rookery_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -106,19 +106,19 @@ impl Wire {
         batch: RecordBatchBuilder,
         deadline: Instant,
     ) -> Result<Answer> {
-        Ok(self.produce_batches(topic, vec![(p, batch)], deadline)?.remove(0))
+        Ok(self.produce_batches(topic, vec![(p, batch.build()?)], deadline)?.remove(0))
     }
 
     /// Writes a batch to each of these partitions in one request. The results are in that order.
     pub fn produce_batches(
         &mut self,
         topic: &str,
-        batches: Vec<(i32, RecordBatchBuilder)>,
+        batches: Vec<(i32, RecordBatch)>,
         deadline: Instant,
     ) -> Result<Vec<Answer>> {
         let mut partition_data = Vec::new();
         for (index, batch) in batches {
-            partition_data.push(PartitionProduceData { index, records: Some(batch.build()?.into_bytes().into()) });
+            partition_data.push(PartitionProduceData { index, records: Some(batch.into_bytes().into()) });
         }
         let timeout = left(deadline)?.as_millis();
         let request = ProduceRequest {

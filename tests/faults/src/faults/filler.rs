@@ -9,7 +9,7 @@ use crate::reader;
 use crate::run::create_topic;
 use crate::wire::{Answer, Wire};
 use anyhow::{Context, Result, anyhow, bail};
-use rookery_protocol::batch::RecordBatchBuilder;
+use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -23,6 +23,8 @@ pub struct Filler {
     pub sent: Value,
     topic: String,
     wire: Option<Wire>,
+    /// What [`Self::pad`] writes.
+    padding: Option<(Value, RecordBatch)>,
     /// For each partition, the records that are acknowledged and not purged.
     acked: BTreeMap<i32, Vec<(Offset, Value)>>,
 }
@@ -40,7 +42,7 @@ pub fn with_topic<T>(
     let replicas: Vec<Vec<i32>> = nodes.iter().flat_map(|node| (0..partitions).map(|_| vec![*node])).collect();
     let fillers = (0..).zip(nodes).map(|(i, &node)| {
         let acked = (i * partitions..(i + 1) * partitions).map(|partition| (partition, Vec::new())).collect();
-        Filler { node, sent: 0, topic: topic.clone(), wire: None, acked }
+        Filler { node, sent: 0, topic: topic.clone(), wire: None, padding: None, acked }
     });
     nodes.iter().for_each(|node| world.nodes.mark(*node, "filling the journal"));
     create_topic(nodes, &topic, &replicas, REQUEST_MAX, &world.stop)
@@ -56,6 +58,15 @@ fn delete_topic(nodes: &[i32], topic: &str) -> Result<()> {
     reader::any(nodes, |wire, deadline| wire.delete_topic(topic, deadline))
 }
 
+fn record(value: Value, bytes: usize) -> Result<(Value, RecordBatch)> {
+    let key = value.to_string().into_bytes();
+    let mut padded = vec![b'.'; bytes];
+    padded[..key.len()].copy_from_slice(&key);
+    let mut batch = RecordBatchBuilder::new();
+    batch.push(i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?, Some(&key), Some(&padded), &[]);
+    Ok((value, batch.build()?))
+}
+
 impl Filler {
     /// The caller puts the connection back unless it has failed.
     fn take_wire(&mut self, deadline: Instant) -> Result<Wire> {
@@ -64,24 +75,27 @@ impl Filler {
 
     /// Writes a record of `bytes` with a unique key to each partition, in one request.
     pub fn write(&mut self, bytes: usize) -> Result<()> {
+        let records = (self.sent..).take(self.acked.len()).map(|value| record(value, bytes));
+        self.send(&records.collect::<Result<Vec<_>>>()?)
+    }
+
+    /// Writes the record of the first call again, because building a large one takes a second.
+    pub fn pad(&mut self, bytes: usize) -> Result<()> {
+        let padding = self.padding.take().map_or_else(|| record(self.sent, bytes), Ok)?;
+        self.padding = Some(padding.clone());
+        self.send(&vec![padding; self.acked.len()])
+    }
+
+    fn send(&mut self, records: &[(Value, RecordBatch)]) -> Result<()> {
         let deadline = Instant::now() + REQUEST_MAX;
         let mut wire = self.take_wire(deadline)?;
-        let now = i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?;
-        let first = self.sent;
-        let mut batches = Vec::new();
-        for &partition in self.acked.keys() {
-            let key = self.sent.to_string().into_bytes();
-            let mut value = vec![b'.'; bytes];
-            value[..key.len()].copy_from_slice(&key);
-            let mut batch = RecordBatchBuilder::new();
-            batch.push(now, Some(&key), Some(&value), &[]);
-            batches.push((partition, batch));
-            self.sent += 1;
-        }
+        self.sent += Value::try_from(records.len())?;
+        let batches =
+            self.acked.keys().zip(records).map(|(partition, (_, batch))| (*partition, batch.clone())).collect();
         let responses = wire.produce_batches(&self.topic, batches, deadline)?;
         self.wire = Some(wire);
         let mut result = Ok(());
-        for ((acked, response), value) in self.acked.values_mut().zip(responses).zip(first..) {
+        for ((acked, response), &(value, _)) in self.acked.values_mut().zip(responses).zip(records) {
             match response {
                 Answer::Written(offset) => acked.push((offset, value)),
                 Answer::Refused(error) => result = Err(anyhow!(error)),

@@ -118,7 +118,7 @@ impl Victim {
         if self.segments.recycled()?.is_none() {
             checks = 0;
             self.filler.purge()?;
-            self.filler.write(FILL_BYTES)?;
+            self.filler.pad(FILL_BYTES)?;
         }
         self.filler.write(CHECK_BYTES)?;
         self.checks = if self.segments.recycled()?.is_some() { checks + 1 } else { 0 };
