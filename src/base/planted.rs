@@ -419,6 +419,8 @@ mod switch {
         DeleteUncoveredDuplicate,
         /// A rebuilt replica is reported as moved, so it stays eligible.
         RebuildCountsAsMove,
+        /// A mirror stores the source's leader epoch with a group's offset.
+        KeepCommittedEpochs,
     }
 
     thread_local! {

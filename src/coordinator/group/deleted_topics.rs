@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 type Out = ShardOutput<GroupShard>;
 
 /// A shard without metadata has the empty image, which says nothing about topics.
-fn has_metadata(image: &MetadataImage) -> bool {
+pub(super) fn has_metadata(image: &MetadataImage) -> bool {
     image.offset.0 >= 0
 }
 

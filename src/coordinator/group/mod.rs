@@ -15,6 +15,7 @@
 //! | `retention` | expires offsets and empty groups |
 //! | `deleted_topics` | deletes the offsets of deleted topics |
 //! | `transactional_offsets` | offsets that a transaction commits (KIP-447) |
+//! | `mirrored` | offsets that a mirror copies from another cluster |
 //! | `re2` | regular expressions in the syntax that Kafka accepts |
 //! | `records` | the record formats of `__consumer_offsets` |
 //! | `admission`, `memory_ledger`, `record_limit` | the limits on memory and record size |
@@ -82,6 +83,8 @@ mod deleted_topics;
 mod group_coordinator;
 mod group_table;
 mod memory_ledger;
+#[doc(hidden)]
+pub mod mirrored;
 mod modern;
 mod offset_calls;
 mod offset_rules;

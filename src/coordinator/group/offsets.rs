@@ -134,7 +134,7 @@ impl GroupShard {
         metadata.len() > STRING_BYTES_MAX || (metadata.len() > max && metadata.encode_utf16().count() > max)
     }
 
-    fn write_offset(
+    pub(super) fn write_offset(
         &mut self,
         group_id: &GroupId,
         topic: &TopicName,

@@ -36,7 +36,7 @@ pub struct OffsetAndMetadata {
     pub leader_epoch: i32,
     /// The client's own.
     pub metadata: Arc<str>,
-    /// Milliseconds since 1970.
+    /// Milliseconds since 1970. Below -1 if a mirror may replace the offset.
     pub commit_unix_ms: i64,
     /// Milliseconds since 1970; `None`: the broker's retention decides.
     pub expire_unix_ms: Option<i64>,

@@ -11,9 +11,12 @@
 //! # Invariants
 //! - These times are in the group's records, so a failover neither shortens nor extends them.
 //! - An open transaction keeps its offsets and their group (KAFKA-19163).
+//! - The retention of an offset that a mirror has copied starts after its topic's switch.
 //! - One step of a pass visits [`STEP_ENTRIES`] groups and offsets, and finishes its last group.
 
 use super::classic::GroupState;
+use super::deleted_topics::has_metadata;
+use super::mirrored::{Origin, is_mirrored};
 use super::records::OffsetAndMetadata;
 use super::shard::GroupShard;
 use super::timer_key::TimerKey;
@@ -60,11 +63,22 @@ impl GroupShard {
                 return self.schedule_retention(now);
             };
             let mut expired = Vec::new();
+            let mut switched = Vec::new();
             for (topic, partition, value) in self.offsets.of_group(&id, true) {
                 visited += 1;
-                if self.is_expired(now, &id, topic, value) && !self.offsets.is_pending(&id, topic, partition) {
+                let is_pending = || self.offsets.is_pending(&id, topic, partition);
+                if Origin::of(value) != Origin::Local {
+                    if has_metadata(&self.image) && !is_mirrored(&self.image, value.topic_id) && !is_pending() {
+                        switched.push((topic.clone(), partition, value.clone()));
+                    }
+                } else if self.is_expired(now, &id, topic, value) && !is_pending() {
                     expired.push((topic.clone(), partition));
                 }
+            }
+            for (topic, partition, value) in switched {
+                let value = OffsetAndMetadata { commit_unix_ms: now.unix_ms, ..value };
+                self.write_offset(&id, &topic, partition, Some(value), out);
+                out.allow_split();
             }
             for (topic, partition) in expired.into_iter().take(allowed) {
                 self.delete_offset(&id, &topic, partition, out);

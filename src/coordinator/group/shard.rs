@@ -3,6 +3,7 @@
 use super::classic::{ClassicGroup, Context, GroupState};
 use super::config::GroupConfig;
 use super::group_table::GroupTable;
+use super::mirrored::MirrorState;
 use super::modern::{LoadedRecords, ProtocolConfigs};
 use super::offset_store::OffsetStore;
 use super::record_limit::RecordLimit;
@@ -41,6 +42,7 @@ pub struct GroupShard {
     pub(super) effects: Effects<Self>,
     pub(super) groups: GroupTable,
     pub(super) offsets: OffsetStore,
+    pub(super) mirrors: MirrorState,
     pub(super) retention_pass: RetentionPass,
     /// The groups without members and offsets, as of the last report of the usage.
     pub(super) disposable: BTreeSet<GroupId>,
@@ -73,6 +75,7 @@ impl GroupShard {
             effects: Effects::default(),
             groups,
             offsets,
+            mirrors: MirrorState::default(),
             retention_pass: RetentionPass::default(),
             disposable: BTreeSet::new(),
             account: budget.account(),
@@ -222,7 +225,7 @@ impl CoordinatorShard for GroupShard {
     }
 
     fn replay_record(&mut self, record: &CoordinatorRecord) -> Result<bool, DecodeError> {
-        self.loaded_records.replay(record)
+        Ok(self.mirrors.replay(record)? || self.loaded_records.replay(record)?)
     }
 
     fn metadata_changed(&mut self, now: Now, image: &Arc<MetadataImage>, out: &mut Out) {
@@ -233,6 +236,7 @@ impl CoordinatorShard for GroupShard {
         }
         self.drop_offsets_of_deleted_topics(&previous, out);
         self.drop_share_state_of_deleted_topics(now, out);
+        self.follow_mirror_histories(now, &previous, out);
     }
 
     fn effects(&mut self) -> Option<&mut Effects<Self>> {

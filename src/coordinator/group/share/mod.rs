@@ -12,6 +12,7 @@
 //! | `records` | Kafka's record types 10 to 14 |
 //! | `state` | the durable state of share-partitions, with its own invariants |
 //! | `offsets` | describes, resets and deletes that state for an operator |
+//! | `mirrored` | sets that state for a mirror |
 //!
 //! A group is `Stable` if it has members, and otherwise `Empty`. A join, an offset reset or the
 //! load for an HTTP receiver creates it. Only DeleteGroups removes it.
@@ -35,6 +36,7 @@ mod describe;
 mod group;
 mod heartbeat;
 mod members;
+mod mirrored;
 mod offsets;
 mod records;
 mod state;

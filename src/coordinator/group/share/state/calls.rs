@@ -133,7 +133,7 @@ impl GroupShard {
         keys
     }
 
-    pub(in crate::group::share) fn load_share_state(
+    pub(in crate::group) fn load_share_state(
         &mut self,
         now: Now,
         load: &LoadState,
@@ -146,7 +146,7 @@ impl GroupShard {
             .map_err(|error| error.code)
     }
 
-    pub(in crate::group::share) fn write_share_state(
+    pub(in crate::group) fn write_share_state(
         &mut self,
         now: Now,
         write: &WriteState,

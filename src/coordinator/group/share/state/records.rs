@@ -12,6 +12,7 @@
 use super::pages::{Page, TAIL};
 use super::types::{FencingToken, StateEnd};
 use crate::DecodeError;
+use crate::group::mirrored::Origin;
 use crate::group::modern::{GroupContext, ModernRecord};
 use bytes::{Buf, BufMut};
 use rookery_raft::ids::{LeaderEpoch, MetadataOffset, TopicId, TopicIdPartition};
@@ -43,13 +44,14 @@ pub(super) struct Head {
     pub sequence: u64,
     /// The leader epoch of the last load.
     pub leader_epoch: LeaderEpoch,
-    /// An unknown epoch is stored as -1.
     pub end: StateEnd,
+    /// Stored in place of the end's epoch if that is unknown, as it always is unless this is local.
+    pub origin: Origin,
 }
 
 impl Head {
     pub fn starting_at(end: StateEnd) -> Self {
-        Self { token: None, sequence: 0, leader_epoch: LeaderEpoch(0), end }
+        Self { token: None, sequence: 0, leader_epoch: LeaderEpoch(0), end, origin: Origin::Local }
     }
 }
 
@@ -79,15 +81,13 @@ impl StateRecord {
             let bound = key.try_get_i64().ok().filter(|bound| *bound != TAIL)?;
             return Some(Self::Page(partition, bound, Page::decode(value, bound)?));
         }
-        let head = Head {
-            token: Some(FencingToken(value.try_get_u64().ok()?)).filter(|token| token.0 != 0),
-            sequence: value.try_get_u64().ok()?,
-            leader_epoch: LeaderEpoch(value.try_get_i32().ok()?),
-            end: StateEnd {
-                offset: value.try_get_i64().ok()?,
-                epoch: Some(LeaderEpoch(value.try_get_i32().ok()?)).filter(|epoch| *epoch != LeaderEpoch::NONE),
-            },
-        };
+        let token = Some(FencingToken(value.try_get_u64().ok()?)).filter(|token| token.0 != 0);
+        let sequence = value.try_get_u64().ok()?;
+        let leader_epoch = LeaderEpoch(value.try_get_i32().ok()?);
+        let offset = value.try_get_i64().ok()?;
+        let end_epoch = value.try_get_i32().ok()?;
+        let end = StateEnd { offset, epoch: (end_epoch >= 0).then_some(LeaderEpoch(end_epoch)) };
+        let head = Head { token, sequence, leader_epoch, end, origin: Origin::decode(end_epoch.into()) };
         Some(Self::Head(partition, head, Page::decode(value, head.end.offset)?))
     }
 }
@@ -104,7 +104,7 @@ pub(super) fn put_head(cx: &mut GroupContext<'_>, partition: TopicIdPartition, h
     value.put_u64(head.sequence);
     value.put_i32(head.leader_epoch.0);
     value.put_i64(head.end.offset);
-    value.put_i32(head.end.epoch.unwrap_or(LeaderEpoch::NONE).0);
+    value.put_i32(head.end.epoch.map_or(head.origin as i32, |epoch| epoch.0));
     value.put_slice(tail.encoded());
     cx.put_fields(HEAD, &partition_key(partition), Some(&value));
 }

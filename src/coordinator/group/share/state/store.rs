@@ -5,6 +5,7 @@ use super::ranges;
 use super::records::{self, Head, KEY_FIELD_BYTES, StateRecord, TrackedTopic};
 use super::types::{FencingToken, LoadState, LoadedState, RANGES_MAX, StateEnd, StateRange, Unfinished, WriteState};
 use crate::DecodeError;
+use crate::group::mirrored::{LogChange, Origin};
 use crate::group::modern::{DELIVERY_BYTES_MAX, GroupContext, GroupError, ModernRecord, record_bytes, whole_topic};
 use crate::group::records::group_key_bytes;
 use crate::group::share::ShareOffset;
@@ -181,7 +182,9 @@ impl DeliveryState {
             return Err(ErrorCode::GroupMaxSizeReached.into());
         }
 
-        let head = Head { sequence: write.sequence, end: write.end, ..*head };
+        // A write that only checks its token leaves the state to the mirror.
+        let origin = if write.changes.is_empty() && write.end == head.end { head.origin } else { Origin::Local };
+        let head = Head { sequence: write.sequence, end: write.end, origin, ..*head };
         for (bound, page) in edits {
             records::put_page(cx, partition, bound, page.as_ref());
             self.set_page(partition, bound, page);
@@ -201,17 +204,60 @@ impl DeliveryState {
     ) -> Result<(), GroupError> {
         cx.admit_delivery_state(self.creation_bytes(starts.keys().copied()))?;
         for (&partition, &start) in starts {
-            self.track(cx, partition.topic_id);
-            let old = self.delete_partition(cx, partition);
-            let Some(offset) = start else { continue };
-            let head = Head {
-                token: old.and_then(|old| old.token).filter(|_| planted!(ResetKeepsShareToken)),
-                leader_epoch: old.map_or(LeaderEpoch(0), |old| old.leader_epoch),
-                ..Head::starting_at(StateEnd { offset, epoch: None })
-            };
-            self.store_head(cx, partition, head);
+            self.restart(cx, partition, start, Origin::Local);
         }
         Ok(())
+    }
+
+    /// Resets one partition, whose memory was admitted.
+    pub fn restart(
+        &mut self,
+        cx: &mut GroupContext<'_>,
+        partition: TopicIdPartition,
+        start: Option<i64>,
+        origin: Origin,
+    ) {
+        self.track(cx, partition.topic_id);
+        let old = self.delete_partition(cx, partition);
+        let Some(offset) = start else { return };
+        let head = Head {
+            token: old.and_then(|old| old.token).filter(|_| planted!(ResetKeepsShareToken)),
+            leader_epoch: old.map_or(LeaderEpoch(0), |old| old.leader_epoch),
+            origin,
+            ..Head::starting_at(StateEnd { offset, epoch: None })
+        };
+        self.store_head(cx, partition, head);
+    }
+
+    pub fn origin(&self, partition: TopicIdPartition) -> Option<Origin> {
+        self.partitions.get(&partition).map(|stored| stored.head.origin)
+    }
+
+    pub fn copied(&self) -> impl Iterator<Item = TopicIdPartition> {
+        self.partitions.iter().filter(|(_, stored)| stored.head.origin == Origin::Copied).map(|(key, _)| *key)
+    }
+
+    /// Deletes the state of a partition, and with the last one its topic.
+    pub fn delete_copy(&mut self, cx: &mut GroupContext<'_>, partition: TopicIdPartition) {
+        self.delete_partition(cx, partition);
+        if self.partitions.range(whole_topic(partition.topic_id)).next().is_none() {
+            self.delete_topic(cx, partition.topic_id);
+        }
+    }
+
+    /// Applies a mirror's adoptions and truncations, which fence the partitions' leaders.
+    pub fn adjust(&mut self, cx: &mut GroupContext<'_>, changes: &BTreeMap<TopicIdPartition, LogChange>) {
+        let affected = self.partitions.iter().filter_map(|(key, stored)| Some((*key, stored.head, changes.get(key)?)));
+        for (partition, head, change) in affected.collect::<Vec<_>>() {
+            let origin = if change.is_adopted { Origin::Adopted } else { head.origin };
+            if head.end.offset > change.valid_end {
+                let start = self.offset(partition).map(|at| at.start_offset.min(change.valid_end));
+                self.restart(cx, partition, start, origin);
+            } else if change.is_adopted {
+                let end = StateEnd { epoch: None, ..head.end };
+                self.store_head(cx, partition, Head { token: None, end, origin, ..head });
+            }
+        }
     }
 
     pub fn delete_topic(&mut self, cx: &mut GroupContext<'_>, topic_id: TopicId) {
@@ -302,7 +348,7 @@ impl DeliveryState {
     }
 
     /// The memory that creating the missing ones among `partitions` takes.
-    fn creation_bytes(&self, partitions: impl IntoIterator<Item = TopicIdPartition>) -> usize {
+    pub fn creation_bytes(&self, partitions: impl IntoIterator<Item = TopicIdPartition>) -> usize {
         let new: Vec<_> = partitions.into_iter().filter(|partition| !self.partitions.contains_key(partition)).collect();
         let topics: BTreeSet<_> =
             new.iter().map(|partition| partition.topic_id).filter(|id| !self.tracks(*id)).collect();

@@ -1,0 +1,74 @@
+//! The offsets that a mirror copies from another cluster.
+//!
+//! | file | job |
+//! |---|---|
+//! | `types` | the request of a mirror's coordinator, and its response |
+//! | `store` | fences that request, and writes what differs |
+//! | `history` | adjusts the stored offsets after an adoption or a truncation |
+//!
+//! # Invariants
+//!
+//! 1. A request takes effect only with the mirror's coordinator epoch, each topic's revision and
+//!    the shard's *ticket*. The ticket is random, and changes with each accepted request and each
+//!    load. So a delayed request never overwrites a later one.
+//! 2. A mirror never changes a local offset, or one that a local member may have fetched.
+//! 3. A copied offset has no leader epoch, because the source's epochs mean nothing here.
+//! 4. An offset that is not local does not expire. The first retention pass after the switch makes
+//!    it local, with a new commit timestamp.
+
+mod history;
+mod store;
+#[cfg(test)]
+mod tests;
+mod types;
+
+pub use types::*;
+
+use super::records::OffsetAndMetadata;
+use rookery_raft::ids::{LeaderEpoch, TopicId};
+use rookery_raft::image::MetadataImage;
+use std::collections::BTreeMap;
+
+/// What a shard keeps about mirrors.
+#[derive(Debug, Default)]
+pub(super) struct MirrorState {
+    /// By mirror. Not stored.
+    tickets: BTreeMap<String, u64>,
+    /// By partition: the leader epoch of the last adoption or truncation that the offsets reflect.
+    applied_epochs: BTreeMap<TopicId, Vec<LeaderEpoch>>,
+}
+
+/// Where an offset or the state of a share-partition comes from.
+///
+/// The numbers replace an offset's commit timestamp, and the end epoch of a share-partition. Both
+/// are otherwise at least -1, so the record formats need no further field.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Local = -1,
+    /// A mirror may replace or delete it.
+    Copied = -2,
+    /// It was here before a mirror adopted the topic. The mirror may replace it.
+    Adopted = -3,
+}
+
+impl Origin {
+    pub fn decode(field: i64) -> Self {
+        [Self::Copied, Self::Adopted].into_iter().find(|origin| *origin as i64 == field).unwrap_or(Self::Local)
+    }
+
+    pub fn of(value: &OffsetAndMetadata) -> Self {
+        Self::decode(value.commit_unix_ms)
+    }
+}
+
+/// What has happened to a partition since a shard last adjusted its offsets.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LogChange {
+    pub is_adopted: bool,
+    /// The lowest truncation, or `i64::MAX`.
+    pub valid_end: i64,
+}
+
+pub(super) fn is_mirrored(image: &MetadataImage, topic_id: TopicId) -> bool {
+    image.mirrors().topic(topic_id).is_some_and(|topic| topic.state.is_mirrored())
+}

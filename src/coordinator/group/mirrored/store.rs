@@ -1,0 +1,209 @@
+//! Compares a mirror's offsets with the stored ones, and writes the differences.
+
+use super::{
+    Conflict, CopiedGroup, CopiedOffset, MirrorScope, Origin, ShardOffsets, ShardResult, StoreOffsets, StoredOffsets,
+};
+use crate::group::classic::GroupState;
+use crate::group::modern::fits_in_key;
+use crate::group::offsets::offset_of;
+use crate::group::records::OffsetAndMetadata;
+use crate::group::types::{CommittedPartition, GroupId};
+use crate::group::{GroupCoordinator, GroupShard};
+use crate::{Access, CoordinatorLog, Now, ShardOutput};
+use futures_util::future::join_all;
+use rand::RngExt;
+use rookery_base::planted::planted;
+use rookery_raft::ids::{TopicId, TopicIdPartition, TopicName};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+type Out = ShardOutput<GroupShard>;
+
+impl<L: CoordinatorLog> GroupCoordinator<L> {
+    /// Returns when the changes are committed. Each shard succeeds or fails on its own.
+    #[doc(hidden)]
+    pub async fn store_mirrored_offsets(&self, request: StoreOffsets) -> StoredOffsets {
+        let scope = Arc::new(request.scope);
+        let mut calls = Vec::new();
+        for (partition, offsets) in request.shards {
+            let scope = scope.clone();
+            let store =
+                move |shard: &mut GroupShard, now, out: &mut Out| shard.store_mirrored(now, &scope, &offsets, out);
+            calls.push(async move {
+                let result = self.runtime.call(partition, Access::Write { bytes: 0 }, store).await;
+                (partition, result.unwrap_or_else(|error| ShardResult::Unavailable(error.to_string())))
+            });
+        }
+        join_all(calls).await.into_iter().collect()
+    }
+}
+
+impl GroupShard {
+    pub(super) fn store_mirrored(
+        &mut self,
+        now: Now,
+        scope: &MirrorScope,
+        offsets: &ShardOffsets,
+        out: &mut Out,
+    ) -> ShardResult {
+        if !self.is_current_scope(scope) {
+            return ShardResult::Fenced;
+        }
+        let ticket: u64 = self.random.random();
+        let current = self.mirrors.tickets.entry(scope.mirror.clone()).or_insert(ticket);
+        if offsets.ticket != Some(*current) {
+            return ShardResult::StaleTicket(*current);
+        }
+        *current = ticket;
+
+        let mut conflicts = Vec::new();
+        for group in &offsets.groups {
+            if group.is_complete {
+                self.delete_other_copies(now, scope, group, out);
+            }
+            let refused = self.copy_group(now, scope, group, out);
+            conflicts.extend(refused.into_iter().map(|(topic_id, conflict)| (group.id.clone(), topic_id, conflict)));
+        }
+        self.report_usage();
+        ShardResult::Stored { ticket, conflicts, omitted: self.omitted_groups(scope, offsets) }
+    }
+
+    fn is_current_scope(&self, scope: &MirrorScope) -> bool {
+        let mirrors = self.image.mirrors();
+        mirrors.get(&scope.mirror).is_some_and(|mirror| mirror.coordinator_epoch == scope.coordinator_epoch)
+            && scope.topics.iter().all(|(id, revision)| {
+                let topic = mirrors.topic(*id).filter(|topic| topic.mirror == scope.mirror);
+                topic.is_some_and(|topic| topic.revision == *revision && topic.state.is_mirrored())
+            })
+    }
+
+    /// The partitions in scope for which a group of any type has a copied offset.
+    fn copies(&self, scope: &MirrorScope, id: &GroupId) -> impl Iterator<Item = TopicIdPartition> {
+        let copied = self.offsets.of_group(id, true).filter(|(.., value)| Origin::of(value) == Origin::Copied);
+        copied
+            .map(|(_, partition, value)| TopicIdPartition { topic_id: value.topic_id, partition })
+            .chain(self.copied_share_partitions(id))
+            .filter(move |partition| scope.topics.contains_key(&partition.topic_id))
+    }
+
+    fn omitted_groups(&self, scope: &MirrorScope, offsets: &ShardOffsets) -> Vec<(GroupId, bool)> {
+        let sent: BTreeSet<&GroupId> = offsets.groups.iter().map(|group| &group.id).collect();
+        let all = std::iter::successors(self.groups.id_after(None), |id| self.groups.id_after(Some(&**id)));
+        let omitted = all.filter(|id| !sent.contains(id) && self.copies(scope, id).next().is_some());
+        omitted.map(|id| (id.clone(), self.has_share_type(&id))).collect()
+    }
+
+    /// Also removes a group that has nothing left, so that its id can take another type.
+    fn delete_other_copies(&mut self, now: Now, scope: &MirrorScope, group: &CopiedGroup, out: &mut Out) {
+        let id = &group.id;
+        let image = self.image.clone();
+        let is_share = self.has_share_type(id);
+        let is_gone = |key: &TopicIdPartition| is_share != group.is_share || !group.offsets.contains_key(key);
+        let gone: Vec<_> = self.copies(scope, id).filter(is_gone).collect();
+        for &key in &gone {
+            let Some(topic) = image.topics.by_id(key.topic_id) else { continue };
+            if self.has_subscribers(id, &topic.name) || self.offsets.is_pending(id, &topic.name, key.partition) {
+                continue;
+            }
+            if is_share {
+                self.delete_copied_share_partition(now, id, key, out);
+            } else {
+                self.delete_offset(id, &topic.name, key.partition, out);
+            }
+        }
+        if !gone.is_empty() && self.is_unused(id) && self.offsets.of_group(id, true).next().is_none() {
+            self.remove_group(now, id, out);
+        }
+        out.allow_split();
+    }
+
+    fn copy_group(
+        &mut self,
+        now: Now,
+        scope: &MirrorScope,
+        group: &CopiedGroup,
+        out: &mut Out,
+    ) -> BTreeMap<TopicId, Conflict> {
+        let id = self.groups.shared_id(&group.id);
+        let image = self.image.clone();
+        let has_other_type = self.groups.contains(&id) && self.has_share_type(&id) != group.is_share;
+        let mut conflicts = BTreeMap::new();
+        for (&key, offset) in group.offsets.iter().filter(|(key, _)| scope.topics.contains_key(&key.topic_id)) {
+            let Some(topic) = image.topics.by_id(key.topic_id) else { continue };
+            let copied = if has_other_type {
+                Err(Conflict::GroupType)
+            } else if group.is_share {
+                self.copy_start_offset(now, &id, &topic.name, key, offset.offset, out)
+            } else {
+                self.copy_offset(now, &id, &topic.name, key, offset, out)
+            };
+            conflicts.extend(copied.err().map(|conflict| (key.topic_id, conflict)));
+            out.allow_split();
+        }
+        conflicts
+    }
+
+    fn copy_offset(
+        &mut self,
+        now: Now,
+        id: &GroupId,
+        topic: &TopicName,
+        key: TopicIdPartition,
+        copied: &CopiedOffset,
+        out: &mut Out,
+    ) -> Result<(), Conflict> {
+        let TopicIdPartition { topic_id, partition } = key;
+        if self.offsets.is_pending(id, topic, partition) {
+            return Err(Conflict::LocalOffset);
+        }
+        let stored = self.offsets.get(id, topic, partition, true);
+        let stored =
+            stored.map(|old| (Origin::of(old), old.offset == copied.offset && old.metadata == copied.metadata));
+        if !self.needs_copy(id, topic, stored)? {
+            return Ok(());
+        }
+        if !fits_in_key(id) || !fits_in_key(&copied.metadata) {
+            return Err(Conflict::Refused("the group id or an offset's metadata is too long".to_owned()));
+        }
+        let leader_epoch = if planted!(KeepCommittedEpochs) { copied.leader_epoch } else { -1 };
+        let new =
+            CommittedPartition { partition, offset: copied.offset, leader_epoch, metadata: copied.metadata.clone() };
+        let is_new_group = !self.groups.contains(id);
+        if (is_new_group && !self.admit_simple_group(id)) || !self.admit_offset(id, topic, &new) {
+            return Err(Conflict::Refused("the coordinator has reached group.state.max.bytes".to_owned()));
+        }
+        if is_new_group {
+            self.create_simple_group(id, Some(now.unix_ms));
+        }
+        let value = OffsetAndMetadata { commit_unix_ms: Origin::Copied as i64, ..offset_of(new, topic_id, now, None) };
+        self.write_offset(id, topic, partition, Some(value), out);
+        Ok(())
+    }
+
+    /// `stored` is the origin of the stored offset, and whether it equals the source's.
+    pub(in crate::group) fn needs_copy(
+        &self,
+        id: &str,
+        topic: &str,
+        stored: Option<(Origin, bool)>,
+    ) -> Result<bool, Conflict> {
+        match stored {
+            // From now on, a deletion on the source applies to an adopted offset too.
+            Some((origin, true)) => Ok(origin == Origin::Adopted && !self.has_subscribers(id, topic)),
+            _ if self.has_subscribers(id, topic) => Err(Conflict::Members),
+            Some((Origin::Local, false)) => Err(Conflict::LocalOffset),
+            _ => Ok(true),
+        }
+    }
+
+    fn has_share_type(&self, id: &str) -> bool {
+        self.groups.modern(id).is_some_and(|group| !group.group_type().commits_offsets())
+    }
+
+    fn has_subscribers(&self, id: &str, topic: &str) -> bool {
+        if let Some(group) = self.groups.modern(id) {
+            return !group.is_empty() && group.uses_topic(topic);
+        }
+        self.groups.get(id).is_some_and(|group| group.state != GroupState::Empty && group.is_subscribed_to(topic))
+    }
+}

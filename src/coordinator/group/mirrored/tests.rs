@@ -1,0 +1,259 @@
+//! Copied offsets of the topic `orders`, which the mirror adopts.
+
+use super::*;
+use crate::group::modern::fixture::Fixture;
+use crate::group::share::{LoadState, SharePartitionKey, StateEnd, WriteState};
+use crate::group::{GroupRequest, GroupResponse, bench};
+use rookery_base::planted::{Mistake, plant};
+use rookery_protocol::messages::ConsumerGroupHeartbeatRequest;
+use rookery_raft::controller::{CommandResponse, ControllerCommand};
+use rookery_raft::ids::{NodeId, TopicIdPartition};
+use rookery_raft::mirror::{
+    Adoption, CoordinatorChange, MirrorAction, MirrorCommand, MirrorSpec, ResyncPosition, TopicChange,
+};
+use rookery_raft::record::{FeatureLevel, MetadataRecord};
+use std::time::Duration;
+
+const MIRROR: &str = "old";
+const TOPIC: &str = "orders";
+const CLASSIC: &str = "g";
+const QUEUE: &str = "q";
+
+struct Mirrored {
+    fixture: Fixture,
+    partition: TopicIdPartition,
+}
+
+impl Mirrored {
+    fn before_adoption() -> Self {
+        let mut fixture = Fixture::new(&[]);
+        fixture.grow(TOPIC, 1);
+        for feature in [FeatureLevel::METADATA_7, FeatureLevel::SHARE_1] {
+            fixture.publish(&[MetadataRecord::FeatureLevel { name: feature.name.into(), level: feature.level }]);
+        }
+        let topic_id = fixture.cluster.image.topics.id_of(TOPIC).unwrap();
+        Self { fixture, partition: TopicIdPartition { topic_id, partition: 0 } }
+    }
+
+    fn new() -> Self {
+        let mut mirrored = Self::before_adoption();
+        mirrored.adopt(None);
+        mirrored
+    }
+
+    fn command(&mut self, command: MirrorCommand) {
+        let response = self.fixture.cluster.command(ControllerCommand::Mirror(command)).unwrap();
+        assert!(matches!(response, CommandResponse::Mirror(refusals) if refusals.is_empty()));
+        self.fixture.publish(&[]);
+    }
+
+    fn adopt(&mut self, truncate_to: Option<i64>) {
+        let spec = MirrorSpec { source: vec!["source:9092".into()], topics: vec![".*".into()], ..Default::default() };
+        let adopt = vec![Adoption { topic: TOPIC.into(), source_topic_id: None, switch_offsets: vec![100] }];
+        self.command(MirrorCommand::Create { mirror: MIRROR.into(), spec, source_cluster_id: "other".into(), adopt });
+        self.claim();
+        let MirrorScope { mirror, coordinator_epoch, topics } = self.scope();
+        let id = self.partition.topic_id;
+        let positions = vec![ResyncPosition { truncate_to, resume_offset: 0 }];
+        let change = TopicChange::Resynced { source_topic_id: None, positions };
+        let changes = vec![CoordinatorChange::Topic { id, revision: topics[&id], change }];
+        self.command(MirrorCommand::Coordinator { mirror, coordinator_epoch, changes });
+    }
+
+    fn claim(&mut self) {
+        let MirrorScope { mirror, coordinator_epoch, .. } = self.scope();
+        let broker_epoch = self.fixture.cluster.epochs[&NodeId(1)];
+        self.command(MirrorCommand::Claim { mirror, coordinator_epoch, broker: NodeId(1), broker_epoch });
+    }
+
+    fn act(&mut self, action: MirrorAction) {
+        self.command(MirrorCommand::Act { mirror: MIRROR.into(), topics: Vec::new(), action });
+    }
+
+    fn scope(&self) -> MirrorScope {
+        let mirrors = self.fixture.cluster.image.mirrors();
+        let topics = mirrors.topics_of(MIRROR).map(|(id, topic)| (id, topic.revision)).collect();
+        MirrorScope { mirror: MIRROR.into(), coordinator_epoch: mirrors.get(MIRROR).unwrap().coordinator_epoch, topics }
+    }
+
+    fn send(&mut self, request: &(MirrorScope, ShardOffsets)) -> ShardResult {
+        let (scope, offsets) = request.clone();
+        let result = self.fixture.bench.call(move |shard, now, out| shard.store_mirrored(now, &scope, &offsets, out));
+        self.fixture.bench.check_counts();
+        result
+    }
+
+    /// A request with the current ticket.
+    fn request(&mut self, id: &str, offset: Option<i64>) -> (MirrorScope, ShardOffsets) {
+        let offset = offset.map(|offset| CopiedOffset { offset, leader_epoch: 9, metadata: "note".into() });
+        let offsets = offset.map(|offset| (self.partition, offset)).into_iter().collect();
+        let group = CopiedGroup { id: id.into(), is_share: id == QUEUE, offsets, is_complete: true };
+        let mut request = (self.scope(), ShardOffsets { ticket: None, groups: vec![group] });
+        let ShardResult::StaleTicket(ticket) = self.send(&request) else { panic!("accepted without a ticket") };
+        request.1.ticket = Some(ticket);
+        request
+    }
+
+    fn copy(&mut self, id: &str, offset: Option<i64>) -> Option<Conflict> {
+        let request = self.request(id, offset);
+        let ShardResult::Stored { mut conflicts, .. } = self.send(&request) else { panic!("not stored") };
+        conflicts.pop().map(|(.., conflict)| conflict)
+    }
+
+    /// Moves the group as a local consumer does.
+    fn consume(&mut self, id: &str, offset: i64) {
+        if id != QUEUE {
+            self.fixture.bench.ask(GroupRequest::CommitOffsets(bench::commit(id, -1, "", TOPIC, offset))).unwrap();
+            return;
+        }
+        let key = SharePartitionKey { group_id: id.into(), partition: self.partition };
+        let end = StateEnd { offset, epoch: None };
+        let load =
+            LoadState { key: key.clone(), leader_epoch: LeaderEpoch(99), initial: Some(end), create_group: true };
+        self.fixture.bench.call(move |shard, now, out| {
+            let token = shard.load_share_state(now, &load, out).unwrap().token;
+            let write = WriteState { key, token, sequence: 1, end, changes: Vec::new() };
+            shard.write_share_state(now, &write, out).unwrap();
+        });
+    }
+
+    /// The offset after a failover.
+    fn stored(&mut self, id: &str) -> Option<i64> {
+        let bench = &mut self.fixture.bench;
+        bench.fail_over(true);
+        if id == QUEUE {
+            return bench.call(|shard, _, _| Some(shard.share_progress(QUEUE).first()?.1.first()?.next));
+        }
+        Some(bench.fetch(id, TOPIC, 0)).filter(|offset| *offset >= 0)
+    }
+}
+
+#[test]
+fn a_copied_offset_keeps_its_metadata_but_not_its_leader_epoch() {
+    let copied_epoch = || {
+        let mut mirrored = Mirrored::new();
+        mirrored.copy(CLASSIC, Some(50));
+        let response = mirrored.fixture.bench.ask(bench::fetch(CLASSIC, TOPIC, 0));
+        let Ok(GroupResponse::FetchOffsets(topics)) = response else { panic!() };
+        assert_eq!(&*topics[0].partitions[0].metadata, "note");
+        topics[0].partitions[0].leader_epoch
+    };
+    assert_eq!(copied_epoch(), -1);
+    let _planted = plant(Mistake::KeepCommittedEpochs);
+    assert_eq!(copied_epoch(), 9);
+}
+
+#[test]
+fn rewinds_and_deletions_are_copied_and_a_repetition_writes_nothing() {
+    for id in [CLASSIC, QUEUE] {
+        let mut mirrored = Mirrored::new();
+        for offset in [Some(50), Some(10), None] {
+            assert_eq!(mirrored.copy(id, offset), None);
+            assert_eq!(mirrored.stored(id), offset);
+            let log_end = mirrored.fixture.bench.log_end();
+            mirrored.copy(id, offset);
+            assert_eq!(mirrored.fixture.bench.log_end(), log_end);
+        }
+        assert!(!mirrored.fixture.bench.call(move |shard, _, _| shard.groups.contains(id)));
+    }
+}
+
+#[test]
+fn an_incomplete_read_deletes_nothing() {
+    let mut mirrored = Mirrored::new();
+    mirrored.copy(CLASSIC, Some(5));
+    mirrored.copy(QUEUE, Some(5));
+    let mut request = mirrored.request(CLASSIC, None);
+    request.1.groups[0].is_complete = false;
+    let ShardResult::Stored { omitted, .. } = mirrored.send(&request) else { panic!() };
+    assert_eq!(omitted, [(crate::group::GroupId::from(QUEUE), true)]);
+    assert_eq!([CLASSIC, QUEUE].map(|id| mirrored.stored(id)), [Some(5); 2]);
+}
+
+#[test]
+fn a_delayed_request_is_refused() {
+    let mut mirrored = Mirrored::new();
+    let delayed = mirrored.request(CLASSIC, Some(10));
+    mirrored.copy(CLASSIC, Some(50));
+    for _ in 0..2 {
+        assert!(matches!(mirrored.send(&delayed), ShardResult::StaleTicket(_)));
+        assert_eq!(mirrored.stored(CLASSIC), Some(50));
+    }
+    let of_old_coordinator = mirrored.request(CLASSIC, Some(10));
+    mirrored.claim();
+    assert_eq!(mirrored.send(&of_old_coordinator), ShardResult::Fenced);
+    let (_, offsets) = mirrored.request(CLASSIC, Some(10));
+    mirrored.act(MirrorAction::Failover);
+    let after_switch = (mirrored.scope(), offsets);
+    assert_eq!(mirrored.send(&after_switch), ShardResult::Fenced);
+}
+
+#[test]
+fn local_progress_is_a_conflict_until_the_group_is_deleted() {
+    for id in [CLASSIC, QUEUE] {
+        let mut mirrored = Mirrored::new();
+        mirrored.copy(id, Some(10));
+        mirrored.consume(id, 20);
+        assert_eq!(mirrored.stored(id), Some(20));
+        assert_eq!(mirrored.copy(id, Some(30)), Some(Conflict::LocalOffset));
+        mirrored.copy(id, None);
+        assert_eq!(mirrored.stored(id), Some(20));
+        mirrored.fixture.bench.ask(GroupRequest::DeleteGroups(vec![id.into()])).unwrap();
+        assert_eq!(mirrored.copy(id, Some(30)), None);
+    }
+}
+
+#[test]
+fn loading_a_queue_without_consuming_is_no_conflict() {
+    let mut mirrored = Mirrored::new();
+    mirrored.copy(QUEUE, Some(10));
+    mirrored.consume(QUEUE, 10);
+    assert_eq!(mirrored.copy(QUEUE, Some(30)), None);
+}
+
+#[test]
+fn a_copied_group_accepts_members_and_only_subscribers_conflict() {
+    let mut classic = Mirrored::new();
+    classic.copy(CLASSIC, Some(10));
+    classic.fixture.bench.stable(CLASSIC, 1);
+    assert_eq!(classic.copy(CLASSIC, Some(20)), Some(Conflict::Members));
+
+    for (topic, conflict) in [("a", None), (TOPIC, Some(Conflict::Members))] {
+        let mut mirrored = Mirrored::new();
+        mirrored.copy("modern", Some(10));
+        let join = ConsumerGroupHeartbeatRequest {
+            group_id: "modern".into(),
+            member_id: "m".into(),
+            rebalance_timeout_ms: 10_000,
+            subscribed_topic_names: Some(vec![topic.into()]),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        mirrored.fixture.send(&join).unwrap();
+        assert_eq!(mirrored.copy("modern", Some(20)), conflict);
+    }
+}
+
+#[test]
+fn adopted_offsets_are_truncated_once_and_then_replaced() {
+    for (id, before) in [(CLASSIC, 80), (CLASSIC, 120), (QUEUE, 80), (QUEUE, 120)] {
+        let mut mirrored = Mirrored::before_adoption();
+        mirrored.consume(id, before);
+        mirrored.adopt(Some(100));
+        mirrored.copy(id, None);
+        assert_eq!(mirrored.stored(id), Some(before.min(100)));
+        assert_eq!(mirrored.copy(id, Some(150)), None);
+        assert_eq!(mirrored.stored(id), Some(150));
+    }
+}
+
+#[test]
+fn retention_starts_after_the_switch() {
+    let mut mirrored = Mirrored::new();
+    mirrored.fixture.bench.shorten_retention();
+    mirrored.copy(CLASSIC, Some(10));
+    mirrored.fixture.bench.pass(Duration::from_secs(60));
+    mirrored.act(MirrorAction::Failover);
+    mirrored.fixture.bench.pass(Duration::from_secs(1));
+    mirrored.fixture.bench.assert_retention_starts(CLASSIC, TOPIC);
+}

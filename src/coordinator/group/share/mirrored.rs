@@ -1,0 +1,76 @@
+//! The start offsets that a mirror copies; see [`crate::group::mirrored`].
+
+use super::group::ShareGroup;
+use crate::group::GroupShard;
+use crate::group::mirrored::{Conflict, LogChange, Origin};
+use crate::group::modern::ModernGroup;
+use crate::group::types::GroupId;
+use crate::{Now, ShardOutput};
+use rookery_raft::ids::TopicIdPartition;
+use std::collections::BTreeMap;
+
+type Out = ShardOutput<GroupShard>;
+
+impl GroupShard {
+    pub(in crate::group) fn copied_share_partitions(&self, id: &str) -> impl Iterator<Item = TopicIdPartition> {
+        let group = self.groups.modern(id).and_then(|group| group.downcast_ref::<ShareGroup>());
+        group.into_iter().flat_map(|group| group.state.copied())
+    }
+
+    pub(in crate::group) fn copy_start_offset(
+        &mut self,
+        now: Now,
+        id: &str,
+        topic: &str,
+        partition: TopicIdPartition,
+        offset: i64,
+        out: &mut Out,
+    ) -> Result<(), Conflict> {
+        let stored = self.modern::<ShareGroup>(id).ok().and_then(|group| {
+            Some((group.state.origin(partition)?, group.state.offset(partition)?.start_offset == offset))
+        });
+        if !self.needs_copy(id, topic, stored)? {
+            return Ok(());
+        }
+        let copied = self.with_share_group(now, id, true, out, |group, cx| {
+            cx.admit_delivery_state(group.state.creation_bytes([partition]))?;
+            group.state.restart(cx, partition, Some(offset), Origin::Copied);
+            Ok(())
+        });
+        self.report_usage();
+        copied.map_err(|error| Conflict::Refused(error.message.unwrap_or_else(|| error.code.name().to_owned())))
+    }
+
+    /// Also removes a group that has nothing left.
+    pub(in crate::group) fn delete_copied_share_partition(
+        &mut self,
+        now: Now,
+        id: &GroupId,
+        partition: TopicIdPartition,
+        out: &mut Out,
+    ) {
+        let is_unused = self.with_modern(now, id, out, |group: &mut ShareGroup, cx| {
+            group.state.delete_copy(cx, partition);
+            Ok(group.is_empty() && group.state.topics().next().is_none())
+        });
+        if is_unused == Ok(true) {
+            self.remove_group(now, id, out);
+        }
+    }
+
+    pub(in crate::group) fn adjust_share_state(
+        &mut self,
+        now: Now,
+        changes: &BTreeMap<TopicIdPartition, LogChange>,
+        out: &mut Out,
+    ) {
+        for id in self.share_groups().map(|group| group.id.clone()).collect::<Vec<_>>() {
+            self.with_any_modern(now, &id, out, |group, cx| {
+                if let Some(group) = group.downcast_mut::<ShareGroup>() {
+                    group.state.adjust(cx, changes);
+                }
+            });
+            out.allow_split();
+        }
+    }
+}

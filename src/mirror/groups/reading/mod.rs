@@ -1,0 +1,236 @@
+//! Reads the groups of either cluster, batched by coordinator. A broker or a group that fails does
+//! not affect the others, and the result says what is missing.
+
+mod listing;
+mod members;
+mod offsets;
+
+use crate::coordinator::{notice, problem};
+use crate::error::{MirrorError, printable};
+use crate::remote::Remote;
+use crate::selection::Selection;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use rookery_api::MirrorFinding;
+use rookery_client::ClientError;
+use rookery_coordinator::group::mirrored::CopiedOffset;
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::messages::Request;
+use rookery_raft::ids::{TopicName, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub const GROUPS_PER_REQUEST: usize = 200;
+/// The memory of one read: about 600,000 offsets. It also fits in one message between nodes.
+const READ_BYTES_MAX: usize = 64 << 20;
+/// An offset or a topic in a map, without its strings.
+pub const ENTRY_BYTES: usize = 104;
+
+type GroupMap = BTreeMap<String, Group>;
+
+/// The selected groups of a cluster.
+#[derive(Debug, Default)]
+pub struct Groups {
+    pub groups: GroupMap,
+    /// Why groups may be missing.
+    pub incomplete: Option<MirrorError>,
+}
+
+#[derive(Debug, Default)]
+pub struct Group {
+    pub is_share: bool,
+    pub offsets: BTreeMap<TopicPartition, CopiedOffset>,
+    /// The topics with an offset that could not be read, such as one in an open transaction.
+    pub topic_errors: BTreeMap<TopicName, MirrorError>,
+    /// Why the group could not be read.
+    pub error: Option<MirrorError>,
+    /// A share group on a cluster that lacks DescribeShareGroupOffsets, such as Kafka 4.0.
+    pub is_unsupported: bool,
+    /// Whether it was listed with another type than classic.
+    pub is_modern: bool,
+    /// Whether it was listed in the state `Empty`.
+    is_empty: bool,
+    /// The topics that members are known to read.
+    subscriptions: BTreeSet<String>,
+    /// Members may read other topics too, as during a rebalance.
+    has_unknown_subscriptions: bool,
+}
+
+impl Group {
+    /// Whether a member may read the topic.
+    pub fn uses(&self, topic: &str) -> bool {
+        let first = || self.offsets.range(TopicPartition { topic: topic.into(), partition: 0 }..).next();
+        self.subscriptions.contains(topic)
+            || (self.has_unknown_subscriptions && first().is_some_and(|(key, _)| &*key.topic == topic))
+    }
+}
+
+impl Groups {
+    /// What a retry does not fix.
+    pub fn findings(&self) -> Vec<MirrorFinding> {
+        let mut findings = Vec::new();
+        if let Some(error) = self.incomplete.as_ref().filter(|error| !error.is_retriable()) {
+            findings.push(problem("group", "*", format!("the list of groups may be incomplete: {error}")));
+        }
+        for (id, group) in &self.groups {
+            if group.is_unsupported {
+                let message = "the source cannot describe a share group's offsets; share.auto.offset.reset applies";
+                findings.push(notice("group", id, message));
+            }
+            if let Some(error) = group.error.iter().chain(group.topic_errors.values()).find(|e| !e.is_retriable()) {
+                findings.push(problem("group", id, format!("cannot read its offsets: {error}")));
+            }
+        }
+        findings
+    }
+
+    /// The topics whose offsets may still change, with what each waits for.
+    pub fn busy_topics(&self) -> BTreeMap<TopicName, String> {
+        let mut busy = BTreeMap::new();
+        for (id, group) in &self.groups {
+            let committed = group.offsets.keys().map(|key| &*key.topic).filter(|topic| group.uses(topic));
+            for topic in group.subscriptions.iter().map(String::as_str).chain(committed) {
+                let members = || format!("the members of group {} to leave the source", printable(id));
+                busy.entry(TopicName::from(topic)).or_insert_with(members);
+            }
+            for (topic, error) in &group.topic_errors {
+                busy.entry(topic.clone()).or_insert_with(|| format!("the offsets of group {}: {error}", printable(id)));
+            }
+        }
+        busy
+    }
+
+    /// Why a whole group may be missing.
+    pub fn gap(&self) -> Option<String> {
+        if let Some(error) = &self.incomplete {
+            return Some(format!("a complete list of groups: {error}"));
+        }
+        let (id, error) = self.groups.iter().find_map(|(id, group)| Some((id, group.error.as_ref()?)))?;
+        Some(format!("the offsets of group {}: {error}", printable(id)))
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ReadMode {
+    /// The last committed offsets, ignoring open transactions. A busy exactly-once application
+    /// always has one, so a read that required stable offsets might never succeed.
+    Committed,
+    /// The members, and then stable offsets (KIP-447).
+    Final,
+}
+
+/// The bytes that one read has kept.
+#[derive(Default)]
+pub struct ReadBudget(Mutex<usize>);
+
+impl ReadBudget {
+    pub fn charge(&self, bytes: usize) -> Result<(), MirrorError> {
+        let mut used = self.0.lock();
+        if bytes > READ_BYTES_MAX - *used {
+            let message = format!("the groups exceed {} MiB; select fewer of them", READ_BYTES_MAX >> 20);
+            return Err(MirrorError::Invalid(message));
+        }
+        *used += bytes;
+        Ok(())
+    }
+}
+
+/// Reads the members of the selected groups, and then their stable offsets.
+pub async fn read(remote: &Remote, selection: &Selection) -> Result<Groups, MirrorError> {
+    read_groups(remote, selection, ReadMode::Final, &BTreeMap::new()).await
+}
+
+/// Also reads the `expected` groups if a complete listing lacks them. The flag marks share groups.
+pub async fn read_groups(
+    remote: &Remote,
+    selection: &Selection,
+    mode: ReadMode,
+    expected: &BTreeMap<String, bool>,
+) -> Result<Groups, MirrorError> {
+    if !selection.has_groups() {
+        return Ok(Groups::default());
+    }
+    let budget = &ReadBudget::default();
+    let listing::Listing { mut by_broker, incomplete } = listing::list(remote, selection, budget).await?;
+    let mut groups = GroupMap::new();
+    if incomplete.is_none() {
+        let is_listed = |id: &str| by_broker.values().any(|listed| listed.contains_key(id));
+        let unlisted: Vec<String> = expected.keys().filter(|id| !is_listed(id)).cloned().collect();
+        for (id, coordinator) in remote.coordinators(&unlisted).await {
+            let group = Group { is_share: expected.get(&id) == Some(&true), ..Group::default() };
+            match coordinator {
+                Ok(broker) => by_broker.entry(broker).or_default().insert(id, group),
+                Err(error) => groups.insert(id, Group { error: Some(error), ..group }),
+            };
+        }
+    }
+    let mut reads = Vec::new();
+    for (broker, groups) in by_broker {
+        reads.push(BrokerRead { remote, broker, budget, groups }.run(mode));
+    }
+    groups.extend(join_all(reads).await.into_iter().flatten());
+    Ok(Groups { groups, incomplete })
+}
+
+/// Reads the groups that one broker coordinates.
+struct BrokerRead<'a> {
+    remote: &'a Remote,
+    broker: i32,
+    budget: &'a ReadBudget,
+    groups: GroupMap,
+}
+
+impl BrokerRead<'_> {
+    async fn run(mut self, mode: ReadMode) -> GroupMap {
+        if mode == ReadMode::Final
+            && let Err(error) = self.read_members().await
+        {
+            self.fail(&self.ids(|_| true), &error);
+        }
+        for is_share in [false, true] {
+            let ids = self.ids(|group| group.is_share == is_share);
+            if ids.is_empty() {
+                continue;
+            }
+            let read = if is_share { self.read_start_offsets(&ids).await } else { self.read_offsets(&ids, mode).await };
+            if let Err(error) = read {
+                self.fail(&ids, &error);
+            }
+        }
+        self.groups
+    }
+
+    /// Omits the groups that have failed.
+    fn ids(&self, is_wanted: impl Fn(&Group) -> bool) -> Vec<SmolStr> {
+        let wanted = self.groups.iter().filter(|(_, group)| group.error.is_none() && is_wanted(group));
+        wanted.map(|(id, _)| SmolStr::new(id)).collect()
+    }
+
+    fn fail(&mut self, ids: &[SmolStr], error: &MirrorError) {
+        for id in ids {
+            if let Some(group) = self.groups.get_mut(id.as_str()) {
+                group.error = Some(error.clone());
+            }
+        }
+    }
+
+    /// Applies the result of each requested group. A group without a result fails.
+    fn apply<T>(
+        &mut self,
+        ids: &[SmolStr],
+        mut results: BTreeMap<SmolStr, T>,
+        mut apply: impl FnMut(&SmolStr, &mut Group, T) -> Result<(), MirrorError>,
+    ) {
+        for id in ids {
+            let Some(group) = self.groups.get_mut(id.as_str()) else { continue };
+            group.error = match results.remove(id) {
+                Some(result) => apply(id, group, result).err(),
+                None => Some(ClientError::nothing_said_of("the group").into()),
+            };
+        }
+    }
+
+    /// The highest common version. If that is unknown, the request itself reports the cause.
+    async fn version<R: Request>(&self) -> Option<i16> {
+        self.remote.version::<R>(Some(self.broker)).await.unwrap_or(Some(i16::MAX))
+    }
+}

@@ -1,0 +1,187 @@
+//! Reads committed offsets, and the start offsets of share groups.
+
+use super::{BrokerRead, ENTRY_BYTES, GROUPS_PER_REQUEST, Group, ReadBudget, ReadMode};
+use crate::error::MirrorError;
+use futures_util::future::join_all;
+use rookery_client::check;
+use rookery_client::groups::NAMED_TOPICS_VERSION_MAX;
+use rookery_client::share_groups::WITHOUT_LAG;
+use rookery_coordinator::group::mirrored::CopiedOffset;
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup;
+use rookery_protocol::messages::offset_fetch::OffsetFetchRequestGroup;
+use rookery_protocol::messages::{DescribeShareGroupOffsetsRequest, OffsetFetchRequest, OffsetFetchResponse};
+use rookery_raft::ids::{TopicName, TopicPartition};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The first version of OffsetFetch with `require_stable` (Kafka 2.5).
+const STABLE_VERSION: i16 = 7;
+/// The first version with several groups (Kafka 3.0).
+const BATCHED_VERSION: i16 = 8;
+const CONCURRENT_SINGLE_FETCHES: usize = 4;
+
+/// The response for one group, from any API and version.
+struct Fetched {
+    error_code: i16,
+    topics: Vec<(TopicName, Vec<FetchedPartition>)>,
+}
+
+struct FetchedPartition {
+    partition: i32,
+    error_code: i16,
+    offset: CopiedOffset,
+}
+
+/// Converts either form of an OffsetFetch response, whose fields have the same names.
+macro_rules! fetched {
+    ($group:expr) => {{
+        let topics = $group.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|p| {
+                let metadata = p.metadata.as_deref().filter(|text| !text.is_empty()).map(Arc::from).unwrap_or_default();
+                let leader_epoch = p.committed_leader_epoch;
+                let offset = CopiedOffset { offset: p.committed_offset, leader_epoch, metadata };
+                FetchedPartition { partition: p.partition_index, error_code: p.error_code, offset }
+            });
+            (TopicName::from(topic.name.as_str()), partitions.collect())
+        });
+        Fetched { error_code: $group.error_code, topics: topics.collect() }
+    }};
+}
+
+impl BrokerRead<'_> {
+    pub(super) async fn read_offsets(&mut self, ids: &[SmolStr], mode: ReadMode) -> Result<(), MirrorError> {
+        let budget = self.budget;
+        let version = self.version::<OffsetFetchRequest>().await.unwrap_or(0).min(NAMED_TOPICS_VERSION_MAX);
+        let at_once = if version >= BATCHED_VERSION { GROUPS_PER_REQUEST } else { CONCURRENT_SINGLE_FETCHES };
+        for ids in ids.chunks(at_once) {
+            let requests = requests(ids, version, mode);
+            let sent: Vec<_> = requests.iter().map(|one| self.remote.node_up_to(self.broker, one, version)).collect();
+            let responses = join_all(sent).await;
+            let mut results = BTreeMap::new();
+            for (request, response) in requests.iter().zip(responses) {
+                results.extend(results_of(request, &response?));
+            }
+            self.apply(ids, results, |_, group, fetched| group.add(fetched, budget));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn read_start_offsets(&mut self, ids: &[SmolStr]) -> Result<(), MirrorError> {
+        let budget = self.budget;
+        if self.version::<DescribeShareGroupOffsetsRequest>().await.is_none() {
+            self.groups.values_mut().for_each(|group| group.is_unsupported = group.is_share);
+            return Ok(());
+        }
+        for ids in ids.chunks(GROUPS_PER_REQUEST) {
+            let whole = |id: &SmolStr| DescribeShareGroupOffsetsRequestGroup { group_id: id.clone(), topics: None };
+            let request = DescribeShareGroupOffsetsRequest { groups: ids.iter().map(whole).collect() };
+            let mut results = BTreeMap::new();
+            for group in self.remote.node_up_to(self.broker, &request, WITHOUT_LAG).await?.groups {
+                let topics = group.topics.iter().map(|topic| {
+                    let partitions = topic.partitions.iter().map(|p| FetchedPartition {
+                        partition: p.partition_index,
+                        error_code: p.error_code,
+                        offset: CopiedOffset { offset: p.start_offset, leader_epoch: -1, metadata: Arc::default() },
+                    });
+                    (TopicName::from(topic.topic_name.as_str()), partitions.collect())
+                });
+                results.insert(group.group_id, Fetched { error_code: group.error_code, topics: topics.collect() });
+            }
+            self.apply(ids, results, |_, group, fetched| group.add(fetched, budget));
+        }
+        Ok(())
+    }
+}
+
+fn requests(ids: &[SmolStr], version: i16, mode: ReadMode) -> Vec<OffsetFetchRequest> {
+    let require_stable = mode == ReadMode::Final && version >= STABLE_VERSION;
+    let ids = ids.iter().cloned();
+    if version < BATCHED_VERSION {
+        let single = |group_id| OffsetFetchRequest { group_id, topics: None, require_stable, ..Default::default() };
+        return ids.map(single).collect();
+    }
+    let groups = ids.map(|group_id| OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() });
+    vec![OffsetFetchRequest { groups: groups.collect(), require_stable, ..Default::default() }]
+}
+
+fn results_of(request: &OffsetFetchRequest, response: &OffsetFetchResponse) -> Vec<(SmolStr, Fetched)> {
+    if request.groups.is_empty() {
+        return vec![(request.group_id.clone(), fetched!(response))];
+    }
+    response.groups.iter().map(|group| (group.group_id.clone(), fetched!(group))).collect()
+}
+
+impl Group {
+    fn add(&mut self, fetched: Fetched, budget: &ReadBudget) -> Result<(), MirrorError> {
+        match ErrorCode::from_code(fetched.error_code) {
+            Some(ErrorCode::GroupIdNotFound) => {}
+            Some(ErrorCode::UnsupportedVersion) if self.is_share => self.is_unsupported = true,
+            _ => check(fetched.error_code, None)?,
+        }
+        for (topic, partitions) in fetched.topics {
+            let bytes: usize = partitions.iter().map(|fetched| ENTRY_BYTES + fetched.offset.metadata.len()).sum();
+            budget.charge(topic.len() + bytes)?;
+            for FetchedPartition { partition, error_code, offset } in partitions {
+                if let Err(error) = check(error_code, None) {
+                    self.topic_errors.entry(topic.clone()).or_insert_with(|| error.into());
+                } else if offset.offset >= 0 && partition >= 0 {
+                    self.offsets.insert(TopicPartition { topic: topic.clone(), partition }, offset);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rookery_protocol::codec::Encoder;
+    use rookery_protocol::messages::Message;
+
+    fn fetched() -> Fetched {
+        let one = |topic: &str, error: ErrorCode, offset| {
+            let offset = CopiedOffset { offset, leader_epoch: -1, metadata: Arc::default() };
+            (TopicName::from(topic), vec![FetchedPartition { partition: 0, error_code: error.code(), offset }])
+        };
+        let unstable = one("b", ErrorCode::UnstableOffsetCommit, -1);
+        Fetched { error_code: 0, topics: vec![one("a", ErrorCode::None, 5), unstable, one("c", ErrorCode::None, -1)] }
+    }
+
+    #[test]
+    fn requests_fit_every_version_and_only_final_ones_require_stable_offsets() {
+        let ids = [SmolStr::new("a"), SmolStr::new("b")];
+        for (version, count, is_stable) in [(6, 2, false), (7, 2, true), (8, 1, true), (9, 1, true)] {
+            let sent = requests(&ids, version, ReadMode::Final);
+            assert_eq!((sent.len(), sent[0].require_stable), (count, is_stable));
+            sent[0].encode(version, &mut Encoder::new()).unwrap();
+            assert!(!requests(&ids, version, ReadMode::Committed)[0].require_stable);
+        }
+    }
+
+    #[test]
+    fn an_unstable_offset_affects_only_its_topic() {
+        let mut group = Group::default();
+        group.add(fetched(), &ReadBudget::default()).unwrap();
+        assert_eq!(group.offsets.values().map(|copied| copied.offset).collect::<Vec<_>>(), [5]);
+        assert_eq!(group.topic_errors.keys().map(|topic| &**topic).collect::<Vec<_>>(), ["b"]);
+    }
+
+    #[test]
+    fn a_rebalancing_group_uses_the_topics_that_it_has_offsets_for() {
+        let mut group = Group::default();
+        group.add(fetched(), &ReadBudget::default()).unwrap();
+        assert!(!group.uses("a"));
+        group.has_unknown_subscriptions = true;
+        assert_eq!(["A", "a", "c"].map(|topic| group.uses(topic)), [false, true, false]);
+    }
+
+    #[test]
+    fn offsets_beyond_the_bound_are_refused() {
+        let budget = ReadBudget::default();
+        budget.charge(super::super::READ_BYTES_MAX).unwrap();
+        assert!(Group::default().add(fetched(), &budget).is_err());
+    }
+}

@@ -1,0 +1,162 @@
+//! The offsets of one read, and the source's high watermarks after it.
+//!
+//! A snapshot keeps its watermarks, so the copy reaches them however fast the source grows.
+
+use super::reading::{Groups, ReadMode, read_groups};
+use crate::coordinator::{LocalTopic, MirrorRun};
+use crate::error::MirrorError;
+use crate::remote::OffsetKind;
+use rookery_coordinator::group::mirrored::{CopiedGroup, CopiedOffset};
+use rookery_raft::ids::{TopicIdPartition, TopicName, TopicPartition};
+use rookery_raft::image::MetadataImage;
+use rookery_raft::mirror::MirrorPhase;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a snapshot waits for the mirror to create a new topic of the source.
+const NEW_TOPIC_WAIT: Duration = Duration::from_secs(30);
+
+pub struct Snapshot {
+    pub began: Instant,
+    pub read_ms: i64,
+    pub groups: Groups,
+    /// The topics whose offsets may be stored, as they were before the read.
+    pub topics: BTreeMap<TopicName, LocalTopic>,
+    /// The watermarks that the copy has not reached.
+    awaited: BTreeMap<TopicPartition, Result<i64, MirrorError>>,
+    /// The other watermarks. No higher offset is stored.
+    limits: BTreeMap<TopicPartition, i64>,
+}
+
+impl Snapshot {
+    /// A final snapshot waits only for `topics`; any other also for the source's new topics.
+    pub async fn take(
+        run: &MirrorRun,
+        topics: Vec<LocalTopic>,
+        mode: ReadMode,
+        expected: &BTreeMap<String, bool>,
+    ) -> Result<Self, MirrorError> {
+        let began = Instant::now();
+        let read_ms = run.ctx.clock.wall_ms();
+        let image = run.ctx.image();
+        let groups = read_groups(&run.source, &run.selection, mode, expected).await?;
+        let topics = topics.into_iter().map(|topic| (topic.image.name.clone(), topic)).collect();
+        let mut snapshot = Self { began, read_ms, groups, topics, awaited: BTreeMap::new(), limits: BTreeMap::new() };
+        if !snapshot.groups.groups.is_empty() {
+            let partitions = snapshot.source_partitions(run, &image, mode).await?;
+            snapshot.awaited = run.source.offsets(&partitions, OffsetKind::HighWatermark).await;
+        }
+        Ok(snapshot)
+    }
+
+    /// Also drops the topics that the source has deleted, recreated or hidden. Their offsets are
+    /// gone there, and the copies must stay with the copied records.
+    async fn source_partitions(
+        &mut self,
+        run: &MirrorRun,
+        image: &MetadataImage,
+        mode: ReadMode,
+    ) -> Result<Vec<TopicPartition>, MirrorError> {
+        let metadata = run.source.metadata(None).await?;
+        let is_active = run.mirror().is_some_and(|mirror| mirror.phase == MirrorPhase::Active);
+        let awaits_new = is_active && mode == ReadMode::Committed;
+        let mut present = BTreeSet::new();
+        let mut partitions = Vec::new();
+        for source in metadata.topics.iter().filter(|source| source.error_code == 0 && !source.is_internal) {
+            let Some(name) = source.name.as_deref() else { continue };
+            let is_awaited = match self.topics.get(name) {
+                Some(local) => local.mirrored.source_topic_id.is_none_or(|id| id == source.topic_id),
+                None => awaits_new && image.topics.by_name(name).is_none() && run.selection.topic(name),
+            };
+            if is_awaited {
+                let topic = TopicName::from(name);
+                let numbers = source.partitions.iter().map(|partition| partition.partition_index);
+                partitions.extend(numbers.map(|partition| TopicPartition { topic: topic.clone(), partition }));
+                present.insert(topic);
+            }
+        }
+        self.topics.retain(|name, _| present.contains(name));
+        Ok(partitions)
+    }
+
+    /// False once a topic has changed its state, as in a resync.
+    pub fn is_current(&self, image: &MetadataImage) -> bool {
+        let revision = |topic: &LocalTopic| image.mirrors().topic(topic.id).map(|now| now.revision);
+        self.topics.values().all(|topic| revision(topic) == Some(topic.mirrored.revision))
+    }
+
+    /// Compares with the local partitions, and returns what each lagging topic waits for.
+    pub async fn check(&mut self, run: &MirrorRun) -> BTreeMap<TopicName, String> {
+        let mut waits = BTreeMap::new();
+        if self.awaited.is_empty() {
+            return waits;
+        }
+        let progress = run.ctx.progress(&run.name).await;
+        let image = run.ctx.image();
+        self.awaited.retain(|named, watermark| {
+            let id = image.topics.id_of(&named.topic);
+            let is_awaited = match id {
+                Some(id) => image.mirrors().topic(id).is_some_and(|t| t.mirror == run.name && t.state.is_fetching()),
+                None => self.began.elapsed() < NEW_TOPIC_WAIT,
+            };
+            if !is_awaited {
+                return false;
+            }
+            let local =
+                id.and_then(|topic_id| progress.get(&TopicIdPartition { topic_id, partition: named.partition }));
+            if let Ok(offset) = *watermark
+                && local.is_some_and(|local| local.is_validated && local.last_stable_offset >= offset)
+            {
+                self.limits.insert(named.clone(), offset);
+                return false;
+            }
+            waits.entry(named.topic.clone()).or_insert_with(|| match watermark {
+                Ok(offset) => format!("the last stable offset of {named} to reach {offset}"),
+                Err(error) => format!("the source's high watermark of {named}: {error}"),
+            });
+            true
+        });
+        waits
+    }
+
+    /// Reads the awaited watermarks again: one may be unknown, or the source may have truncated it.
+    pub async fn refresh(&mut self, run: &MirrorRun) {
+        let partitions: Vec<_> = self.awaited.keys().cloned().collect();
+        for (partition, new) in run.source.offsets(&partitions, OffsetKind::HighWatermark).await {
+            match (self.awaited.get_mut(&partition), new) {
+                (Some(Ok(old)), new) => *old = new.unwrap_or(*old).min(*old),
+                (Some(unknown), new) => *unknown = new,
+                (None, _) => {}
+            }
+        }
+    }
+
+    /// The groups that were read, with their offsets for the snapshot's topics.
+    pub fn copies(&self) -> Vec<CopiedGroup> {
+        let mut copies = Vec::new();
+        for (id, group) in self.groups.groups.iter().filter(|(_, group)| group.error.is_none() && !group.is_unsupported)
+        {
+            let mut is_complete =
+                self.groups.incomplete.is_none() && !group.topic_errors.keys().any(|t| self.topics.contains_key(t));
+            let mut offsets = BTreeMap::new();
+            for (named, copied) in &group.offsets {
+                let Some(topic) = self.topics.get(&named.topic) else { continue };
+                if let Some(limit) = self.limits.get(named) {
+                    let key = TopicIdPartition { topic_id: topic.id, partition: named.partition };
+                    offsets.insert(key, CopiedOffset { offset: copied.offset.min(*limit), ..copied.clone() });
+                } else {
+                    is_complete = false;
+                }
+            }
+            copies.push(CopiedGroup { id: id.as_str().into(), is_share: group.is_share, offsets, is_complete });
+        }
+        copies
+    }
+
+    /// A measure of the work that a snapshot causes on both clusters.
+    pub fn size(&self) -> usize {
+        let offsets: usize = self.groups.groups.values().map(|group| group.offsets.len()).sum();
+        offsets + 10 * (self.groups.groups.len() + self.awaited.len() + self.limits.len())
+    }
+}

@@ -1,0 +1,152 @@
+//! Sends the offsets of a snapshot to the local group coordinators, in one request per broker.
+//!
+//! It sends all offsets, and the coordinators write those that differ. So nothing here can get out
+//! of step with a failover, or with an operator who deletes local offsets.
+
+use super::snapshot::Snapshot;
+use crate::coordinator::MirrorRun;
+use crate::error::MirrorError;
+use crate::rpc::{Call, MirrorBroker};
+use futures_util::future::join_all;
+use rookery_coordinator::group::mirrored::{
+    Conflict, CopiedGroup, MirrorScope, ShardOffsets, ShardResult, StoreOffsets, StoredOffsets,
+};
+use rookery_coordinator::group::{GroupId, partition_of};
+use rookery_peer::kind;
+use rookery_protocol::topics::GROUP_METADATA_TOPIC;
+use rookery_raft::ids::{NodeId, TopicId};
+use rookery_raft::image::TopicImage;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Call for StoreOffsets {
+    const KIND: u16 = kind::MIRROR_STORE_OFFSETS;
+    const TIMEOUT: Duration = Duration::from_secs(10);
+    type Response = StoredOffsets;
+
+    async fn serve(self, on: Arc<MirrorBroker>) -> Result<Self::Response, MirrorError> {
+        Ok(on.groups.store_mirrored_offsets(self).await)
+    }
+}
+
+#[derive(Default)]
+pub struct Outcome {
+    /// What some groups still wait for.
+    pub failure: Option<String>,
+    pub conflicts: Vec<(GroupId, TopicId, Conflict)>,
+    /// The selected groups that have copies but were not sent, and whether each is a share group.
+    pub omitted: BTreeMap<String, bool>,
+}
+
+#[derive(Default)]
+pub struct OffsetWriter {
+    /// By partition of `__consumer_offsets`.
+    tickets: BTreeMap<i32, u64>,
+}
+
+impl OffsetWriter {
+    pub async fn store(&mut self, run: &MirrorRun, snapshot: &Snapshot) -> Outcome {
+        let mut outcome = Outcome::default();
+        if snapshot.topics.is_empty() || !run.selection.has_groups() {
+            return outcome;
+        }
+        let Some(topic) = run.ctx.image().topics.by_name(GROUP_METADATA_TOPIC).cloned() else {
+            let first = snapshot.copies().into_iter().find(|group| !group.offsets.is_empty());
+            if let Some(group) = first {
+                // The lookup creates the topic.
+                run.local.coordinators(&[group.id.to_string()]).await;
+                outcome.failure = Some(format!("this cluster to create {GROUP_METADATA_TOPIC}"));
+            }
+            return outcome;
+        };
+        let mut shards: Vec<i32> = topic.iter().map(|(partition, _)| partition).collect();
+        // The first attempt may only fetch a ticket.
+        for _ in 0..2 {
+            let mut calls = Vec::new();
+            for (leader, request) in self.requests(run, snapshot, &topic, &std::mem::take(&mut shards)) {
+                calls.push(run.ctx.call(leader, request));
+            }
+            for response in join_all(calls).await {
+                match response {
+                    Ok(results) => shards.extend(self.collect(results, &mut outcome)),
+                    Err(error) => outcome.fail(error),
+                }
+            }
+            if shards.is_empty() {
+                break;
+            }
+        }
+        if !shards.is_empty() {
+            outcome.fail("it has changed");
+        }
+        outcome.omitted.retain(|id, _| run.selection.group(id));
+        outcome
+    }
+
+    /// A shard without groups gets a request too: it may have copies to delete, and a delayed
+    /// request to refuse.
+    fn requests(
+        &self,
+        run: &MirrorRun,
+        snapshot: &Snapshot,
+        topic: &TopicImage,
+        shards: &[i32],
+    ) -> BTreeMap<NodeId, StoreOffsets> {
+        let mut groups = BTreeMap::<i32, Vec<CopiedGroup>>::new();
+        for group in snapshot.copies() {
+            groups.entry(partition_of(&group.id, topic.partitions.len() as i32)).or_default().push(group);
+        }
+        let topics = snapshot.topics.values().map(|topic| (topic.id, topic.mirrored.revision)).collect();
+        let scope = MirrorScope { mirror: run.name.clone(), coordinator_epoch: run.epoch, topics };
+        let mut requests = BTreeMap::new();
+        for &shard in shards {
+            let leader = topic.partition(shard).filter(|partition| partition.has_leader());
+            // Without a leader, this broker reports that it is not the coordinator.
+            let request = requests
+                .entry(leader.map_or(run.ctx.node, |partition| partition.leader))
+                .or_insert_with(|| StoreOffsets { scope: scope.clone(), shards: BTreeMap::new() });
+            let ticket = self.tickets.get(&shard).copied();
+            request.shards.insert(shard, ShardOffsets { ticket, groups: groups.remove(&shard).unwrap_or_default() });
+        }
+        requests
+    }
+
+    /// Returns the shards that need the request again.
+    fn collect(&mut self, results: StoredOffsets, outcome: &mut Outcome) -> Vec<i32> {
+        let mut stale = Vec::new();
+        for (shard, result) in results {
+            match result {
+                ShardResult::Stored { ticket, conflicts, omitted } => {
+                    self.tickets.insert(shard, ticket);
+                    outcome.conflicts.extend(conflicts);
+                    outcome.omitted.extend(omitted.into_iter().map(|(id, is_share)| (id.to_string(), is_share)));
+                }
+                ShardResult::StaleTicket(ticket) => {
+                    self.tickets.insert(shard, ticket);
+                    stale.push(shard);
+                }
+                ShardResult::Fenced => outcome.fail("its metadata has another state of the mirror"),
+                ShardResult::Unavailable(cause) => outcome.fail(format!("{GROUP_METADATA_TOPIC}-{shard}: {cause}")),
+            }
+        }
+        stale
+    }
+}
+
+impl Outcome {
+    fn fail(&mut self, cause: impl std::fmt::Display) {
+        self.failure = Some(format!("a group coordinator of this cluster: {cause}"));
+    }
+}
+
+/// The cause and its remedies.
+pub fn explain(conflict: &Conflict, mirror: &str, topic: &str) -> String {
+    let cause = match conflict {
+        Conflict::Members => "it has members on this cluster. Stop them and delete the local offsets",
+        Conflict::LocalOffset => "it has committed on this cluster. Delete the local offsets",
+        Conflict::GroupType => "it has another type on this cluster. Delete the local group",
+        Conflict::Refused(cause) => &format!("{}. Fix that", cause.trim_end_matches('.')),
+    };
+    format!("its offsets for {topic} are not copied: {cause}, or use `rookery mirror alter {mirror} --exclude-groups`")
+}

@@ -1,0 +1,243 @@
+//! [`GroupSync`]: copies the groups of one mirror periodically, and a last time for a promotion.
+//!
+//! Both may run at once. They share only the writer, so a promotion never waits for a periodic read
+//! of offsets. Every "waits for" text completes the phrase "waiting for".
+
+use super::configs;
+use super::reading::{Groups, ReadMode};
+use super::snapshot::Snapshot;
+use super::store::{OffsetWriter, Outcome, explain};
+use crate::coordinator::{MirrorRun, problem};
+use crate::error::{MirrorError, printable};
+use parking_lot::Mutex;
+use rookery_api::{MirrorFinding, MirrorGroupsStatus};
+use rookery_raft::ids::{TopicId, TopicName};
+use rookery_raft::mirror::{CoordinatorChange, MirrorPhase};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::sync::Mutex as AsyncMutex;
+use tokio::time::Instant;
+
+/// Spaces large snapshots: about 5 s for 100,000 offsets of 5,000 groups in 10,000 partitions.
+const PAUSE_PER_ENTRY: Duration = Duration::from_micros(20);
+const CONFIG_INTERVAL: Duration = Duration::from_secs(5);
+const RECORD_INTERVAL_MS: u64 = 60_000;
+const FINDINGS_MAX: usize = 100;
+
+pub struct GroupSync {
+    run: MirrorRun,
+    state: Mutex<SyncState>,
+    /// Held during a write, which orders the snapshots.
+    writer: AsyncMutex<OffsetWriter>,
+    /// Held while configs are copied, for the same reason.
+    config_turn: AsyncMutex<()>,
+}
+
+#[derive(Default)]
+struct SyncState {
+    /// Waits for its watermarks.
+    pending: Option<Snapshot>,
+    next_read: Option<Instant>,
+    next_configs: Option<Instant>,
+    /// When each topic's final offsets were last sent.
+    finished: BTreeMap<TopicId, Instant>,
+    /// Groups with copies that the last snapshots lacked; see [`Outcome::omitted`].
+    expected: BTreeMap<String, bool>,
+    topic_sets: BTreeSet<BTreeSet<TopicName>>,
+    status: MirrorGroupsStatus,
+    read_findings: Vec<MirrorFinding>,
+    config_findings: Vec<MirrorFinding>,
+    conflicts: BTreeMap<TopicId, Vec<MirrorFinding>>,
+}
+
+impl GroupSync {
+    pub fn new(run: MirrorRun) -> Self {
+        let mut state = SyncState::default();
+        state.status.read_ms = run.mirror().and_then(|mirror| mirror.groups_read_ms);
+        Self { run, state: Mutex::new(state), writer: AsyncMutex::default(), config_turn: AsyncMutex::default() }
+    }
+
+    pub fn status(&self) -> MirrorGroupsStatus {
+        self.state.lock().status.clone()
+    }
+
+    pub fn findings(&self) -> Vec<MirrorFinding> {
+        let image = self.run.ctx.image();
+        let mut state = self.state.lock();
+        state.conflicts.retain(|id, _| image.mirrors().topic(*id).is_some_and(|topic| topic.state.is_mirrored()));
+        let all = state.conflicts.values().flatten().chain(&state.read_findings).chain(&state.config_findings);
+        let mut all: Vec<_> = all.collect();
+        all.sort_by_key(|finding| !finding.is_error);
+        all.into_iter().take(FINDINGS_MAX).cloned().collect()
+    }
+
+    /// The topics for which each group has offsets, as last read.
+    pub fn topic_sets(&self) -> Vec<BTreeSet<String>> {
+        self.state.lock().topic_sets.iter().map(|set| set.iter().map(ToString::to_string).collect()).collect()
+    }
+
+    /// One step of the periodic copy, for one caller. Contacts the source only while topics fetch.
+    pub async fn poll(&self) {
+        if self.run.topics(|state| state.is_fetching()).is_empty() {
+            let mut state = self.state.lock();
+            state.pending = None;
+            state.status.waiting_for = None;
+            state.read_findings.clear();
+            state.config_findings.clear();
+            return;
+        }
+        if self.state.lock().next_read.is_some_and(|at| Instant::now() < at) {
+            return;
+        }
+        let waiting_for = self.advance().await.err();
+        self.state.lock().status.waiting_for = waiting_for;
+    }
+
+    async fn advance(&self) -> Result<(), String> {
+        let pending = self.state.lock().pending.take();
+        let mut snapshot = match pending.filter(|snapshot| snapshot.is_current(&self.run.ctx.image())) {
+            Some(snapshot) => snapshot,
+            None => self.take_snapshot(None).await?,
+        };
+        let are_configs_due = self.state.lock().next_configs.is_none_or(|at| at <= Instant::now());
+        if are_configs_due && let Err(error) = self.copy_configs(&snapshot.groups).await {
+            tracing::debug!(mirror = self.run.name, %error, "cannot copy group configs");
+        }
+        if let Some((_, waiting_for)) = snapshot.check(&self.run).await.pop_first() {
+            snapshot.refresh(&self.run).await;
+            self.state.lock().pending = Some(snapshot);
+            return Err(waiting_for);
+        }
+        let outcome = self.store(&mut snapshot, ReadMode::Committed).await;
+        self.state.lock().next_read = Some(snapshot.began + PAUSE_PER_ENTRY * snapshot.size() as u32);
+        if let Some(waiting_for) = outcome.failure.or_else(|| snapshot.groups.gap()) {
+            return Err(waiting_for);
+        }
+        if !snapshot.topics.is_empty() {
+            self.record_read(snapshot.read_ms).await;
+        }
+        Ok(())
+    }
+
+    /// Stores the final offsets of topics whose records are all here. Returns for each topic
+    /// whether it may switch, or what it waits for.
+    pub async fn finish(&self, topics: &[TopicId]) -> BTreeMap<TopicId, Result<(), String>> {
+        let mut results = BTreeMap::new();
+        let others = self.store_final(topics, &mut results).await.err();
+        let others = others.unwrap_or_else(|| "the source to list the topic".to_owned());
+        topics.iter().map(|id| (*id, results.remove(id).unwrap_or_else(|| Err(others.clone())))).collect()
+    }
+
+    /// An error applies to the topics that have no entry in `results`.
+    async fn store_final(
+        &self,
+        topics: &[TopicId],
+        results: &mut BTreeMap<TopicId, Result<(), String>>,
+    ) -> Result<(), String> {
+        let mut snapshot = self.take_snapshot(Some(topics.iter().copied().collect())).await?;
+        let mut waits = snapshot.check(&self.run).await;
+        waits.extend(snapshot.groups.busy_topics());
+        for (name, waiting_for) in waits {
+            results.extend(snapshot.topics.remove(&name).map(|topic| (topic.id, Err(waiting_for))));
+        }
+        snapshot.groups.gap().map_or(Ok(()), Err)?;
+        if snapshot.topics.is_empty() {
+            return Ok(());
+        }
+        self.copy_configs(&snapshot.groups).await.map_err(|error| format!("the group configs: {error}"))?;
+        let outcome = self.store(&mut snapshot, ReadMode::Final).await;
+        outcome.failure.map_or(Ok(()), Err)?;
+        if let Some(id) = outcome.omitted.keys().find(|id| !snapshot.groups.groups.contains_key(*id)) {
+            return Err(format!("the source to confirm that group {} is deleted", printable(id)));
+        }
+        let conflicts: BTreeMap<_, _> = outcome.conflicts.iter().map(|(id, topic, why)| (*topic, (id, why))).collect();
+        for topic in snapshot.topics.values() {
+            let result = conflicts.get(&topic.id).map_or(Ok(()), |(id, conflict)| {
+                Err(format!("group {}; {}", printable(id), explain(conflict, &self.run.name, &topic.name)))
+            });
+            results.insert(topic.id, result);
+        }
+        Ok(())
+    }
+
+    /// A final snapshot of the `promoted` topics, or a periodic one of all that fetch.
+    async fn take_snapshot(&self, promoted: Option<BTreeSet<TopicId>>) -> Result<Snapshot, String> {
+        let mut topics = self.run.topics(|state| state.is_fetching());
+        topics.retain(|topic| promoted.as_ref().is_none_or(|promoted| promoted.contains(&topic.id)));
+        let mode = if promoted.is_some() { ReadMode::Final } else { ReadMode::Committed };
+        let expected = self.state.lock().expected.clone();
+        let snapshot = Snapshot::take(&self.run, topics, mode, &expected).await;
+        let snapshot = snapshot.map_err(|error| format!("the source's groups: {error}"))?;
+
+        let groups = snapshot.groups.groups.values();
+        let sets: Vec<BTreeSet<TopicName>> =
+            groups.map(|group| group.offsets.keys().map(|key| key.topic.clone()).collect()).collect();
+        let mut state = self.state.lock();
+        state.read_findings = snapshot.groups.findings();
+        if snapshot.groups.incomplete.is_none() {
+            let count = sets.iter().filter(|set| set.iter().any(|name| snapshot.topics.contains_key(name))).count();
+            state.status.count = if mode == ReadMode::Final { count.max(state.status.count) } else { count };
+            state.topic_sets = sets.into_iter().collect();
+        }
+        Ok(snapshot)
+    }
+
+    async fn store(&self, snapshot: &mut Snapshot, mode: ReadMode) -> Outcome {
+        let mut writer = self.writer.lock().await;
+        self.state.lock().order(snapshot, mode);
+        let outcome = writer.store(&self.run, snapshot).await;
+
+        let names: BTreeMap<TopicId, &str> = snapshot.topics.values().map(|t| (t.id, t.name.as_str())).collect();
+        let mut conflicts = BTreeMap::<TopicId, Vec<MirrorFinding>>::new();
+        for (group, topic_id, conflict) in outcome.conflicts.iter().take(FINDINGS_MAX) {
+            let message = explain(conflict, &self.run.name, names.get(topic_id).copied().unwrap_or_default());
+            conflicts.entry(*topic_id).or_default().push(problem("group", group, message));
+        }
+        let mut state = self.state.lock();
+        if outcome.failure.is_none() {
+            state.conflicts.retain(|id, _| !names.contains_key(id));
+            state.expected.retain(|id, _| !snapshot.groups.groups.contains_key(id));
+        }
+        state.conflicts.extend(conflicts);
+        state.expected.extend(outcome.omitted.clone());
+        outcome
+    }
+
+    /// Fails only if a retry may help.
+    async fn copy_configs(&self, groups: &Groups) -> Result<(), MirrorError> {
+        let _turn = self.config_turn.lock().await;
+        self.state.lock().next_configs = Some(Instant::now() + CONFIG_INTERVAL);
+        if self.run.mirror().is_some_and(|mirror| mirror.phase != MirrorPhase::Closed) {
+            let findings = match configs::copy(&self.run, groups).await {
+                Err(error) if !error.is_retriable() => vec![configs::failure("*", &error)],
+                copied => copied?,
+            };
+            self.state.lock().config_findings = findings;
+        }
+        Ok(())
+    }
+
+    /// The metadata keeps the time for a failover that finds no coordinator.
+    async fn record_read(&self, at_ms: i64) {
+        self.state.lock().status.read_ms = Some(at_ms);
+        let recorded = self.run.mirror().and_then(|mirror| mirror.groups_read_ms);
+        if recorded.is_none_or(|recorded| self.status().count > 0 && at_ms.abs_diff(recorded) >= RECORD_INTERVAL_MS)
+            && let Err(error) = self.run.change_all(vec![CoordinatorChange::GroupsRead { at_ms }]).await
+        {
+            tracing::debug!(mirror = self.run.name, %error, "cannot record when the group offsets were read");
+        }
+    }
+}
+
+impl SyncState {
+    /// Removes the topics from a periodic snapshot whose final offsets may be newer.
+    fn order(&mut self, snapshot: &mut Snapshot, mode: ReadMode) {
+        if mode == ReadMode::Final {
+            let now = Instant::now();
+            self.finished.extend(snapshot.topics.values().map(|topic| (topic.id, now)));
+        } else {
+            self.finished.retain(|_, at| *at >= snapshot.began);
+            snapshot.topics.retain(|_, topic| !self.finished.contains_key(&topic.id));
+        }
+    }
+}
