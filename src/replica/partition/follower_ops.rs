@@ -95,6 +95,7 @@ impl Partition {
             return Err(REMOVAL_DEFERRED);
         }
         self.context.note_deleted(role.log.advance_log_start_with(leader_log_start.min(self.high_watermark()), reads)?);
+        self.readers.tell();
         Ok(role.log.when_written())
     }
 

@@ -280,6 +280,7 @@ impl Partition {
 
     /// Sends events, so the caller must hold no lock.
     fn log_start_moved(&self) {
+        self.readers.tell();
         self.context.events.high_watermark_moved(self.id());
         self.advance_now();
     }

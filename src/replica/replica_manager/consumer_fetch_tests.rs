@@ -61,6 +61,24 @@ fn heard(context: &FetchContext, answer: &ConsumerFetchAnswer) -> Vec<(NamedPart
     heard
 }
 
+#[tokio::test]
+async fn an_idle_session_receives_a_new_log_start() {
+    let store = store();
+    let manager = start(&store);
+    let mut log = Log::new();
+    log.register(&manager, 1);
+    log.tell(&manager, &alone("t", TOPIC));
+    append(&manager, P, 0).unwrap();
+    store.commit();
+    let mut cache = sessions();
+    let response =
+        async |context: FetchContext| heard(&context, &manager.consumer_fetch(&context, within(Duration::ZERO)).await);
+    assert_eq!(response(begin(&mut cache, (0, INITIAL_EPOCH), &[("t", 1)])).await, [(named("t"), Ok((1, 0)), None)]);
+    assert!(response(begin(&mut cache, (7, 1), &[])).await.is_empty());
+    manager.partition(P).unwrap().delete_records(1).unwrap();
+    assert_eq!(response(begin(&mut cache, (7, 2), &[])).await, [(named("t"), Ok((1, 1)), None)]);
+}
+
 /// Otherwise memory would grow with the number of slow or waiting consumers.
 #[tokio::test]
 async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none() {
