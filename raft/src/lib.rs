@@ -12,6 +12,7 @@
 //! | [`controller`] | the active controller, a state machine without I/O |
 //! | [`quorum`] | openraft behind `MetadataQuorum`: log, network, cluster formation, observers |
 //! | `history` | stamps, which detect rolled-back and forked metadata; not a supported API |
+//! | `mirror` | the states, records and commands of mirrors; not a supported API |
 //! | `limits` | the sizes of entries, messages and frames; not a supported API |
 //! | `control_runtime` | the thread that runs the quorum in a server; not a supported API |
 //! | [`planted`] | mutations that tests switch on to check that the simulations detect them |
@@ -32,6 +33,8 @@ pub mod ids;
 pub mod image;
 #[doc(hidden)]
 pub mod limits;
+#[doc(hidden)]
+pub mod mirror;
 pub mod planted;
 pub mod quorum;
 pub mod record;

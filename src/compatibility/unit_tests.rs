@@ -16,6 +16,7 @@ pub fn of_config(name: &str) -> Option<&'static str> {
         | "transaction.state.max.bytes" => "limits_change_without_a_restart_and_any_node_names_the_holder",
         "authorizer.class.name" => "every_version_of_every_api_is_authorized_as_in_kafka",
         "slow.disk.threshold.ms" => "a_slow_disk_leaves_the_isr_until_it_is_needed_or_detection_is_off",
+        "read.only" => "a_read_only_topic_refuses_a_produce_and_names_the_cause",
         "balancer.mode" => "only_mode_full_evens_out_load_and_mode_off_has_no_timer",
         "balancer.enable" => "a_topic_that_opts_out_is_not_repaired",
         "balancer.heal.delay.ms" | "balancer.copies.per.broker" => {

@@ -164,33 +164,29 @@ impl Batch {
 
     /// Adds a decision that consists of one small internal record. It makes no event.
     pub(super) fn push_internal(&mut self, record: InternalRecord) -> Result<(), ControllerError> {
-        let bytes = self.apply_internal(&record)?;
-        self.append(self.cause.unwrap_or(Cause::Observed), [], bytes);
-        self.internal.push((self.records.len(), record));
+        let internal = [record];
+        self.image = with_internal(self.image.clone(), &internal)?;
+        self.append(self.cause.unwrap_or(Cause::Observed), [], internal_len(&internal));
+        self.append_internal(internal);
         Ok(())
     }
 
     /// Adds a small internal record to the decision that was just pushed, in the same log entry.
     pub(super) fn attach_internal(&mut self, record: InternalRecord) -> Result<(), ControllerError> {
-        self.entry_bytes += self.apply_internal(&record)?;
-        self.internal.push((self.records.len(), record));
+        self.attach_all(vec![record])
+    }
+
+    /// [`Self::attach_internal`] for several records. The caller bounds the decision's size.
+    pub(super) fn attach_all(&mut self, internal: Vec<InternalRecord>) -> Result<(), ControllerError> {
+        self.image = with_internal(self.image.clone(), &internal)?;
+        self.entry_bytes += internal_len(&internal);
+        self.append_internal(internal);
         Ok(())
     }
 
-    /// Updates the image, and returns the record's size.
-    fn apply_internal(&mut self, record: &InternalRecord) -> Result<usize, ControllerError> {
-        if !self.image.features.is_finalized(record.level()) {
-            return Err(ControllerError::UnsupportedVersion(format!("this operation needs {}", record.level())));
-        }
-        let applied = self.image.offset;
-        let mut delta = MetadataDelta::new(self.image.clone());
-        let replayed = delta.replay_internal(MetadataOffset(applied.0 + 1), record);
-        replayed.map_err(|why| ControllerError::Internal(why.to_string()))?;
-        self.image = Arc::new(MetadataImage { offset: applied, ..delta.apply() });
-        let mut frame = Encoder::new();
-        record.encode(&mut frame);
-        frame.count(frame.len());
-        Ok(frame.len())
+    fn append_internal(&mut self, internal: impl IntoIterator<Item = InternalRecord>) {
+        let position = self.records.len();
+        self.internal.extend(internal.into_iter().map(|record| (position, record)));
     }
 
     /// The epoch of a broker that registers in this batch.
@@ -200,10 +196,20 @@ impl Batch {
 
     /// Adds a decision to one entry. Adds nothing if it is too large or cannot be replayed.
     pub(super) fn push(&mut self, cause: Cause, records: Vec<MetadataRecord>) -> Result<(), ControllerError> {
-        if records.is_empty() {
+        self.push_mixed(cause, records, Vec::new())
+    }
+
+    /// [`Self::push`] for a decision that ends with internal records.
+    pub(super) fn push_mixed(
+        &mut self,
+        cause: Cause,
+        records: Vec<MetadataRecord>,
+        internal: Vec<InternalRecord>,
+    ) -> Result<(), ControllerError> {
+        if records.is_empty() && internal.is_empty() {
             return Ok(());
         }
-        let bytes = encoded_len(&records);
+        let bytes = encoded_len(&records) + internal_len(&internal);
         let BatchLimits { decision_max, requested_max, .. } = self.limits;
         if bytes > decision_max {
             return Err(ControllerError::PolicyViolation(format!(
@@ -215,9 +221,10 @@ impl Batch {
                 "one request may write at most {requested_max} bytes of metadata: send this change in another request"
             )));
         }
-        self.image = self.preview(&records)?;
+        self.image = with_internal(self.preview(&records)?, &internal)?;
         self.requested_bytes += bytes;
         self.append(cause, records, bytes);
+        self.append_internal(internal);
         Ok(())
     }
 
@@ -290,4 +297,31 @@ impl Batch {
         }
         Ok(Arc::new(MetadataImage { offset: applied, ..delta.apply() }))
     }
+}
+
+/// `image` with the records applied, at the same offset.
+fn with_internal(image: Arc<MetadataImage>, records: &[InternalRecord]) -> Result<Arc<MetadataImage>, ControllerError> {
+    if records.is_empty() {
+        return Ok(image);
+    }
+    let mut delta = MetadataDelta::new(image.clone());
+    for record in records {
+        if !image.features.is_finalized(record.level()) {
+            return Err(ControllerError::UnsupportedVersion(format!("this operation needs {}", record.level())));
+        }
+        let replayed = delta.replay_internal(MetadataOffset(image.offset.0 + 1), record);
+        replayed.map_err(|why| ControllerError::Internal(why.to_string()))?;
+    }
+    Ok(Arc::new(MetadataImage { offset: image.offset, ..delta.apply() }))
+}
+
+/// The size of the records in a log entry.
+fn internal_len(records: &[InternalRecord]) -> usize {
+    let frame_len = |record: &InternalRecord| {
+        let mut frame = Encoder::new();
+        record.encode(&mut frame);
+        frame.count(frame.len());
+        frame.len()
+    };
+    records.iter().map(frame_len).sum()
 }

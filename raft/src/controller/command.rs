@@ -12,6 +12,7 @@ use super::security_control::{NAME_BYTES_MAX, SecurityCommand, SecurityResponse}
 use super::{Batch, Controller, ControllerError, ControllerRequest, ControllerResponse, StampedRequest};
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
+use crate::mirror::{MirrorCommand, Refusals};
 use crate::record::{DeadLetterOwner, FeatureLevel, InternalRecord, NodePolicy};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -51,6 +52,9 @@ pub enum ControllerCommand {
     /// Assigns a broker's replicas to its log directories.
     #[doc(hidden)]
     AssignDirectories { broker: NodeId, epoch: BrokerEpoch, assignments: Vec<DirectoryAssignment> },
+    /// Changes a mirror.
+    #[doc(hidden)]
+    Mirror(MirrorCommand),
 }
 
 /// The result of the [`ControllerCommand`] with the same name.
@@ -70,6 +74,9 @@ pub enum CommandResponse {
     /// The result of a command that returns nothing.
     #[doc(hidden)]
     Done,
+    /// The refused items of a mirror command.
+    #[doc(hidden)]
+    Mirror(Refusals),
 }
 
 impl ControllerCommand {
@@ -87,6 +94,7 @@ impl ControllerCommand {
             Self::DedicatedController(node) | Self::Policy { node, .. } => Some(*node),
             Self::SlowDisk { broker, .. } | Self::AssignDirectories { broker, .. } => Some(*broker),
             Self::Election(command) => command.speaker(),
+            Self::Mirror(command) => command.speaker(),
             Self::Security(_) | Self::Balancer(_) | Self::Recovery(_) | Self::Configs { .. } => None,
         }
     }
@@ -98,7 +106,7 @@ impl ControllerCommand {
             Self::Stamped(_) => return Ok(()),
             Self::DedicatedController(_) | Self::Recovery(_) | Self::Election(_) => FeatureLevel::METADATA_7,
             Self::Policy { .. } | Self::Configs { .. } | Self::SlowDisk { .. } => FeatureLevel::METADATA_7,
-            Self::AssignDirectories { .. } => FeatureLevel::METADATA_7,
+            Self::AssignDirectories { .. } | Self::Mirror(_) => FeatureLevel::METADATA_7,
             Self::Security(SecurityCommand::EndSessions { .. }) => FeatureLevel::METADATA_7,
             Self::Security(_) | Self::Balancer(_) => FeatureLevel::METADATA_5,
         };
@@ -162,6 +170,7 @@ impl Controller {
             ControllerCommand::AssignDirectories { broker, epoch, assignments } => {
                 self.cluster.assign_directories(batch, broker, epoch, &assignments).map(|()| CommandResponse::Done)
             }
+            ControllerCommand::Mirror(command) => self.mirror_command(batch, command).map(CommandResponse::Mirror),
             ControllerCommand::Recovery(command) => {
                 self.recovery_command(batch, command).map(|()| CommandResponse::Done)
             }

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::ids::NodeId;
 use crate::image::{MetadataImage, config_def};
+use crate::mirror::READ_ONLY;
 use crate::record::{
     Cause, ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel, InternalRecord, MetadataRecord,
 };
@@ -35,8 +36,7 @@ impl ConfigControl<'_> {
     ) -> ControllerResponse {
         let alter = |(resource, changes): &(ConfigResource, Vec<ConfigChange>)| {
             check_resource(batch.image(), resource)?;
-            let present = batch.image().configs.of(resource).cloned().unwrap_or_default();
-            let mut wanted = present.clone();
+            let mut wanted = batch.image().configs.of(resource).cloned().unwrap_or_default();
             let mut seen = BTreeSet::new();
             for change in changes {
                 if !seen.insert(change.name.as_str()) {
@@ -46,7 +46,7 @@ impl ConfigControl<'_> {
                 apply_change(batch.image(), resource, &mut wanted, change)?;
             }
             let names_topic = seen.contains(DeadLetterOwner::TOPIC_CONFIG);
-            self.change(batch, resource, &present, &wanted, names_topic, request.validate_only)
+            self.change(batch, Cause::ConfigsRequested, resource, &wanted, names_topic, request.validate_only)
         };
         ControllerResponse::AlterConfigs(request.resources.iter().map(alter).collect())
     }
@@ -54,14 +54,13 @@ impl ConfigControl<'_> {
     pub(super) fn replace(&self, batch: &mut Batch, request: &AlterConfigsRequest) -> ControllerResponse {
         let alter = |(resource, wanted): &(ConfigResource, BTreeMap<String, String>)| {
             check_resource(batch.image(), resource)?;
-            let present = batch.image().configs.of(resource).cloned().unwrap_or_default();
             let normalized =
                 |(name, value): (&String, &String)| (name.clone(), config_def::normalize(resource.kind, name, value));
             // Clients of this API send back the values that they do not change.
             self.change(
                 batch,
+                Cause::ConfigsRequested,
                 resource,
-                &present,
                 &wanted.iter().map(normalized).collect(),
                 false,
                 request.validate_only,
@@ -70,15 +69,33 @@ impl ConfigControl<'_> {
         ControllerResponse::AlterConfigs(request.resources.iter().map(alter).collect())
     }
 
+    /// Sets configs of an existing topic, and removes those without a value.
+    pub(super) fn alter_topic(
+        &self,
+        batch: &mut Batch,
+        cause: Cause,
+        topic: &str,
+        configs: BTreeMap<String, Option<String>>,
+    ) -> Result<(), ControllerError> {
+        let resource = ConfigResource::topic(topic);
+        let mut wanted = batch.image().configs.of(&resource).cloned().unwrap_or_default();
+        for (name, value) in configs {
+            let change = ConfigChange { name, op: value.map_or(ConfigOp::Delete, ConfigOp::Set) };
+            apply_change(batch.image(), &resource, &mut wanted, &change)?;
+        }
+        self.change(batch, cause, &resource, &wanted, false, false)
+    }
+
     fn change(
         &self,
         batch: &mut Batch,
+        cause: Cause,
         resource: &ConfigResource,
-        present: &BTreeMap<String, String>,
         wanted: &BTreeMap<String, String>,
         names_dead_letter_topic: bool,
         validate_only: bool,
     ) -> Result<(), ControllerError> {
+        let present = &batch.image().configs.of(resource).cloned().unwrap_or_default();
         let mut records = Vec::new();
         let mut set = |name: &String, value: Option<&String>| {
             records.push(MetadataRecord::Config {
@@ -110,7 +127,7 @@ impl ConfigControl<'_> {
         let after = batch.preview(&records)?;
         // The ELRs change in the same entry, because leaders use the new config from its offset on.
         records.extend(PartitionControl { cluster: self.cluster }.follow_configs(&before, &after, resource));
-        batch.push(Cause::ConfigsRequested, records)?;
+        batch.push(cause, records)?;
         if let Some(owner) = owner {
             batch.attach_internal(owner)?;
         }
@@ -151,6 +168,7 @@ pub(super) fn check_finalized(image: &MetadataImage, name: &str, value: &str) ->
         ("rookery.share.", FeatureLevel::METADATA_4),
         (config_def::BALANCER_PREFIX, FeatureLevel::METADATA_5),
         (config_def::SLOW_DISK_THRESHOLD, FeatureLevel::METADATA_7),
+        (READ_ONLY, FeatureLevel::METADATA_7),
     ];
     let limits = config_def::state_limits::CONFIGS.iter().map(|def| (def.name, FeatureLevel::METADATA_7));
     let mut gates = gates.into_iter().chain(limits);

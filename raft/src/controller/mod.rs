@@ -61,6 +61,7 @@ pub mod leader_watch;
 pub mod log_election;
 mod log_reports;
 mod log_summary;
+mod mirror_control;
 mod observations;
 mod partition_change_builder;
 mod partition_control;

@@ -3,9 +3,10 @@
 //! An adopted partition starts like a recovered one, without a leader, ISR or ELR. Its leader epoch
 //! is the floor, which the recovery raised above every epoch in the adopted logs.
 
+use super::mirror_control::first_history;
 use super::topic_control::{check_name, colliding_topic};
 use super::{Batch, Controller, ControllerError};
-use crate::ids::{NodeId, PartitionEpoch, TopicId};
+use crate::ids::{LeaderEpoch, NodeId, PartitionEpoch, TopicId, TopicIdPartition};
 use crate::image::{COORDINATOR_TOPICS, MetadataImage};
 use crate::record::{
     Cause, ConfigResource, InternalRecord, LeaderRecoveryState, MetadataRecord, PartitionRegistration, ReplicaList,
@@ -47,11 +48,17 @@ impl Controller {
                 if last - first >= self.config.partitions_per_request_max {
                     return Err(invalid(format!("partition {last} exceeds the limit of partitions per request")));
                 }
+                let is_mirrored = image.mirrors().topic(topic_id).is_some_and(|topic| topic.state.is_mirrored());
+                let mut histories = Vec::new();
                 for partition in first..=last {
                     let registration = adopted(&image, &name, holders.get(&partition).unwrap_or(last_holders))?;
                     records.push(MetadataRecord::Partition { topic_id, partition, registration });
+                    if is_mirrored {
+                        // The mirror added the partition, so all epochs in its log are mirrored.
+                        histories.push(first_history(TopicIdPartition { topic_id, partition }, LeaderEpoch(0)));
+                    }
                 }
-                batch.push(cause, records)
+                batch.push_mixed(cause, records, histories)
             }
         }
     }

@@ -10,6 +10,7 @@ mod internal_growth;
 mod large_clusters;
 mod large_decisions;
 mod log_elections;
+mod mirrors;
 mod moves;
 mod plans;
 mod recreated_topics;

@@ -1,6 +1,7 @@
 //! Creates and deletes topics, and adds partitions (part of Kafka's `ReplicationControlManager`).
 
 use super::cluster_control::ClusterControl;
+use super::mirror_control::check_may_grow;
 use super::partition_control::PartitionControl;
 use super::reassignment::checked_replicas;
 use super::{
@@ -43,7 +44,7 @@ impl TopicControl<'_> {
         ControllerResponse::CreateTopics(request.topics.iter().map(create).collect())
     }
 
-    fn create_one(
+    pub(super) fn create_one(
         &mut self,
         batch: &mut Batch,
         cause: Cause,
@@ -277,13 +278,17 @@ impl TopicControl<'_> {
         request: &CreatePartitionsRequest,
     ) -> ControllerResponse {
         let mut budget = self.config.partitions_per_request_max;
-        let add = |topic: &NewPartitions| self.add_partitions(batch, topic, request.validate_only, &mut budget);
+        let add = |topic: &NewPartitions| {
+            check_may_grow(batch.image(), &topic.topic)?;
+            self.add_partitions(batch, Cause::PartitionsRequested, topic, request.validate_only, &mut budget)
+        };
         ControllerResponse::CreatePartitions(request.topics.iter().map(add).collect())
     }
 
-    fn add_partitions(
+    pub(super) fn add_partitions(
         &mut self,
         batch: &mut Batch,
+        cause: Cause,
         request: &NewPartitions,
         validate_only: bool,
         budget: &mut i32,
@@ -323,7 +328,7 @@ impl TopicControl<'_> {
             records.push(MetadataRecord::Partition { topic_id: topic.id, partition, registration });
         }
         *budget -= additional;
-        if validate_only { Ok(()) } else { batch.push(Cause::PartitionsRequested, records) }
+        if validate_only { Ok(()) } else { batch.push(cause, records) }
     }
 }
 

@@ -5,7 +5,7 @@
 
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicName};
 use crate::image::events::{
-    Bounded, ConfigTransition, ConfigValue, DirectoryTransition, Event, Happening, PartitionChangeKind,
+    Bounded, ConfigTransition, ConfigValue, DirectoryTransition, Event, Happening, MIRROR_PREFIX, PartitionChangeKind,
     PartitionTransition, TopicSize, cut,
 };
 use crate::image::{BrokerRegistration, ConfigsImage, EventsImage};
@@ -35,6 +35,7 @@ struct DecisionEvents {
     grown_last: Option<TopicId>,
     deleted: Bounded<TopicName>,
     configs: Bounded<ConfigTransition>,
+    mirrors: BTreeMap<String, Bounded<ConfigTransition>>,
     partitions: BTreeMap<PartitionChangeKind, Bounded<PartitionTransition>>,
     rules: u32,
     quotas: u32,
@@ -86,6 +87,7 @@ impl DecisionEvents {
             grown_last: None,
             deleted: Bounded::default(),
             configs: Bounded::default(),
+            mirrors: BTreeMap::new(),
             partitions: BTreeMap::new(),
             rules: 0,
             quotas: 0,
@@ -102,6 +104,7 @@ impl DecisionEvents {
             (!self.configs.is_empty()).then_some(Happening::ConfigsChanged(self.configs)),
         ];
         happenings.extend(lists.into_iter().flatten());
+        happenings.extend(self.mirrors.into_values().map(Happening::ConfigsChanged));
         let (rules, quotas, credentials) = (self.rules, self.quotas, self.credentials);
         if [rules, quotas, credentials] != [0; 3] {
             happenings.push(Happening::SecurityChanged { rules, quotas, credentials });
@@ -207,6 +210,20 @@ impl Open<'_> {
                 after: ConfigValue::of(name, value),
             }
         });
+    }
+
+    /// See [`ConfigTransition::mirror`].
+    pub(super) fn mirror_changed(&mut self, mirror: &str, of: ConfigResource, old: Option<&str>, new: Option<&str>) {
+        let Some(decision) = &mut self.0 else { return };
+        let value = |state: Option<&str>| state.map_or(ConfigValue::Default, |state| ConfigValue::Set(cut(state)));
+        let name = format!("{MIRROR_PREFIX}{mirror}");
+        let transition = ConfigTransition { resource: of, name, before: value(old), after: value(new) };
+        if transition.resource == ConfigResource::cluster() {
+            // Its own event, so that a long list of topics cannot hide it.
+            decision.single.push(Happening::ConfigsChanged(Bounded { listed: vec![transition], more: 0 }));
+        } else {
+            decision.mirrors.entry(mirror.to_owned()).or_default().push_with(|| transition);
+        }
     }
 
     pub(super) fn security_changed(&mut self, record: &MetadataRecord) {

@@ -16,6 +16,7 @@ mod configs;
 mod events;
 mod loader;
 mod local;
+mod mirrors;
 mod topics;
 
 pub use cluster::ClusterDelta;
@@ -29,6 +30,7 @@ use events::EventsDelta;
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicIdPartition};
 use crate::image::events::{Happening, cut};
 use crate::image::{AclsImage, ClientQuotasImage, FeaturesImage, MetadataImage, ScramImage};
+use crate::mirror::READ_ONLY;
 use crate::record::{
     FeatureLevel, InternalRecord, LeaderRecoveryState, LogRecord, METADATA_VERSION_FEATURE, MetadataRecord,
     MetadataVersion,
@@ -127,6 +129,7 @@ pub struct MetadataDelta {
     acls_changed: bool,
     scram: ScramImage,
     events: EventsDelta,
+    mirror_changes: BTreeSet<TopicId>,
 }
 
 impl MetadataDelta {
@@ -145,6 +148,7 @@ impl MetadataDelta {
             acls_changed: false,
             scram: base.scram.clone(),
             events: EventsDelta::new(base.events.clone()),
+            mirror_changes: BTreeSet::new(),
             base,
         }
     }
@@ -166,6 +170,7 @@ impl MetadataDelta {
         delta.acls = new.acls.clone();
         delta.scram = new.scram.clone();
         delta.events = EventsDelta::new(new.events.clone());
+        delta.mirror_changes = mirrors::changes_between(&delta.base, new);
         delta
     }
 
@@ -240,6 +245,7 @@ impl MetadataDelta {
             InternalRecord::SessionsEnded { user, until_ms } => self.scram.logouts.end(user, until_ms),
             InternalRecord::DedicatedController(node) => self.cluster.dedicate(node),
             InternalRecord::SlowDisk { broker, is_slow } => self.cluster.set_slow_disk(broker, is_slow),
+            InternalRecord::Mirror(ref record) => self.replay_mirror(index, record)?,
             InternalRecord::Policy { node, ref settings } => self.cluster.set_policy(node, settings.clone()),
             InternalRecord::DeadLetterOwner { ref group, ref owner } => {
                 self.cluster.set_dead_letter_owner(group, owner.clone())
@@ -326,6 +332,9 @@ impl MetadataDelta {
             MetadataRecord::Config { resource, name, value } => {
                 open.config_changed(self.configs.image(), resource, name, value.as_deref());
                 self.configs.set(resource, name, value.as_deref());
+                if name == READ_ONLY {
+                    self.mirror_changes.extend(self.base.topics.id_of(&resource.name));
+                }
             }
             MetadataRecord::ProducerIds { next } => {
                 if *next < self.next_producer_id {

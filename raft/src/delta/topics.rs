@@ -3,6 +3,7 @@
 use super::Impossible;
 use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
 use crate::image::{EpochFloors, TopicImage, TopicsImage};
+use crate::mirror::MirrorsImage;
 use crate::record::{PartitionChange, PartitionRegistration};
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
@@ -75,6 +76,7 @@ pub struct TopicsDelta {
     created_names: BTreeMap<TopicName, TopicId>,
     epoch_floors: EpochFloors,
     pub(super) unclean_epochs: RedBlackTreeMapSync<TopicIdPartition, LeaderEpoch>,
+    pub(super) mirrors: MirrorsImage,
 }
 
 impl TopicsDelta {
@@ -85,6 +87,7 @@ impl TopicsDelta {
             created_names: BTreeMap::new(),
             epoch_floors: base.epoch_floors.clone(),
             unclean_epochs: base.unclean_epochs.clone(),
+            mirrors: base.mirrors.clone(),
             base,
         }
     }
@@ -92,6 +95,7 @@ impl TopicsDelta {
     pub(super) fn become_image(&mut self, new: &TopicsImage) {
         self.epoch_floors = new.epoch_floors.clone();
         self.unclean_epochs = new.unclean_epochs.clone();
+        self.mirrors = new.mirrors.clone();
         for old in self.base.iter().filter(|old| new.by_id(old.id).is_none()) {
             self.deleted.insert(old.id, old.clone());
         }
@@ -134,6 +138,14 @@ impl TopicsDelta {
             Some(topic) => topic.now(id.partition),
             None if self.deleted.contains_key(&id.topic_id) => None,
             None => self.base.partition(id),
+        }
+    }
+
+    /// The name of a topic that exists after this delta.
+    pub(super) fn name_of(&self, id: TopicId) -> Option<&str> {
+        match self.changed.get(&id) {
+            Some(topic) => Some(&topic.name),
+            None => self.base.by_id(id).filter(|_| !self.deleted.contains_key(&id)).map(|topic| &*topic.name),
         }
     }
 
@@ -217,6 +229,7 @@ impl TopicsDelta {
         for partition in 0..topic.next_partition() {
             self.unclean_epochs.remove_mut(&TopicIdPartition { topic_id: id, partition });
         }
+        self.mirrors.remove_topic(id);
         self.changed.remove(&id);
         if self.created_names.get(&name) == Some(&id) {
             self.created_names.remove(&name);
@@ -241,6 +254,7 @@ impl TopicsDelta {
         let mut image = self.base.clone();
         image.epoch_floors = self.epoch_floors.clone();
         image.unclean_epochs = self.unclean_epochs.clone();
+        image.mirrors = self.mirrors.clone();
         for id in self.deleted.keys() {
             image.remove(*id);
         }

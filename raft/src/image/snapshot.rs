@@ -16,6 +16,7 @@ use super::events::Event;
 use super::{BrokerRegistration, Logouts, MetadataImage, TopicImage};
 use crate::history::History;
 use crate::ids::{LeaderEpoch, MetadataOffset, NodeId, TopicId, TopicIdPartition, TopicName};
+use crate::mirror::MirrorRecord;
 use crate::record::{
     AccessControlEntry, ConfigResource, ConfigResourceType, DeadLetterOwner, Decoder, Encoder, FeatureLevel,
     METADATA_VERSION_FEATURE, MetadataRecord, NodePolicy, PartitionRegistration, QuotaEntity, RecordError,
@@ -61,6 +62,7 @@ mod tag {
     pub(super) const DEAD_LETTER_OWNER: u64 = 19;
     pub(super) const LOGOUTS: u64 = 20;
     pub(super) const SLOW_DISK: u64 = 21;
+    pub(super) const MIRROR: u64 = 22;
 }
 
 /// Why a snapshot could not be written or read.
@@ -181,6 +183,9 @@ fn write_small_sections<W: Write>(image: &MetadataImage, out: &mut ChunkWriter<W
             e.string(group);
             owner.encode(e);
         })?;
+    }
+    for record in image.mirrors().records() {
+        out.item(tag::MIRROR, |e| record.encode(e))?;
     }
     out.item(tag::PRODUCER_IDS, |e| e.i64(image.next_producer_id))?;
     for (entity, quotas) in image.quotas.iter() {
@@ -352,6 +357,7 @@ impl Builder {
             tag::DEAD_LETTER_OWNER => {
                 self.image.cluster.dead_letter_owners.insert_mut(input.string()?, DeadLetterOwner::decode(input)?);
             }
+            tag::MIRROR => self.image.topics.mirrors.apply(MirrorRecord::decode(input)?),
             tag::PRODUCER_IDS => self.image.next_producer_id = input.i64()?,
             tag::QUOTA => {
                 let entity = input.list(QuotaEntity::decode)?;

@@ -3,6 +3,7 @@
 use super::EpochFloors;
 use super::replica_index::ReplicaIndex;
 use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
+use crate::mirror::MirrorsImage;
 use crate::record::PartitionRegistration;
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use std::ops::Bound;
@@ -39,6 +40,7 @@ pub struct TopicsImage {
     pub(super) replica_index: ReplicaIndex,
     pub(crate) epoch_floors: EpochFloors,
     pub(crate) unclean_epochs: RedBlackTreeMapSync<TopicIdPartition, LeaderEpoch>,
+    pub(crate) mirrors: MirrorsImage,
 }
 
 impl TopicsImage {

@@ -17,6 +17,7 @@
 //! 3. **Nothing in the source makes a leader.** Every partition loses its leader, ISR and ELR, and
 //!    every broker its epoch. The controller elects by the logs that the brokers report.
 //! 4. **The image is marked as recovering**, so brokers keep the logs that it does not list.
+//! 5. **Mirrors wait for the operator**, because a topic may have become writable since.
 //!
 //! The mark needs `metadata.version` 7, so the rewrite finalizes that level.
 
@@ -192,6 +193,7 @@ impl Rewrite {
         let highest = epochs.fold(source.topics.epoch_floors.highest(), Ord::max);
         let epoch = LeaderEpoch(jump(highest.0, EPOCH_STEP)?);
         image.topics.epoch_floors.set_all(epoch);
+        image.topics.mirrors.halt(image.offset);
         for topic in source.topics.iter() {
             let partitions = topic.partitions.iter().map(|partition| leaderless(partition, epoch)).collect();
             image.topics.update(Arc::new(TopicImage { name: topic.name.clone(), id: topic.id, partitions }));

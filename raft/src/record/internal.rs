@@ -8,6 +8,7 @@
 use super::{DeadLetterOwner, Decoder, Encoder, FeatureLevel, MetadataRecord, NodePolicy, RecordError};
 use crate::history::TermId;
 use crate::ids::{DirectoryId, MetadataOffset, NodeId};
+use crate::mirror::MirrorRecord;
 
 const TERM_STARTED: u64 = 23;
 const RECOVERY_FINISHED: u64 = 24;
@@ -17,8 +18,9 @@ const POLICY: u64 = 27;
 const DEAD_LETTER_OWNER: u64 = 28;
 const SESSIONS_ENDED: u64 = 29;
 const SLOW_DISK: u64 = 30;
+const MIRROR: u64 = 31;
 /// The highest type number that this build knows.
-pub(super) const LAST_KIND: u64 = SLOW_DISK;
+pub(super) const LAST_KIND: u64 = MIRROR;
 
 /// Any record of the metadata log.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,6 +48,14 @@ pub(crate) enum InternalRecord {
     SessionsEnded { user: u64, until_ms: i64 },
     /// A broker's disk is marked as slow, or no longer. A registration also clears the mark.
     SlowDisk { broker: NodeId, is_slow: bool },
+    /// A change of a mirror, or of one of its topics or partitions.
+    Mirror(Box<MirrorRecord>),
+}
+
+impl From<MirrorRecord> for InternalRecord {
+    fn from(record: MirrorRecord) -> Self {
+        Self::Mirror(Box::new(record))
+    }
 }
 
 impl InternalRecord {
@@ -56,6 +66,7 @@ impl InternalRecord {
             | Self::RecoveryFinished
             | Self::SessionsEnded { .. }
             | Self::SlowDisk { .. }
+            | Self::Mirror(_)
             | Self::StampSynced { .. }
             | Self::DedicatedController(_)
             | Self::Policy { .. }
@@ -101,6 +112,10 @@ impl InternalRecord {
                 out.i32(broker.0);
                 out.bool(*is_slow);
             }
+            Self::Mirror(record) => {
+                header(MIRROR);
+                record.encode(out);
+            }
             Self::DedicatedController(node) => {
                 header(DEDICATED_CONTROLLER);
                 out.i32(node.0);
@@ -125,6 +140,7 @@ impl InternalRecord {
             }
             SESSIONS_ENDED => Self::SessionsEnded { user: input.u64()?, until_ms: input.i64()? },
             SLOW_DISK => Self::SlowDisk { broker: NodeId(input.i32()?), is_slow: input.bool()? },
+            MIRROR => MirrorRecord::decode(input)?.into(),
             unknown => return Err(RecordError::UnknownType(unknown)),
         })
     }

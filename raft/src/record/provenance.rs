@@ -4,8 +4,8 @@
 //! Its fields feed only the event log ([`crate::image::EventsImage`]), which no decision reads. Its
 //! time is one node's wall clock, so it is displayed but never compared.
 
-use super::BalancerCause;
 use super::codec::{Decoder, Encoder, RecordError};
+use super::{BalancerCause, MirrorCause};
 use crate::ids::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -80,7 +80,7 @@ pub enum Cause {
     DisksImpaired,
     /// The leader asked for another ISR.
     IsrProposed {
-        /// Which broker. An id below -1 stands for a decision of the balancer.
+        /// Which broker. An id below -1 stands for a decision of the balancer or a mirror.
         leader: NodeId,
     },
     /// Leadership goes back to preferred leaders, a few at a time.
@@ -194,6 +194,9 @@ impl fmt::Display for DiskReport {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(cause) = BalancerCause::of(*self) {
+            return f.write_str(cause.text());
+        }
+        if let Some(cause) = MirrorCause::of(*self) {
             return f.write_str(cause.text());
         }
         let text = match self {

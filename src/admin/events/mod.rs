@@ -161,6 +161,11 @@ fn take_parts(view: &mut EventView, happening: &Happening) {
             view.topics = topics.listed.iter().map(ToString::to_string).collect();
             view.more = topics.more;
         }
+        Happening::ConfigsChanged(changes) if happening.mirror().is_some() => {
+            let names = changes.listed.iter().map(|change| &change.resource.name);
+            view.topics = names.filter(|name| !name.is_empty()).cloned().collect();
+            view.more = changes.more;
+        }
         Happening::ConfigsChanged(configs) => {
             let part = |c: &rookery_raft::image::events::ConfigTransition| ConfigPart {
                 of: words::resource(&c.resource),

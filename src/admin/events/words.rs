@@ -3,7 +3,8 @@
 use rookery_base::text::escape;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::events::{
-    Bounded, ConfigValue, DirectoryTransition, Event, Happening, PartitionChangeKind, PartitionTransition, TopicSize,
+    Bounded, ConfigTransition, ConfigValue, DirectoryTransition, Event, Happening, PartitionChangeKind,
+    PartitionTransition, TopicSize,
 };
 use rookery_raft::record::{Cause, ConfigResource, ConfigResourceType, DirectoryState, Finding};
 use std::fmt::Write;
@@ -43,6 +44,10 @@ pub fn what(happening: &Happening) -> String {
             format!("added {}", list(topics, size))
         }
         Happening::TopicsDeleted(topics) => format!("deleted {}", list(topics, ToString::to_string)),
+        Happening::ConfigsChanged(changes) if happening.mirror().is_some() => {
+            let mirror = happening.mirror().unwrap_or_default();
+            escape(&format!("mirror {mirror}: {}", list(changes, mirror_change))).into_owned()
+        }
         Happening::ConfigsChanged(configs) => list(configs, |config| {
             let (before, after) = (value(&config.before), value(&config.after));
             escape(&format!("{} of {}: {before} → {after}", config.name, resource(&config.resource))).into_owned()
@@ -81,6 +86,18 @@ pub fn because(event: &Event) -> String {
         cause => return cause.to_string(),
     };
     said.to_owned()
+}
+
+fn mirror_change(change: &ConfigTransition) -> String {
+    let topic = (change.resource.kind == ConfigResourceType::Topic).then_some(&change.resource.name);
+    match (topic, &change.before, &change.after) {
+        (Some(topic), ConfigValue::Default, after) => format!("topic {topic} is {}", value(after)),
+        (Some(topic), before, after) => format!("topic {topic} {} → {}", value(before), value(after)),
+        (None, ConfigValue::Default, _) => "created".to_owned(),
+        (None, _, ConfigValue::Default) => "deleted".to_owned(),
+        (None, ConfigValue::Set(before), ConfigValue::Set(after)) if before == after => "settings changed".to_owned(),
+        (None, before, after) => format!("{} → {}", value(before), value(after)),
+    }
 }
 
 fn partitions_changed(change: PartitionChangeKind, partitions: &Bounded<PartitionTransition>) -> String {

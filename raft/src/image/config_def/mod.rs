@@ -29,6 +29,7 @@ pub use kind::{ConfigType, address_counts, is_listed_replica};
 pub use slow_disk::SLOW_DISK_THRESHOLD;
 pub use topic::TOPIC_CONFIGS;
 
+use crate::mirror::READ_ONLY;
 use crate::record::{ConfigResource, ConfigResourceType};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -231,6 +232,9 @@ pub fn validate(resource: &ConfigResource, name: &str, value: &str) -> Result<()
     // `__consumer_offsets` has always accepted this value; see `MetadataImage::durability`.
     if resource.name == super::TRANSACTION_STATE_TOPIC && name == DURABILITY && value.trim() == DURABILITY_OS {
         return Err(Config(format!("{name} of {} must stay `{DURABILITY_FSYNC}`", resource.name)));
+    }
+    if name == READ_ONLY && value == "true" && super::COORDINATOR_TOPICS.contains(&resource.name.as_str()) {
+        return Err(Config(format!("the internal topic {} cannot be read-only", resource.name)));
     }
     def.kind.check(value).map_err(|why| match resource.kind {
         ConfigResourceType::Broker => Request(illegal(why)),

@@ -7,6 +7,7 @@ use super::{
     ConfigDef, DURABILITY, DURABILITY_FSYNC, DURABILITY_OS, FOLLOWER_THROTTLED_REPLICAS, INT, LOG_CLEANUP_POLICY, LONG,
     MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE,
 };
+use crate::mirror::READ_ONLY;
 
 const CODECS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 const NEVER: &str = "9223372036854775807";
@@ -51,6 +52,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     def("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Long(0, LONG), "0", Does("minimum age of a record before it is compacted, in milliseconds")),
     def(MIN_INSYNC_REPLICAS, MIN_INSYNC_REPLICAS, Int(1, INT), "2", Does("minimum number of replicas that must have a record (see `durability`) for an acks=all write to succeed; capped at the replication factor")),
     def("preallocate", "log.preallocate", Boolean, "false", Nothing(SEGMENTS)),
+    def(READ_ONLY, "", Boolean, "false", Does("Rookery extension: reject produce requests with POLICY_VIOLATION; open transactions can still end. `rookery mirror promote` sets it on a Rookery source")),
     def("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", Long(-1, LONG), "-1", Nothing(TIERED)),
     def("remote.copy.lag.ms", "log.remote.copy.lag.ms", Long(-1, LONG), "0", Nothing(TIERED)),
     def("remote.log.copy.disable", "", Boolean, "false", Nothing(TIERED)),

@@ -26,6 +26,8 @@ use std::sync::Arc;
 pub const LISTED_MAX: usize = 16;
 /// The longest text in an event.
 pub const TEXT_BYTES_MAX: usize = 256;
+/// No config name starts with it. See [`ConfigTransition::mirror`].
+pub(crate) const MIRROR_PREFIX: &str = "@mirror:";
 
 /// The last events, oldest first, numbered without gaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -376,6 +378,16 @@ pub struct ConfigTransition {
     pub after: ConfigValue,
 }
 
+impl ConfigTransition {
+    /// The mirror, if this is a change of its state rather than of a config. [`Happening`] was
+    /// released as an exhaustive enum, so it has no variant for that. The values are the states of
+    /// a topic, or the mirror's phases if the resource is the cluster.
+    #[doc(hidden)]
+    pub fn mirror(&self) -> Option<&str> {
+        self.name.strip_prefix(MIRROR_PREFIX)
+    }
+}
+
 /// A config's value in an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigValue {
@@ -420,6 +432,7 @@ pub fn kinds() -> impl Iterator<Item = &'static str> {
         "configs_changed",
         "feature_changed",
         "security_changed",
+        "mirror_changed",
     ];
     let of_partitions = PartitionChangeKind::ALL.into_iter().map(PartitionChangeKind::name);
     plain.into_iter().chain(of_partitions).chain(Finding::ALL.into_iter().map(Finding::name))
@@ -440,11 +453,19 @@ impl Happening {
             Self::TopicsCreated(_) => "topics_created",
             Self::PartitionsAdded(_) => "partitions_added",
             Self::TopicsDeleted(_) => "topics_deleted",
+            Self::ConfigsChanged(_) if self.mirror().is_some() => "mirror_changed",
             Self::ConfigsChanged(_) => "configs_changed",
             Self::FeatureChanged { .. } => "feature_changed",
             Self::SecurityChanged { .. } => "security_changed",
             Self::Observed(observation) => observation.finding.name(),
         }
+    }
+
+    /// The mirror it is about, if it is about one.
+    #[doc(hidden)]
+    pub fn mirror(&self) -> Option<&str> {
+        let Self::ConfigsChanged(configs) = self else { return None };
+        configs.listed.first()?.mirror()
     }
 
     /// The broker it is about, if it is about one.

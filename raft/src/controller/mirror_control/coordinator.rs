@@ -1,0 +1,233 @@
+//! The commands of a mirror's coordinator. Each change succeeds or fails on its own.
+
+use super::edit::TopicEdit;
+use super::{check_topic, existing, first_history, invalid, next_number, push, store};
+use crate::controller::cluster_control::ClusterControl;
+use crate::controller::config_control::ConfigControl;
+use crate::controller::topic_control::TopicControl;
+use crate::controller::{Batch, ControllerError, NewPartitions, NewTopic};
+use crate::ids::{BrokerEpoch, NodeId, TopicId, TopicIdPartition};
+use crate::image::events::cut;
+use crate::image::{MetadataImage, TopicImage};
+use crate::mirror::limits::{COPIED_ENTRIES_MAX, COPIED_KEY_BYTES_MAX, SETTINGS_BYTES_MAX};
+use crate::mirror::{
+    CoordinatorChange, CopiedEntry, Mirror, MirrorPhase, MirrorRecord, MirroredTopic, READ_ONLY, Refusals,
+    ResyncPosition, SwitchKind, TopicChange, TopicState,
+};
+use crate::record::{InternalRecord, MirrorCause};
+use std::collections::BTreeMap;
+use uuid::Uuid;
+
+const CAUSE: MirrorCause = MirrorCause::Coordinator;
+
+pub(super) fn claim(
+    batch: &mut Batch,
+    name: &str,
+    coordinator_epoch: i64,
+    broker: NodeId,
+    broker_epoch: BrokerEpoch,
+) -> Result<(), ControllerError> {
+    let image = batch.image().clone();
+    let mirror = existing(&image, name)?;
+    if !ClusterControl::checked(&image, broker, broker_epoch)?.is_active() {
+        return Err(ControllerError::NotReady(format!("broker {broker} is fenced or shutting down")));
+    }
+    if mirror.coordinator_epoch != coordinator_epoch {
+        let is_repeated = mirror.coordinator == Some(broker);
+        return if is_repeated { Ok(()) } else { Err(ControllerError::FencedLeaderEpoch) };
+    }
+    let coordinator_epoch = next_number(&image, coordinator_epoch);
+    store(batch, CAUSE, name, Mirror { coordinator: Some(broker), coordinator_epoch, ..mirror.clone() })
+}
+
+pub(super) fn apply(
+    topics: TopicControl<'_>,
+    batch: &mut Batch,
+    name: &str,
+    coordinator_epoch: i64,
+    changes: Vec<CoordinatorChange>,
+) -> Result<Refusals, ControllerError> {
+    let mirror = existing(batch.image(), name)?;
+    if mirror.coordinator.is_none() || mirror.coordinator_epoch != coordinator_epoch {
+        return Err(ControllerError::FencedLeaderEpoch);
+    }
+    let mut control = CoordinatorControl { budget: topics.config.partitions_per_request_max, topics, name };
+    let mut refusals = Refusals::new();
+    for (index, change) in changes.into_iter().enumerate() {
+        if let Err(error) = control.apply(batch, change) {
+            refusals.push((index, cut(&error.to_string())));
+        }
+    }
+    Ok(refusals)
+}
+
+struct CoordinatorControl<'c, 'n> {
+    topics: TopicControl<'c>,
+    /// The mirror's name.
+    name: &'n str,
+    /// The partitions that the command may still create.
+    budget: i32,
+}
+
+impl CoordinatorControl<'_, '_> {
+    fn apply(&mut self, batch: &mut Batch, change: CoordinatorChange) -> Result<(), ControllerError> {
+        let image = batch.image().clone();
+        let mirror = existing(&image, self.name)?;
+        match change {
+            CoordinatorChange::CreateTopic { name, source_topic_id, partitions, configs } => {
+                let state = match mirror.phase {
+                    MirrorPhase::Active => TopicState::Mirroring,
+                    MirrorPhase::Promoting { fence } => TopicState::Promoting { fence },
+                    phase => return Err(invalid(format!("the mirror is {}", phase.name()))),
+                };
+                let configs = configs.into_iter().map(|(name, value)| (name, Some(value))).collect();
+                let topic =
+                    NewTopic { name, partitions, replication_factor: -1, assignments: BTreeMap::new(), configs };
+                self.create_topic(batch, &topic, MirroredTopic::new(self.name, source_topic_id, state))
+            }
+            CoordinatorChange::Topic { id, revision, change } => {
+                let edit = TopicEdit::of(&image, id)?;
+                if edit.mirrored.mirror != self.name {
+                    return Err(edit.refusal("it belongs to another mirror"));
+                }
+                edit.check_revision(revision)?;
+                self.change_topic(batch, edit, change)
+            }
+            CoordinatorChange::Copied { entry, exists } => self.set_copied(batch, entry, exists),
+            CoordinatorChange::GroupsRead { at_ms } if mirror.groups_read_ms == Some(at_ms) => Ok(()),
+            CoordinatorChange::GroupsRead { at_ms } => {
+                push(batch, CAUSE, MirrorRecord::GroupsRead { name: self.name.to_owned(), at_ms })
+            }
+            CoordinatorChange::Close => {
+                let is_cancelled = matches!(mirror.phase, MirrorPhase::Active | MirrorPhase::Paused);
+                if is_cancelled || image.mirrors().topics_of(self.name).any(|(_, topic)| topic.state.is_mirrored()) {
+                    return Err(invalid("the promotion is cancelled or incomplete"));
+                }
+                store(batch, CAUSE, self.name, Mirror { phase: MirrorPhase::Closed, ..mirror.clone() })
+            }
+        }
+    }
+
+    fn create_topic(
+        &mut self,
+        batch: &mut Batch,
+        topic: &NewTopic,
+        mut mirrored: MirroredTopic,
+    ) -> Result<(), ControllerError> {
+        let image = batch.image().clone();
+        let old = image.topics.id_of(&topic.name).and_then(|id| image.mirrors().topic(id));
+        if old.is_some_and(|old| old.mirror == self.name && old.source_topic_id == mirrored.source_topic_id) {
+            return Ok(());
+        }
+        check_topic(&topic.name, usize::try_from(topic.partitions).unwrap_or(0))?;
+        check_configs(&topic.configs)?;
+        let id = self.topics.create_one(batch, MirrorCause::NewTopic.into(), topic, false, &mut self.budget)?.id;
+        mirrored.revision = next_number(&image, 0);
+        let mut records = first_histories(batch.image(), id, 0);
+        records.push(MirrorRecord::Topic { id, topic: mirrored }.into());
+        batch.attach_all(records)
+    }
+
+    fn grow(&mut self, batch: &mut Batch, topic: &TopicImage, count: i32) -> Result<(), ControllerError> {
+        let present = topic.partitions.len();
+        let Some(wanted) = usize::try_from(count).ok().filter(|wanted| *wanted > present) else { return Ok(()) };
+        check_topic(&topic.name, wanted)?;
+        let request = NewPartitions { topic: topic.name.to_string(), count, assignments: None };
+        self.topics.add_partitions(batch, CAUSE.into(), &request, false, &mut self.budget)?;
+        let records = first_histories(batch.image(), topic.id, present);
+        batch.attach_all(records)
+    }
+
+    fn change_topic(
+        &mut self,
+        batch: &mut Batch,
+        mut edit: TopicEdit<'_>,
+        change: TopicChange,
+    ) -> Result<(), ControllerError> {
+        let cluster = self.topics.cluster;
+        match (change, edit.mirrored.state.clone()) {
+            (TopicChange::Grow { partitions }, state) if state.is_mirrored() => {
+                return self.grow(batch, edit.topic, partitions);
+            }
+            (TopicChange::Configs(configs), state) if state.is_mirrored() => {
+                check_configs(&configs)?;
+                let control = ConfigControl { cluster, client: None };
+                return control.alter_topic(batch, CAUSE.into(), &edit.topic.name, configs);
+            }
+            (TopicChange::CaughtUp { at_ms }, state) if state.is_fetching() => edit.mirrored.caught_up_ms = Some(at_ms),
+            (TopicChange::Fence(fence), TopicState::Promoting { .. }) => edit.mirrored.fence = fence,
+            (TopicChange::Fence(None), _) => edit.mirrored.fence = None,
+            (TopicChange::Stop { cause, message }, state) if state.is_mirrored() => edit.mirrored.stop(cause, &message),
+            (TopicChange::Resynced { source_topic_id, positions }, TopicState::Resyncing) => {
+                finish_resync(&mut edit, source_topic_id, &positions)?;
+            }
+            (TopicChange::Switch, TopicState::Promoting { .. }) => {
+                edit.mirrored.state = TopicState::Switching(SwitchKind::Promotion);
+            }
+            (TopicChange::Returned, TopicState::Returning { is_finishing: true, .. }) => {
+                edit.mirrored.state = TopicState::Returned;
+            }
+            _ => return Err(edit.refusal("the change does not apply")),
+        }
+        edit.push(cluster, batch, CAUSE)
+    }
+
+    fn set_copied(&self, batch: &mut Batch, entry: CopiedEntry, exists: bool) -> Result<(), ControllerError> {
+        let entries = batch.image().mirrors().copied_set(self.name);
+        if entries.is_some_and(|entries| entries.contains(&entry)) == exists {
+            return Ok(());
+        }
+        let (CopiedEntry::Acl(key) | CopiedEntry::Quota(key) | CopiedEntry::GroupConfig(key)) = &entry;
+        let is_full = entries.is_some_and(|entries| entries.size() >= COPIED_ENTRIES_MAX);
+        if exists && (is_full || key.len() > COPIED_KEY_BYTES_MAX) {
+            return Err(invalid(format!(
+                "a mirror copies at most {COPIED_ENTRIES_MAX} ACLs, quotas and group configs, of at most \
+                 {COPIED_KEY_BYTES_MAX} bytes each"
+            )));
+        }
+        push(batch, CAUSE, MirrorRecord::Copied { name: self.name.to_owned(), entry, exists })
+    }
+}
+
+/// The histories of a topic's new partitions. Their first epoch is the topic name's epoch floor.
+fn first_histories(image: &MetadataImage, topic_id: TopicId, from: usize) -> Vec<InternalRecord> {
+    let new = image.topics.by_id(topic_id).into_iter().flat_map(|topic| topic.iter()).skip(from);
+    new.map(|(partition, it)| first_history(TopicIdPartition { topic_id, partition }, it.leader_epoch)).collect()
+}
+
+fn check_configs(configs: &BTreeMap<String, Option<String>>) -> Result<(), ControllerError> {
+    // It is the source's fence. A copy would keep the promoted topic read-only.
+    if configs.contains_key(READ_ONLY) {
+        return Err(invalid(format!("a mirror does not copy {READ_ONLY}")));
+    }
+    if configs.values().flatten().map(String::len).sum::<usize>() > SETTINGS_BYTES_MAX {
+        return Err(invalid(format!("the topic's configs exceed {SETTINGS_BYTES_MAX} bytes")));
+    }
+    Ok(())
+}
+
+fn finish_resync(
+    edit: &mut TopicEdit<'_>,
+    source_topic_id: Option<Uuid>,
+    positions: &[ResyncPosition],
+) -> Result<(), ControllerError> {
+    let topic = edit.topic;
+    let is_negative = |it: &ResyncPosition| it.resume_offset < 0 || it.truncate_to.is_some_and(i64::is_negative);
+    if positions.len() != topic.partitions.len() || positions.iter().any(is_negative) {
+        return Err(edit.refusal("each partition needs one position, without negative offsets"));
+    }
+    for (partition, position) in (0..).zip(positions) {
+        if let Some(offset) = position.truncate_to {
+            edit.truncate(partition, offset)?;
+        }
+        let history = edit.history_mut(partition);
+        history.source_epochs.clear();
+        history.resume_offset = position.resume_offset;
+        history.switch_offset = None;
+    }
+    edit.mirrored.state = TopicState::Mirroring;
+    edit.mirrored.source_topic_id = source_topic_id;
+    edit.mirrored.caught_up_ms = None;
+    edit.mirrored.clear_stop();
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! [`TopicEdit`] collects the changes of one mirrored topic, and turns them into one decision.
+
+use super::{invalid, next_number};
+use crate::controller::cluster_control::ClusterControl;
+use crate::controller::partition_change_builder::TopicRules;
+use crate::controller::{Batch, ControllerError};
+use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition};
+use crate::image::{MetadataImage, TopicImage};
+use crate::mirror::{MirrorHistory, MirrorRecord, MirroredTopic, Truncation};
+use crate::record::{InternalRecord, MetadataRecord, MirrorCause, PartitionRegistration};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) struct TopicEdit<'i> {
+    image: &'i MetadataImage,
+    pub(super) topic: &'i TopicImage,
+    /// Its revision is raised when the records are built.
+    pub(super) mirrored: MirroredTopic,
+    histories: BTreeMap<i32, MirrorHistory>,
+    new_epochs: BTreeMap<i32, &'i PartitionRegistration>,
+    truncated: BTreeSet<i32>,
+}
+
+impl<'i> TopicEdit<'i> {
+    pub(super) fn new(image: &'i MetadataImage, topic: &'i TopicImage, mirrored: MirroredTopic) -> Self {
+        Self {
+            image,
+            topic,
+            mirrored,
+            histories: BTreeMap::new(),
+            new_epochs: BTreeMap::new(),
+            truncated: BTreeSet::new(),
+        }
+    }
+
+    /// Starts from the current state of a topic that belongs to a mirror.
+    pub(super) fn of(image: &'i MetadataImage, id: TopicId) -> Result<Self, ControllerError> {
+        let topic = image.topics.by_id(id).ok_or(ControllerError::UnknownTopicId)?;
+        let mirrored = image.mirrors().topic(id).ok_or_else(|| invalid("the topic belongs to no mirror"))?;
+        Ok(Self::new(image, topic, mirrored.clone()))
+    }
+
+    pub(super) fn refusal(&self, why: &str) -> ControllerError {
+        invalid(format!("topic {} is {}: {why}", self.topic.name, self.mirrored.state.name().replace('_', " ")))
+    }
+
+    pub(super) fn check_revision(&self, revision: i64) -> Result<(), ControllerError> {
+        if revision == self.mirrored.revision { Ok(()) } else { Err(self.refusal("its state has changed")) }
+    }
+
+    pub(super) fn history(&self, partition: i32) -> Option<&MirrorHistory> {
+        let id = TopicIdPartition { topic_id: self.topic.id, partition };
+        self.histories.get(&partition).or_else(|| self.image.mirrors().history(id))
+    }
+
+    pub(super) fn history_mut(&mut self, partition: i32) -> &mut MirrorHistory {
+        let stored = self.image.mirrors().history(TopicIdPartition { topic_id: self.topic.id, partition });
+        self.histories.entry(partition).or_insert_with(|| stored.cloned().unwrap_or_default())
+    }
+
+    /// Ends the current leader epoch and returns the next. Without a leader, an election starts it.
+    pub(super) fn start_epoch(&mut self, partition: i32, registration: &'i PartitionRegistration) -> LeaderEpoch {
+        if registration.has_leader() {
+            self.new_epochs.insert(partition, registration);
+        }
+        registration.leader_epoch.next()
+    }
+
+    /// Removes the records from `offset` on. Replicas may keep different amounts of a compacted
+    /// log, so only the leader stays in the ISR and ELR, as after an unclean election.
+    pub(super) fn truncate(&mut self, partition: i32, offset: i64) -> Result<(), ControllerError> {
+        let Some(registration) = self.topic.partition(partition).filter(|it| it.has_leader()) else {
+            return Err(self.refusal(&format!("partition {partition} needs a leader to be truncated")));
+        };
+        let leader_epoch = self.start_epoch(partition, registration);
+        self.truncated.insert(partition);
+        let added = self.history_mut(partition).add_truncation(Truncation { offset, leader_epoch });
+        added.map_err(|why| self.refusal(&why))
+    }
+
+    /// The records of whatever differs from the image.
+    pub(super) fn into_records(self, cluster: &ClusterControl) -> (Vec<MetadataRecord>, Vec<InternalRecord>) {
+        let Self { image, topic, mut mirrored, histories, new_epochs, truncated } = self;
+        let rules = TopicRules::of(image, &topic.name);
+        let mut records = Vec::new();
+        for (partition, old) in new_epochs {
+            let id = TopicIdPartition { topic_id: topic.id, partition };
+            let mut builder = rules.builder(id, old).new_leader_life();
+            if truncated.contains(&partition) {
+                let followers = old.replicas.iter().filter(|replica| **replica != old.leader);
+                builder = followers.fold(builder, |builder, follower| builder.log_lost(*follower));
+            }
+            records.extend(cluster.build(image, id, old, builder));
+        }
+        let mut internal = Vec::new();
+        for (partition, history) in histories {
+            let id = TopicIdPartition { topic_id: topic.id, partition };
+            if image.mirrors().history(id) != Some(&history) {
+                internal.push(MirrorRecord::History { id, history }.into());
+            }
+        }
+        let old = image.mirrors().topic(topic.id);
+        if old.is_none_or(|old| old.state != mirrored.state) {
+            mirrored.revision = next_number(image, old.map_or(0, |old| old.revision));
+        }
+        if old != Some(&mirrored) {
+            internal.push(MirrorRecord::Topic { id: topic.id, topic: mirrored }.into());
+        }
+        (records, internal)
+    }
+
+    pub(super) fn push(
+        self,
+        cluster: &ClusterControl,
+        batch: &mut Batch,
+        cause: MirrorCause,
+    ) -> Result<(), ControllerError> {
+        let (records, internal) = self.into_records(cluster);
+        batch.push_mixed(cause.into(), records, internal)
+    }
+}

@@ -1,0 +1,72 @@
+//! The reports of the leaders of mirrored partitions.
+
+use super::edit::TopicEdit;
+use super::invalid;
+use crate::controller::cluster_control::ClusterControl;
+use crate::controller::{Batch, ControllerError};
+use crate::ids::{NodeId, TopicId};
+use crate::mirror::{LeaderEvent, LeaderReport, MirrorHistory, Refusals, TopicState};
+use crate::record::MirrorCause;
+use std::collections::BTreeMap;
+
+pub(super) fn apply(cluster: &ClusterControl, batch: &mut Batch, broker: NodeId, reports: &[LeaderReport]) -> Refusals {
+    let image = batch.image().clone();
+    let mut by_topic: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
+    for (index, report) in reports.iter().enumerate() {
+        by_topic.entry(report.partition.topic_id).or_default().push(index);
+    }
+    let mut refusals = BTreeMap::new();
+    for (id, indices) in by_topic {
+        let pushed = TopicEdit::of(&image, id).and_then(|mut edit| {
+            for &index in &indices {
+                if let Err(error) = apply_report(&mut edit, broker, &reports[index]) {
+                    refusals.insert(index, error.to_string());
+                }
+            }
+            if let TopicState::Switching(kind) = edit.mirrored.state
+                && !edit.topic.iter().any(|(partition, _)| is_open(&edit, partition))
+            {
+                edit.mirrored.state = TopicState::Switched(kind);
+            }
+            edit.push(cluster, batch, MirrorCause::Leader)
+        });
+        if let Err(error) = pushed {
+            refusals.extend(indices.into_iter().map(|index| (index, error.to_string())));
+        }
+    }
+    refusals.into_iter().collect()
+}
+
+fn is_open(edit: &TopicEdit<'_>, partition: i32) -> bool {
+    edit.history(partition).is_some_and(MirrorHistory::is_open)
+}
+
+fn apply_report(edit: &mut TopicEdit<'_>, broker: NodeId, report: &LeaderReport) -> Result<(), ControllerError> {
+    let topic = edit.topic;
+    let partition = report.partition.partition;
+    let registration = topic.partition(partition).ok_or(ControllerError::UnknownTopicOrPartition)?;
+    if !registration.has_leader() || registration.leader != broker || registration.leader_epoch != report.leader_epoch {
+        return Err(ControllerError::FencedLeaderEpoch);
+    }
+    edit.check_revision(report.revision)?;
+    let is_fetching = edit.mirrored.state.is_fetching();
+    let is_switching = matches!(edit.mirrored.state, TopicState::Switching(_)) && is_open(edit, partition);
+    match report.event {
+        LeaderEvent::SourceEpochs(ref epochs) if is_fetching => {
+            edit.history_mut(partition).add_source_epochs(epochs).map_err(invalid)?;
+        }
+        LeaderEvent::Stop { cause, ref message } if is_fetching || edit.mirrored.state == TopicState::Resyncing => {
+            edit.mirrored.stop(cause, message);
+        }
+        LeaderEvent::Sealed { log_end, source_end, open_transactions } if is_switching && log_end >= 0 => {
+            let end = (open_transactions == 0).then(|| edit.start_epoch(partition, registration));
+            let history = edit.history_mut(partition);
+            history.seal(log_end, source_end, open_transactions);
+            if let Some(range) = history.mirrored_epochs.last_mut() {
+                range.end = end;
+            }
+        }
+        _ => return Err(edit.refusal("the report does not apply")),
+    }
+    Ok(())
+}

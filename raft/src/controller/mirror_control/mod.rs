@@ -1,0 +1,105 @@
+//! Decides the commands of mirrors. [`crate::mirror`] has the states and invariants.
+//!
+//! All changes of one topic are one decision (`edit`), so they share a log entry. A command about
+//! many topics may span entries. If the controller fails between two, each topic is either changed
+//! or untouched, and repeating the command completes it. Only `Create` is a single decision.
+
+mod coordinator;
+mod edit;
+mod leader;
+mod operator;
+
+use super::{Batch, Controller, ControllerError};
+use crate::ids::{LeaderEpoch, TopicIdPartition};
+use crate::image::{COORDINATOR_TOPICS, MetadataImage};
+use crate::mirror::limits::{ITEMS_MAX, PARTITIONS_MAX};
+use crate::mirror::{EpochRange, Mirror, MirrorCommand, MirrorHistory, MirrorRecord, Refusals};
+use crate::record::{InternalRecord, MirrorCause};
+
+impl Controller {
+    pub(super) fn mirror_command(
+        &mut self,
+        batch: &mut Batch,
+        command: MirrorCommand,
+    ) -> Result<Refusals, ControllerError> {
+        match command {
+            MirrorCommand::Create { mirror, spec, source_cluster_id, adopt } => {
+                operator::create(&self.cluster, batch, &mirror, spec, source_cluster_id, &adopt)?;
+            }
+            MirrorCommand::Alter { mirror, spec } => operator::alter(batch, &mirror, spec)?,
+            MirrorCommand::Delete { mirror } => operator::delete(batch, mirror)?,
+            MirrorCommand::Act { mirror, topics, action } => {
+                operator::act(&self.cluster, batch, &mirror, &topics, action)?;
+            }
+            MirrorCommand::Claim { mirror, coordinator_epoch, broker, broker_epoch } => {
+                coordinator::claim(batch, &mirror, coordinator_epoch, broker, broker_epoch)?;
+            }
+            MirrorCommand::Coordinator { mirror, coordinator_epoch, changes } => {
+                check_items(changes.len())?;
+                return coordinator::apply(self.topics(), batch, &mirror, coordinator_epoch, changes);
+            }
+            MirrorCommand::Leader { broker, reports } => {
+                check_items(reports.len())?;
+                return Ok(leader::apply(&self.cluster, batch, broker, &reports));
+            }
+        }
+        Ok(Refusals::new())
+    }
+}
+
+/// The record for a new partition that is mirrored from the leader epoch `first` on.
+pub(super) fn first_history(id: TopicIdPartition, first: LeaderEpoch) -> InternalRecord {
+    let history = MirrorHistory { mirrored_epochs: vec![EpochRange { first, end: None }], ..Default::default() };
+    MirrorRecord::History { id, history }.into()
+}
+
+/// Refuses a client's CreatePartitions while the source determines the partitions.
+pub(super) fn check_may_grow(image: &MetadataImage, topic: &str) -> Result<(), ControllerError> {
+    match image.topics.id_of(topic).and_then(|id| image.mirrors().topic(id)) {
+        Some(mirrored) if mirrored.state.is_mirrored() => Err(ControllerError::PolicyViolation(format!(
+            "topic {topic} is copied by mirror {}: add the partitions in the source cluster",
+            mirrored.mirror
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn invalid(why: impl Into<String>) -> ControllerError {
+    ControllerError::InvalidRequest(why.into())
+}
+
+fn check_items(count: usize) -> Result<(), ControllerError> {
+    if count > ITEMS_MAX { Err(invalid(format!("a command may have at most {ITEMS_MAX} items"))) } else { Ok(()) }
+}
+
+fn check_topic(name: &str, partitions: usize) -> Result<(), ControllerError> {
+    if COORDINATOR_TOPICS.contains(&name) {
+        return Err(invalid(format!("the internal topic {name} cannot be mirrored")));
+    }
+    if !(1..=PARTITIONS_MAX).contains(&partitions) {
+        return Err(invalid(format!("topic {name:.249} must have 1 to {PARTITIONS_MAX} partitions to be mirrored")));
+    }
+    Ok(())
+}
+
+fn existing<'i>(image: &'i MetadataImage, name: &str) -> Result<&'i Mirror, ControllerError> {
+    image.mirrors().get(name).ok_or_else(|| invalid(format!("mirror {name:.249} does not exist")))
+}
+
+/// The revision or coordinator epoch after `current`. It follows the metadata offset, so it is not
+/// reused after a deletion or a quorum recovery.
+fn next_number(image: &MetadataImage, current: i64) -> i64 {
+    current.max(image.offset.0) + 1
+}
+
+fn push(batch: &mut Batch, cause: MirrorCause, record: MirrorRecord) -> Result<(), ControllerError> {
+    batch.push_mixed(cause.into(), Vec::new(), vec![record.into()])
+}
+
+/// Writes a mirror unless it is unchanged.
+fn store(batch: &mut Batch, cause: MirrorCause, name: &str, mirror: Mirror) -> Result<(), ControllerError> {
+    if batch.image().mirrors().get(name) == Some(&mirror) {
+        return Ok(());
+    }
+    push(batch, cause, MirrorRecord::Mirror { name: name.to_owned(), mirror })
+}

@@ -1,0 +1,211 @@
+//! An operator's commands. Each is validated completely before it adds a record.
+
+use super::edit::TopicEdit;
+use super::{check_topic, existing, invalid, next_number, push, store};
+use crate::controller::cluster_control::ClusterControl;
+use crate::controller::{Batch, ControllerError};
+use crate::ids::TopicId;
+use crate::image::MetadataImage;
+use crate::mirror::limits::{EPOCH_RANGES_MAX, MIRRORS_MAX, NAME_BYTES_MAX};
+use crate::mirror::{
+    Adoption, EpochRange, Mirror, MirrorAction, MirrorHistory, MirrorPhase, MirrorRecord, MirrorSpec, MirroredTopic,
+    READ_ONLY, TopicState, check_mirror,
+};
+use crate::record::{ConfigResource, InternalRecord, MetadataRecord, MirrorCause};
+use std::collections::BTreeSet;
+
+pub(super) fn create(
+    cluster: &ClusterControl,
+    batch: &mut Batch,
+    name: &str,
+    spec: MirrorSpec,
+    source_cluster_id: String,
+    adoptions: &[Adoption],
+) -> Result<(), ControllerError> {
+    let image = batch.image().clone();
+    let mirror = created(&image, name, spec, source_cluster_id, !adoptions.is_empty())?;
+    check_mirror(name, &mirror.spec).map_err(invalid)?;
+    let mut records = Vec::new();
+    let mut internal: Vec<InternalRecord> = Vec::new();
+    if image.mirrors().get(name) != Some(&mirror) {
+        internal.push(MirrorRecord::Mirror { name: name.to_owned(), mirror }.into());
+    }
+    let mut seen = BTreeSet::new();
+    for adoption in adoptions {
+        if !seen.insert(&adoption.topic) {
+            return Err(invalid(format!("topic {} is named twice", adoption.topic)));
+        }
+        let (partition_changes, states) = adopt(&image, name, adoption)?.into_records(cluster);
+        records.extend(partition_changes);
+        internal.extend(states);
+        if image.configs.topic(&adoption.topic, READ_ONLY).is_some() {
+            let resource = ConfigResource::topic(&adoption.topic);
+            records.push(MetadataRecord::Config { resource, name: READ_ONLY.to_owned(), value: None });
+        }
+    }
+    batch.push_mixed(MirrorCause::Operator.into(), records, internal)
+}
+
+/// The mirror after a `Create`. An adoption extends a running mirror, and reopens a closed one.
+fn created(
+    image: &MetadataImage,
+    name: &str,
+    spec: MirrorSpec,
+    source_cluster_id: String,
+    adopts: bool,
+) -> Result<Mirror, ControllerError> {
+    if !(1..=NAME_BYTES_MAX).contains(&source_cluster_id.len()) {
+        return Err(invalid(format!("the source's cluster id must have 1 to {NAME_BYTES_MAX} bytes")));
+    }
+    if image.cluster.cluster_id().map(|id| id.to_string()).as_ref() == Some(&source_cluster_id) {
+        return Err(invalid("the source has the id of this cluster: a cluster cannot mirror itself"));
+    }
+    match image.mirrors().get(name) {
+        Some(old) if old.source_cluster_id != source_cluster_id => {
+            Err(invalid(format!("mirror {name} already exists, with another source cluster")))
+        }
+        Some(old) if !adopts && (old.spec != spec || old.phase == MirrorPhase::Closed) => {
+            Err(invalid(format!("mirror {name} already exists: alter or delete it, or choose another name")))
+        }
+        Some(old) if old.phase != MirrorPhase::Closed => {
+            let mut mirror = old.clone();
+            let known: BTreeSet<&String> = old.spec.topics.iter().collect();
+            mirror.spec.topics.extend(spec.topics.into_iter().filter(|pattern| !known.contains(pattern)));
+            Ok(mirror)
+        }
+        None if image.mirrors().iter().count() >= MIRRORS_MAX => {
+            Err(invalid(format!("a cluster can have at most {MIRRORS_MAX} mirrors")))
+        }
+        old => Ok(Mirror {
+            spec,
+            source_cluster_id,
+            phase: MirrorPhase::Active,
+            coordinator: None,
+            coordinator_epoch: next_number(image, old.map_or(0, |old| old.coordinator_epoch)),
+            groups_read_ms: None,
+        }),
+    }
+}
+
+fn adopt<'i>(image: &'i MetadataImage, mirror: &str, adoption: &Adoption) -> Result<TopicEdit<'i>, ControllerError> {
+    let name = &adoption.topic;
+    let topic = image.topics.by_name(name).ok_or_else(|| invalid(format!("topic {name:.249} does not exist")))?;
+    check_topic(name, topic.partitions.len())?;
+    if adoption.switch_offsets.iter().any(|offset| *offset < 0) {
+        return Err(invalid(format!("a switch offset of topic {name} is negative")));
+    }
+    if let Some(old) = image.mirrors().topic(topic.id).filter(|old| !old.state.is_finished()) {
+        let unchanged = TopicEdit::new(image, topic, old.clone());
+        if old.mirror == mirror && old.state.is_mirrored() {
+            return Ok(unchanged);
+        }
+        return Err(unchanged.refusal(&format!("mirror {} still needs it", old.mirror)));
+    }
+    let mirrored = MirroredTopic::new(mirror, adoption.source_topic_id, TopicState::Resyncing);
+    let mut edit = TopicEdit::new(image, topic, mirrored);
+    for (partition, registration) in topic.iter() {
+        let first = edit.start_epoch(partition, registration);
+        let history = edit.history_mut(partition);
+        let MirrorHistory { mut mirrored_epochs, truncations, .. } = std::mem::take(history);
+        if mirrored_epochs.len() >= EPOCH_RANGES_MAX {
+            return Err(invalid(format!(
+                "topic {name} has been mirrored {EPOCH_RANGES_MAX} times: delete it here, so that it is copied whole"
+            )));
+        }
+        mirrored_epochs.push(EpochRange { first, end: None });
+        let switch_offset = Some(adoption.switch_offsets.get(partition as usize).copied().unwrap_or(0));
+        *history = MirrorHistory { mirrored_epochs, truncations, switch_offset, ..Default::default() };
+    }
+    Ok(edit)
+}
+
+pub(super) fn alter(batch: &mut Batch, name: &str, spec: MirrorSpec) -> Result<(), ControllerError> {
+    let mirror = Mirror { spec, ..existing(batch.image(), name)?.clone() };
+    check_mirror(name, &mirror.spec).map_err(invalid)?;
+    store(batch, MirrorCause::Operator, name, mirror)
+}
+
+/// A recorded fence never blocks the deletion: only a reachable source could clear it.
+pub(super) fn delete(batch: &mut Batch, name: String) -> Result<(), ControllerError> {
+    let image = batch.image().clone();
+    if image.mirrors().get(&name).is_none() {
+        return Ok(());
+    }
+    let Some((id, topic)) = image.mirrors().topics_of(&name).find(|(_, topic)| !topic.state.is_finished()) else {
+        return push(batch, MirrorCause::Operator, MirrorRecord::Removed { name });
+    };
+    let mut advice = match topic.state {
+        TopicState::Switching(_) => "wait until it is writable, or delete it".to_owned(),
+        TopicState::Returning { .. } => format!("finish the return, or cancel it with `rookery mirror pause {name}`"),
+        _ => format!(
+            "to keep the mirror's topics, run `rookery mirror promote {name}` or `rookery mirror failover {name}`; to \
+             discard them, run `rookery mirror pause {name}` and delete them"
+        ),
+    };
+    if image.mirrors().topics_of(&name).any(|(_, topic)| topic.state.is_mirrored() && topic.fence.is_some()) {
+        advice += ". A promotion still blocks writes to the source; deleting the topics now leaves it blocked";
+    }
+    Err(TopicEdit::of(&image, id)?.refusal(&advice))
+}
+
+pub(super) fn act(
+    cluster: &ClusterControl,
+    batch: &mut Batch,
+    name: &str,
+    topics: &[String],
+    action: MirrorAction,
+) -> Result<(), ControllerError> {
+    let image = batch.image().clone();
+    let mirror = existing(&image, name)?;
+    let is_whole = topics.is_empty();
+    let phase = if is_whole { mirror.phase.after(action) } else { mirror.phase };
+    let ids = if is_whole { affected(&image, name, action) } else { named(&image, name, topics)? };
+    if ids.is_empty() && matches!(action, MirrorAction::Return { .. }) {
+        return Err(invalid(format!("mirror {name} has no promoted or failed-over topic")));
+    }
+    let mut edits = Vec::new();
+    let mut skipped = None;
+    for id in ids {
+        let mut edit = TopicEdit::of(&image, id)?;
+        let before = edit.mirrored.state.clone();
+        match edit.mirrored.act(action) {
+            Ok(()) if edit.mirrored.state == before => {}
+            Ok(()) => edits.push(edit),
+            Err(why) if is_whole && action == MirrorAction::Resume => skipped = Some(edit.refusal(why)),
+            Err(why) => return Err(edit.refusal(why)),
+        }
+    }
+    // A stopped topic does not keep the others paused, but a `resume` without effect must say why.
+    if let Some(refusal) = skipped.filter(|_| edits.is_empty() && phase == mirror.phase) {
+        return Err(refusal);
+    }
+    for mut edit in edits {
+        if action == MirrorAction::Failover {
+            // The offsets of an unfinished adoption belong to the earlier switch.
+            let topic = edit.topic;
+            topic.iter().for_each(|(partition, _)| edit.history_mut(partition).switch_offset = None);
+        }
+        edit.push(cluster, batch, MirrorCause::Operator)?;
+    }
+    // Last, so that a new phase proves that all topics have changed.
+    store(batch, MirrorCause::Operator, name, Mirror { phase, ..mirror.clone() })
+}
+
+/// The topics that an action on the whole mirror applies to.
+fn affected(image: &MetadataImage, name: &str, action: MirrorAction) -> BTreeSet<TopicId> {
+    let applies = |state: &TopicState| match action {
+        MirrorAction::Pause => state.is_mirrored() || matches!(state, TopicState::Returning { .. }),
+        MirrorAction::Resume | MirrorAction::Promote { .. } | MirrorAction::Failover => state.is_mirrored(),
+        MirrorAction::Resync => matches!(state, TopicState::Stopped { .. }),
+        MirrorAction::Return { .. } => !state.is_mirrored(),
+    };
+    image.mirrors().topics_of(name).filter(|(_, topic)| applies(&topic.state)).map(|(id, _)| id).collect()
+}
+
+fn named(image: &MetadataImage, name: &str, topics: &[String]) -> Result<BTreeSet<TopicId>, ControllerError> {
+    let find = |topic: &String| {
+        let id = image.topics.id_of(topic).filter(|id| image.mirrors().topic(*id).is_some_and(|it| it.mirror == name));
+        id.ok_or_else(|| invalid(format!("mirror {name} has no topic {topic:.249}")))
+    };
+    topics.iter().map(find).collect()
+}

@@ -1,0 +1,87 @@
+//! Replays the records of mirrors, and tracks the topics whose replicas they affect.
+
+use super::{Impossible, MetadataDelta, ReplayError};
+use crate::ids::{MetadataOffset, TopicId, TopicIdPartition};
+use crate::image::MetadataImage;
+use crate::mirror::{MirrorRecord, TopicState};
+use crate::record::ConfigResource;
+use std::collections::BTreeSet;
+
+impl MetadataDelta {
+    /// The topics whose write mode, retention mode or mirror history may have changed. It omits
+    /// deleted topics, and may omit new ones.
+    #[doc(hidden)]
+    pub fn mirror_changes(&self) -> impl Iterator<Item = TopicId> {
+        self.mirror_changes.iter().copied().filter(|id| self.topics.name_of(*id).is_some())
+    }
+
+    /// [`Self::replay`] for a record of a mirror.
+    #[doc(hidden)]
+    pub fn replay_mirror(&mut self, index: MetadataOffset, record: &MirrorRecord) -> Result<(), ReplayError> {
+        self.enter(index)?;
+        self.note_mirror_change(record).map_err(|why| ReplayError { index, why })?;
+        self.topics.mirrors.apply(record.clone());
+        Ok(())
+    }
+
+    fn note_mirror_change(&mut self, record: &MirrorRecord) -> Result<(), Impossible> {
+        let before = &self.topics.mirrors;
+        let mut events = self.events.open();
+        match record {
+            MirrorRecord::Mirror { name, mirror } => {
+                let old = before.get(name);
+                let old_phase = old.map(|old| old.phase.name());
+                let is_altered = old.is_some_and(|old| old.spec != mirror.spec);
+                if is_altered {
+                    self.mirror_changes.extend(before.topics_of(name).map(|(id, _)| id));
+                }
+                if is_altered || old_phase != Some(mirror.phase.name()) {
+                    events.mirror_changed(name, ConfigResource::cluster(), old_phase, Some(mirror.phase.name()));
+                }
+            }
+            MirrorRecord::Removed { name } => {
+                self.mirror_changes.extend(before.topics_of(name).map(|(id, _)| id));
+                events.mirror_changed(
+                    name,
+                    ConfigResource::cluster(),
+                    before.get(name).map(|it| it.phase.name()),
+                    None,
+                );
+            }
+            MirrorRecord::Topic { id, topic } => {
+                let name = self.topics.name_of(*id).ok_or(Impossible::UnknownTopic(*id))?;
+                let old = before.topic(*id).map(|old| &old.state);
+                if old != Some(&topic.state) {
+                    self.mirror_changes.insert(*id);
+                }
+                let old = old.map(TopicState::name);
+                if old != Some(topic.state.name()) {
+                    let new = match &topic.state {
+                        TopicState::Stopped { message, .. } => format!("stopped: {message}"),
+                        state => state.name().to_owned(),
+                    };
+                    events.mirror_changed(&topic.mirror, ConfigResource::topic(name), old, Some(&new));
+                }
+            }
+            MirrorRecord::History { id, history } => {
+                self.topics.partition(*id).ok_or(Impossible::UnknownPartition(id.topic_id, id.partition))?;
+                self.mirror_changes.insert(id.topic_id);
+                // Followers give up committed records only after an unclean epoch.
+                if let Some(last) = history.truncations.last()
+                    && self.topics.unclean_epochs.get(id) < Some(&last.leader_epoch)
+                {
+                    self.topics.unclean_epochs.insert_mut(*id, last.leader_epoch);
+                }
+            }
+            MirrorRecord::GroupsRead { .. } | MirrorRecord::Copied { .. } => {}
+        }
+        Ok(())
+    }
+}
+
+/// [`MetadataDelta::mirror_changes`] for a snapshot: it includes each topic that was ever mirrored.
+pub(super) fn changes_between(base: &MetadataImage, new: &MetadataImage) -> BTreeSet<TopicId> {
+    let has_history = |topic_id| new.mirrors().history(TopicIdPartition { topic_id, partition: 0 }).is_some();
+    let ids = new.topics.iter().map(|topic| topic.id);
+    ids.filter(|id| has_history(*id) || base.is_read_only(*id) != new.is_read_only(*id)).collect()
+}

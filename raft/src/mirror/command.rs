@@ -1,0 +1,166 @@
+//! The requests that change mirrors. Each one is safe to repeat.
+
+use super::{CopiedEntry, MirrorSpec, SourceEpoch, SourceFence, StopCause};
+use crate::ids::{BrokerEpoch, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use uuid::Uuid;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum MirrorCommand {
+    /// All or nothing. `adopt` may take over switched topics of other mirrors, and clears their
+    /// `read.only`. It may also add topics to an existing mirror of the same source.
+    Create {
+        mirror: String,
+        spec: MirrorSpec,
+        source_cluster_id: String,
+        adopt: Vec<Adoption>,
+    },
+    Alter {
+        mirror: String,
+        spec: MirrorSpec,
+    },
+    /// Refused unless each topic is switched or returned. Keeps the topics.
+    Delete {
+        mirror: String,
+    },
+    /// No `topics` means the whole mirror: its phase, and each topic that the action applies to.
+    Act {
+        mirror: String,
+        topics: Vec<String>,
+        action: MirrorAction,
+    },
+    /// Makes the broker the coordinator, if `coordinator_epoch` is still the mirror's.
+    Claim {
+        mirror: String,
+        coordinator_epoch: i64,
+        broker: NodeId,
+        broker_epoch: BrokerEpoch,
+    },
+    Coordinator {
+        mirror: String,
+        coordinator_epoch: i64,
+        changes: Vec<CoordinatorChange>,
+    },
+    Leader {
+        broker: NodeId,
+        reports: Vec<LeaderReport>,
+    },
+}
+
+impl MirrorCommand {
+    /// The only node that may send the command, if it is about that node.
+    pub(crate) fn speaker(&self) -> Option<NodeId> {
+        match self {
+            Self::Claim { broker, .. } | Self::Leader { broker, .. } => Some(*broker),
+            _ => None,
+        }
+    }
+}
+
+/// For `Coordinator` and `Leader`: the index of each refused item, with the cause.
+pub type Refusals = Vec<(usize, String)>;
+
+/// An existing topic that becomes a mirror of its own former copy.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Adoption {
+    pub topic: String,
+    pub source_topic_id: Option<Uuid>,
+    /// By partition. A missing one counts as 0.
+    pub switch_offsets: Vec<i64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorAction {
+    Pause,
+    Resume,
+    Resync,
+    Promote { fence: bool },
+    Failover,
+    Return { finish: bool },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum CoordinatorChange {
+    /// Creates a topic that is mirrored from its first leader epoch.
+    CreateTopic {
+        name: String,
+        source_topic_id: Option<Uuid>,
+        partitions: i32,
+        configs: BTreeMap<String, String>,
+    },
+    Topic {
+        id: TopicId,
+        revision: i64,
+        change: TopicChange,
+    },
+    /// Recorded before the entry is created, and removed after it is deleted.
+    Copied {
+        entry: CopiedEntry,
+        exists: bool,
+    },
+    GroupsRead {
+        at_ms: i64,
+    },
+    /// Ends the promotion of the whole mirror.
+    Close,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum TopicChange {
+    Grow {
+        partitions: i32,
+    },
+    /// `None` removes a config.
+    Configs(BTreeMap<String, Option<String>>),
+    CaughtUp {
+        at_ms: i64,
+    },
+    Fence(Option<SourceFence>),
+    Stop {
+        cause: StopCause,
+        message: String,
+    },
+    /// One position for each partition. Clears the source epochs, and `caught_up_ms`.
+    Resynced {
+        source_topic_id: Option<Uuid>,
+        positions: Vec<ResyncPosition>,
+    },
+    /// The source is quiet, and all records and group offsets are here.
+    Switch,
+    Returned,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResyncPosition {
+    /// A batch boundary, if records must be removed. It may lie below the local log start.
+    pub truncate_to: Option<i64>,
+    /// The source's log start.
+    pub resume_offset: i64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LeaderReport {
+    pub partition: TopicIdPartition,
+    pub leader_epoch: LeaderEpoch,
+    /// The topic's revision.
+    pub revision: i64,
+    pub event: LeaderEvent,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum LeaderEvent {
+    /// Ascending, at most 8. Replaces the stored epochs from the first one's start offset on.
+    SourceEpochs(Vec<SourceEpoch>),
+    Stop {
+        cause: StopCause,
+        message: String,
+    },
+    /// The whole log is committed. The first report fixes the switch offset. One without open
+    /// transactions makes the partition writable.
+    Sealed {
+        log_end: i64,
+        source_end: Option<i64>,
+        open_transactions: u32,
+    },
+}

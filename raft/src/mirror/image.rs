@@ -1,0 +1,155 @@
+//! [`MirrorsImage`], the mirrors at one metadata offset, and the write mode that follows from it.
+
+use super::{
+    CopiedEntry, Mirror, MirrorAction, MirrorHistory, MirrorRecord, MirroredTopic, READ_ONLY, TopicState, WriteMode,
+};
+use crate::ids::{MetadataOffset, TopicId, TopicIdPartition};
+use crate::image::MetadataImage;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
+
+/// A clone shares the entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MirrorsImage {
+    mirrors: RedBlackTreeMapSync<String, Mirror>,
+    topics: RedBlackTreeMapSync<TopicId, MirroredTopic>,
+    histories: RedBlackTreeMapSync<TopicId, RedBlackTreeMapSync<i32, MirrorHistory>>,
+    /// No set is empty.
+    copied: RedBlackTreeMapSync<String, RedBlackTreeSetSync<CopiedEntry>>,
+}
+
+impl MirrorsImage {
+    pub fn get(&self, name: &str) -> Option<&Mirror> {
+        self.mirrors.get(name)
+    }
+
+    /// All mirrors, sorted by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Mirror)> {
+        self.mirrors.iter().map(|(name, mirror)| (name.as_str(), mirror))
+    }
+
+    /// The state of a topic that belongs to a mirror, also after its switch.
+    pub fn topic(&self, id: TopicId) -> Option<&MirroredTopic> {
+        self.topics.get(&id)
+    }
+
+    /// A mirror's topics, sorted by id. Scans the topics of all mirrors.
+    pub fn topics_of<'a>(&'a self, name: &str) -> impl Iterator<Item = (TopicId, &'a MirroredTopic)> + use<'a> {
+        let name = name.to_owned();
+        self.topics.iter().filter(move |(_, topic)| topic.mirror == name).map(|(id, topic)| (*id, topic))
+    }
+
+    /// `None` if the partition was never mirrored.
+    pub fn history(&self, id: TopicIdPartition) -> Option<&MirrorHistory> {
+        self.histories.get(&id.topic_id)?.get(&id.partition)
+    }
+
+    pub fn copied<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a CopiedEntry> + use<'a> {
+        self.copied_set(name).into_iter().flatten()
+    }
+
+    pub(crate) fn copied_set(&self, name: &str) -> Option<&RedBlackTreeSetSync<CopiedEntry>> {
+        self.copied.get(name)
+    }
+
+    pub(crate) fn apply(&mut self, record: MirrorRecord) {
+        match record {
+            MirrorRecord::Mirror { name, mirror } => self.mirrors.insert_mut(name, mirror),
+            MirrorRecord::Removed { name } => {
+                let before = self.clone();
+                for (id, _) in before.topics_of(&name) {
+                    self.topics.remove_mut(&id);
+                }
+                self.copied.remove_mut(&name);
+                self.mirrors.remove_mut(&name);
+            }
+            MirrorRecord::GroupsRead { name, at_ms } => {
+                if let Some(mirror) = self.mirrors.get_mut(&name) {
+                    mirror.groups_read_ms = Some(at_ms);
+                }
+            }
+            MirrorRecord::Copied { name, entry, exists } => {
+                let mut entries = self.copied.get(&name).cloned().unwrap_or_default();
+                if exists {
+                    entries.insert_mut(entry);
+                } else {
+                    entries.remove_mut(&entry);
+                }
+                if entries.is_empty() {
+                    self.copied.remove_mut(&name);
+                } else {
+                    self.copied.insert_mut(name, entries);
+                }
+            }
+            MirrorRecord::Topic { id, topic } => self.topics.insert_mut(id, topic),
+            MirrorRecord::History { id, history } => {
+                let mut partitions = self.histories.get(&id.topic_id).cloned().unwrap_or_default();
+                partitions.insert_mut(id.partition, history);
+                self.histories.insert_mut(id.topic_id, partitions);
+            }
+        }
+    }
+
+    pub(crate) fn remove_topic(&mut self, id: TopicId) {
+        self.topics.remove_mut(&id);
+        self.histories.remove_mut(&id);
+    }
+
+    /// The records that rebuild this image.
+    pub(crate) fn records(&self) -> impl Iterator<Item = MirrorRecord> {
+        let mirrors = self.iter().map(|(name, it)| MirrorRecord::Mirror { name: name.into(), mirror: it.clone() });
+        let copied = self.copied.iter().flat_map(|(name, entries)| {
+            entries.iter().map(move |it| MirrorRecord::Copied { name: name.clone(), entry: it.clone(), exists: true })
+        });
+        let topics = self.topics.iter().map(|(id, topic)| MirrorRecord::Topic { id: *id, topic: topic.clone() });
+        let histories = self.histories.iter().flat_map(|(&topic_id, partitions)| {
+            partitions.iter().map(move |(&partition, history)| MirrorRecord::History {
+                id: TopicIdPartition { topic_id, partition },
+                history: history.clone(),
+            })
+        });
+        mirrors.chain(copied).chain(topics).chain(histories)
+    }
+
+    /// Halts all mirrors for a quorum recovery, whose metadata may predate a switch.
+    pub(crate) fn halt(&mut self, offset: MetadataOffset) {
+        let before = self.clone();
+        for (name, mirror) in &before.mirrors {
+            let phase = mirror.phase.after(MirrorAction::Pause);
+            let halted = Mirror { phase, coordinator: None, coordinator_epoch: offset.0, ..mirror.clone() };
+            self.mirrors.insert_mut(name.clone(), halted);
+        }
+        for (id, topic) in &before.topics {
+            let mut topic = MirroredTopic { revision: offset.0, ..topic.clone() };
+            topic.halt();
+            self.topics.insert_mut(*id, topic);
+        }
+    }
+}
+
+impl MetadataImage {
+    #[doc(hidden)]
+    pub fn mirrors(&self) -> &MirrorsImage {
+        &self.topics.mirrors
+    }
+
+    /// Who may write to a partition. `Writable` if it does not exist.
+    #[doc(hidden)]
+    pub fn write_mode(&self, id: TopicIdPartition) -> WriteMode {
+        match self.mirrors().topic(id.topic_id).map(|topic| &topic.state) {
+            Some(state) if state.is_mirrored() => WriteMode::Mirrored {
+                is_fetching: state.is_fetching(),
+                is_promoting: matches!(state, TopicState::Promoting { .. }),
+            },
+            Some(TopicState::Switching(_)) if self.mirrors().history(id).is_some_and(MirrorHistory::is_open) => {
+                WriteMode::Switching
+            }
+            Some(TopicState::Returning { is_finishing: true, .. } | TopicState::Returned) => WriteMode::ReadOnly,
+            _ if self.is_read_only(id.topic_id) => WriteMode::ReadOnly,
+            _ => WriteMode::Writable,
+        }
+    }
+
+    pub(crate) fn is_read_only(&self, id: TopicId) -> bool {
+        self.topics.by_id(id).is_some_and(|topic| self.configs.topic(&topic.name, READ_ONLY) == Some("true"))
+    }
+}

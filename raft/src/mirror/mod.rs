@@ -1,0 +1,52 @@
+//! The metadata of mirrors, which copy topics from another cluster at the same offsets.
+//!
+//! # States of a mirrored topic
+//!
+//! | from | to | by |
+//! |---|---|---|
+//! | (new topic) | `Mirroring` | the mirror's coordinator |
+//! | (existing topic) | `Resyncing` | operator: adoption, for `reverse` |
+//! | `Mirroring`, `Promoting`, `Resyncing` | `Stopped` | a leader or the coordinator |
+//! | `Paused`, `Stopped` | `Stopped` | the coordinator |
+//! | `Mirroring`, `Promoting`, `Resyncing` | `Paused` (`Stopped` from `Resyncing`) | `pause` |
+//! | `Paused`, `Promoting`, `Stopped` unless it needs a resync | `Mirroring` | `resume` |
+//! | `Mirroring`, `Paused`, `Stopped` | `Resyncing` | `resync` |
+//! | `Resyncing` | `Mirroring` | the coordinator, with the truncations |
+//! | `Mirroring`, `Paused`, `Promoting` | `Promoting` | `promote` |
+//! | `Promoting` | `Switching` | the coordinator |
+//! | any of the above | `Switching` | `failover` |
+//! | `Switching` | `Switched` | the controller, when the last leader has reported |
+//! | `Switched`, `Returning` | `Returning` | `reverse` |
+//! | `Returning` | `Switched` | `pause` |
+//! | `Returning` and finishing | `Returned` | the coordinator |
+//!
+//! A quorum recovery pauses each mirror, stops its mirrored topics and cancels its returns.
+//!
+//! # Invariants
+//!
+//! 1. A leader epoch holds either mirrored batches or local ones, never both. A range of
+//!    [`MirrorHistory::mirrored_epochs`] begins and ends with a new leader epoch in the same entry.
+//!    If the partition has no leader, the range begins with the epoch of the next election.
+//! 2. A partition becomes writable only after its current leader has reported that the whole log is
+//!    committed and has no open transaction.
+//! 3. A [`MirrorHistory`] lives as long as its partition, even if the mirror is deleted.
+//! 4. A broker's command takes effect only with the current coordinator epoch or leader epoch, and
+//!    changes a topic's state only with the topic's current revision.
+//! 5. Only a resync or an adoption removes records from the end of a log.
+//! 6. Nothing here is a secret: credentials are in each node's files.
+
+mod command;
+mod image;
+pub(crate) mod limits;
+mod record;
+mod state;
+mod transitions;
+
+pub use command::*;
+pub use image::MirrorsImage;
+pub use limits::{PARTITIONS_MAX, REPORTED_EPOCHS_MAX, check_mirror};
+pub use record::MirrorRecord;
+pub use state::*;
+
+/// The topic config that refuses clients' writes. A promotion sets it on a Rookery source.
+pub const READ_ONLY: &str = "read.only";

@@ -1,0 +1,51 @@
+//! The records of mirrors, in the log and in snapshots (`metadata.version` 7).
+//!
+//! A record is MessagePack with structs as arrays, so an unknown field or variant is an error.
+
+use super::{CopiedEntry, Mirror, MirrorHistory, MirroredTopic};
+use crate::ids::{TopicId, TopicIdPartition};
+use crate::record::{Decoder, Encoder, RecordError};
+use serde::{Deserialize, Serialize};
+
+/// Sets or removes one value of the [`super::MirrorsImage`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorRecord {
+    Mirror {
+        name: String,
+        mirror: Mirror,
+    },
+    /// Also removes the mirror's topic states and copied entries.
+    Removed {
+        name: String,
+    },
+    /// Separate from `Mirror`, because an idle mirror writes it too.
+    GroupsRead {
+        name: String,
+        at_ms: i64,
+    },
+    Copied {
+        name: String,
+        entry: CopiedEntry,
+        exists: bool,
+    },
+    Topic {
+        id: TopicId,
+        topic: MirroredTopic,
+    },
+    History {
+        id: TopicIdPartition,
+        history: MirrorHistory,
+    },
+}
+
+impl MirrorRecord {
+    pub(crate) fn encode(&self, out: &mut Encoder) {
+        out.bytes(&rmp_serde::to_vec(self).expect("plain data can always be serialized"));
+    }
+
+    pub(crate) fn decode(input: &mut Decoder<'_>) -> Result<Self, RecordError> {
+        let bytes = input.slice()?;
+        rmp_serde::from_slice(bytes)
+            .map_err(|_| RecordError::UnknownValue { what: "mirror record of length", value: bytes.len() as u64 })
+    }
+}
