@@ -15,4 +15,5 @@ pub mod fetch_task;
 pub mod fetcher;
 mod pauses;
 pub(super) mod streams;
-pub(super) mod throttle;
+#[doc(hidden)]
+pub mod throttle;

@@ -1,0 +1,286 @@
+//! [`Copier`]: carries out a [`Cursor`]'s decisions on one local log.
+
+use super::LedPartition;
+use super::batches::Prefix;
+use super::cursor::{Cursor, Fetched, LocalLog, Phase, Rules, Setback, Step};
+use super::pacing::{Append, Backoff, Window, committed};
+use super::router::{Link, Route};
+use super::session::Wanted;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use rookery_protocol::batch::RecordBatchHeader;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::fetch::PartitionData;
+use rookery_raft::image::MetadataImage;
+use rookery_raft::mirror::LeaderEvent;
+use rookery_replica::ReplicaError;
+use rookery_storage::{AppendError, StorageError, blocking};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const PARTITION_FETCH_BYTES: usize = 4 << 20;
+/// For records that will probably be dropped: the first response reveals a new epoch, and a log
+/// that has refused an append may refuse the next.
+const TRIAL_FETCH_BYTES: usize = 64 << 10;
+const UNCOMMITTED_BYTES_MAX: usize = 2 * PARTITION_FETCH_BYTES;
+
+/// Keeps a partition out of the fetch session until it completes.
+pub type Wait = BoxFuture<'static, Result<(), String>>;
+
+pub(super) struct Copier {
+    pub led: LedPartition,
+    pub route: Route,
+    pub cursor: Cursor,
+    pub waiting_since: Option<Duration>,
+    /// When it last received records.
+    pub served_at: Duration,
+    pub error: Option<String>,
+    link: Arc<Link>,
+    expects_append: bool,
+    source_start: i64,
+    uncommitted: Window,
+    backoff: Backoff,
+}
+
+/// The effects of a response on the worker.
+#[derive(Default)]
+pub struct Outcome {
+    pub append: Option<Append>,
+    pub wait: Option<Wait>,
+}
+
+impl Copier {
+    pub fn new(link: Arc<Link>, led: LedPartition, route: Route) -> Self {
+        Self {
+            served_at: link.ctx.clock.now(),
+            led,
+            route,
+            link,
+            cursor: Cursor::default(),
+            waiting_since: None,
+            error: None,
+            expects_append: false,
+            source_start: 0,
+            uncommitted: Window::default(),
+            backoff: Backoff::default(),
+        }
+    }
+
+    /// Whether the validation still holds, as it does when a promotion begins. A resync that
+    /// truncates the log starts a leader epoch.
+    pub fn continues_as(&self, led: &LedPartition, route: Route) -> bool {
+        self.led.has_same_leader(led) && self.route == route
+    }
+
+    pub fn rules<'a>(&self, image: &'a MetadataImage) -> Rules<'a> {
+        let history = image.mirrors().history(self.led.id);
+        Rules {
+            epochs: history.map(|history| &history.source_epochs[..]).unwrap_or_default(),
+            resume_offset: history.map_or(0, |history| history.resume_offset),
+            is_first_copy: image
+                .mirrors()
+                .topic(self.led.id.topic_id)
+                .is_some_and(|topic| topic.caught_up_ms.is_none()),
+            is_compacted: image.is_compacted(&self.led.topic),
+            is_purged: !self.link.spec.local_retention && self.led.topic.ends_with("-repartition"),
+        }
+    }
+
+    pub fn wanted(&self) -> Option<Wanted> {
+        let (offset, bytes) = match self.cursor.phase() {
+            Phase::Unvalidated => return None,
+            Phase::Comparing(last) => {
+                (last.last_offset(), last.size().clamp(TRIAL_FETCH_BYTES / 4, PARTITION_FETCH_BYTES))
+            }
+            Phase::Copying(offset) => {
+                (offset, if self.expects_append { PARTITION_FETCH_BYTES } else { TRIAL_FETCH_BYTES })
+            }
+        };
+        Some(Wanted { offset, leader_epoch: self.route.leader.epoch, max_bytes: bytes as i32 })
+    }
+
+    pub fn receive(
+        &mut self,
+        data: PartitionData,
+        is_first: bool,
+        image: &MetadataImage,
+        now: Duration,
+    ) -> Result<Outcome, Setback> {
+        rookery_client::check(data.error_code, None).map_err(|error| match error.kafka() {
+            Some(ErrorCode::CorruptMessage) => self.cursor.invalid_batch(error),
+            _ => Setback::Source(format!("the source returned {error}")),
+        })?;
+        let records = data.records.unwrap_or_default().into_bytes();
+        let fetched = Fetched { records, high_watermark: data.high_watermark, is_first };
+        let rules = self.rules(image);
+        let mut outcome = Outcome::default();
+        let was_validated = self.cursor.source_end().is_some();
+        let mut step = self.cursor.fetched(&fetched, rules, now)?;
+        self.source_start = data.log_start_offset.clamp(0, data.high_watermark.max(0));
+        if let Step::Skip(offset) = step {
+            self.skip(offset)?;
+            step = self.cursor.fetched(&fetched, rules, now)?;
+        }
+        match step {
+            Step::Nothing | Step::Skip(_) => {}
+            Step::Fill(end) => self.fill(end)?,
+            Step::Append(prefix) => {
+                self.served_at = now;
+                outcome = self.append_prefix(fetched.records, prefix, now)?;
+            }
+        }
+        if !was_validated && self.cursor.source_end().is_some() {
+            self.error = None;
+        }
+        if outcome.append.is_some() || self.cursor.is_caught_up() {
+            self.error = None;
+            self.backoff = Backoff::default();
+        }
+        Ok(outcome)
+    }
+
+    /// A wait for the high watermark, if too many bytes are uncommitted.
+    pub fn backpressure(&mut self) -> Option<Wait> {
+        let oldest = self.uncommitted.excess(UNCOMMITTED_BYTES_MAX)?;
+        Some(committed(oldest.replica, oldest.leader_epoch, oldest.end).boxed())
+    }
+
+    pub fn set_back(&mut self, setback: Setback) -> Wait {
+        let delay = sleep(self.backoff.next_delay());
+        match setback {
+            Setback::Refetch => {}
+            Setback::Local(why) => self.error = Some(why),
+            Setback::Source(why) => {
+                self.error = Some(why);
+                self.cursor.invalidate();
+                self.link.refresh.notify_one();
+            }
+            Setback::Stop(cause, why) => {
+                let message = format!("partition {}: {why}", self.led.id.partition);
+                self.error = Some(why);
+                self.cursor.invalidate();
+                let report = self.link.reporter.report(self.led.report(LeaderEvent::Stop { cause, message }));
+                return delay.then(|()| report).boxed();
+            }
+        }
+        delay.map(Ok).boxed()
+    }
+
+    /// Updates the tracker. `sent_at` is the time of a request that has confirmed the source's end.
+    pub fn publish(&self, sent_at: Option<Duration>) {
+        let high_watermark = self.led.replica.high_watermark();
+        let mut tracker = self.led.tracker.lock();
+        tracker.is_validated = self.cursor.source_end().is_some();
+        tracker.error.clone_from(&self.error);
+        if let Some((source_end, sent_at)) = self.cursor.source_end().zip(sent_at) {
+            tracker.source_start = Some(self.source_start);
+            tracker.sample(source_end, sent_at);
+        }
+        tracker.committed(high_watermark);
+    }
+
+    /// The end of the committed records that the source has deleted, if any are still here.
+    pub fn due_log_start(&self) -> Option<i64> {
+        if self.link.spec.local_retention || self.cursor.source_end().is_none() {
+            return None;
+        }
+        let start = self.source_start.min(self.led.replica.high_watermark());
+        (start > self.led.replica.log().offsets().log_start).then_some(start)
+    }
+
+    fn skip(&mut self, offset: i64) -> Result<(), Setback> {
+        let local = self.led.replica.log().offsets();
+        if self.link.spec.local_retention && local.log_start < local.log_end {
+            return self.fill(offset);
+        }
+        // Above the log end, this reads nothing from the disk.
+        self.led.replica.follow_source_log_start(offset, self.led.leader_epoch).map_err(|error| self.refused(error))?;
+        self.cursor.advanced(offset);
+        Ok(())
+    }
+
+    fn append_prefix(&mut self, mut records: Bytes, prefix: Prefix, now: Duration) -> Result<Outcome, Setback> {
+        let mut outcome = Outcome::default();
+        self.expects_append = true;
+        if let Some(last) = prefix.last {
+            let start = self.cursor.log_end();
+            records.truncate(prefix.bytes);
+            // The log stops before a damaged batch, which then comes first in the next response.
+            let appended = self.led.replica.append_mirrored(records, self.led.leader_epoch, start);
+            let end = appended.map_err(|error| self.refused(error))?;
+            self.cursor.advanced(end);
+            self.led.tracker.lock().appended(prefix.bytes, end - start, last.max_timestamp, now);
+            let replica = self.led.replica.clone();
+            let append =
+                Append { replica, leader_epoch: self.led.leader_epoch, end, bytes: prefix.bytes, at: Instant::now() };
+            self.uncommitted.push(append.clone());
+            outcome.append = Some(append);
+        }
+        if !prefix.new_epochs.is_empty() {
+            let report = self.led.report(LeaderEvent::SourceEpochs(prefix.new_epochs));
+            outcome.wait = Some(self.link.reporter.report(report).boxed());
+        }
+        Ok(outcome)
+    }
+
+    fn fill(&mut self, end: i64) -> Result<(), Setback> {
+        let appended = self.led.replica.append_mirrored_gap(end, self.led.leader_epoch, self.cursor.log_end());
+        appended.map_err(|error| self.refused(error))?;
+        self.cursor.advanced(end);
+        Ok(())
+    }
+
+    fn refused(&mut self, error: ReplicaError) -> Setback {
+        match error {
+            ReplicaError::Append(AppendError::CorruptBatch(_) | AppendError::InvalidBatch(_)) => {
+                self.cursor.invalid_batch(error)
+            }
+            ReplicaError::NotEnoughReplicas
+            | ReplicaError::ShortOfSpace
+            | ReplicaError::Storage(StorageError::QueueFull { .. }) => {
+                self.expects_append = false;
+                Setback::Local(format!("cannot write to the local log: {error}"))
+            }
+            _ => {
+                self.cursor.invalidate();
+                Setback::Local(format!("cannot write to the local log: {error}"))
+            }
+        }
+    }
+}
+
+impl Drop for Copier {
+    fn drop(&mut self) {
+        self.led.tracker.lock().is_validated = false;
+    }
+}
+
+/// The local side of a validation.
+pub(super) async fn local_log(led: LedPartition) -> Result<LocalLog, Setback> {
+    let position = led.replica.mirror_position().filter(|position| position.leader_epoch == led.leader_epoch);
+    let end = position.ok_or(Setback::Refetch)?.log_end;
+    let read = blocking(move || {
+        let batch = led.replica.last_batch(led.leader_epoch).map_err(|error| error.to_string())?;
+        batch.map(|batch| RecordBatchHeader::parse(&batch)).transpose().map_err(|error| error.to_string())
+    });
+    match read.await {
+        // A worker that is being replaced may have appended meanwhile.
+        Some(Ok(last_batch)) if last_batch.is_none_or(|last| last.next_offset() <= end) => {
+            Ok(LocalLog { end, last_batch })
+        }
+        Some(Err(why)) => Err(Setback::Local(format!("cannot read the last local batch: {why}"))),
+        _ => Err(Setback::Refetch),
+    }
+}
+
+/// A log start that fails to move is still due at the next sweep.
+pub(super) async fn follow_log_starts(due: Vec<(LedPartition, i64)>) {
+    for (led, start) in due {
+        let id = led.id;
+        if let Some(Err(error)) = blocking(move || led.replica.follow_source_log_start(start, led.leader_epoch)).await {
+            tracing::debug!(partition = %id, %error, "cannot follow the source's log start");
+        }
+    }
+}
