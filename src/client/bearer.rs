@@ -10,7 +10,7 @@ use serde::Deserialize;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+pub(super) const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]

@@ -1,9 +1,9 @@
 //! One connection to one broker, over any stream type.
 
-use super::frames::{self, Framed};
+use super::frames::{self, FrameMemory, Framed};
 use super::pipeline::{self, Requests, Responses};
 use super::sasl::{RoundTrip, SaslSession};
-use super::stream::{self, CONNECT_MAX, Stream};
+use super::stream::{self, CONNECT_MAX, Dialer, Stream};
 use super::{ClientError, ClientSecurity};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
@@ -52,7 +52,7 @@ pub struct Connection<S = TcpStream> {
 impl Connection<TcpStream> {
     /// Connects over plain TCP and requests the broker's API versions.
     pub async fn open(address: &str, client_id: &'static str) -> Result<Self, ClientError> {
-        Self::handshake(stream::socket(address).await?, address, client_id).await
+        Self::handshake(stream::socket(address).await?, address, client_id, None).await
     }
 
     /// Whether the broker has neither closed the connection nor sent unrequested bytes.
@@ -71,11 +71,32 @@ impl Connection<Stream> {
         client_id: &'static str,
         security: &ClientSecurity,
     ) -> Result<Self, ClientError> {
-        let mut connection =
-            Self::handshake(stream::connect(address, security.tls.as_ref()).await?, address, client_id).await?;
+        Self::connect_with(address, client_id, security, None, None).await
+    }
+
+    /// Like [`Self::connect`], optionally over another transport and with counted responses.
+    #[doc(hidden)]
+    pub async fn connect_with(
+        address: &str,
+        client_id: &'static str,
+        security: &ClientSecurity,
+        dialer: Option<&Dialer>,
+        memory: Option<FrameMemory>,
+    ) -> Result<Self, ClientError> {
+        let stream = match dialer {
+            Some(dial) => dial(address).await?,
+            None => stream::connect(address, security.tls.as_ref()).await?,
+        };
+        let mut connection = Self::handshake(stream, address, client_id, memory).await?;
         connection.sasl = security.login.clone().map(|login| SaslSession::new(login, address, client_id));
         connection.authenticate_if_due().await?;
         Ok(connection)
+    }
+
+    /// Changes how later responses are counted.
+    #[doc(hidden)]
+    pub fn count_responses(&mut self, memory: FrameMemory) {
+        self.framed.memory = Some(memory);
     }
 
     /// Sends a request for the HTTP API. After an error the connection must be dropped.
@@ -118,9 +139,14 @@ impl Connection<Stream> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Requests the broker's API versions on a new stream. `address` names the broker in errors.
-    async fn handshake(stream: S, address: &str, client_id: &'static str) -> Result<Self, ClientError> {
+    async fn handshake(
+        stream: S,
+        address: &str,
+        client_id: &'static str,
+        memory: Option<FrameMemory>,
+    ) -> Result<Self, ClientError> {
         let offered = Offered(BTreeMap::new());
-        let framed = Framed { stream, buffer: BytesMut::new() };
+        let framed = Framed { stream, buffer: BytesMut::new(), memory, held: None };
         let mut connection =
             Connection { address: address.to_owned(), client_id, framed, offered, correlation_id: 0, sasl: None };
         // A client id may be any text, but brokers validate the software name (KIP-511).
@@ -192,7 +218,7 @@ mod tests {
     async fn connected() -> (Connection<Stream>, DuplexStream) {
         let (stream, mut broker) = buffered_stream();
         let (connection, _) = tokio::join!(
-            Connection::handshake(stream, "mock", "test"),
+            Connection::handshake(stream, "mock", "test", None),
             respond(&mut broker, |key| panic!("{key:?} before ApiVersions")),
         );
         (connection.unwrap(), broker)
@@ -225,6 +251,19 @@ mod tests {
             let frame = timeout(CONNECT_MAX, responses.receive()).await.expect("the request was flushed");
             assert!(frames::decode::<InitProducerIdRequest>(frame.unwrap(), 4, id).is_ok());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_counted_response_waits_until_the_previous_one_is_dropped() {
+        let (mut connection, mut broker) = connected().await;
+        let pool = rookery_base::memory::Pool::new("test", 10);
+        connection.count_responses(FrameMemory::UntilDropped(pool.clone()));
+        tokio::spawn(async move { broker.write_all(b"\0\0\0\x05first\0\0\0\x06second").await });
+        let first = connection.receive().await.unwrap();
+        assert!(timeout(CONNECT_MAX, connection.receive()).await.is_err());
+        drop(first);
+        assert_eq!(connection.receive().await.unwrap(), "second");
+        assert_eq!(pool.in_use(), 0);
     }
 
     #[tokio::test(start_paused = true)]

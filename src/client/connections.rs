@@ -33,10 +33,24 @@ pub struct ClientConfig {
     pub silence: Option<Silence>,
 }
 
+/// Opens the connections of a pool. It may refuse an address, or check the broker first.
+pub trait Connector: Send + Sync {
+    /// Boxed, so that a TLS handshake does not enlarge the future of every request.
+    fn connect<'a>(&'a self, address: &'a str, client_id: &'static str) -> Connecting<'a>;
+}
+
+pub type Connecting<'a> = BoxFuture<'a, Result<Connection<Stream>, ClientError>>;
+
+impl Connector for ClientSecurity {
+    fn connect<'a>(&'a self, address: &'a str, client_id: &'static str) -> Connecting<'a> {
+        Box::pin(Connection::connect(address, client_id, self))
+    }
+}
+
 /// Connections to any number of brokers.
 pub struct Connections {
     config: ClientConfig,
-    security: ClientSecurity,
+    connector: Arc<dyn Connector>,
     /// If set, it carries every request, and addresses only name the broker in errors.
     relay: Option<Box<dyn Relay>>,
     places: Mutex<BTreeMap<String, Arc<Places>>>,
@@ -56,7 +70,12 @@ impl Connections {
 
     #[doc(hidden)]
     pub fn secured(config: ClientConfig, security: ClientSecurity) -> Self {
-        Self { config, security, relay: None, places: Mutex::default() }
+        Self::with_connector(config, Arc::new(security))
+    }
+
+    #[doc(hidden)]
+    pub fn with_connector(config: ClientConfig, connector: Arc<dyn Connector>) -> Self {
+        Self { config, connector, relay: None, places: Mutex::default() }
     }
 
     #[doc(hidden)]
@@ -79,7 +98,7 @@ impl Connections {
             let _place = places.free.acquire().await.expect("it is never closed");
             let mut connection = match places.take() {
                 Some(kept) => kept,
-                None => self.connect(address).await?,
+                None => self.connector.connect(address, self.config.client_id).await?,
             };
             let answer = connection.ask(request, version_max).await?;
             // One that failed is not kept.
@@ -104,11 +123,6 @@ impl Connections {
     pub async fn ask_one_of<R: Request>(&self, addresses: &[String], request: &R) -> Result<R::Response, ClientError> {
         let brokers: Vec<_> = addresses.iter().map(|address| (self, address.as_str())).collect();
         ask_in_turn(&brokers, request).await
-    }
-
-    /// Boxed, so that a TLS handshake does not enlarge the future of every request.
-    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Connection<Stream>, ClientError>> {
-        Box::pin(Connection::connect(address, self.config.client_id, &self.security))
     }
 
     fn places(&self, address: &str) -> Arc<Places> {
@@ -164,9 +178,10 @@ impl Places {
 }
 
 /// Kafka's names tell. Producer ids that nobody uses harm nobody.
-fn changes_nothing(key: ApiKey) -> bool {
+pub fn changes_nothing(key: ApiKey) -> bool {
     let name = key.name();
     name.contains("Describe")
         || name.starts_with("List")
+        || key == ApiKey::ApiVersions
         || matches!(key, ApiKey::Metadata | ApiKey::FindCoordinator | ApiKey::OffsetFetch | ApiKey::InitProducerId)
 }

@@ -3,6 +3,7 @@
 use super::sasl::RoundTrip;
 use super::{ClientError, FRAME_BYTES_MAX};
 use bytes::{Buf, Bytes, BytesMut};
+use rookery_base::memory::{Held, Pool};
 use rookery_base::outgoing::Outgoing;
 use rookery_protocol::codec::Segments;
 use rookery_protocol::messages::header::read_response;
@@ -37,10 +38,21 @@ pub(super) async fn write(stream: &mut (impl AsyncWrite + Unpin), frame: Segment
     stream.flush().await
 }
 
+/// The pool in which a response waits for its memory, once its length is known.
+#[derive(Clone)]
+pub enum FrameMemory {
+    WhileRead(Pool),
+    /// Until the last slice of the frame is dropped.
+    UntilDropped(Pool),
+}
+
 /// A stream, and the bytes of it that are read but not yet returned.
 pub(super) struct Framed<S> {
     pub stream: S,
     pub buffer: BytesMut,
+    pub memory: Option<FrameMemory>,
+    /// The reservation for the frame that is being read.
+    pub held: Option<Held>,
 }
 
 impl<S: AsyncRead + Unpin> Framed<S> {
@@ -52,14 +64,27 @@ impl<S: AsyncRead + Unpin> Framed<S> {
         })
     }
 
+    fn take_frame(&mut self, whole: usize) -> Bytes {
+        self.buffer.advance(PREFIX_BYTES);
+        let frame = self.buffer.split_to(whole - PREFIX_BYTES).freeze();
+        let Some(held) = self.held.take() else { return frame };
+        // Otherwise the allocation would outlive its reservation.
+        self.buffer = BytesMut::from(&self.buffer[..]);
+        if matches!(self.memory, Some(FrameMemory::UntilDropped(_))) { held.attach(frame) } else { frame }
+    }
+
     async fn read(&mut self, read_ahead: usize) -> io::Result<Bytes> {
         loop {
-            let mut missing = read_ahead;
+            let mut missing = if self.memory.is_some() { PREFIX_BYTES } else { read_ahead };
             if let Some(prefix) = self.buffer.first_chunk() {
                 let whole = PREFIX_BYTES + body_length(*prefix)?;
+                if let Some(FrameMemory::WhileRead(pool) | FrameMemory::UntilDropped(pool)) = &self.memory
+                    && self.held.is_none()
+                {
+                    self.held = Some(pool.take(whole).await);
+                }
                 if self.buffer.len() >= whole {
-                    self.buffer.advance(PREFIX_BYTES);
-                    return Ok(self.buffer.split_to(whole - PREFIX_BYTES).freeze());
+                    return Ok(self.take_frame(whole));
                 }
                 missing = whole - self.buffer.len();
             }

@@ -1,4 +1,4 @@
-//! A small Kafka client for the command line, the load tool and the HTTP API.
+//! A small Kafka client for the command line, the load tool, the HTTP API and mirrors.
 //!
 //! The caller passes a request and its destination. It gets the response, or a [`ClientError`] that
 //! says what happened, whether a retry can help and whether the request may have taken effect.
@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `stream` | the stream type, and the one function that connects it |
 //! | `security`, `sasl`, `bearer` | TLS and SASL settings, authentication, OAuth tokens |
+//! | `properties` | the connection settings in Kafka's client properties file |
 //! | `relay` | requests that travel in envelopes instead of connections |
 //! | `tunnel` | requests for the HTTP API over a Kafka connection |
 //! | [`Connection`] | version negotiation and one request at a time, over any stream type |
@@ -44,6 +45,7 @@ pub mod offset_reset;
 mod partition;
 mod partitioner;
 mod pipeline;
+pub mod properties;
 #[doc(hidden)]
 pub mod queue_setup;
 pub mod quotas;
@@ -60,8 +62,8 @@ pub mod users;
 pub use assignor::Assignor;
 pub use cluster::{Bootstrap, Cluster};
 pub use connection::{Connection, FRAME_BYTES_MAX, Offered};
-pub use connections::ask_in_turn;
 pub use connections::{ClientConfig, Connections, Silence};
+pub use connections::{Connecting, Connector, ask_in_turn, changes_nothing};
 pub use error::{ClientError, check};
 pub use isolation::{BatchFilter, IsolationLevel, skip_invisible};
 pub use partition::produce_request;
@@ -71,7 +73,7 @@ pub use partitioner::partition_of_key;
 pub(crate) use relay::Relay;
 pub use rookery_base::clock::unix_ms as now_ms;
 pub use security::ClientSecurity;
-pub use stream::Stream;
+pub use stream::{Dialer, Stream};
 
 /// `HOST:PORT`; an IPv6 address gets its brackets.
 pub fn address(host: &str, port: impl std::fmt::Display) -> String {

@@ -27,11 +27,13 @@ struct Writer {
     sasl_responses: mpsc::Receiver<Bytes>,
 }
 
-pub(super) fn split(Framed { stream, buffer }: Framed<Stream>, sasl: Option<SaslSession>) -> (Requests, Responses) {
+pub(super) fn split(framed: Framed<Stream>, sasl: Option<SaslSession>) -> (Requests, Responses) {
+    let Framed { stream, buffer, memory, held } = framed;
     let (read, write) = tokio::io::split(stream);
     let (sender, receiver) = mpsc::channel(1);
     let writer = Writer { half: write, sasl_responses: receiver };
-    (Requests { writer, sasl }, Responses { framed: Framed { stream: read, buffer }, sasl_responses: sender })
+    let framed = Framed { stream: read, buffer, memory, held };
+    (Requests { writer, sasl }, Responses { framed, sasl_responses: sender })
 }
 
 impl Requests {

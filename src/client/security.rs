@@ -57,9 +57,20 @@ impl ClientSecurity {
 impl Login {
     fn new(get: Lookup<'_>) -> Result<Self, String> {
         let mechanism = get("sasl.mechanism").or_else(|| get("sasl.mechanisms"));
-        let mechanism = mechanism.and_then(|name| Mechanism::from_name(&name.to_ascii_uppercase()));
-        let mechanism =
-            mechanism.ok_or("sasl.mechanism: expected PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")?;
+        let name = mechanism.unwrap_or_default().to_ascii_uppercase();
+        let modules = ["sasl.jaas.config", "sasl.login.callback.handler.class"];
+        let uses = |class: &str| modules.iter().any(|key| get(key).is_some_and(|text| text.contains(class)));
+        let mechanism = Mechanism::from_name(&name);
+        let lacks_endpoint = mechanism == Some(Mechanism::OAuthBearer) && get(super::bearer::URL).is_none();
+        let is_iam = name == "AWS_MSK_IAM" || (lacks_endpoint && uses("msk.auth.iam"));
+        let mechanism = mechanism.filter(|_| !is_iam).ok_or_else(|| {
+            let hint = match () {
+                () if is_iam => "; Amazon MSK's IAM login is not supported",
+                () if name == "GSSAPI" || uses("Krb5LoginModule") => "; Kerberos is not supported",
+                () => "",
+            };
+            format!("sasl.mechanism: expected PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER{hint}")
+        })?;
         let module = get("sasl.jaas.config").map(|text| jaas::parse(&text)).transpose();
         let module = module.map_err(|why| format!("sasl.jaas.config: {why}"))?;
         let option = |name: &str| Some(module.as_ref()?.options.get(name)?.as_str().to_owned());

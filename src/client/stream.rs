@@ -4,9 +4,11 @@
 //! buffer until they are flushed, and the socket is out of reach.
 
 use super::ClientError;
+use futures_util::future::BoxFuture;
 use rookery_security::tls::ClientTls;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
@@ -18,6 +20,9 @@ const RESOLVE_MAX: Duration = Duration::from_secs(5);
 
 /// A stream to a broker, over any transport.
 pub type Stream = Box<dyn Transport>;
+
+/// Opens the stream to `HOST:PORT` in place of TCP and TLS, for simulations.
+pub type Dialer = Arc<dyn Fn(&str) -> BoxFuture<'static, Result<Stream, ClientError>> + Send + Sync>;
 
 /// What a [`Stream`] needs of its transport.
 pub trait Transport: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
