@@ -241,6 +241,39 @@ groups:
         annotations:
           summary: "Records on {{ $labels.instance }} were deleted before a share group finished them"
           what_to_do: "Add consumers, or keep the topic's retention above the group's lag and delays"
+      - alert: RookeryMirrorStopped
+        expr: max by (job, mirror) (rookery_mirror_topics{state="stopped"}) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} topics of mirror {{ $labels.mirror }} have stopped"
+          what_to_do: "`rookery why mirror NAME` shows the cause and the choices; the topics keep their data"
+      - alert: RookeryMirrorFailing
+        expr: max by (job, mirror) (rookery_mirror_errors) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has {{ $value }} errors"
+          what_to_do: "`rookery mirror status NAME` lists them, such as an unreachable source or a missing permission"
+      # A first copy is far behind too, but its lag shrinks.
+      - alert: RookeryMirrorLagging
+        expr: >-
+          max by (job, mirror) (rookery_mirror_lag_records) > 0
+          and
+          max by (job, mirror) (rookery_mirror_lag_records) >= max by (job, mirror) (rookery_mirror_lag_records offset 10m)
+          unless
+          max by (job, mirror) (rookery_mirror_lag_seconds) <= 60
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is {{ $value }} records behind and is not catching up"
+          what_to_do: "Check its throttle, the source's quotas and the network; `rookery mirror status NAME` shows each topic"
+      - alert: RookeryMirrorSourceWritten
+        expr: max by (job, mirror) (rookery_mirror_source_records_after_promotion) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The source of mirror {{ $labels.mirror }} has received {{ $value }} records since the promotion"
+          what_to_do: "Move the remaining producers, and produce these records here; `rookery mirror status NAME` names the topics"
       - alert: RookeryCertificateExpires
         expr: rookery_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 10m

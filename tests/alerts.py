@@ -163,6 +163,15 @@ threshold("QueueStalled", NODE, "share_partitions_stalled", good=BLIP)
 threshold("QueueStateRefused", NODE, "share_state_writes_refused_total", *GROWS)
 threshold("QueueRecordsRemoved", NODE, "share_records_removed_total", *GROWS)
 
+MIRROR = f"{CLUSTER},mirror=m"
+paused = ["mirror_topics{mirror=m,state=paused} 1x40"]
+threshold("MirrorStopped", MIRROR, "mirror_topics{mirror=m,state=stopped}", good=BLIP, beside=paused)
+threshold("MirrorFailing", MIRROR, "mirror_errors{mirror=m}", good=BLIP)
+threshold("MirrorLagging", MIRROR, "mirror_lag_records{mirror=m}", "900+9x40", "900-9x40")
+steady = ["mirror_lag_records{mirror=m} 900x40"]
+threshold("MirrorLagging", MIRROR, "mirror_lag_seconds{mirror=m}", "61x40", "60x40", steady)
+threshold("MirrorSourceWritten", MIRROR, "mirror_source_records_after_promotion{mirror=m}")
+
 GROUP = f"{CLUSTER},group=g,topic=t"
 END = "partition_high_watermark{topic=t,partition=0}"
 COMMITTED = "group_committed_offset{instance=2,group=g,topic=t,partition=0}"

@@ -5,9 +5,11 @@
 
 use super::connection_bounds::FollowedBounds;
 use super::context::NodeContext;
+use super::envelopes::EnvelopeDispatcher;
 use super::error::StartError;
 use super::hooks::{BrokerDirectories, Hooks};
 use super::log_dirs::{DirectoryMonitor, resume_moves, send_assignments};
+use super::mirrors::MirrorStarter;
 use super::pulse::while_it_beats;
 use super::room::Room;
 use super::settings;
@@ -15,7 +17,7 @@ use super::state_limits::StateLimits;
 use super::store_keeper::StoreKeeper;
 use super::tasks::{CLOSE_MAX, TaskGroup};
 use crate::handlers::Handlers;
-use crate::net::{Admission, ConnectionBounds};
+use crate::net::{Admission, ConnectionBounds, RequestBudget};
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -80,6 +82,9 @@ pub struct BrokerRole {
     pub state: watch::Receiver<BrokerState>,
     /// The budgets of group, producer, transaction and share-partition state.
     pub state_budgets: [StateBudget; 4],
+    /// Shared by the listeners and the envelopes.
+    pub(super) request_budget: RequestBudget,
+    mirrors: MirrorStarter,
     /// Keeps the channel open after a refused registration. Otherwise the store keeper could end
     /// first, and the node would report that instead of the refusal.
     registration: watch::Sender<Option<Registration>>,
@@ -170,7 +175,15 @@ impl BrokerRole {
         let state_budgets = [group_budget, producer_budget, transaction_budget, share_budget];
         node.pool.stalls().watch_budgets(&state_budgets);
         let limits = Arc::new(StateLimits { configs: config.broker_configs.clone(), budgets: state_budgets.clone() });
-        node.publishers.begin(vec![limits, replicas.clone(), group_elections, transaction_elections, bounds]);
+        let mirrors = MirrorStarter::new(broker.clone());
+        node.publishers.begin(vec![
+            limits,
+            replicas.clone(),
+            group_elections,
+            transaction_elections,
+            bounds,
+            mirrors.publisher(),
+        ]);
 
         tasks.spawn_vital(
             "the replica manager",
@@ -196,6 +209,9 @@ impl BrokerRole {
             admission,
             state,
             state_budgets,
+            request_budget: RequestBudget::new(config.limits.memory.requests)
+                .with_frame_max(config.limits.request_bytes),
+            mirrors,
             registration: wiring.registration,
             lifecycle: wiring.lifecycle,
             coordinators: wiring.coordinators,
@@ -215,6 +231,19 @@ impl BrokerRole {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+    }
+
+    /// Serves envelopes and runs mirrors. Both need current metadata, so call it after
+    /// [`Self::wait_until_registered`].
+    pub fn serve_internally(&self, node: &NodeContext) {
+        node.envelopes.open(EnvelopeDispatcher {
+            handlers: Arc::downgrade(&self.handlers),
+            budget: self.request_budget.clone(),
+            frame_bytes_max: node.config.limits.request_bytes,
+            tracker: node.tasks.group.tracker.clone(),
+            stop: node.tasks.stop_token(),
+        });
+        self.mirrors.spawn(node, self);
     }
 
     /// Has the controller move this broker's leaderships away, then ends the heartbeats.

@@ -11,6 +11,7 @@ use rookery_base::config::ServerConfig;
 use rookery_broker::{ControllerChannel, Departures, MetadataCell, QuorumAdmin};
 use rookery_client::envelope::EnvelopeService;
 use rookery_coordinator::transaction::TransactionService;
+use rookery_mirror::{MirrorParts, MirrorService};
 use rookery_peer::{AddressBook, LocalIdentity, PeerEvents, PeerIdentity, PeerPool};
 use rookery_raft::ids::{DirectoryId, QuorumNodeId};
 use rookery_replica::{ReplicaLane, Unpackers};
@@ -43,6 +44,7 @@ pub struct NodeContext {
     pub balancer: Balancer,
     pub history: History,
     pub envelopes: Arc<EnvelopeService>,
+    pub mirrors: Arc<MirrorService>,
     pub departures: Arc<Departures>,
     /// Decompression memory, shared by the broker and the HTTP API.
     pub unpackers: Unpackers,
@@ -73,7 +75,18 @@ impl NodeContext {
         }
         let clock = NodeClock::start();
         let share_memory = config.limits.memory.share_groups();
+        let config = Arc::new(config);
+        let envelopes = Arc::new(EnvelopeService::default());
+        let unpackers = Unpackers::new(config.limits.memory.unpacking);
         Self {
+            mirrors: MirrorService::new(MirrorParts {
+                config: config.clone(),
+                metadata: Arc::new(metadata.clone()),
+                pool: pool.clone(),
+                envelopes: envelopes.clone(),
+                clock: Arc::new(clock),
+                unpackers: unpackers.clone(),
+            }),
             group_summaries: GroupSummaries::new(config.node_id),
             share_router: ShareRouter::new(
                 config.node_id,
@@ -85,15 +98,15 @@ impl NodeContext {
             balancer: Balancer::new(config.node_id, Arc::new(metadata.clone()), &pool),
             history: History::new(config.node_id, &pool, config.limits.memory.history()),
             quorum_admin: QuorumAdmin::new(config.node_id, voters, metadata.clone(), pool.clone()),
-            unpackers: Unpackers::new(config.limits.memory.unpacking),
+            unpackers,
             transaction_service: Arc::new(TransactionService::new(config.limits.memory.transaction_coordinator())),
             addresses: Arc::new(Addresses::new(config.node_id, addresses)),
             former_ids: Vec::new(),
-            config: Arc::new(config),
+            config,
             security,
             clock,
             publishers: Arc::default(),
-            envelopes: Arc::default(),
+            envelopes,
             replica_lane: ReplicaLane::default(),
             tasks,
             identity,

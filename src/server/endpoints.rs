@@ -2,13 +2,12 @@
 
 use super::broker_role::BrokerRole;
 use super::context::NodeContext;
-use super::envelopes::EnvelopeDispatcher;
 use super::error::StartError;
 use super::metadata_role::MetadataRole;
 use super::peer_services::peer_services;
 use super::sockets::GossipSocket;
 use super::view::View;
-use crate::net::{Backlog, BoundListener, ListenerError, NetConfig, RequestBudget};
+use crate::net::{Backlog, BoundListener, ListenerError, NetConfig};
 use rookery_admin::live::LiveState;
 use rookery_admin::{AdminConfig, HostNames, NodeServices};
 use rookery_base::config::ServerConfig;
@@ -98,6 +97,7 @@ impl HttpApi {
             group_summaries: node.group_summaries.clone(),
             share_router: node.share_router.clone(),
             balancer: node.balancer.clone(),
+            mirrors: node.mirrors.clone(),
             controller: node.controller_channel(),
             topic_configs: config.topic_configs.clone(),
             recovery: node.recovery_service(),
@@ -133,18 +133,12 @@ pub fn serve_kafka(node: &NodeContext, listeners: Vec<BoundListener>, broker: &B
     let request_bytes_max = node.config.settings.number("socket.request.max.bytes");
     let net = NetConfig {
         admission: broker.admission.clone(),
-        budget: RequestBudget::new(limits.memory.requests).with_frame_max(limits.request_bytes),
+        budget: broker.request_budget.clone(),
         backlog: Backlog::new(limits.memory.backlog()),
         frame_bytes_max: request_bytes_max.map_err(|error| StartError::Refused(error.to_string()))?,
         idle_max: limits.connection_idle,
     };
-    node.envelopes.open(EnvelopeDispatcher {
-        handlers: Arc::downgrade(&broker.handlers),
-        budget: net.budget.clone(),
-        frame_bytes_max: limits.request_bytes,
-        tracker: tasks.group.tracker.clone(),
-        stop: tasks.stop_token(),
-    });
+    broker.serve_internally(node);
     for listener in listeners {
         tracing::info!(address = %listener.address(), "Kafka listener");
         let listener = listener.secured(node.security.clone());

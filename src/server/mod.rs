@@ -10,6 +10,7 @@
 //! | `settings` | translates the settings for each component | yes |
 //! | `metadata_role` | Raft, controller and failure watch, or an observer | except `startup` |
 //! | `broker_role` | replicas, coordinators, handlers, registration | yes |
+//! | `envelopes`, `mirrors` | Kafka requests from other components; starts mirrors | yes |
 //! | `peer_services` | routes the requests of other nodes | yes |
 //! | `addresses`, `voter_admission` | which addresses and processes the node trusts | yes |
 //! | `address_exchange`, `copy_check` | detect a moved or copied directory | no |
@@ -71,10 +72,12 @@ mod clock;
 mod connection_bounds;
 mod context;
 mod drain;
+mod envelopes;
 mod error;
 mod hooks;
 mod log_dirs;
 mod metadata_role;
+mod mirrors;
 mod peer_services;
 mod publishers;
 mod pulse;
@@ -98,7 +101,6 @@ mod dedicated_controller;
 mod discovery;
 mod disk;
 mod endpoints;
-mod envelopes;
 mod first_admin;
 mod identity_check;
 mod isr_rejoin;

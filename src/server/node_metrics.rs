@@ -128,6 +128,16 @@ pub fn of_queues(view: &View, text: &mut String) {
     lines.render(METRICS, text);
 }
 
+/// The gauges of the mirrors that this node coordinates.
+pub fn of_mirrors(view: &View, text: &mut String) {
+    let mut lines = Lines::default();
+    for sample in view.mirrors.samples() {
+        let state = sample.state.map(|state| format!(",state=\"{state}\"")).unwrap_or_default();
+        lines.add(sample.metric, &format!("mirror=\"{}\"{state}", escaped(&sample.mirror)), sample.value);
+    }
+    lines.render(METRICS, text);
+}
+
 fn add_partitions(view: &View, lines: &mut Lines) {
     let Some(replicas) = view.replicas.get() else { return };
     let image = view.metadata.image();

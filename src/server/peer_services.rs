@@ -39,5 +39,6 @@ fn services(node: &NodeContext) -> PeerServices {
         .and(security::status::service(node.security.clone()))
         .and(audit::rpc::service(node.security.audit.clone()))
         .and(stalls::rpc::service(node.pool.stalls().clone()))
+        .and(node.mirrors.peer_services())
         .and(node.recovery_service().into_services())
 }

@@ -21,6 +21,7 @@ use rookery_broker::{BrokerState, ControllerChannel, Lifecycle, LocalMetadata, M
 use rookery_coordinator::ReplicaLog;
 use rookery_coordinator::group::GroupCoordinator;
 use rookery_gossip::{Liveness, MembershipView};
+use rookery_mirror::MirrorService;
 use rookery_peer::PeerOverload;
 use rookery_raft::controller::VoterFeatures;
 use rookery_raft::ids::NodeId;
@@ -52,6 +53,7 @@ pub struct View {
     pub admin: QuorumAdmin,
     channel: ControllerChannel,
     pub(super) stalls: Stalls,
+    pub(super) mirrors: Arc<MirrorService>,
     pub controller_watch: ControllerWatch,
     pub isr_rejoin: IsrRejoin,
     pub broker: OnceLock<watch::Receiver<BrokerState>>,
@@ -84,6 +86,7 @@ impl View {
             admin: node.quorum_admin.clone(),
             channel: node.controller_channel(),
             stalls: node.pool.stalls().clone(),
+            mirrors: node.mirrors.clone(),
             controller_watch: Default::default(),
             isr_rejoin: Default::default(),
             broker: OnceLock::new(),
@@ -317,6 +320,7 @@ impl NodeView for View {
             let mut text = rookery_base::telemetry::render_metrics(&self.prometheus);
             text += &process_metrics::render_cpu_time();
             node_metrics::of_queues(self, &mut text);
+            node_metrics::of_mirrors(self, &mut text);
             if of_partitions {
                 node_metrics::of_partitions(self, &mut text).await;
             }

@@ -300,6 +300,7 @@ impl SimulatedNode {
         let broker = self.broker.get_or_init(|| BrokerRole::start(context, parts).expect("the settings are valid"));
         let mut gossip = None;
         if self.stop.run_until_cancelled(broker.wait_until_registered(context)).await.is_some() {
+            broker.serve_internally(context);
             self.listening.get_or_init(|| broker.handlers.clone());
             gossip = start.gossip.then(|| self.start_gossip(&start, cluster_id));
             self.stop.cancelled().await;

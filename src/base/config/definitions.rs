@@ -120,6 +120,20 @@ pub const OWN: &[ConfigDef] = &[
          hosts of the other listeners; `*` accepts any, which disables the protection against DNS rebinding",
     ),
     ConfigDef::setting(
+        "mirror.sources",
+        Text,
+        "",
+        "the HOST:PORT addresses that mirrors may contact, comma-separated, with `*` as a wildcard; must also cover \
+         the brokers that a source advertises",
+    ),
+    ConfigDef::setting(
+        "mirror.client.configs",
+        Text,
+        "",
+        "Kafka client properties files with the TLS and SASL settings of sources, comma-separated; a mirror uses the \
+         file whose `bootstrap.servers` lists all its addresses, and reads it again for new connections",
+    ),
+    ConfigDef::setting(
         "leader.imbalance.per.broker.percentage",
         Int(0, 100),
         "0",

@@ -95,6 +95,12 @@ impl MemoryShares {
         usize::try_from(self.budget.saturating_sub(OWN) / 32).unwrap_or(usize::MAX)
     }
 
+    /// Bytes for the responses that mirrors read, and for what they keep. They overlap the shares.
+    #[doc(hidden)]
+    pub fn mirrors(&self) -> usize {
+        usize::try_from(self.budget.saturating_sub(OWN) / 8).unwrap_or(usize::MAX)
+    }
+
     /// Bytes for the last hour of throughput and lag. They also overlap the shares.
     #[doc(hidden)]
     pub fn history(&self) -> usize {

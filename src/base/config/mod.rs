@@ -38,6 +38,8 @@ pub mod jaas;
 pub mod jvm;
 pub mod listeners;
 pub mod memory;
+#[doc(hidden)]
+pub mod mirror_sources;
 pub mod properties;
 #[doc(hidden)]
 pub mod providers;

@@ -185,6 +185,7 @@ impl ServerConfig {
         let QuorumSettings { peer_bind, peer_advertised, voters } =
             QuorumSettings::new(&mut settings, node_id, is_controller, &listeners)?;
         let s = &settings;
+        super::mirror_sources::AllowedSources::new(s)?;
         let topic_defaults = topic_defaults(s)?;
         config_def::validate_together(|name| Some(s.text(name).to_owned()))
             .map_err(|refusal| ConfigError::Conflict(refusal.to_string()))?;

@@ -17,6 +17,7 @@ const CRATES: &[&str] = &[
     "client",
     "coordinator",
     "gossip",
+    "mirror",
     "peer",
     "replica",
     "security",

@@ -1,0 +1,46 @@
+//! Mirrors copy topics from Apache Kafka or another Rookery at the same offsets.
+//!
+//! The metadata holds their state ([`rookery_raft::mirror`]). Each partition's leader fetches its
+//! records, and one broker per mirror, its coordinator, does the rest.
+//!
+//! | part | runs on | job |
+//! |---|---|---|
+//! | `service`, `plan`, `selection` | any node | an operator's requests; the dry run; name patterns |
+//! | `status`, `lag` | any node | merges what the brokers report |
+//! | `context`, `rpc` | any node | the node's handles; calls between nodes |
+//! | `sources`, `remote` | any node | allowed addresses and credentials; clients of both clusters |
+//! | `fetcher` | leaders | copies batches |
+//! | `coordinator`, `sync` | coordinator | topics, configs, ACLs, quotas and promotion |
+//! | `groups` | coordinator | group offsets |
+//! | `verify`, `resync`, `comparison`, `reader` | coordinator | compares the logs |
+//! | `way_back` | coordinator | produces new records back to Kafka |
+//! | `monitor` | coordinator | metrics |
+//!
+//! A source is untrusted input, and its credentials never reach metadata, logs or errors. The crate
+//! runs in the cluster simulation, so it uses only tokio's time and the node's clock.
+
+mod comparison;
+mod context;
+mod coordinator;
+mod error;
+mod fetcher;
+mod groups;
+mod lag;
+mod monitor;
+mod plan;
+mod reader;
+mod remote;
+mod resync;
+mod rpc;
+mod selection;
+mod service;
+mod sources;
+mod status;
+mod sync;
+mod verify;
+mod way_back;
+
+pub use context::MirrorParts;
+pub use error::MirrorError;
+pub use monitor::MirrorSample;
+pub use service::MirrorService;

@@ -1,0 +1,178 @@
+//! [`MirrorService`]: the operations on mirrors, on any node.
+
+use crate::context::{MirrorContext, MirrorParts};
+use crate::coordinator::{Coordinators, problem};
+use crate::error::{MirrorError, printable};
+use crate::fetcher::Fetchers;
+use crate::monitor::{MirrorSample, Monitor};
+use crate::rpc::{self, MirrorBroker, ReadVerification, StartVerification};
+use crate::selection::Selection;
+use crate::verify::Verifications;
+use crate::{plan, status};
+use futures_util::future::{BoxFuture, join_all, join3};
+use rookery_api::{CreateMirror, MirrorPlan, MirrorSettings, MirrorStatus, MirrorVerification};
+use rookery_broker::Broker;
+use rookery_client::{Dialer, check};
+use rookery_coordinator::ReplicaLog;
+use rookery_coordinator::group::GroupCoordinator;
+use rookery_peer::PeerServices;
+use rookery_raft::controller::ControllerCommand;
+use rookery_raft::mirror::{Adoption, MirrorAction, MirrorCommand, MirrorSpec, check_mirror};
+use rookery_replica::ReplicaManager;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+
+/// The caller authorizes and audits. A change returns once this node's image shows it.
+pub struct MirrorService {
+    context: Arc<MirrorContext>,
+    monitor: Monitor,
+}
+
+impl MirrorService {
+    pub fn new(parts: MirrorParts) -> Arc<Self> {
+        Arc::new(Self { context: MirrorContext::new(parts), monitor: Monitor::default() })
+    }
+
+    pub fn peer_services(&self) -> PeerServices {
+        rpc::services(&self.context)
+    }
+
+    /// Replaces TCP for all sources; `mirror.sources` still applies. Only the first call counts.
+    pub fn set_dialer(&self, dialer: Dialer) {
+        self.context.sources.dialer.get_or_init(|| dialer);
+    }
+
+    /// Fetches and coordinates on a registered broker until `stop`. Call it at most once.
+    pub fn run(
+        self: Arc<Self>,
+        broker: Arc<Broker>,
+        replicas: Arc<ReplicaManager>,
+        groups: Arc<GroupCoordinator<ReplicaLog>>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        let running = Arc::new(MirrorBroker {
+            broker,
+            groups,
+            fetchers: Fetchers::new(self.context.clone(), replicas),
+            coordinators: Coordinators::new(self.context.clone()),
+            verifications: Verifications::default(),
+        });
+        self.context.broker.get_or_init(|| Arc::downgrade(&running));
+        Box::pin(async move {
+            let fetching = running.fetchers.clone().run(stop.clone());
+            let coordinating = running.coordinators.clone().run(stop.clone());
+            join3(fetching, coordinating, stop.run_until_cancelled(self.monitor.run(&self.context))).await;
+            drop(running);
+        })
+    }
+
+    /// The metrics of the mirrors that this node coordinates.
+    pub fn samples(&self) -> Vec<MirrorSample> {
+        self.monitor.samples(&self.context)
+    }
+
+    pub async fn create(&self, request: CreateMirror) -> Result<MirrorPlan, MirrorError> {
+        let CreateMirror { name, settings, dry_run, adopt } = request;
+        let spec = spec_of(&name, settings)?;
+        let command = |source_cluster_id, adopt| MirrorCommand::Create {
+            mirror: name.clone(),
+            spec: spec.clone(),
+            source_cluster_id,
+            adopt,
+        };
+        let draft = ControllerCommand::Mirror(command(String::new(), Vec::new()));
+        draft.check_supported(&self.context.image()).map_err(MirrorError::Controller)?;
+        let adopted: Vec<String> = adopt.keys().cloned().collect();
+        let mut plan = plan::plan(&self.context, &spec, &adopted).await?;
+        if !dry_run {
+            let adoptions = self.adoptions(&spec, &plan.source_cluster_id, adopt).await?;
+            self.context.command(command(plan.source_cluster_id.clone(), adoptions)).await?;
+        } else if adopted.is_empty() && self.context.mirror(&name).is_ok() {
+            plan.findings.insert(0, problem("source", &name, "a mirror with this name already exists"));
+        }
+        Ok(plan)
+    }
+
+    /// Adds the source's topic ids.
+    async fn adoptions(
+        &self,
+        spec: &MirrorSpec,
+        cluster_id: &str,
+        topics: BTreeMap<String, Vec<i64>>,
+    ) -> Result<Vec<Adoption>, MirrorError> {
+        let mut adoptions = Vec::new();
+        if topics.is_empty() {
+            return Ok(adoptions);
+        }
+        let names: Vec<String> = topics.keys().cloned().collect();
+        let metadata = self.context.source(spec, Some(cluster_id))?.metadata(Some(&names)).await?;
+        let by_name: BTreeMap<_, _> = metadata.topics.iter().filter_map(|it| Some((it.name.as_deref()?, it))).collect();
+        for (topic, switch_offsets) in topics {
+            let failed = |why: &str| MirrorError::Invalid(printable(format!("topic {topic} on the source: {why}")));
+            let found = by_name.get(topic.as_str()).ok_or_else(|| failed("the metadata omits it"))?;
+            check(found.error_code, None).map_err(|error| failed(&error.to_string()))?;
+            let source_topic_id = (!found.topic_id.is_nil()).then_some(found.topic_id);
+            adoptions.push(Adoption { topic, source_topic_id, switch_offsets });
+        }
+        Ok(adoptions)
+    }
+
+    /// Needs the source only if its addresses change: they must lead to the same cluster.
+    pub async fn alter(&self, name: &str, settings: MirrorSettings) -> Result<(), MirrorError> {
+        let mirror = self.context.mirror(name)?;
+        let spec = spec_of(name, settings)?;
+        if spec.source != mirror.spec.source {
+            self.context.source(&spec, Some(&mirror.source_cluster_id))?.metadata(Some(&[])).await?;
+        }
+        self.context.command(MirrorCommand::Alter { mirror: name.to_owned(), spec }).await.map(drop)
+    }
+
+    pub async fn delete(&self, name: &str) -> Result<(), MirrorError> {
+        self.context.mirror(name)?;
+        self.context.command(MirrorCommand::Delete { mirror: name.to_owned() }).await.map(drop)
+    }
+
+    /// No `topics` means the whole mirror.
+    pub async fn act(&self, name: &str, topics: Vec<String>, action: MirrorAction) -> Result<(), MirrorError> {
+        self.context.mirror(name)?;
+        self.context.command(MirrorCommand::Act { mirror: name.to_owned(), topics, action }).await.map(drop)
+    }
+
+    /// Without partitions.
+    pub async fn list(&self) -> Vec<MirrorStatus> {
+        let names: Vec<String> = self.context.image().mirrors().iter().map(|(name, _)| name.to_owned()).collect();
+        let requests: Vec<_> = names.iter().map(|name| self.status(name, false)).collect();
+        join_all(requests).await.into_iter().flatten().collect()
+    }
+
+    /// Fails only if there is no such mirror.
+    pub async fn status(&self, name: &str, with_partitions: bool) -> Result<MirrorStatus, MirrorError> {
+        Ok(status::gather(&self.context, name).await?.status(with_partitions))
+    }
+
+    pub async fn start_verification(&self, name: &str, topics: Vec<String>) -> Result<MirrorVerification, MirrorError> {
+        self.context.call_coordinator(name, StartVerification { mirror: name.to_owned(), topics }).await
+    }
+
+    pub async fn verification(&self, name: &str) -> Result<MirrorVerification, MirrorError> {
+        self.context.call_coordinator(name, ReadVerification { mirror: name.to_owned() }).await
+    }
+}
+
+fn spec_of(name: &str, settings: MirrorSettings) -> Result<MirrorSpec, MirrorError> {
+    let spec = MirrorSpec {
+        source: settings.source.iter().map(|address| address.trim().to_owned()).collect(),
+        topics: settings.topics,
+        exclude_topics: settings.exclude_topics,
+        groups: settings.groups,
+        exclude_groups: settings.exclude_groups,
+        acls: settings.acls,
+        quotas: settings.quotas,
+        throttle: settings.throttle,
+        local_retention: settings.local_retention,
+    };
+    check_mirror(name, &spec).map_err(MirrorError::Invalid)?;
+    Selection::new(&spec)?;
+    Ok(spec)
+}
