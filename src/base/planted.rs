@@ -249,6 +249,10 @@ mod switch {
         AbortIgnoresOpenTransactions,
         /// A follower reads neither the result nor the coordinator epoch of a marker.
         FollowerIgnoresMarkerContent,
+        /// A log remembers the sequences and epochs of another cluster's producers.
+        KeepForeignProducers,
+        /// A mirrored partition becomes writable without aborting its open transactions.
+        SkipMirrorAbortMarkers,
         /// A truncation leaves the index entries of its markers in the store.
         TruncationKeepsAbortedEntries,
         /// A reader does not check that the index still covers its batches.

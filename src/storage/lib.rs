@@ -75,6 +75,7 @@ mod log_config;
 pub mod log_directory;
 pub mod log_store;
 pub mod memory_store;
+mod mirror_meta;
 #[cfg(test)]
 mod model_test;
 #[cfg(all(test, feature = "rocksdb"))]
@@ -123,7 +124,7 @@ pub use partition_log::{
     RepairError, Scrubbed, TimestampType,
 };
 pub use partition_log::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
-pub use partition_log::{LeaderRecords, LogCopy, PeerBatch, Repaired, TailCopy, TailCopyError};
+pub use partition_log::{LeaderRecords, LogCopy, PeerBatch, Repaired, TailCopy, TailCopyError, gap_batch};
 pub use shared_gauge::SharedGauge;
 pub use store_config::RocksDbConfig;
 pub use verification::{CheckedAppendError, MarkerRules, TransactionCheck, Verification, VerificationGuard};

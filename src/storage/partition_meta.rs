@@ -3,6 +3,7 @@
 use super::cleaner_meta::CleanerMeta;
 use super::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
 use super::log_class::LogClass;
+use super::mirror_meta::MirrorMeta;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 use uuid::Uuid;
@@ -14,6 +15,8 @@ const FORMAT: u8 = 2;
 const CLEANER_FORMAT: u8 = 3;
 /// Adds `held_from`. It is written only while a log is held, and so from `metadata.version` 7.
 const HELD_FORMAT: u8 = 4;
+/// Adds `mirror`, and has -1 for no `held_from`. It is written only if the log was ever mirrored.
+const MIRROR_FORMAT: u8 = 5;
 
 /// The partition of a log that is still being copied from another directory.
 pub const UNFINISHED_COPY: TopicIdPartition = TopicIdPartition { topic_id: TopicId(Uuid::nil()), partition: -1 };
@@ -43,12 +46,14 @@ pub struct PartitionMeta {
     pub(crate) cleaner: CleanerMeta,
     /// A leader lacked the committed records from this offset on, so the log must be kept.
     pub(crate) held_from: Option<i64>,
+    pub(crate) mirror: MirrorMeta,
 }
 
 impl PartitionMeta {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64 + self.class_ranges.len() * 9 + self.epochs.entries().len() * 12);
         let format = match self.held_from {
+            _ if self.mirror.was_ever_mirrored() => MIRROR_FORMAT,
             Some(_) => HELD_FORMAT,
             None if self.cleaner != CleanerMeta::default() => CLEANER_FORMAT,
             None => FORMAT,
@@ -74,8 +79,11 @@ impl PartitionMeta {
         if format >= CLEANER_FORMAT {
             self.cleaner.encode(&mut out);
         }
-        if let Some(offset) = self.held_from {
-            out.put_i64(offset);
+        if format >= HELD_FORMAT {
+            out.put_i64(self.held_from.unwrap_or(-1));
+        }
+        if format >= MIRROR_FORMAT {
+            self.mirror.encode(&mut out);
         }
         out.freeze()
     }
@@ -88,7 +96,7 @@ impl PartitionMeta {
     /// `None` if the bytes are not a partition's metadata of this format.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         let input = &mut bytes;
-        let format = input.try_get_u8().ok().filter(|format| (1..=HELD_FORMAT).contains(format))?;
+        let format = input.try_get_u8().ok().filter(|format| (1..=MIRROR_FORMAT).contains(format))?;
         let topic_id = TopicId(Uuid::from_u128(input.try_get_u128().ok()?));
         let partition = TopicIdPartition { topic_id, partition: input.try_get_i32().ok()? };
         let log_start = input.try_get_i64().ok()?;
@@ -107,7 +115,8 @@ impl PartitionMeta {
         }
         let acks_from_cache = format > 1 && input.try_get_u8().ok()? != 0;
         let cleaner = if format >= CLEANER_FORMAT { CleanerMeta::decode(input)? } else { CleanerMeta::default() };
-        let held_from = if format == HELD_FORMAT { Some(input.try_get_i64().ok()?) } else { None };
+        let held_from = if format >= HELD_FORMAT { input.try_get_i64().ok()? } else { -1 };
+        let mirror = if format >= MIRROR_FORMAT { MirrorMeta::decode(input)? } else { MirrorMeta::default() };
         let ascending = class_ranges.windows(2).all(|w| w[0].from_offset < w[1].from_offset);
         let epochs = LeaderEpochCache::from_entries(entries)?;
         let sane = input.is_empty() && !class_ranges.is_empty() && ascending && log_start >= 0 && end_floor >= 0;
@@ -121,7 +130,8 @@ impl PartitionMeta {
             class_ranges,
             epochs,
             cleaner,
-            held_from,
+            held_from: (held_from >= 0).then_some(held_from),
+            mirror,
         })
     }
 }
@@ -129,6 +139,7 @@ impl PartitionMeta {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rookery_raft::mirror::{EpochRange, MirrorHistory};
 
     #[test]
     fn metadata_survives_its_bytes_and_damage_is_an_answer() {
@@ -152,12 +163,20 @@ mod tests {
             epochs,
             cleaner: CleanerMeta::default(),
             held_from: None,
+            mirror: MirrorMeta::default(),
         };
         let held = PartitionMeta { held_from: Some(10), ..meta.clone() };
         let unused_cleaner = [&[0_u8; 40][..], &[0xff; 8], &[0; 8]].concat();
         let stored = [&[4_u8][..], &meta.encode()[1..], &unused_cleaner, &[0, 0, 0, 0, 0, 0, 0, 10]].concat();
         assert_eq!(held.encode(), stored);
         assert_eq!(PartitionMeta::decode(&held.encode()), Some(held));
+        let mirrored_epochs = vec![EpochRange { first: LeaderEpoch(3), end: Some(LeaderEpoch(5)) }];
+        let mirror = MirrorMeta::of(&MirrorHistory { mirrored_epochs, ..MirrorHistory::default() });
+        let mirrored = PartitionMeta { mirror, ..meta.clone() };
+        let ranges = [0, 0, 0, 1, 0, 0, 0, 3, 0, 0, 0, 5];
+        let stored = [&[5_u8][..], &meta.encode()[1..], &unused_cleaner, &[0xff; 12], &ranges].concat();
+        assert_eq!(mirrored.encode(), stored);
+        assert_eq!(PartitionMeta::decode(&stored), Some(mirrored));
         let bytes = meta.encode();
         assert_eq!(PartitionMeta::decode(&bytes), Some(meta.clone()));
         assert_eq!(bytes[0], FORMAT);

@@ -81,7 +81,7 @@ impl From<Bytes> for LeaderRecords {
 }
 
 /// Batches that have been checked, and their bytes as they will be stored.
-type LogBatches = SmallVec<[(RecordBatchHeader, Bytes); 1]>;
+pub(super) type LogBatches = SmallVec<[(RecordBatchHeader, Bytes); 1]>;
 
 impl PartitionLog {
     /// Assigns offsets to one or more whole batches and queues them. Header and CRC of each are
@@ -187,6 +187,10 @@ impl PartitionLog {
             }
             last_epoch = Some(epoch);
             log_end = header.last_offset() + 1;
+            if state.mirror.covers(epoch) {
+                producers.add_mirrored(header, Some(&batch[..]), now_ms);
+                continue;
+            }
             let marker = marker_in(header, batch)?.filter(|_| !planted!(FollowerIgnoresMarkerContent));
             producers.add_batch(header, marker, now_ms);
         }
@@ -198,7 +202,7 @@ impl PartitionLog {
 
     /// Queues validated batches with final offsets, updates the state, and returns their size in
     /// bytes. On `Err` the state is unchanged.
-    fn queue_batches(
+    pub(super) fn queue_batches(
         self: &Arc<Self>,
         state: &mut LogState,
         batches: LogBatches,
@@ -275,7 +279,7 @@ fn marker_in(header: &RecordBatchHeader, batch: &[u8]) -> Result<Option<Transact
     TransactionMarker::parse(batch).map(Some).ok_or_else(malformed)
 }
 
-fn corrupt(error: BatchError) -> AppendError {
+pub(super) fn corrupt(error: BatchError) -> AppendError {
     AppendError::CorruptBatch(error.to_string().into())
 }
 

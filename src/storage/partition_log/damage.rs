@@ -153,12 +153,13 @@ impl LogState {
         let is_verified = checksum::correct(&mut bytes[BATCH_PREFIX..], checksum::batch_crc(batch)?);
         // Restores the fields outside the CRC: the length, the leader epoch and the magic byte.
         bytes[8..12].copy_from_slice(&i32::try_from(batch.len() - 12).ok()?.to_be_bytes());
-        bytes[12..16].copy_from_slice(&self.epochs.epoch_of(last_offset)?.0.to_be_bytes());
+        let epoch = self.epochs.epoch_of(last_offset)?;
+        bytes[12..16].copy_from_slice(&epoch.0.to_be_bytes());
         bytes[16] = 2;
         // A log's first batch may begin below the log's start, so the stored base offset counts.
         let stored = i64::from_be_bytes(*batch.first_chunk()?);
-        // Compaction leaves gaps between batches, and between the records of a batch.
-        let is_compacted = base_offset < self.compaction_state().basis_offset;
+        // Compaction, here or on a mirror's source, leaves gaps between batches and within them.
+        let is_compacted = base_offset < self.compaction_state().basis_offset || self.mirror.covers(epoch);
         [base_offset, if is_compacted { stored } else { stored.min(base_offset) }].into_iter().find_map(|base_offset| {
             bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
             let header = RecordBatchHeader::parse(&bytes).ok()?;

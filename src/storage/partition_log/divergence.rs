@@ -73,7 +73,7 @@ impl PartitionLog {
         }
     }
 
-    fn sync_meta(
+    pub(super) fn sync_meta(
         self: &Arc<Self>,
         state: &mut LogState,
         meta: &PartitionMeta,

@@ -44,8 +44,8 @@
 //! 8. The log start may lie inside the first batch. The epoch cache also covers the record before
 //!    the log start, so that replicas can compare logs that a deletion has emptied.
 //!
-//! `transactions.rs` has the invariants of the last stable offset and of aborted transactions, and
-//! `compaction` those of the log cleaner.
+//! `transactions.rs` has the invariants of the last stable offset and of aborted transactions,
+//! `compaction` those of the log cleaner, and `mirrored.rs` those of batches from another cluster.
 //!
 //! # Locks
 //!
@@ -70,6 +70,9 @@ mod damage_tests;
 mod divergence;
 #[doc(hidden)]
 pub mod log_start;
+mod mirrored;
+#[cfg(test)]
+mod mirrored_tests;
 mod peer_repair;
 mod positions;
 mod producer_memory;
@@ -102,6 +105,7 @@ use super::log_store::{
     Durability, ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, StoreGeneration, StoreHealth, StoreOp,
     StoreWrite, WriteCompletion,
 };
+use super::mirror_meta::MirrorMeta;
 use super::partition_meta::{ClassRange, PartitionMeta};
 use super::producer_state::ProducerState;
 use super::tail_cache::{EvictTail, Tail};
@@ -128,6 +132,8 @@ pub(super) use copy::discard_copy;
 pub use damage::{Damage, RepairError, Scrubbed};
 #[doc(hidden)]
 pub use divergence::{TailCopy, TailCopyError};
+#[doc(hidden)]
+pub use mirrored::gap_batch;
 #[doc(hidden)]
 pub use peer_repair::{PeerBatch, Repaired};
 #[doc(hidden)]
@@ -197,6 +203,7 @@ struct LogState {
     end_floor: i64,
     high_watermark: i64,
     held_from: Option<i64>,
+    mirror: MirrorMeta,
     /// The topic's `durability` config.
     durability: Durability,
     /// The durability of new writes. It becomes `Os` only once the config is synced (invariant 6).
@@ -258,6 +265,7 @@ impl LogState {
             end_floor: meta.end_floor,
             high_watermark: meta.high_watermark,
             held_from: meta.held_from,
+            mirror: meta.mirror,
             durability,
             counts_from: durability,
             class_ranges: meta.class_ranges,
@@ -532,6 +540,7 @@ impl PartitionLog {
             epochs,
             cleaner: state.cleaner.stored.clone(),
             held_from: state.held_from,
+            mirror: state.mirror.clone(),
         }
     }
 

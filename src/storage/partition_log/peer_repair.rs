@@ -10,12 +10,12 @@
 //! one until the next pass. A running pass ends, because it may already have filtered the batch.
 
 use super::damage::RepairError;
-use super::{LogState, PartitionLog};
+use super::{LogState, PartitionLog, gap_batch};
 use crate::CompactionState;
 use crate::checksum::{BATCH_PREFIX, batch_crc};
 use bytes::Bytes;
 use rookery_base::planted::planted;
-use rookery_protocol::batch::{RecordBatchBuilder, RecordBatchHeader};
+use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::LeaderEpoch;
 use std::sync::Arc;
 
@@ -133,8 +133,6 @@ fn is_same(damaged: &[u8], copy: &[u8]) -> bool {
 }
 
 fn empty_batch(offset: i64, epoch: LeaderEpoch) -> Result<Bytes, RepairError> {
-    let mut builder = RecordBatchBuilder::new().place(offset, epoch.0);
-    builder.push(-1, None, None, &[]);
-    let batch = builder.build().map_err(|error| RepairError::WrongCopy(error.to_string()))?;
-    Ok(batch.without_records().into_bytes())
+    let batch = gap_batch(offset..offset + 1, epoch).map_err(|error| RepairError::WrongCopy(error.to_string()))?;
+    Ok(batch.into_bytes())
 }

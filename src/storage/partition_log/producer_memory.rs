@@ -36,6 +36,10 @@ impl LogState {
     }
 
     pub(super) fn producer_usage(&self) -> StateUsage {
+        // A mirror's source must not use up the budget of local producers.
+        if self.mirror.is_mirrored() {
+            return StateUsage::default();
+        }
         let cached: usize = self.snapshots.iter().map(|(_, bytes)| bytes.len()).sum();
         let snapshots = cached.max(USUAL_SNAPSHOTS * self.producers.snapshot_bytes());
         let entries = self.producers.producers().len();

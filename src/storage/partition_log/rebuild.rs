@@ -9,6 +9,7 @@ use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_config::LogConfig;
 use super::super::log_store::{IndexSummary, LocalPartitionId, LogStore, StoredPartition};
+use super::super::mirror_meta::MirrorMeta;
 use super::super::partition_meta::{ClassRange, PartitionMeta};
 use super::super::producer_state::ProducerState;
 use super::super::time_index::{OpenChunk, TimeIndexEntry};
@@ -18,8 +19,8 @@ use super::transactions::load_aborted;
 use super::{LeaderEpochCache, LogState, PartitionLog};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rookery_protocol::batch::TransactionMarker;
-use rookery_raft::ids::TopicIdPartition;
+use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
+use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use std::sync::Arc;
 
 /// Without a snapshot, the producers of a log without transactions are rebuilt from this much of
@@ -43,6 +44,21 @@ pub(super) struct Replay {
     may_have_entries: bool,
     cleaner: CleanerMeta,
     step_in_flight: Option<StepWrite>,
+    mirror: MirrorMeta,
+}
+
+impl Replay {
+    /// Applies a stored batch to `producers`. `intact` has its bytes, unless it is damaged.
+    fn apply(&self, producers: &mut ProducerState, header: &RecordBatchHeader, intact: Option<&[u8]>, now_ms: i64) {
+        if self.mirror.covers(LeaderEpoch(header.partition_leader_epoch)) {
+            let mut update = producers.begin();
+            update.add_mirrored(header, intact, now_ms);
+            let changed = update.finish();
+            producers.apply(changed);
+        } else {
+            producers.replay_batch(header, intact.and_then(TransactionMarker::parse), now_ms);
+        }
+    }
 }
 
 /// The in-memory state of a log at a given end offset.
@@ -66,7 +82,11 @@ impl LogState {
             cleaner: self.cleaner.stored.clone(),
             step_in_flight: self.step_in_flight().cloned(),
             snapshot: self.snapshots.iter().rev().find(|s| s.0 <= end).cloned(),
-            has_transactions: self.producers.has_transactions() || self.aborted.may_have(&(end..i64::MAX)),
+            // A mirrored transaction that has committed leaves no trace in the producer state.
+            has_transactions: self.producers.has_transactions()
+                || self.aborted.may_have(&(end..i64::MAX))
+                || (end < self.log_end && self.mirror.was_ever_mirrored()),
+            mirror: self.mirror.clone(),
         }
     }
 
@@ -132,6 +152,7 @@ impl PartitionLog {
             epochs: LeaderEpochCache::default(),
             cleaner: CleanerMeta::default(),
             held_from: None,
+            mirror: MirrorMeta::default(),
         };
         let id = store.allocate_partition();
         Self::with_state(store, id, config, LogState::new(meta, 0), partition)
@@ -228,7 +249,7 @@ impl PartitionLog {
         let mut at = chunk_from.min(producers_from).max(replay.log_start);
         for stored in self.batches(at..replay.end, REPLAY_READ_BYTES) {
             let stored = stored?;
-            let marker = stored.header.as_ref().ok().and_then(|_| TransactionMarker::parse(&stored.batch));
+            let intact = stored.header.is_ok().then_some(&stored.batch[..]);
             let header = match stored.header {
                 Ok(header) => header,
                 Err(what) => {
@@ -246,7 +267,7 @@ impl PartitionLog {
                 chunk.extend(&header, now_ms);
             }
             if header.last_offset() >= producers_from {
-                producers.replay_batch(&header, marker, now_ms);
+                replay.apply(&mut producers, &header, intact, now_ms);
                 replayed += header.size() as u64;
             }
         }
@@ -272,7 +293,7 @@ impl PartitionLog {
         for stored in self.batches(from..replay.end, REPLAY_READ_BYTES) {
             let stored = stored?;
             match stored.header {
-                Ok(header) => producers.replay_batch(&header, TransactionMarker::parse(&stored.batch), 0),
+                Ok(header) => replay.apply(&mut producers, &header, Some(&stored.batch[..]), 0),
                 Err(what) => {
                     tracing::warn!(%what, "the producer snapshot skips a damaged batch");
                     // It may be a marker. All earlier records are being deleted, so their

@@ -11,6 +11,8 @@ use rookery_protocol::batch::RecordBatchHeader;
 use std::cmp::Reverse;
 use std::ops::Range;
 
+/// The attribute of a mirrored batch whose base timestamp Kafka's cleaner has replaced (KIP-534).
+const HAS_DELETE_HORIZON: i16 = 0x40;
 const PAGE: usize = 256;
 const SCAN_BYTES: usize = 256 * 1024;
 /// Chunks that a search for the largest timestamp may read. Compaction overstates the timestamp of
@@ -136,7 +138,8 @@ impl PartitionLog {
     fn keep_latest_in(&self, offsets: Range<i64>, best: &mut Option<LatestBatch>) -> Result<(), StorageError> {
         self.scan(offsets.start, offsets.end, |header, batch| {
             // Compaction sets the largest timestamp exactly, and may remove the first record.
-            let is_filtered = header.records_count <= header.last_offset_delta;
+            let is_filtered =
+                header.records_count <= header.last_offset_delta || header.attributes & HAS_DELETE_HORIZON != 0;
             let largest = header.max_timestamp.max(if is_filtered { -1 } else { header.record_timestamp(0) });
             let rank = (largest, Reverse(header.last_offset()));
             if largest >= 0 && best.as_ref().is_none_or(|best| rank > best.rank) {

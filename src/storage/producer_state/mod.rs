@@ -138,6 +138,19 @@ impl ProducerState {
     pub fn apply(&mut self, changed: ChangedProducers) {
         changed.transactions.into_iter().for_each(|change| self.transactions.apply(change));
         changed.entries.into_iter().for_each(|(id, entry)| self.insert(id, entry));
+        changed.ended_by_mirror.into_iter().for_each(|id| self.forget_if_foreign(id));
+    }
+
+    /// Forgets a producer that has no open transaction, and no local batch or marker.
+    fn forget_if_foreign(&mut self, id: i64) {
+        let is_ended = self.producers.get(&id).is_some_and(|entry| entry.transaction_first_offset.is_none());
+        if is_ended && self.last_offset_of(id).is_none() {
+            self.forget(id);
+        }
+    }
+
+    pub(super) fn open_transactions(&self) -> usize {
+        self.transactions.open.len()
     }
 
     /// Estimated memory, in constant time.
@@ -225,9 +238,10 @@ impl ProducerState {
 
     /// Forgets the open transactions. The next batch of each opens it again.
     pub(super) fn forget_open_transactions(&mut self) {
-        self.transactions.open.clear();
+        let open = std::mem::take(&mut self.transactions.open);
         self.producers.values_mut().for_each(|entry| entry.transaction_first_offset = None);
         self.reindex();
+        open.values().for_each(|open| self.forget_if_foreign(open.producer_id));
     }
 
     /// Whether a new replica needs this batch's header to arrive at the same state: it is one of a

@@ -49,6 +49,11 @@ pub(super) enum TransactionChange {
         first_offset: Option<i64>,
         marker: LastMarker,
     },
+    /// Leaves the last marker of a local producer with the same id as it is.
+    EndMirrored {
+        first_offset: i64,
+        marker_offset: i64,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -70,12 +75,19 @@ impl Transactions {
         match change {
             TransactionChange::Begin(begun) => _ = self.open.insert(begun.first_offset, begun),
             TransactionChange::End { producer_id, first_offset, marker } => {
-                if let Some((first_offset, first_unstable_offset)) = first_offset.zip(self.first_open_offset()) {
-                    self.open.remove(&first_offset);
-                    self.unreplicated.push_back(Unreplicated { marker_offset: marker.offset, first_unstable_offset });
+                if let Some(first_offset) = first_offset {
+                    self.end(first_offset, marker.offset);
                 }
                 self.last_markers.insert(producer_id, marker);
             }
+            TransactionChange::EndMirrored { first_offset, marker_offset } => self.end(first_offset, marker_offset),
+        }
+    }
+
+    fn end(&mut self, first_offset: i64, marker_offset: i64) {
+        if let Some(first_unstable_offset) = self.first_open_offset() {
+            self.open.remove(&first_offset);
+            self.unreplicated.push_back(Unreplicated { marker_offset, first_unstable_offset });
         }
     }
 

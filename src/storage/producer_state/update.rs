@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 pub struct ChangedProducers {
     pub(super) entries: BTreeMap<i64, ProducerEntry>,
     pub(super) transactions: Vec<TransactionChange>,
+    /// The producer ids whose transactions a mirrored marker has ended.
+    pub(super) ended_by_mirror: Vec<i64>,
     /// The index entries to write with the batches.
     pub(crate) aborted: Vec<AbortedTransaction>,
 }
@@ -103,13 +105,7 @@ impl<'a> ProducerUpdate<'a> {
             }
         } else {
             if header.is_transactional() && entry.transaction_first_offset.is_none() {
-                entry.transaction_first_offset = Some(header.base_offset);
-                let begun = OngoingTransaction {
-                    producer_id: header.producer_id,
-                    first_offset: header.base_offset,
-                    started_ms: now_ms,
-                };
-                self.changed.transactions.push(TransactionChange::Begin(begun));
+                self.begin_transaction(&mut entry, header, now_ms);
             }
             if header.base_sequence >= 0 {
                 let remembered = if planted!(RememberOneConnection) { BATCHES_IN_FLIGHT } else { BATCHES_PER_PRODUCER };
@@ -129,6 +125,56 @@ impl<'a> ProducerUpdate<'a> {
         self.changed.entries.insert(header.producer_id, entry);
     }
 
+    /// Adds a batch from another cluster, which can only open or end a transaction. `intact` has
+    /// its bytes, unless it is damaged. A damaged control batch counts as a marker.
+    pub(crate) fn add_mirrored(&mut self, header: &RecordBatchHeader, intact: Option<&[u8]>, now_ms: i64) {
+        let marker = intact.and_then(TransactionMarker::parse);
+        if planted!(KeepForeignProducers) {
+            return self.add_batch(header, marker, now_ms);
+        }
+        // The source's cleaner may have removed the marker of an empty batch.
+        if !header.has_producer_id() || header.records_count == 0 {
+            return;
+        }
+        let known = self.entry(header.producer_id);
+        let is_change = if known.is_some_and(|entry| entry.transaction_first_offset.is_some()) {
+            header.is_control() && (marker.is_some() || intact.is_none())
+        } else {
+            header.is_transactional() && !header.is_control()
+        };
+        if !is_change {
+            return;
+        }
+        let mut entry = known.cloned().unwrap_or_else(|| ProducerEntry::new(header.producer_epoch));
+        if entry.batches.is_empty() && !self.state.transactions.last_markers.contains_key(&header.producer_id) {
+            entry.epoch = header.producer_epoch;
+            entry.last_seen_ms = now_ms;
+        }
+        if let Some(first_offset) = entry.transaction_first_offset.take() {
+            let marker_offset = header.last_offset();
+            self.index_if_aborted(marker, first_offset, marker_offset);
+            self.changed.transactions.push(TransactionChange::EndMirrored { first_offset, marker_offset });
+            self.changed.ended_by_mirror.push(header.producer_id);
+        } else {
+            self.begin_transaction(&mut entry, header, now_ms);
+        }
+        self.changed.entries.insert(header.producer_id, entry);
+    }
+
+    fn begin_transaction(&mut self, entry: &mut ProducerEntry, header: &RecordBatchHeader, now_ms: i64) {
+        let first_offset = header.base_offset;
+        entry.transaction_first_offset = Some(first_offset);
+        let begun = OngoingTransaction { producer_id: header.producer_id, first_offset, started_ms: now_ms };
+        self.changed.transactions.push(TransactionChange::Begin(begun));
+    }
+
+    fn index_if_aborted(&mut self, marker: Option<TransactionMarker>, first_offset: i64, marker_offset: i64) {
+        let Some(TransactionMarker { producer_id, committed: false, .. }) = marker else { return };
+        let others = self.first_open_offset_except(first_offset).filter(|_| !planted!(AbortIgnoresOpenTransactions));
+        let last_stable_offset = others.unwrap_or(marker_offset + 1);
+        self.changed.aborted.push(AbortedTransaction { producer_id, first_offset, marker_offset, last_stable_offset });
+    }
+
     fn end_transaction(
         &mut self,
         header: &RecordBatchHeader,
@@ -137,18 +183,8 @@ impl<'a> ProducerUpdate<'a> {
     ) {
         let producer_id = header.producer_id;
         let marker_offset = header.last_offset();
-        if let Some(first_offset) = first_offset
-            && marker.is_some_and(|marker| !marker.committed)
-        {
-            let others =
-                self.first_open_offset_except(first_offset).filter(|_| !planted!(AbortIgnoresOpenTransactions));
-            let last_stable_offset = others.unwrap_or(marker_offset + 1);
-            self.changed.aborted.push(AbortedTransaction {
-                producer_id,
-                first_offset,
-                marker_offset,
-                last_stable_offset,
-            });
+        if let Some(first_offset) = first_offset {
+            self.index_if_aborted(marker, first_offset, marker_offset);
         }
         let coordinator_epoch =
             marker.map_or_else(|| self.coordinator_epoch(producer_id), |marker| marker.coordinator_epoch);

@@ -1,0 +1,174 @@
+//! Mirrored batches on leaders, followers and replays.
+
+use super::tests::{EVERYTHING, Rig, how, rig_with};
+use super::*;
+use crate::batch_header::testing::TestBatch;
+use rookery_base::planted::{Mistake, plant};
+use rookery_protocol::batch::{ControlRecordType, HEADER_BYTES, RecordBatchBuilder, TransactionMarker};
+use rookery_raft::mirror::{EpochRange, MirrorHistory, Truncation};
+
+const PRODUCER: i64 = 7;
+const MIRRORED: LeaderEpoch = LeaderEpoch(2);
+const WRITABLE: LeaderEpoch = LeaderEpoch(4);
+
+fn history() -> MirrorHistory {
+    MirrorHistory { mirrored_epochs: vec![EpochRange { first: MIRRORED, end: Some(WRITABLE) }], ..Default::default() }
+}
+
+fn mirror() -> Rig {
+    let rig = rig_with(0);
+    assert!(rig.log.adopt_mirror_history(&history()));
+    rig
+}
+
+fn idempotent(base_offset: i64, records: i32) -> Bytes {
+    TestBatch { base_offset, records, leader_epoch: 90, producer: Some((PRODUCER, 0, 0)), ..Default::default() }.build()
+}
+
+fn transactional(base_offset: i64, epoch: i16) -> Bytes {
+    TestBatch { base_offset, producer: Some((PRODUCER, epoch, 0)), ..TestBatch::transactional() }.build()
+}
+
+/// With a producer epoch and a coordinator epoch that would fence the local ones.
+fn marker(offset: i64, committed: bool) -> Bytes {
+    TransactionMarker::new(PRODUCER, 50, 50, committed).to_batch(1000).assign_offsets(offset, 90).into_bytes()
+}
+
+fn control(offset: i64, kind: ControlRecordType) -> Bytes {
+    let mut builder =
+        RecordBatchBuilder::new().place(offset, 90).producer(PRODUCER, 0, -1).transactional(true).control(true);
+    builder.push(0, Some(&kind.to_key()), None, &[]);
+    builder.build().unwrap().into_bytes()
+}
+
+fn copy(rig: &Rig, batches: &[Bytes]) -> Result<i64, AppendError> {
+    let end = rig.log.append_mirrored(&batches.concat(), MIRRORED, rig.log.end().offset, 0);
+    rig.store.commit();
+    end
+}
+
+fn produce(rig: &Rig, batch: Bytes, leader_epoch: LeaderEpoch) -> AppendInfo {
+    rig.log.append_as_leader(batch, LeaderAppend { leader_epoch, ..how(TimestampType::CreateTime, 0) }).unwrap()
+}
+
+fn stored(rig: &Rig) -> Vec<Bytes> {
+    rig.log.read(rig.log.offsets().log_start, i64::MAX, EVERYTHING).unwrap().batches
+}
+
+/// Checks the leader, a new follower, and the leader after a crash.
+fn on_every_replica(leader: &Rig, check: impl Fn(&Rig)) {
+    let follower = mirror();
+    follower.log.append_as_follower(stored(leader).concat().into(), follower.log.end(), 0).unwrap();
+    assert_eq!(follower.log.epochs(), leader.log.epochs());
+    check(&follower);
+    check(leader);
+    check(&leader.restarted(0));
+}
+
+#[test]
+fn a_batch_keeps_its_bytes_and_an_epoch_that_starts_at_a_gap_is_the_same_on_all_replicas() {
+    let rig = mirror();
+    rig.log.assign_leader_epoch(MIRRORED).unwrap();
+    assert_eq!(copy(&rig, &[idempotent(5, 2), idempotent(9, 1), idempotent(10, 1).slice(..30)]), Ok(10));
+    let mut expected = idempotent(5, 2).to_vec();
+    expected[12..16].copy_from_slice(&MIRRORED.0.to_be_bytes());
+    on_every_replica(&rig, |rig| assert_eq!(stored(rig)[1], expected));
+}
+
+#[test]
+fn only_the_first_batch_may_begin_below_the_log_end() {
+    let rig = mirror();
+    rig.log.restart_mirrored(6, MIRRORED, rig.log.end()).unwrap();
+    assert_eq!(copy(&rig, &[idempotent(5, 3)]), Ok(8));
+    assert_eq!(copy(&rig, &[idempotent(7, 3)]), Err(AppendError::NotAtLogEnd { base_offset: 7, log_end: 8 }));
+    assert_eq!(rig.restarted(0).log.offsets(), LogOffsets { log_start: 6, log_end: 8, synced_end: 8 });
+}
+
+#[test]
+fn a_copy_stops_exactly_at_an_invalid_batch() {
+    let flipped = |at: usize| {
+        let mut bytes = idempotent(1, 1).to_vec();
+        bytes[at] ^= 0x40;
+        Bytes::from(bytes)
+    };
+    // The base offset, the length, the magic byte and a record.
+    for invalid in [flipped(0), flipped(8), flipped(16), flipped(HEADER_BYTES), control(1, ControlRecordType::Abort)] {
+        let rig = mirror();
+        assert_eq!(copy(&rig, &[idempotent(0, 1), invalid.clone(), idempotent(2, 1)]), Ok(1));
+        assert!(matches!(copy(&rig, &[invalid]), Err(AppendError::CorruptBatch(_) | AppendError::InvalidBatch(_))));
+    }
+}
+
+#[test]
+fn a_local_batch_is_no_duplicate_of_a_mirrored_one() {
+    for is_mutated in [false, true] {
+        let _planted = is_mutated.then(|| plant(Mistake::KeepForeignProducers));
+        let rig = mirror();
+        copy(&rig, &[transactional(0, 50), marker(1, true), idempotent(2, 1)]).unwrap();
+        on_every_replica(&rig, |rig| {
+            assert_eq!(rig.log.knows_producer(PRODUCER), is_mutated);
+            assert_eq!(produce(rig, idempotent(0, 1), WRITABLE).duplicate, is_mutated);
+        });
+    }
+}
+
+#[test]
+fn a_source_marker_ends_the_local_transaction_of_an_adopted_log_and_fences_nothing() {
+    let rig = mirror();
+    produce(&rig, transactional(0, 3), LeaderEpoch(1));
+    copy(&rig, &[marker(1, false), transactional(2, 50), marker(3, true)]).unwrap();
+    on_every_replica(&rig, |rig| {
+        assert_eq!(rig.log.last_stable_offset(4), 4);
+        assert_eq!(rig.log.aborted_transactions(0..4).unwrap().len(), 1);
+        assert_eq!(rig.log.producers().coordinator_epoch(PRODUCER), -1);
+        assert!(produce(rig, transactional(0, 3), WRITABLE).duplicate);
+    });
+}
+
+#[test]
+fn a_transaction_outlasts_an_unknown_control_batch_and_ends_with_the_switch() {
+    let rig = mirror();
+    copy(&rig, &[transactional(0, 0), control(1, ControlRecordType::Other(9))]).unwrap();
+    on_every_replica(&rig, |rig| {
+        let planted = plant(Mistake::SkipMirrorAbortMarkers);
+        assert_eq!(rig.log.abort_open_transactions(MIRRORED, 0), Ok(2));
+        assert_eq!(rig.log.last_stable_offset(2), 0);
+        drop(planted);
+        assert_eq!(rig.log.abort_open_transactions(MIRRORED, 0), Ok(3));
+        assert_eq!(rig.log.abort_open_transactions(MIRRORED, 0), Ok(3));
+        assert_eq!([2, 3].map(|high_watermark| rig.log.last_stable_offset(high_watermark)), [0, 3]);
+        assert_eq!(rig.log.aborted_transactions(0..3).unwrap().len(), 1);
+        assert!(!rig.log.knows_producer(PRODUCER));
+    });
+}
+
+#[test]
+fn a_damaged_batch_after_a_gap_is_repaired() {
+    let rig = mirror();
+    copy(&rig, &[idempotent(0, 1), idempotent(5, 1)]).unwrap();
+    let intact = stored(&rig);
+    rig.store.rot(rig.log.topic_id_partition(), 5, HEADER_BYTES);
+    let rig = rig.restarted(0);
+    let peer = PeerBatch { batch: intact.last().cloned(), state: Default::default() };
+    assert_eq!(rig.log.repair_from(5, 6, &peer), Ok(Repaired::Queued));
+    rig.store.commit();
+    assert_eq!(stored(&rig), intact);
+}
+
+#[test]
+fn a_truncation_ends_at_a_batch_and_is_applied_once() {
+    let rig = mirror();
+    copy(&rig, &[transactional(0, 0), marker(5, true)]).unwrap();
+    let leader_epoch = MIRRORED.next();
+    let history = MirrorHistory { truncations: vec![Truncation { offset: 5, leader_epoch }], ..history() };
+    assert!(!rig.log.adopt_mirror_history(&history));
+    assert_eq!(rig.log.end_after_truncation(5), Ok(1));
+    rig.log.update_compaction_state(|state, _| state.basis_offset = 6).unwrap();
+    assert_eq!(rig.log.end_after_truncation(5), Ok(0));
+    rig.log.truncate_to(1, rig.log.end(), 0).unwrap();
+    assert_eq!(rig.log.open_transactions(), 1);
+    assert!(rig.log.adopt_mirror_history(&history));
+    rig.log.restart_mirrored(20, leader_epoch, rig.log.end()).unwrap();
+    rig.store.commit();
+    assert_eq!(rig.restarted(0).log.pending_truncation(&history), None);
+}
