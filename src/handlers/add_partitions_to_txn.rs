@@ -14,8 +14,9 @@ use rookery_protocol::messages::add_partitions_to_txn::{
 };
 use rookery_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, is_internal};
-use rookery_raft::ids::TopicPartition;
+use rookery_raft::ids::{TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_raft::mirror::WriteMode;
 use std::collections::BTreeSet;
 
 const BATCHED_FROM: i16 = 4;
@@ -97,5 +98,11 @@ fn resolve(image: &MetadataImage, version: i16, topic: &str, partition: i32) -> 
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
     let topic = image.topics.by_name(topic).filter(|topic| topic.partition(partition).is_some());
-    Ok(TopicPartition { topic: topic.ok_or(ErrorCode::UnknownTopicOrPartition)?.name.clone(), partition })
+    let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    match image.write_mode(TopicIdPartition { topic_id: topic.id, partition }) {
+        WriteMode::Writable => Ok(TopicPartition { topic: topic.name.clone(), partition }),
+        // Every producer retries this error.
+        WriteMode::Mirrored { is_promoting: true, .. } | WriteMode::Switching => Err(ErrorCode::ConcurrentTransactions),
+        WriteMode::Mirrored { .. } | WriteMode::ReadOnly => Err(ErrorCode::PolicyViolation),
+    }
 }

@@ -297,6 +297,12 @@ async fn append(
     let records = data.records.map(|r| r.into_bytes()).unwrap_or_default();
     let header_rules = ProduceRules { batch_bytes_max: config.batch_bytes_max, ..Default::default() };
     let batch = RecordBatch::from_produce(records, &header_rules)?;
+    if let Some(refusal) = partition.write_refusal() {
+        if refusal.code == ErrorCode::NotEnoughReplicas {
+            partition.note_unverified(batch.header(), &ReplicaError::NotEnoughReplicas);
+        }
+        return Err(Refusal::new(refusal.code, refusal.message));
+    }
     let check = shared.verifications.check_for(&partition, batch.header())?;
     if shared.version < ZSTD_FROM && matches!(batch.header().compression(), Ok(Compression::Zstd)) {
         return Err(ErrorCode::UnsupportedCompressionType.into());

@@ -193,3 +193,12 @@ async fn a_config_change_applies_to_the_next_request() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_read_only_topic_refuses_a_produce_and_names_the_cause() {
+    let f = topic_with(&[("read.only", "true")]);
+    let response = produce_all(&f, vec![batch(&[1000])]).await.remove(0);
+    assert_eq!(response.error_code, ErrorCode::PolicyViolation.code());
+    assert!(response.error_message.unwrap().contains("read.only=true"));
+    assert_eq!(offset_at(&f, -1).await, 0);
+}

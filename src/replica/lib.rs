@@ -74,6 +74,8 @@ pub use fetch_task::{KIND_FETCH, KIND_PROGRESS};
 pub use isr_task::IsrChannel;
 pub use load::{CopyProgress, LeaderLoad, ProduceLatency};
 pub use named_topic::{NamedPartition, NamedTopic};
+pub use partition::mirrored::MirrorPosition;
+pub use partition::write_mode::{WriteRefusal, is_mirrored};
 pub use partition::{Clock, Partition, ReplicaConfig, Role};
 pub use partition_leader::{AppendOutcome, AppendRequest, RequiredAcks};
 pub use producer_admission::ProducerAdmission;

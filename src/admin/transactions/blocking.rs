@@ -17,8 +17,9 @@ use rookery_client::{ClientError, IsolationLevel, LATEST, check};
 use rookery_coordinator::transaction::TransactionState;
 use rookery_protocol::messages::describe_producers::TopicRequest;
 use rookery_protocol::messages::{DescribeProducersRequest, ListTransactionsRequest};
-use rookery_raft::ids::{NodeId, TopicPartition};
+use rookery_raft::ids::{NodeId, TopicIdPartition, TopicPartition};
 use rookery_raft::record::FeatureLevel;
+use rookery_replica::is_mirrored;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -40,7 +41,8 @@ pub async fn in_cluster(kafka: &Kafka) -> BlockingTransactions {
     in_partitions(kafka, all).await
 }
 
-/// Checks those of the partitions that exist.
+/// Checks those of the partitions that exist. Skips mirrored ones, whose transactions belong to
+/// the coordinators of another cluster.
 pub async fn in_partitions(kafka: &Kafka, partitions: Vec<TopicPartition>) -> BlockingTransactions {
     let image = kafka.image();
     let mut all = BlockingTransactions::default();
@@ -49,7 +51,10 @@ pub async fn in_partitions(kafka: &Kafka, partitions: Vec<TopicPartition>) -> Bl
     }
     let mut by_leader = BTreeMap::<NodeId, Vec<TopicPartition>>::new();
     for id in partitions {
-        if let Some(partition) = image.topics.by_name(&id.topic).and_then(|topic| topic.partition(id.partition)) {
+        if let Some(topic) = image.topics.by_name(&id.topic)
+            && let Some(partition) = topic.partition(id.partition)
+            && !is_mirrored(image.write_mode(TopicIdPartition { topic_id: topic.id, partition: id.partition }))
+        {
             by_leader.entry(partition.leader).or_default().push(id);
         }
     }

@@ -25,7 +25,10 @@ pub struct MarkerWriter {
 
 impl MarkerWriter {
     /// Returns [`ErrorCode::None`] once the marker is below the high watermark. The partition must
-    /// be in `leader_epoch`, unless that is [`LeaderEpoch::NONE`].
+    /// be in `leader_epoch`, unless that is [`LeaderEpoch::NONE`], as for an operator's marker.
+    ///
+    /// On a mirrored partition, the source or the switch ends all transactions. A coordinator's
+    /// marker succeeds there without a write, and an operator's is refused.
     pub async fn write(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, marker: Marker) -> ErrorCode {
         match tokio::time::timeout(REPLICATION_TIMEOUT, self.append(id, leader_epoch, marker)).await {
             Ok(Ok(())) => ErrorCode::None,
@@ -44,6 +47,9 @@ impl MarkerWriter {
         let topic =
             self.broker.image().topics.by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)?.name.clone();
         let partition = self.replicas.partition(id).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        if partition.leads_mirrored(leader_epoch) {
+            return if leader_epoch == LeaderEpoch::NONE { Err(ErrorCode::PolicyViolation) } else { Ok(()) };
+        }
         if !self.producers.admit_marker(&partition, producer.id) {
             return Err(ErrorCode::PolicyViolation);
         }

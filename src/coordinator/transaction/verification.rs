@@ -84,6 +84,10 @@ impl TransactionCoordinator {
     pub(super) async fn verify_here(&self, verification: &Verification) -> Result<Verified, ErrorCode> {
         let Verification { transactional_id: id, producer, version, partitions } = verification;
         let image = self.broker.image();
+        // This image is older than the leader's. A marker for a mirrored epoch would be skipped.
+        if partitions.iter().any(|id| rookery_replica::is_mirrored(image.write_mode(*id))) {
+            return Err(ErrorCode::CoordinatorNotAvailable);
+        }
         let name = |id: &TopicIdPartition| {
             let topic = image.topics.by_id(id.topic_id)?;
             topic.partition(id.partition).map(|_| TopicPartition { topic: topic.name.clone(), partition: id.partition })

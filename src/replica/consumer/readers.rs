@@ -1,5 +1,5 @@
-//! Notifies fetches when a partition changes: its high watermark advances, its leader epoch
-//! changes, or its leadership ends. A new log start is reported with the next of these.
+//! Notifies fetches when a partition changes: its high watermark or log start advances, its leader
+//! epoch changes, or its leadership ends.
 //!
 //! A consumer may fetch ten thousand partitions of which only three change, so a fetch must not
 //! poll them all. Instead each partition has a list of [`Readers`], and marks itself in the

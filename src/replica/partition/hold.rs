@@ -101,7 +101,7 @@ impl Partition {
     }
 
     /// Returns whether these records are saved already.
-    fn request_save(&self, header: TailHeader, end: OffsetAndEpoch) -> bool {
+    pub(super) fn request_save(&self, header: TailHeader, end: OffsetAndEpoch) -> bool {
         let mut pending = self.pending_tail.lock();
         pending.take_if(|tail| !tail.ends_at(end) || tail.header.start_offset > header.start_offset);
         pending.get_or_insert_with(|| Box::new(PendingTail { header, is_saved: false })).is_saved
@@ -166,6 +166,10 @@ impl Partition {
 /// Whether an unclean election follows the last committed record, or that record is unknown.
 pub(crate) fn is_loss_accepted(image: &MetadataImage, log: &PartitionLog, high_watermark: i64) -> bool {
     let unclean_epoch = image.topics.unclean_epoch(log.topic_id_partition());
+    // A mirror's log may start inside a batch that is not committed.
+    if image.mirrors().history(log.topic_id_partition()).is_some() && high_watermark <= log.offsets().log_start {
+        return true;
+    }
     log.epoch_of(high_watermark - 1).is_none_or(|epoch| unclean_epoch > Some(epoch))
 }
 

@@ -4,6 +4,7 @@ use super::divergence::check_follower_position;
 use super::log_starts::LogStartReads;
 use super::purgatory::DelayedProduce;
 use super::refused::ProducerBatch;
+use super::write_mode::{DELETION_REFUSED, check_append};
 use super::{Partition, Role, RoleState, check_epoch};
 use crate::error::ReplicaError;
 use crate::leader::state::LeaderState;
@@ -185,6 +186,7 @@ impl Partition {
         let now = self.context.clock.now();
         let role = self.role.read();
         self.check_leads(&role, how.leader_epoch, now)?;
+        check_append(role.write_mode, how.origin)?;
         if how.origin == AppendOrigin::Client && self.context.disk_space_of(&role.log) != DiskSpace::Ample {
             return Err(ReplicaError::ShortOfSpace.into());
         }
@@ -255,6 +257,7 @@ impl Partition {
     pub(crate) fn begin_deletion(&self, offset: i64, reads: LogStartReads) -> Result<Deletion, ReplicaError> {
         let role = self.role.read();
         self.check_leads(&role, LeaderEpoch::NONE, self.context.clock.now())?;
+        check_append(role.write_mode, AppendOrigin::Client).map_err(|_| DELETION_REFUSED)?;
         let before = if offset == HIGH_WATERMARK { self.high_watermark() } else { offset };
         self.advance_log_start(&role.log, before, reads)?;
         let deletion = Deletion { before, written: role.log.when_written(), low_watermark: self.watch_low_watermark() };
@@ -279,7 +282,7 @@ impl Partition {
     }
 
     /// Sends events, so the caller must hold no lock.
-    fn log_start_moved(&self) {
+    pub(super) fn log_start_moved(&self) {
         self.readers.tell();
         self.context.events.high_watermark_moved(self.id());
         self.advance_now();

@@ -14,6 +14,8 @@
 //! | `links` | reactions to partial network failures |
 //! | `log_report` | what the controller compares to elect a leader |
 //! | `log_starts` | advances the log starts of many partitions together |
+//! | `mirrored`, `resync` | a mirror's appends; its truncations |
+//! | `write_mode` | refuses clients on mirrored and read-only partitions |
 //! | `offset_lookup`, `offset_spec`, `time_search` | ListOffsets and OffsetForLeaderEpoch |
 //! | `transactions` | markers, verification guards, and the oldest open transaction |
 //! | [`purgatory`] | produces that wait for the high watermark |
@@ -28,6 +30,7 @@
 //! | `Leader` | `Leader` | a newer leader epoch names this broker again; it forgets its followers' positions |
 //! | `Follower` | `Leader`, `Follower` | the metadata has a newer leader epoch |
 //! | any | `Offline` | the store failed or closed, or the log was marked failed; a leader **resigns** its epoch |
+//! | any | `Offline` | a mirror's truncation is pending; the role follows when it is done |
 //!
 //! Only [`Partition::apply`], [`Partition::store_failed`], [`Partition::store_reopened`] and
 //! [`Partition::give_up`] change the role. An online replica applies a partition's metadata only if
@@ -55,6 +58,7 @@
 //! * The high watermark is at or below every synced end that [`LeaderState`] counts.
 //! * Within one leader epoch and one open of the store, a leader's log only grows. A resigned epoch
 //!   is never led again, even after the store is reopened (architecture, invariant 5).
+//!   A mirror may restart the log above its end, which reuses no offset either.
 //! * Every waiting append is completed: by the high watermark, by a committed ISR below
 //!   `min.insync.replicas` (whichever of the two changed), or by the end of the leadership or
 //!   lease. Both values change only under the `role` write lock, so an append that checked them
@@ -73,13 +77,16 @@ pub mod leader_ops;
 mod links;
 mod log_report;
 pub(super) mod log_starts;
+pub(super) mod mirrored;
 mod offset_lookup;
 pub(super) mod offset_spec;
 pub mod purgatory;
 pub(super) mod refused;
+mod resync;
 mod time_search;
 mod transactions;
 mod unknown_producers;
+pub(super) mod write_mode;
 
 pub use super::context::{Clock, PartitionEvents, ReplicaConfig, ReplicaContext};
 
@@ -96,6 +103,7 @@ use purgatory::{ProduceWaiter, Purgatory};
 use refused::RefusedProducers;
 use rookery_base::planted::planted;
 use rookery_raft::ids::{LeaderEpoch, NodeId, PartitionEpoch, TopicIdPartition};
+use rookery_raft::mirror::WriteMode;
 use rookery_storage::{LogListener, LogOffsets, PartitionLog, ReadLimit, RepairError, StorageError, StoreGeneration};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI32;
@@ -150,6 +158,7 @@ pub(super) struct RoleState {
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
     pub leader: NodeId,
+    write_mode: WriteMode,
     is_in_isr: bool,
     /// Whether the replica has been in the ISR since the store was opened. If so, its log cannot
     /// come from a rolled-back disk.
@@ -247,6 +256,7 @@ impl Partition {
                 partition_epoch: PartitionEpoch(-1),
                 leader: NodeId::NONE,
                 resigned: log.latest_epoch().map(|entry| entry.epoch),
+                write_mode: WriteMode::Writable,
                 is_in_isr: false,
                 has_been_in_isr: false,
                 elr: Box::default(),
@@ -369,6 +379,8 @@ impl Partition {
         role.is_in_isr = state.isr.contains(&self.context.node);
         role.has_been_in_isr |= role.is_in_isr;
         role.elr = elr.into();
+        let image = self.context.image.load();
+        role.write_mode = image.write_mode(self.id);
         if role.closed {
             return Ok(Applied::Waits);
         }
@@ -379,6 +391,14 @@ impl Partition {
             drop(role);
             self.let_go(waiting);
             self.context.events.log_damaged(self.id);
+            return Ok(Applied::Waits);
+        }
+        if image.mirrors().history(self.id).is_some_and(|history| !role.log.adopt_mirror_history(history)) {
+            role.role = Role::Offline;
+            let waiting = self.stop_leading(None);
+            drop(role);
+            self.let_go(waiting);
+            self.context.diverged.add(self.id);
             return Ok(Applied::Waits);
         }
         if state.leader == self.context.node {

@@ -3,6 +3,7 @@
 //! The rules are in the log: see `storage/verification.rs`.
 
 use super::leader_ops::{AppendOutcome, AppendRequest, RequiredAcks};
+use super::write_mode::{check_append, is_mirrored};
 use super::{Partition, Role};
 use crate::error::ReplicaError;
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
@@ -42,6 +43,7 @@ impl Partition {
     ) -> Result<Option<VerificationGuard>, ReplicaError> {
         let role = self.role.read();
         self.check_leads(&role, LeaderEpoch::NONE, self.context.clock.now())?;
+        check_append(role.write_mode, AppendOrigin::Client)?;
         Ok(role.log.begin_verification(producer_id, producer_epoch, role.leader_epoch)?)
     }
 
@@ -55,9 +57,13 @@ impl Partition {
         }
     }
 
-    /// `None` unless this replica leads and has an open transaction.
+    /// `None` unless this replica leads and has an open transaction that is not mirrored.
     pub(crate) fn oldest_transaction_age(&self) -> Option<Duration> {
-        let started_ms = (self.role().0 == Role::Leader).then(|| self.log())?.oldest_transaction_started_ms()?;
+        let role = self.role.read();
+        if role.role != Role::Leader || is_mirrored(role.write_mode) {
+            return None;
+        }
+        let started_ms = role.log.oldest_transaction_started_ms()?;
         let age_ms = self.context.clock.wall_ms().saturating_sub(started_ms);
         Some(Duration::from_millis(u64::try_from(age_ms).unwrap_or(0)))
     }

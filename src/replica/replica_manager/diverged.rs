@@ -1,5 +1,5 @@
 //! Background work for logs that differ from their leader's: saves tails, reports holds, and
-//! deletes saved tails when they expire. `partition/hold.rs` has the rules.
+//! deletes saved tails when they expire. `partition/hold.rs` and `resync.rs` have the rules.
 //!
 //! # Invariants
 //!
@@ -64,6 +64,8 @@ pub(super) struct DivergedLogs {
     /// Limits the logs that request their leader's epochs at once.
     requests: Semaphore,
     steps: Semaphore,
+    /// Separate from `steps`, because a truncation can read a whole log.
+    truncations: Semaphore,
     saved: Notify,
 }
 
@@ -83,6 +85,7 @@ impl DivergedLogs {
             comparison: ContentComparison::new(repair),
             requests: Semaphore::new(STEPS_MAX),
             steps: Semaphore::new(STEPS_MAX),
+            truncations: Semaphore::new(STEPS_MAX),
             saved: Notify::new(),
         }
     }
@@ -128,6 +131,7 @@ impl DivergedLogs {
         let guard = |action: &'static str| self.context.stalls.guard(Work::new(Kind::Storage, action).on(id));
         let mut unsaved = guard("save the diverged tail of");
         let mut unchecked = guard("check the unassigned log of");
+        let mut untruncated = guard("apply a mirror's truncation to");
         let mut hold = None;
         let mut unreadable_since = None;
         loop {
@@ -143,6 +147,12 @@ impl DivergedLogs {
                     if let TailCopyError::Log(error) = error {
                         partition.give_up_unreadable(&error.into(), unreadable_since.get_or_insert(started).elapsed());
                     }
+                    sleep(retry_pause(started)).await;
+                }
+            } else if let Some(partition) = partition.as_ref().filter(|it| it.pending_truncation().is_some()) {
+                if let Err(error) = self.truncate_for_resync(partition.clone()).await {
+                    untruncated.failed(&error);
+                    partition.give_up_unreadable(&error.into(), unreadable_since.get_or_insert(started).elapsed());
                     sleep(retry_pause(started)).await;
                 }
             } else if let Some(partition) = partition.filter(|it| it.uncompared_leader().is_some()) {
@@ -177,6 +187,14 @@ impl DivergedLogs {
         let (leader, leader_epoch) = partition.current_leader();
         self.reconciler.streams.tasks.resume(leader, partition.id(), leader_epoch);
         Ok(())
+    }
+
+    async fn truncate_for_resync(&self, partition: Arc<Partition>) -> Result<(), StorageError> {
+        partition.log().when_written().await.unwrap_or(Err(StorageError::Closed))?;
+        let _turn = self.truncations.acquire().await;
+        let reconciler = self.reconciler.clone();
+        let step = move || partition.truncate_for_resync().map(|()| reconciler.truncated(&partition));
+        storage::blocking(step).await.unwrap_or(Err(StorageError::Closed))
     }
 
     fn is_unassigned(&self, id: TopicIdPartition) -> bool {

@@ -1,5 +1,7 @@
 //! Two brokers with their background tasks. [`ME`] has committed records that [`OTHER`] lacks.
 
+mod mirrored;
+
 use super::*;
 use crate::ReplicaLane;
 use crate::testing::*;

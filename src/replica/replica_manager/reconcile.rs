@@ -112,6 +112,12 @@ impl Reconciler {
         let mut newest = self.publishing.lock();
         newest.clone_from(image);
         self.act_on(image, Some(delta));
+        // Also if the image is not applied: leaders keep serving while the broker re-registers.
+        let table = self.table.load();
+        for topic_id in delta.mirror_changes() {
+            let id = |partition| TopicIdPartition { topic_id, partition };
+            table.range(id(0)..=id(i32::MAX)).for_each(|(_, partition)| partition.refresh_write_mode(image));
+        }
     }
 
     pub fn registered(&self, epoch: BrokerEpoch) {
@@ -138,6 +144,16 @@ impl Reconciler {
     pub fn compared(&self, partition: &Partition) {
         let _publishing = self.publishing.lock();
         self.streams.follow_from_end(partition);
+    }
+
+    /// Applies the role of a replica that was offline for a mirror's truncation. **Blocks.**
+    pub fn truncated(&self, partition: &Partition) {
+        let newest = self.publishing.lock();
+        let image = self.table.image.load_full();
+        if let Some(registration) = image.partition(partition.id()) {
+            self.apply(&image, partition.id(), registration);
+            partition.refresh_write_mode(&newest);
+        }
     }
 
     pub fn stop_fetching(&self) {

@@ -2,6 +2,7 @@
 //!
 //! Only leaders apply `retention.ms` and `retention.bytes`. Followers adopt their leader's log
 //! start offset. Both settings are suspended during a quorum recovery, whose configs may be old.
+//! They apply to a mirrored topic only if its mirror has `local_retention`.
 
 use super::local_store::LocalStore;
 use super::logs::{Logs, has_retention};
@@ -64,6 +65,9 @@ impl Retention {
             let (_, retention) = *last.get_or_insert_with(|| (id.topic_id, retention_of(id.topic_id)));
             let (ms, bytes) = retention?;
             let (Role::Leader, leader_epoch) = partition.role() else { return None };
+            if partition.follows_source_retention() {
+                return None;
+            }
             let start =
                 partition.log().retention_candidate(now_ms, ms, bytes, partition.high_watermark()).transpose()?;
             Some((partition, leader_epoch, start))

@@ -108,6 +108,9 @@ impl Call for AppendDeadLetters {
         let topic = image.topics.by_id(topic_id).ok_or(ErrorCode::UnknownTopicId)?;
         let topic = DeadLetterTopic::check(&local.broker.config.topic_configs, &image, topic)?;
         let partition = local.replicas.partition(self.partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        if let Some(refusal) = partition.write_refusal() {
+            return Err(RpcError::new(refusal.code, refusal.message));
+        }
         // The sender has applied `max.message.bytes`. If this broker's default were lower, it would
         // refuse the same record for ever.
         let rules = ProduceRules { batch_bytes_max: MESSAGE_BYTES_MAX as usize, ..Default::default() };

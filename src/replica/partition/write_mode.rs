@@ -1,0 +1,103 @@
+//! Who may write to a partition, and the error that other writers get.
+//!
+//! # Invariants
+//!
+//! 1. The mode changes under the `role` write lock, in one step with a new leader epoch. So an
+//!    append that the previous mode allowed is in the log by then.
+//! 2. It changes before the broker publishes the image. Once DescribeConfigs shows `read.only`,
+//!    the leaders on that broker append no more records.
+//! 3. Under the lock, every refused append is retriable. The retry gets the [`WriteRefusal`].
+
+use super::Partition;
+use crate::error::ReplicaError;
+use rookery_protocol::error::ErrorCode;
+use rookery_raft::ids::LeaderEpoch;
+use rookery_raft::image::MetadataImage;
+use rookery_raft::mirror::WriteMode;
+use rookery_storage::AppendOrigin;
+
+/// POLICY_VIOLATION for DeleteRecords, whose response has no message. `ReplicaError` cannot grow.
+pub(super) const DELETION_REFUSED: ReplicaError = ReplicaError::OnlyCompacted;
+
+/// Why clients cannot write to a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct WriteRefusal {
+    /// POLICY_VIOLATION, or NOT_ENOUGH_REPLICAS if the partition is about to become writable. Every
+    /// producer retries that with the same sequence, and knows that nothing was written.
+    pub code: ErrorCode,
+    /// The cause and the remedy.
+    pub message: String,
+}
+
+/// Whether the partition's open transactions belong to a mirror's source.
+#[doc(hidden)]
+pub fn is_mirrored(mode: WriteMode) -> bool {
+    matches!(mode, WriteMode::Mirrored { .. } | WriteMode::Switching)
+}
+
+/// A read-only partition still takes markers, so that its open transactions can end.
+pub(super) fn check_append(mode: WriteMode, origin: AppendOrigin) -> Result<(), ReplicaError> {
+    match (mode, origin) {
+        (WriteMode::Writable, _) | (WriteMode::ReadOnly, AppendOrigin::Coordinator) => Ok(()),
+        _ => Err(ReplicaError::NotEnoughReplicas),
+    }
+}
+
+impl Partition {
+    /// `None` if clients may write, or if this replica does not lead and its mode may be stale.
+    #[doc(hidden)]
+    pub fn write_refusal(&self) -> Option<WriteRefusal> {
+        let mode = self.role.read().write_mode;
+        if mode == WriteMode::Writable || !self.stands_in(LeaderEpoch::NONE) {
+            return None;
+        }
+        let image = self.context.image.load();
+        let mirror = image.mirrors().topic(self.id.topic_id).map(|topic| topic.mirror.as_str());
+        let (code, message) = match (mode, mirror) {
+            (WriteMode::ReadOnly, None) => {
+                (ErrorCode::PolicyViolation, "the topic is read-only: its config has read.only=true".to_owned())
+            }
+            (WriteMode::ReadOnly, Some(mirror)) => (
+                ErrorCode::PolicyViolation,
+                format!("the topic has read.only=true, or mirror `{mirror}` has moved it back to its source"),
+            ),
+            (WriteMode::Mirrored { is_promoting: false, .. }, Some(mirror)) => (
+                ErrorCode::PolicyViolation,
+                format!("the topic is mirrored: write to its source, or run `rookery mirror promote {mirror}`"),
+            ),
+            _ => (ErrorCode::NotEnoughReplicas, "the topic is mirrored until its promotion completes".to_owned()),
+        };
+        Some(WriteRefusal { code, message })
+    }
+
+    /// Whether this replica leads a mirrored partition in `leader_epoch` (`NONE`: in any).
+    #[doc(hidden)]
+    pub fn leads_mirrored(&self, leader_epoch: LeaderEpoch) -> bool {
+        self.leads_with(leader_epoch, is_mirrored).is_ok()
+    }
+
+    /// Whether the log start follows a mirror's source instead of the topic's retention.
+    pub(crate) fn follows_source_retention(&self) -> bool {
+        if !is_mirrored(self.role.read().write_mode) {
+            return false;
+        }
+        let image = self.context.image.load();
+        let mirror = image.mirrors().topic(self.id.topic_id).and_then(|topic| image.mirrors().get(&topic.mirror));
+        mirror.is_none_or(|mirror| !mirror.spec.local_retention)
+    }
+
+    /// Applies a change within a leader epoch. An image of a later epoch can only forbid writes.
+    pub(crate) fn refresh_write_mode(&self, image: &MetadataImage) {
+        let mode = image.write_mode(self.id);
+        if self.role.read().write_mode == mode {
+            return;
+        }
+        let mut role = self.role.write();
+        if image.partition(self.id).is_some_and(|state| state.leader_epoch == role.leader_epoch) {
+            role.write_mode = mode;
+        } else if role.write_mode == WriteMode::Writable {
+            role.write_mode = WriteMode::ReadOnly;
+        }
+    }
+}
