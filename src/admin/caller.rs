@@ -29,6 +29,7 @@ use rookery_base::telemetry::{self, TelemetryError};
 use rookery_broker::ControllerChannel;
 use rookery_client::ClientError;
 use rookery_client::envelope::Origin;
+use rookery_mirror::MirrorService;
 use rookery_peer::PeerPool;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
@@ -186,6 +187,11 @@ impl Caller {
 
     pub fn balancer(&self) -> Result<&Balancer, Problem> {
         Ok(&self.services()?.balancer)
+    }
+
+    /// Acts on mirrors, without checking an ACL.
+    pub fn mirrors(&self) -> Result<&Arc<MirrorService>, Problem> {
+        Ok(&self.services()?.mirrors)
     }
 
     /// Reads the groups of any coordinator, without checking an ACL.

@@ -21,6 +21,7 @@
 //! | `/admin/v1/history` | `history` | the last hour of throughput, latency and lag |
 //! | `/admin/v1/balancer` | `balancer` | the balancer's status and plans; maintenance mode |
 //! | `/admin/v1/brokers/{id}/replicas` | `broker_replicas` | a broker's replicas and their roles |
+//! | `/admin/v1/mirrors` | `mirrors` | copies of another cluster's topics |
 //! | `/admin/v1/groups` | `groups` | groups with their lag; offset resets and deletion |
 //! | `/admin/v1/leaders` | `elections` | manual leader elections |
 //! | `/admin/v1/reassignments`, `/admin/v1/brokers/{id}` | `moves` | reassignments and drains |
@@ -68,6 +69,7 @@ mod kafka;
 mod leaders;
 pub mod live;
 mod memory;
+mod mirrors;
 mod moves;
 mod named;
 mod node;
@@ -110,6 +112,7 @@ use memory::Memory;
 use rookery_balancer::Balancer;
 use rookery_broker::{ControllerChannel, VoterChange};
 use rookery_client::envelope::EnvelopeSender;
+use rookery_mirror::MirrorService;
 use rookery_peer::PeerPool;
 use rookery_raft::controller::VoterFeatures;
 use rookery_raft::ids::NodeId;
@@ -214,6 +217,7 @@ pub struct NodeServices {
     pub group_summaries: Arc<groups::rpc::GroupSummaries>,
     pub share_router: Arc<ShareRouter>,
     pub balancer: Balancer,
+    pub mirrors: Arc<MirrorService>,
     pub controller: ControllerChannel,
     pub topic_configs: Arc<TopicConfigs>,
     pub history: history::History,

@@ -45,6 +45,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(super::balancer::routes())
         .merge(super::broker_replicas::routes())
         .merge(super::groups::routes())
+        .merge(super::mirrors::routes())
         .merge(moves::routes())
         .merge(access::session::routes())
         .merge(access::oidc::routes())

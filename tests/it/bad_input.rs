@@ -149,7 +149,7 @@ impl Operation<'_> {
                 "partition" | "partition_id" => "0",
                 "broker" | "broker_id" => "1",
                 "group" | "group_id" | "consumer_group_id" | "share_group_id" => "g",
-                "consumer_id" | "transactional_id" | "user" => "nobody",
+                "consumer_id" | "transactional_id" | "user" | "mirror" => "nobody",
                 "name" => "retention.ms",
                 other => panic!("{}: what is there for {other}?", self.path),
             };

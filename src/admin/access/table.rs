@@ -72,6 +72,12 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         | ("DELETE", "brokers/{broker}" | "reassignments/{topic}/{partition}")
         | ("PUT", "log/level") => AsNode(&[Cluster(Alter)]),
         ("GET", "audit") | ("POST", "audit/verify") => AsNode(&[Cluster(Alter)]),
+        ("GET", "mirrors" | "mirrors/{mirror}" | "why/mirrors/{mirror}") => DIAGNOSTIC,
+        // A difference can quote a key or a config, so Describe is not enough for a verification.
+        ("GET" | "POST", "mirrors/{mirror}/verification")
+        | ("POST", "mirrors" | "mirrors/{mirror}/pause" | "mirrors/{mirror}/resume" | "mirrors/{mirror}/resync")
+        | ("POST", "mirrors/{mirror}/promote" | "mirrors/{mirror}/failover" | "mirrors/{mirror}/reverse")
+        | ("PUT" | "DELETE", "mirrors/{mirror}") => AsNode(&[Cluster(Alter)]),
         ("GET", "transactions") => FILTERED,
         ("GET", "groups") => FILTERED,
         ("GET", "groups/{group}") | ("POST", "groups/{group}/reset/preview") => AsCaller(&[Group(Describe)]),

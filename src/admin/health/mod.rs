@@ -62,13 +62,14 @@ fn assess(scene: &Scene, node: HealthCheck, partitions: HealthCheck, lagging_vot
 /// Get the health of the cluster: what has failed, and what would not survive a failure
 #[utoipa::path(get, path = "/admin/v1/health", responses((status = 200, body = ClusterHealth)))]
 async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
-    let (scene, blocking, stalled, queues, retention, balancer) = tokio::join!(
+    let (scene, blocking, stalled, queues, retention, balancer, mirrors) = tokio::join!(
         caller.view().scene(),
         blocking::in_cluster(caller.kafka()),
         ClusterStalls::in_cluster(&caller),
         queues::check(&caller),
         queues::check_retention(&caller),
-        balancer::check(&caller)
+        balancer::check(&caller),
+        crate::mirrors::diagnosis::check(&caller)
     );
     let node = availability::node(scene.node, &caller.view().not_ready(), &caller.view().warnings());
     let partitions = match caller.view().has_caught_up() {
@@ -87,6 +88,7 @@ async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
             .chain(queues)
             .chain(retention)
             .chain(balancer)
+            .chain(mirrors)
             .fold(health, ClusterHealth::with),
     )
 }

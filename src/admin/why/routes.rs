@@ -3,6 +3,7 @@
 use crate::backlog::{Backlog, skip_markers};
 use crate::events::{self, EventPage, EventQuery};
 use crate::extract::{Path, Query};
+use crate::mirrors::diagnosis::TopicInMirror;
 use crate::named::number;
 use crate::positions::positions;
 use crate::stalls::ClusterStalls;
@@ -60,12 +61,16 @@ async fn visible_scene(caller: &Caller) -> Scene {
 async fn why_partition(caller: Caller, Path((topic, partition)): Path<(String, String)>) -> Result<Json<Why>, Problem> {
     let partition = number("partition", &partition)?;
     let id = TopicPartition { topic: topic.as_str().into(), partition };
-    let (scene, blocking, stalls) = tokio::join!(
+    let (scene, blocking, stalls, mirrored) = tokio::join!(
         visible_scene(&caller),
         blocking::in_partitions(caller.kafka(), vec![id]),
-        ClusterStalls::of_partition(&caller, &topic, partition)
+        ClusterStalls::of_partition(&caller, &topic, partition),
+        TopicInMirror::find(&caller, &topic)
     );
-    let why = why::partition_with_stalls(&scene, &topic, partition, &stalls)?;
+    let mut why = why::partition_with_stalls(&scene, &topic, partition, &stalls)?;
+    if let Some(mirrored) = mirrored {
+        mirrored.explain(&mut why);
+    }
     Ok(dated(&caller, explanation::explain(&blocking, stalls.explain(why))))
 }
 
@@ -78,7 +83,7 @@ async fn why_broker(caller: Caller, Path(id): Path<String>) -> Result<Json<Why>,
 }
 
 /// Marks an explanation that rests on metadata from before this node's start.
-fn dated(caller: &Caller, mut why: Why) -> Json<Why> {
+pub fn dated(caller: &Caller, mut why: Why) -> Json<Why> {
     if !caller.view().has_caught_up() {
         let summary = why.summary.trim_start_matches("healthy: ");
         why.summary = format!("node {} has not caught up since its start; last known: {summary}", why.node_id);

@@ -32,7 +32,7 @@ impl Row {
             "group" | "group_id" | "consumer_group_id" | "share_group_id" => "g",
             "partition" | "partition_id" => "0",
             "broker" | "broker_id" => "1",
-            "consumer_id" | "transactional_id" | "user" => "x",
+            "consumer_id" | "transactional_id" | "user" | "mirror" => "x",
             "name" => config,
             fixed => fixed,
         });

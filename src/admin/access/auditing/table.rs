@@ -80,6 +80,23 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
         }
         ("POST", "balancer/mode") => change(&["mode"]),
         ("POST", "balancer/apply") => change(&["moves"]),
+        ("POST", "mirrors") => change(&["name", "dry_run", "settings", "adopt"]),
+        ("PUT", "mirrors/{mirror}") => change(&[
+            "mirror",
+            "source",
+            "acls",
+            "quotas",
+            "throttle",
+            "local_retention",
+            "topics",
+            "exclude_topics",
+            "groups",
+            "exclude_groups",
+        ]),
+        ("DELETE", "mirrors/{mirror}") => change(&["mirror"]),
+        ("POST", "mirrors/{mirror}/pause" | "mirrors/{mirror}/resume" | "mirrors/{mirror}/resync")
+        | ("POST", "mirrors/{mirror}/promote" | "mirrors/{mirror}/failover" | "mirrors/{mirror}/reverse")
+        | ("POST", "mirrors/{mirror}/verification") => change(&["mirror", "fence", "finish", "topics"]),
         _ => return None,
     })
 }
@@ -116,6 +133,7 @@ pub fn resource_type(field: &str) -> Option<&'static str> {
         "user" => Some("User"),
         "topic" => Some("Topic"),
         "broker" | "node_id" => Some("Node"),
+        "mirror" | "name" => Some("Mirror"),
         "share_group_id" => Some("Group"),
         "transactional_id" => Some("TransactionalId"),
         _ => None,

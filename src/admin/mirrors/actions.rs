@@ -1,0 +1,144 @@
+//! Actions on a mirror's topics. A response means that the action has begun, and the mirror's
+//! status shows when it has ended.
+
+use crate::extract::{JsonBody, NoQuery, Path};
+use crate::{Api, Caller, Problem};
+use axum::extract::{FromRequest, Request};
+use axum::http::StatusCode;
+use axum::{Json, RequestExt};
+use rookery_api::{MirrorActionRequest, MirrorVerification};
+use rookery_raft::mirror::MirrorAction;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default()
+        .routes(routes!(pause_mirror))
+        .routes(routes!(resume_mirror))
+        .routes(routes!(resync_mirror))
+        .routes(routes!(promote_mirror))
+        .routes(routes!(fail_over_mirror))
+        .routes(routes!(reverse_mirror))
+        .routes(routes!(mirror_verification, verify_mirror))
+}
+
+/// The path and the body of an action.
+struct ActionTarget {
+    mirror: String,
+    body: MirrorActionRequest,
+}
+
+impl FromRequest<Api> for ActionTarget {
+    type Rejection = Problem;
+
+    async fn from_request(mut request: Request, api: &Api) -> Result<Self, Problem> {
+        request.extract_parts_with_state::<NoQuery, Api>(api).await?;
+        let Path(mirror) = request.extract_parts_with_state::<Path<String>, Api>(api).await?;
+        let action = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
+        let JsonBody(body) = JsonBody::<MirrorActionRequest>::from_request(request, api).await?;
+        // A caller must not believe that a failover has fenced the source.
+        if body.fence && action != "promote" {
+            return Err(Problem::bad_request("fence: only `promote` takes it"));
+        }
+        if body.finish && action != "reverse" {
+            return Err(Problem::bad_request("finish: only `reverse` takes it"));
+        }
+        Ok(Self { mirror, body })
+    }
+}
+
+impl ActionTarget {
+    async fn act(self, caller: &Caller, action: MirrorAction) -> Result<StatusCode, Problem> {
+        caller.mirrors()?.act(&self.mirror, self.body.topics, action).await?;
+        Ok(StatusCode::NO_CONTENT)
+    }
+}
+
+/// Pause the copy, or cancel a return
+#[utoipa::path(
+    post,
+    path = "/admin/v1/mirrors/{mirror}/pause",
+    request_body = MirrorActionRequest,
+    responses((status = 204, description = "The action has begun"))
+)]
+async fn pause_mirror(caller: Caller, target: ActionTarget) -> Result<StatusCode, Problem> {
+    target.act(&caller, MirrorAction::Pause).await
+}
+
+/// Resume the copy, or cancel a promotion
+#[utoipa::path(
+    post,
+    path = "/admin/v1/mirrors/{mirror}/resume",
+    request_body = MirrorActionRequest,
+    responses((status = 204, description = "The action has begun"))
+)]
+async fn resume_mirror(caller: Caller, target: ActionTarget) -> Result<StatusCode, Problem> {
+    target.act(&caller, MirrorAction::Resume).await
+}
+
+/// Make stopped topics follow the source again, removing the records that differ
+#[utoipa::path(
+    post,
+    path = "/admin/v1/mirrors/{mirror}/resync",
+    request_body = MirrorActionRequest,
+    responses((status = 204, description = "The action has begun"))
+)]
+async fn resync_mirror(caller: Caller, target: ActionTarget) -> Result<StatusCode, Problem> {
+    target.act(&caller, MirrorAction::Resync).await
+}
+
+/// Make topics writable once the source is quiet and everything is copied
+#[utoipa::path(
+    post,
+    path = "/admin/v1/mirrors/{mirror}/promote",
+    request_body = MirrorActionRequest,
+    responses((status = 204, description = "The action has begun"))
+)]
+async fn promote_mirror(caller: Caller, target: ActionTarget) -> Result<StatusCode, Problem> {
+    let action = MirrorAction::Promote { fence: target.body.fence };
+    target.act(&caller, action).await
+}
+
+/// Make topics writable without the source; records may be missing
+#[utoipa::path(
+    post,
+    path = "/admin/v1/mirrors/{mirror}/failover",
+    request_body = MirrorActionRequest,
+    responses((status = 204, description = "The action has begun"))
+)]
+async fn fail_over_mirror(caller: Caller, target: ActionTarget) -> Result<StatusCode, Problem> {
+    target.act(&caller, MirrorAction::Failover).await
+}
+
+/// Produce the records since a promotion or failover back to the source
+#[utoipa::path(
+    post,
+    path = "/admin/v1/mirrors/{mirror}/reverse",
+    request_body = MirrorActionRequest,
+    responses((status = 204, description = "The action has begun"))
+)]
+async fn reverse_mirror(caller: Caller, target: ActionTarget) -> Result<StatusCode, Problem> {
+    let action = MirrorAction::Return { finish: target.body.finish };
+    target.act(&caller, action).await
+}
+
+/// Start a comparison of both clusters
+#[utoipa::path(
+    post,
+    path = "/admin/v1/mirrors/{mirror}/verification",
+    request_body = MirrorActionRequest,
+    responses((status = 200, body = MirrorVerification))
+)]
+async fn verify_mirror(caller: Caller, target: ActionTarget) -> Result<Json<MirrorVerification>, Problem> {
+    Ok(Json(caller.mirrors()?.start_verification(&target.mirror, target.body.topics).await?))
+}
+
+/// Get the last comparison; 404 if the mirror's current coordinator has run none
+#[utoipa::path(
+    get,
+    path = "/admin/v1/mirrors/{mirror}/verification",
+    responses((status = 200, body = MirrorVerification))
+)]
+async fn mirror_verification(caller: Caller, Path(name): Path<String>) -> Result<Json<MirrorVerification>, Problem> {
+    Ok(Json(caller.mirrors()?.verification(&name).await?))
+}

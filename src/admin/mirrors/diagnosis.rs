@@ -1,0 +1,152 @@
+//! What health and `why` report about mirrors, derived from their status.
+//!
+//! A mirror's problem is `at risk`, never `degraded`: an unreachable source must not hold up a
+//! rolling restart of this cluster.
+
+use crate::extract::Path;
+use crate::{Api, Caller, Problem};
+use axum::Json;
+use rookery_api::{HealthCheck, HealthStatus, MirrorStatus, MirrorTopicStatus, Reason, Why};
+use rookery_base::text::escape;
+use std::time::Duration;
+use tokio::time::timeout;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+const CHECK_NAME: &str = "mirrors";
+/// The lag from which a topic needs attention, unless it is catching up in its first copy.
+const LAG_SECONDS_MAX: f64 = 60.0;
+/// Health and `why partition` do not wait longer for a mirror's status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+const REASONS_MAX: usize = 20;
+
+pub(super) fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default().routes(routes!(why_mirror))
+}
+
+fn topic_problem(topic: &MirrorTopicStatus) -> Option<String> {
+    let is_behind = topic.state == "mirroring"
+        && (topic.caught_up_ms.is_some() || topic.lag.remaining_seconds.is_none())
+        && topic.lag.seconds.is_some_and(|seconds| seconds > LAG_SECONDS_MAX);
+    let cause = topic.error.clone().or_else(|| is_behind.then(|| topic.lag.to_string()))?;
+    Some(format!("topic {} ({}): {cause}", topic.name, topic.state))
+}
+
+fn problems(mirror: &MirrorStatus) -> Vec<String> {
+    let findings = mirror.findings.iter().filter(|finding| finding.is_error).map(ToString::to_string);
+    findings.chain(mirror.topics.iter().filter_map(topic_problem)).collect()
+}
+
+fn condition(text: String) -> Reason {
+    Reason { time: None, event: None, text: escape(&text).into_owned() }
+}
+
+/// `None` in a cluster without mirrors.
+pub async fn check(caller: &Caller) -> Option<HealthCheck> {
+    let Ok(mirrors) = timeout(STATUS_TIMEOUT, caller.mirrors().ok()?.list()).await else {
+        return Some(HealthCheck::new(CHECK_NAME, HealthStatus::AtRisk, "state unknown: a broker does not respond"));
+    };
+    (!mirrors.is_empty()).then(|| assess(&mirrors))
+}
+
+fn assess(mirrors: &[MirrorStatus]) -> HealthCheck {
+    let mut all = mirrors.iter().flat_map(|mirror| problems(mirror).into_iter().map(move |text| (&mirror.name, text)));
+    let Some((name, first)) = all.next() else {
+        let summaries: Vec<_> = mirrors.iter().map(|mirror| format!("{}: {}", mirror.name, mirror.summary())).collect();
+        return HealthCheck::new(CHECK_NAME, HealthStatus::Healthy, summaries.join("; "));
+    };
+    let others = match all.count() {
+        0 => String::new(),
+        count => format!("; other problems: {count}"),
+    };
+    let affected = mirrors.iter().flat_map(|mirror| &mirror.topics).filter(|topic| topic_problem(topic).is_some());
+    HealthCheck::new(CHECK_NAME, HealthStatus::AtRisk, format!("mirror {name}: {}{others}", escape(&first)))
+        .with_repair(format!("`rookery why mirror {name}`"))
+        .with_topics(&affected.map(|topic| topic.name.as_str()).collect::<Vec<_>>())
+}
+
+fn remedy(mirror: &str, topic: &MirrorTopicStatus) -> Option<String> {
+    let arguments = format!("{mirror} {}", topic.name);
+    match topic.state.as_str() {
+        "stopped" if topic.is_created() => Some(format!(
+            "`rookery mirror resync {arguments}` follows the source again and removes the records that differ; \
+             `rookery mirror failover {arguments}` keeps this copy and makes it writable"
+        )),
+        "paused" => Some(format!("`rookery mirror resume {arguments}` continues the copy")),
+        _ => None,
+    }
+}
+
+/// Explain why a mirror is behind, has stopped or waits
+#[utoipa::path(get, path = "/admin/v1/why/mirrors/{mirror}", responses((status = 200, body = Why)))]
+async fn why_mirror(caller: Caller, Path(name): Path<String>) -> Result<Json<Why>, Problem> {
+    let mirror = caller.mirrors()?.status(&name, false).await?;
+    let mut reasons = problems(&mirror);
+    let omitted = reasons.len().saturating_sub(REASONS_MAX);
+    reasons.truncate(REASONS_MAX);
+    reasons.extend((omitted > 0).then(|| format!("`rookery mirror status {name}` lists {omitted} more")));
+    let wait = |topic: &MirrorTopicStatus| Some(format!("topic {}: {}", topic.name, topic.waiting_for.as_ref()?));
+    let of_groups = mirror.groups.waiting_for.as_ref().map(|cause| format!("group offsets: {cause}"));
+    let image = caller.image();
+    let last_event = image.events.iter().rev().find(|(_, event)| event.what.mirror() == Some(name.as_str()));
+    let why = Why {
+        subject: format!("mirror {name}"),
+        healthy: reasons.is_empty(),
+        summary: mirror.summary(),
+        because: reasons.into_iter().map(condition).collect(),
+        waiting_for: mirror.topics.iter().find_map(wait).or(of_groups),
+        what_to_do: mirror.topics.iter().find_map(|topic| remedy(&name, topic)),
+        last_event: last_event.map(|(number, event)| crate::events::view(number, event)),
+        node_id: caller.node_id().0,
+        applied_index: image.offset.0,
+    };
+    Ok(crate::why::routes::dated(&caller, why))
+}
+
+/// A topic that belongs to a mirror, for `why partition`.
+pub struct TopicInMirror {
+    mirror: String,
+    topic: MirrorTopicStatus,
+}
+
+impl TopicInMirror {
+    pub async fn find(caller: &Caller, topic: &str) -> Option<Self> {
+        let image = caller.image();
+        let mirror = image.mirrors().topic(image.topics.by_name(topic)?.id)?.mirror.clone();
+        let status = timeout(STATUS_TIMEOUT, caller.mirrors().ok()?.status(&mirror, false)).await.ok()?.ok()?;
+        Some(Self { mirror, topic: status.topics.into_iter().find(|status| status.name == topic)? })
+    }
+
+    pub fn explain(self, why: &mut Why) {
+        let Self { mirror, topic } = self;
+        let mut state = format!("the topic's state in mirror {mirror} is {}", topic.state);
+        if !topic.has_switched() {
+            state = format!("{state}, so it refuses writes; {}", topic.lag);
+        }
+        why.because.push(condition(state));
+        if let Some(problem) = topic_problem(&topic) {
+            why.healthy = false;
+            why.summary = format!("{}; its mirror needs attention", why.summary.trim_start_matches("healthy: "));
+            why.because.push(condition(problem));
+        }
+        why.what_to_do = why.what_to_do.take().or_else(|| remedy(&mirror, &topic));
+        why.waiting_for = why.waiting_for.take().or(topic.waiting_for);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rookery_api::MirrorLag;
+
+    #[test]
+    fn lag_is_a_risk_unless_it_shrinks_in_the_first_copy() {
+        let status = |caught_up_ms, remaining_seconds| {
+            let lag = MirrorLag { seconds: Some(61.0), remaining_seconds, ..Default::default() };
+            let topic = MirrorTopicStatus { state: "mirroring".into(), lag, caught_up_ms, ..Default::default() };
+            assess(&[MirrorStatus { topics: vec![topic], ..Default::default() }]).status
+        };
+        assert_eq!(status(None, Some(9.0)), HealthStatus::Healthy);
+        assert_eq!([status(None, None), status(Some(1), Some(9.0))], [HealthStatus::AtRisk; 2]);
+    }
+}
