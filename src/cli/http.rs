@@ -292,6 +292,11 @@ impl HttpAddress {
         self.ask(&|agent| agent.post(format!("{self}{path}")).send_json(body), answer_max)
     }
 
+    /// `PUT` of JSON to a path.
+    pub fn put(&self, path: &str, body: &Value) -> Result<Value> {
+        self.ask(&|agent| agent.put(format!("{self}{path}")).send_json(body), CHANGE_MAX)
+    }
+
     fn ask(&self, request: Call<'_>, answer_max: Duration) -> Result<Value> {
         let (status, body) = self.answer(request, answer_max)?;
         succeeded(status, &body)?;

@@ -30,6 +30,7 @@ mod http;
 mod lines;
 mod maintenance;
 mod member;
+mod mirror;
 mod operator_pool;
 mod output;
 mod produce;
@@ -106,6 +107,7 @@ Needs only --bootstrap. A run fails if records are missing, duplicated or corrup
     Broker(broker::BrokerArguments),
     Balancer(balancer::BalancerArguments),
     Reassign(reassign::ReassignArguments),
+    Mirror(Box<mirror::MirrorArguments>),
     Group(group::GroupArguments),
     Transaction(transaction::TransactionArguments),
     Config(config::ConfigArguments),
@@ -164,6 +166,7 @@ pub fn execute(node: &dyn NodeRunner) -> u8 {
         Command::Broker(arguments) => broker::run(&arguments),
         Command::Balancer(arguments) => balancer::run(&arguments),
         Command::Reassign(arguments) => reassign::run(&arguments),
+        Command::Mirror(arguments) => mirror::run(&arguments),
         Command::Group(arguments) => block_on(group::run(arguments)),
         Command::Transaction(arguments) => transaction::run(arguments),
         Command::Config(arguments) => block_on(config::run(arguments)),

@@ -129,7 +129,7 @@ struct Course {
 
 /// Another throttle, or none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct NewRate(Option<u64>);
+pub struct NewRate(pub Option<u64>);
 
 /// A topic, or one partition of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -385,7 +385,7 @@ pub fn rate(text: &str) -> Result<u64, String> {
     rate.ok_or_else(|| "expected bytes per second, such as 50MB or 800KiB".to_owned())
 }
 
-fn rate_or_none(text: &str) -> Result<NewRate, String> {
+pub fn rate_or_none(text: &str) -> Result<NewRate, String> {
     if text == "none" { Ok(NewRate(None)) } else { rate(text).map(|rate| NewRate(Some(rate))) }
 }
 

@@ -20,6 +20,7 @@ If the subject is healthy, the output says so and shows its most recent event.
   rookery why broker 2
   rookery why group billing
   rookery why queue jobs
+  rookery why mirror old
   rookery why balancer")]
 pub struct WhyArguments {
     #[command(subcommand)]
@@ -52,6 +53,11 @@ enum Subject {
     },
     /// Explain why the balancer is idle, moving or stalled
     Balancer,
+    /// Explain why a mirror is behind, has stopped or waits
+    Mirror {
+        /// Mirror name
+        name: String,
+    },
 }
 
 /// Ask and print.
@@ -61,6 +67,7 @@ pub fn show(arguments: &WhyArguments) -> Result<()> {
         Subject::Broker { id } => format!("brokers/{id}"),
         Subject::Group { id } => format!("groups/{}", segment(id)),
         Subject::Balancer => "balancer".to_owned(),
+        Subject::Mirror { name } => format!("mirrors/{}", segment(name)),
     };
     let answer = arguments.address.get::<Why>(&format!("/admin/v1/why/{path}"))?;
     arguments.output.show(&answer, || told(&answer))

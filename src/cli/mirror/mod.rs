@@ -1,0 +1,248 @@
+//! `rookery mirror`: copies topics from another cluster at the same offsets.
+//!
+//! The cluster does the work, so interrupting a command that waits cancels nothing.
+//!
+//! | file | job |
+//! |---|---|
+//! | `settings` | `create` and `alter` |
+//! | `status` | `list`, and the text of a status |
+//! | `waiting` | waits for a copy, a switch or a return |
+//! | `verify` | `verify` |
+//! | `losses` | `failover` and `resync`, which can lose records |
+//! | `reverse` | both ways back |
+
+mod losses;
+mod reverse;
+mod settings;
+mod status;
+mod verify;
+mod waiting;
+
+use crate::confirm::Confirm;
+use crate::http::{CHANGE_MAX, HttpAddress, Typed, segment};
+use crate::output::{OutputArgument, counted, joined, say};
+use crate::tries::NotThere;
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use rookery_api::{MirrorActionRequest, MirrorStatus};
+use rookery_client::Bootstrap;
+use serde_json::{Value, json};
+use settings::SettingFlags;
+use waiting::Goal;
+
+const PATH: &str = "/admin/v1/mirrors";
+
+/// Copy topics from Kafka or another Rookery at the same offsets, for a migration or a standby
+#[derive(Args)]
+#[command(after_help = "\
+Run these against the cluster that receives the copy. Its setting mirror.sources must allow the source.
+
+  rookery mirror create old --source kafka1:9092 --dry-run    list what would not carry over
+  rookery mirror create old --source kafka1:9092 --acls
+  rookery mirror status old --wait                            wait until the copy has caught up
+  rookery mirror verify old                                   compare both clusters
+  rookery mirror promote old                                  make the topics writable, without loss
+  rookery mirror failover old                                 make them writable if the source is lost
+  rookery mirror reverse old                                  copy new records back")]
+pub struct MirrorArguments {
+    #[command(subcommand)]
+    command: MirrorCommand,
+    #[command(flatten)]
+    output: OutputArgument,
+    #[command(flatten)]
+    address: HttpAddress,
+}
+
+#[derive(Subcommand)]
+enum MirrorCommand {
+    /// Create a mirror; by default it copies all topics and the offsets of all groups
+    Create {
+        /// Mirror name
+        name: String,
+        /// Kafka addresses of the source cluster, comma-separated
+        #[arg(long, value_name = "HOST:PORT,...")]
+        source: Bootstrap,
+        #[command(flatten)]
+        settings: SettingFlags,
+        /// Only list what would and would not be copied; exits with 1 if something needs attention
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Change settings of a mirror; its other settings stay
+    Alter {
+        /// Mirror name
+        name: String,
+        /// New addresses of the same source cluster
+        #[arg(long, value_name = "HOST:PORT,...")]
+        source: Option<Bootstrap>,
+        #[command(flatten)]
+        settings: SettingFlags,
+    },
+    /// List the mirrors
+    List,
+    /// Show progress, lag, the time remaining, and what is not copied
+    Status {
+        #[command(flatten)]
+        scope: MirrorScope,
+        /// Show each partition
+        #[arg(long)]
+        partitions: bool,
+        /// Wait for the records that the source has now; exits with 1 if a topic stops
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Compare both clusters; exits with 1 and the first difference
+    Verify(MirrorScope),
+    /// Stop copying until `resume`, or cancel a `reverse`
+    Pause(MirrorScope),
+    /// Continue copying, or cancel a promotion
+    Resume(MirrorScope),
+    /// Make stopped topics follow the source again, removing the records that differ
+    Resync {
+        #[command(flatten)]
+        scope: MirrorScope,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    /// Make topics writable once the source is quiet and everything is copied
+    Promote {
+        #[command(flatten)]
+        scope: MirrorScope,
+        /// Deny writes to a Kafka source with an ACL; a Rookery source always becomes read-only
+        #[arg(long)]
+        fence: bool,
+        /// Return once the promotion has begun
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Make topics writable without the source, and print what may be missing
+    Failover {
+        #[command(flatten)]
+        scope: MirrorScope,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    Reverse(reverse::ReverseArguments),
+    /// Delete a mirror after its promotion, failover or return; the topics stay
+    Delete {
+        /// Mirror name
+        name: String,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+}
+
+// A mirror, or some of its topics.
+#[derive(Args)]
+struct MirrorScope {
+    /// Mirror name
+    name: String,
+    /// Only these topics [default: the whole mirror]
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
+}
+
+impl MirrorScope {
+    fn whole(name: &str) -> Self {
+        Self { name: name.to_owned(), topics: Vec::new() }
+    }
+
+    fn path(&self) -> String {
+        format!("{PATH}/{}", segment(&self.name))
+    }
+
+    fn includes(&self, topic: &str) -> bool {
+        self.topics.is_empty() || self.topics.iter().any(|name| name == topic)
+    }
+
+    /// Another command on the same topics, to quote in a message.
+    fn command(&self, action: &str) -> String {
+        format!("`rookery mirror {action} {}`", joined([&self.name].into_iter().chain(&self.topics), " "))
+    }
+
+    /// The mirror's status without the other topics.
+    fn status(&self, http: &HttpAddress, with_partitions: bool) -> Result<Typed<MirrorStatus>> {
+        let parameters = [("partitions", with_partitions.to_string())];
+        let mut status = http.get_within::<MirrorStatus>(&self.path(), &parameters, CHANGE_MAX)?;
+        status.body.topics.retain(|topic| self.includes(&topic.name));
+        if let Some(topics) = status.json["topics"].as_array_mut() {
+            topics.retain(|topic| topic["name"].as_str().is_some_and(|name| self.includes(name)));
+        }
+        Ok(status)
+    }
+
+    /// The first named topic that the mirror does not have.
+    fn missing(&self, status: &MirrorStatus) -> Option<&String> {
+        self.topics.iter().find(|name| status.topics.iter().all(|topic| topic.name != **name))
+    }
+
+    fn check_topics(&self, status: &MirrorStatus) -> Result<(), NotThere> {
+        self.missing(status).map_or(Ok(()), |topic| Err(NotThere(format!("mirror {} has no topic {topic}", self.name))))
+    }
+
+    fn post(&self, http: &HttpAddress, action: &str) -> Result<Value> {
+        self.post_with(http, action, MirrorActionRequest::default())
+    }
+
+    fn post_with(&self, http: &HttpAddress, action: &str, options: MirrorActionRequest) -> Result<Value> {
+        let request = MirrorActionRequest { topics: self.topics.clone(), ..options };
+        http.post(&format!("{}/{action}", self.path()), &request, CHANGE_MAX)
+    }
+
+    /// Ends a command that does not wait. Its JSON output is the status.
+    fn report(&self, http: &HttpAddress, output: OutputArgument, done: &str) -> Result<()> {
+        say(format_args!("{done}; see {}", self.command("status")));
+        if output.is_json() { output.show(&self.status(http, false)?, String::new) } else { Ok(()) }
+    }
+}
+
+pub fn run(arguments: &MirrorArguments) -> Result<()> {
+    let http = &arguments.address;
+    let output = arguments.output;
+    match &arguments.command {
+        MirrorCommand::Create { name, source, settings, dry_run } => {
+            settings::create(http, name, source, settings, *dry_run, output)
+        }
+        MirrorCommand::Alter { name, source, settings } => {
+            settings::alter(http, name, source.as_ref(), settings, output)
+        }
+        MirrorCommand::List => status::list(http, output),
+        MirrorCommand::Status { scope, partitions, wait } => {
+            let mut status = scope.status(http, *partitions)?;
+            if *wait {
+                status = waiting::until(http, scope, Goal::CaughtUp, *partitions)?;
+            }
+            scope.check_topics(&status)?;
+            output.show(&status, || status::describe(&status))
+        }
+        MirrorCommand::Verify(scope) => verify::run(http, scope, output),
+        MirrorCommand::Pause(scope) => {
+            scope.post(http, "pause")?;
+            scope.report(http, output, "paused")
+        }
+        MirrorCommand::Resume(scope) => {
+            scope.post(http, "resume")?;
+            scope.report(http, output, "resumed")
+        }
+        MirrorCommand::Resync { scope, confirm } => losses::resync(http, scope, *confirm, output),
+        MirrorCommand::Promote { scope, fence, no_wait } => {
+            scope.post_with(http, "promote", MirrorActionRequest { fence: *fence, ..Default::default() })?;
+            say(format_args!("the promotion continues without this command; {} cancels it", scope.command("resume")));
+            if *no_wait {
+                return scope.report(http, output, "not waiting");
+            }
+            let status = waiting::until(http, scope, Goal::Switched, false)?;
+            status.findings.iter().filter(|finding| finding.is_error).for_each(say);
+            let topics = counted(status.topics.iter().filter(|topic| topic.has_switched()).count(), "topic");
+            output.show(&status, || format!("Promoted {topics}. Start the clients on this cluster."))
+        }
+        MirrorCommand::Failover { scope, confirm } => losses::fail_over(http, scope, *confirm, output),
+        MirrorCommand::Reverse(arguments) => reverse::run(http, arguments, output),
+        MirrorCommand::Delete { name, confirm } => {
+            let loss = "the topics stay, but `rookery mirror reverse` can no longer copy them back";
+            confirm.ask([loss], &format!("Delete mirror {name}?"))?;
+            http.delete(&MirrorScope::whole(name).path())?;
+            output.show(&json!({ "mirror": name, "status": "deleted" }), String::new)
+        }
+    }
+}

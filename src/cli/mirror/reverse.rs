@@ -1,0 +1,172 @@
+//! `rookery mirror reverse`: produces new records back to the source, or makes a Rookery source a
+//! mirror of this cluster. The other cluster gets only the credentials of `--to-command-config`.
+
+use super::settings::PLAN_TIMEOUT;
+use super::waiting::{self, Goal};
+use super::{MirrorScope, PATH};
+use crate::client_properties::ClientProperties;
+use crate::confirm::{Confirm, abridged};
+use crate::exit::Failure;
+use crate::http::{HttpAddress, Typed, checked_url, segment};
+use crate::output::{OutputArgument, counted, say};
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use rookery_api::{
+    BrokerData, ClusterData, CreateMirror, List, MirrorActionRequest, MirrorPlan, MirrorSettings, MirrorStatus,
+    MirrorTopicStatus, TopicData,
+};
+use rookery_client::{Bootstrap, address};
+use rookery_raft::mirror::READ_ONLY;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Copy the records since a promotion or failover back to the source
+#[derive(Args)]
+pub(super) struct ReverseArguments {
+    #[command(flatten)]
+    scope: MirrorScope,
+    /// Make the topics read-only here, and wait until the source has all records and group offsets
+    #[arg(long, conflicts_with = "to_http")]
+    finish: bool,
+    /// Admin API of a Rookery source, which becomes a mirror of this cluster at the same offsets
+    #[arg(long, value_name = "URL", value_parser = checked_url)]
+    to_http: Option<String>,
+    /// Client properties file for --to-http [default: no credentials]
+    #[arg(long, value_name = "FILE", requires = "to_http")]
+    #[arg(value_parser = |path: &str| ClientProperties::read(path).map(Arc::new))]
+    to_command_config: Option<Arc<ClientProperties>>,
+    /// Kafka addresses at which the other cluster reaches this one [default: as advertised]
+    #[arg(long, value_name = "HOST:PORT,...", requires = "to_http")]
+    source: Option<Bootstrap>,
+    #[command(flatten)]
+    confirm: Confirm,
+}
+
+pub(super) fn run(http: &HttpAddress, arguments: &ReverseArguments, output: OutputArgument) -> Result<()> {
+    let Some(url) = &arguments.to_http else { return produce_back(http, &arguments.scope, arguments.finish, output) };
+    let other = HttpAddress::new(url, &arguments.to_command_config.clone().unwrap_or_default().security);
+    mirror_back(http, &other, arguments, output)
+}
+
+fn produce_back(http: &HttpAddress, scope: &MirrorScope, finish: bool, output: OutputArgument) -> Result<()> {
+    if scope.topics.is_empty() {
+        let mirror = scope.status(http, false)?;
+        let switched = mirror.topics.iter().filter(|topic| topic.has_switched());
+        ensure!(switched.count() > 0, "mirror {} has no topic that is promoted or failed over", scope.name);
+        let mirrored: BTreeSet<_> =
+            mirror.topics.iter().filter(|topic| topic.is_created()).map(|topic| &topic.name).collect();
+        for topic in http.list::<TopicData>("topics")? {
+            if !topic.is_internal && !mirrored.contains(&topic.topic_name) {
+                say(format_args!("warning: topic {} is not part of the mirror and does not return", topic.topic_name));
+            }
+        }
+    }
+    scope.post_with(http, "reverse", MirrorActionRequest { finish, ..Default::default() })?;
+    say(format_args!("the return continues without this command; {} cancels it", scope.command("pause")));
+    if !finish {
+        return scope.report(http, output, "to move the clients, stop them and repeat this command with --finish");
+    }
+    let status = waiting::until(http, scope, Goal::Returned, false)?;
+    status.findings.iter().for_each(say);
+    let topics = counted(status.topics.iter().filter(|topic| topic.state == "returned").count(), "topic");
+    output.show(&status, || format!("Returned {topics}. Start the clients on the source."))
+}
+
+fn mirror_back(
+    http: &HttpAddress,
+    other: &HttpAddress,
+    arguments: &ReverseArguments,
+    output: OutputArgument,
+) -> Result<()> {
+    let scope = &arguments.scope;
+    let name = &scope.name;
+    let mirror = scope.status(http, true)?;
+    scope.check_topics(&mirror)?;
+    let at_other = || format!("at {other} (--to-http, which logs in only with --to-command-config)");
+    let other_id = cluster_id(other).with_context(at_other)?;
+    let source_id = &mirror.source_cluster_id;
+    ensure!(other_id == *source_id, "{other} is cluster {other_id}, but the source of mirror {name} is {source_id}");
+    let existing = match scope.status(other, false) {
+        Err(error) if Failure::of(&error) == Failure::Unknown => None,
+        result => Some(result.with_context(at_other)?.body),
+    };
+    let mut request = CreateMirror {
+        name: name.clone(),
+        adopt: switch_offsets(http, &mirror, existing.as_ref())?,
+        settings: reversed_settings(http, arguments, &mirror)?,
+        dry_run: true,
+    };
+    let create = |request: &CreateMirror| {
+        Typed::<MirrorPlan>::parse(other.post(PATH, request, PLAN_TIMEOUT).with_context(at_other)?)
+    };
+    let plan = create(&request)?;
+    let source = request.settings.source.join(",");
+    ensure!(plan.source_cluster_id == cluster_id(http)?, "from {other}, {source} is not this cluster: set --source");
+
+    let loss = |topic: &String| format!("topic {topic} at {other} loses the records that were not copied here");
+    let mut losses = abridged(request.adopt.keys().map(loss));
+    losses.extend(abridged(plan.findings.iter().filter(|finding| finding.is_error).map(ToString::to_string)));
+    losses.push("`rookery saved-tails` on its nodes exports the removed records".to_owned());
+    arguments.confirm.ask(losses, &format!("Make {other} a mirror of this cluster?"))?;
+    request.dry_run = false;
+    let plan = create(&request)?;
+    // Its switch offsets are now outdated, and it would report that its source grows.
+    if scope.topics.is_empty() {
+        let failure = || format!("{other} now mirrors this cluster, but {} failed here", scope.command("delete"));
+        http.delete(&scope.path()).with_context(failure)?;
+    }
+    let promote = scope.command("promote");
+    output.show(&plan, || format!("Mirror {name} now runs at {other}. To move the clients back, run {promote} there."))
+}
+
+/// `existing` is the other cluster's mirror from an earlier `reverse`.
+fn switch_offsets(
+    http: &HttpAddress,
+    mirror: &MirrorStatus,
+    existing: Option<&MirrorStatus>,
+) -> Result<BTreeMap<String, Vec<i64>>> {
+    let reversed = existing.into_iter().flat_map(|existing| &existing.topics).filter(|topic| topic.is_created());
+    let reversed: BTreeMap<_, _> = reversed.map(|topic| (&topic.name, topic)).collect();
+    let mut offsets = BTreeMap::new();
+    for MirrorTopicStatus { name, state, partitions, .. } in mirror.topics.iter().filter(|topic| topic.is_created()) {
+        let is_switched = matches!(state.as_str(), "promoted" | "failed_over");
+        ensure!(is_switched, "topic {name} is {state}: name only topics that are promoted or failed over");
+        if let Some(topic) = reversed.get(name) {
+            if !topic.has_switched() {
+                continue;
+            }
+            // Both clusters have switched it. The later promotion made its source read-only.
+            let config = http.resource::<Value>(&format!("topics/{}/configs/{READ_ONLY}", segment(name)))?;
+            ensure!(config.body["value"] != "true", "topic {name} has already moved back to the other cluster");
+        }
+        offsets.insert(name.clone(), partitions.iter().map(|partition| partition.switch_offset.unwrap_or(0)).collect());
+    }
+    ensure!(!offsets.is_empty(), "mirror {} has no topic left to reverse", mirror.name);
+    Ok(offsets)
+}
+
+fn reversed_settings(
+    http: &HttpAddress,
+    arguments: &ReverseArguments,
+    mirror: &MirrorStatus,
+) -> Result<MirrorSettings> {
+    let source = match &arguments.source {
+        Some(source) => source.addresses().to_vec(),
+        None => {
+            let brokers = http.list::<BrokerData>("brokers")?;
+            brokers.iter().filter_map(|broker| Some(address(broker.host.as_ref()?, broker.port?))).collect()
+        }
+    };
+    if arguments.scope.topics.is_empty() {
+        return Ok(MirrorSettings { source, ..mirror.settings.clone() });
+    }
+    let topics = arguments.scope.topics.iter().map(|topic| topic.replace('.', r"\.")).collect();
+    // ACLs and quotas still flow in the first direction.
+    Ok(MirrorSettings { source, topics, acls: false, quotas: false, ..mirror.settings.clone() })
+}
+
+fn cluster_id(http: &HttpAddress) -> Result<String> {
+    let cluster = http.get::<List<ClusterData>>("/v3/clusters")?.body.data.pop();
+    Ok(cluster.context("the node belongs to no cluster yet")?.cluster_id)
+}
