@@ -35,6 +35,7 @@
 //! | `group_offsets` | offsets of recreated topics; readers of `__consumer_offsets` |
 //! | `manual`, `manual_links` | the examples, links and source paths of the manual |
 //! | `memory` | clients that do not read, stall, or send what unpacks to much take no more than `memory.budget` |
+//! | `mirroring` | copies between two clusters, promotion, failover, the way back, bad sources |
 //! | `health` | status commands with topics at risk, a lagging group, a node down and no quorum |
 //! | `no_quorum` | brokers serve on when the controllers are gone, until they cannot be sure of each other either |
 //! | `post_mortem` | what a node says of a death: the event log, and why a partition, a broker, a group is as it is |
@@ -125,6 +126,8 @@ mod manual_links;
 mod memory;
 #[cfg(feature = "rocksdb")]
 mod metrics;
+#[cfg(feature = "rocksdb")]
+mod mirroring;
 #[cfg(feature = "rocksdb")]
 mod no_quorum;
 #[cfg(feature = "rocksdb")]

@@ -66,7 +66,7 @@ fn restart_and_add_user(cluster: &mut Cluster, user: &str) {
 
 /// Launches a node under a neutral host name, because RocksDB writes that name into its tables.
 /// Its clock is a century ahead, so that the stored producers and offsets never expire in a test.
-fn launch(cluster: &mut Cluster, i: usize, more: &[String]) {
+pub fn launch(cluster: &mut Cluster, i: usize, more: &[String]) {
     const CENTURY_NS: i64 = 100 * 365 * 86_400 * 1_000_000_000;
     let [shim, offset] = ["so", "clock"].map(|extension| cluster.log(i).with_extension(extension));
     let source = fixtures().join("../faults/clients/clock.c");
@@ -146,7 +146,7 @@ fn write_run(cluster: &Cluster, run: i64) {
 }
 
 /// Changes a config until the metadata log is long enough for a snapshot.
-fn force_metadata_snapshot(cluster: &Cluster) {
+pub fn force_metadata_snapshot(cluster: &Cluster) {
     const TOPIC_RESOURCE: i8 = 2;
     let mut connection = TcpStream::connect(("127.0.0.1", cluster.nodes[0].kafka)).unwrap();
     let snapshots = cluster.data_dir(0).join("quorum/snapshots");
@@ -165,7 +165,7 @@ fn force_metadata_snapshot(cluster: &Cluster) {
 }
 
 /// Archives a data directory without the files that describe this machine.
-fn archive(data: &Path, fixture: &Path) {
+pub fn archive(data: &Path, fixture: &Path) {
     let file = fs::File::create_new(fixture).expect("a fixture is never replaced");
     // It holds the boot id. This is what a node writes on a system that reports none.
     fs::write(data.join("log.open"), "unknown").unwrap();

@@ -10,6 +10,7 @@ mod deleted_topics;
 mod exactly_once;
 mod extents;
 mod generator;
+mod mirrors;
 mod queues;
 mod retained_offsets;
 mod security;

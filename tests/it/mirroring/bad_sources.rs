@@ -1,0 +1,176 @@
+//! A source that fails or changes: the cause is reported, and the copy keeps its data.
+
+use super::*;
+use crate::harness::expected;
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+fn await_health(cluster: &Cluster, status: &str) {
+    cluster.until(&format!("the mirrors are {status}"), || {
+        let health = cluster.get(0, "/admin/v1/health")?;
+        let checks = health["checks"].as_array()?;
+        checks.iter().any(|check| check["name"] == "mirrors" && check["status"] == status).then_some(())
+    });
+}
+
+fn await_metric(cluster: &Cluster, name: &str, condition: impl Fn(f64) -> bool) {
+    cluster.until(name, || {
+        let page = cluster.metrics(0);
+        let line = page.lines().find(|line| line.starts_with(name))?;
+        condition(line.rsplit(' ').next()?.parse().ok()?).then_some(())
+    });
+}
+
+#[test]
+fn a_source_that_the_settings_do_not_allow_is_never_contacted() {
+    let target = Cluster::start(1);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let create = format!("mirror create old --source {}", listener.local_addr().unwrap());
+    for line in [format!("{create} --dry-run"), create] {
+        assert_contains(&exits(1, &target, &line), &["mirror.sources"]);
+    }
+    assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    assert_contains(&run(&target, "mirror list"), &["no mirrors"]);
+}
+
+#[test]
+fn an_unreachable_source_shows_in_metrics_health_and_why_until_it_returns() {
+    let [mut source, target] = pair(&["orders"]);
+    mirror(&source, &target);
+    await_metric(&target, "rookery_mirror_errors", |errors| errors == 0.0);
+    await_metric(&target, "rookery_mirror_lag_records", |records| records == 0.0);
+    assert_contains(&run(&target, "why partition orders 0"), &["mirror old", "refuses writes"]);
+
+    source.kill(0);
+    exits(4, &target, &format!("mirror create second --source {}", source.bootstrap()));
+    await_health(&target, "at_risk");
+    await_text(&target, "why mirror old", &source.bootstrap());
+    await_metric(&target, "rookery_mirror_lag_seconds", |seconds| seconds > 1.0);
+    assert_eq!(target.consume("orders"), expected(3));
+
+    start(&mut source, &target);
+    source.produce("orders", 3..6);
+    await_end(&target, "orders", 6);
+    await_health(&target, "healthy");
+}
+
+#[test]
+fn another_cluster_at_the_address_of_the_source_is_not_copied() {
+    let [mut source, target] = pair(&["orders"]);
+    mirror(&source, &target);
+    source.kill(0);
+    source.wipe(0);
+    start(&mut source, &target);
+    create_topic(&source, "orders");
+    source.produce("orders", 3..6);
+    let view = source.view(0).unwrap();
+    let cluster_id = view["cluster_id"].as_str().unwrap();
+    await_topic(&target, "orders", |topic| topic["error"].as_str().is_some_and(|error| error.contains(cluster_id)));
+    assert_eq!(target.consume("orders"), expected(3));
+}
+
+#[test]
+fn a_recreated_or_trimmed_topic_stops_alone_until_a_resync() {
+    let [source, mut target] = pair(&["recreated", "trimmed", "intact"]);
+    mirror(&source, &target);
+    target.kill(0);
+    run(&source, "topic delete recreated --yes");
+    run(&source, "topic create recreated --partitions 1");
+    source.produce("recreated", 10..15);
+    source.produce("trimmed", 3..6);
+    source.produce("trimmed", 6..9);
+    assert_eq!(delete_records(&source, "trimmed", 6), 0);
+    source.produce("intact", 3..6);
+    start(&mut target, &source);
+
+    for topic in ["recreated", "trimmed"] {
+        let cause = await_stop(&target, topic);
+        assert_contains(&exits(1, &target, &format!("mirror status old {topic} --wait")), &[&cause]);
+        assert_contains(&run(&target, "why mirror old"), &[&cause, "mirror resync old"]);
+        assert_eq!(target.consume(topic), expected(3));
+    }
+    await_end(&target, "intact", 6);
+    assert_contains(&exits(1, &target, "mirror verify old recreated"), &["recreated"]);
+    exits(1, &target, "mirror promote old");
+
+    run(&target, "mirror resync old --yes");
+    run(&target, "mirror status old --wait");
+    for topic in ["recreated", "trimmed"] {
+        assert_eq!(target.consume(topic), source.consume(topic));
+    }
+    run(&target, "mirror verify old");
+}
+
+#[test]
+fn a_local_topic_with_the_same_name_is_left_alone() {
+    let [source, target] = pair(&["clash", "orders"]);
+    run(&target, "topic create clash --partitions 1");
+    let create = format!("mirror create old --source {}", source.bootstrap());
+    assert_contains(&exits(1, &target, &format!("{create} --dry-run")), &["error: topic clash"]);
+    run(&target, &create);
+    await_end(&target, "orders", 3);
+    await_text(&target, "mirror status old", "error: topic clash");
+    assert_contains(&exits(1, &target, "mirror status old --wait"), &["clash"]);
+    assert_contains(&run(&target, "mirror failover old"), &["topic clash"]);
+    target.rookery(&["produce", "clash"], "local\n");
+    assert_eq!(target.consume("clash"), ["local"]);
+}
+
+const FRAGILE: &str = "fragile";
+
+/// Forwards to `port`. While `is_damaging`, it flips a bit of [`FRAGILE`] in each response.
+fn start_proxy(port: u16, is_damaging: Arc<AtomicBool>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { continue };
+            let [mut from, mut to] = [&client, &server].map(|stream| stream.try_clone().unwrap());
+            thread::spawn(move || io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Both)));
+            let is_damaging = is_damaging.clone();
+            thread::spawn(move || {
+                forward_responses(&server, &client, &is_damaging).or(client.shutdown(Shutdown::Both))
+            });
+        }
+    });
+    address
+}
+
+fn forward_responses(mut server: &TcpStream, mut client: &TcpStream, is_damaging: &AtomicBool) -> io::Result<()> {
+    loop {
+        let mut length = [0; 4];
+        server.read_exact(&mut length)?;
+        let mut body = vec![0; u32::from_be_bytes(length) as usize];
+        server.read_exact(&mut body)?;
+        if let Some(at) = body.windows(FRAGILE.len()).position(|bytes| bytes == FRAGILE.as_bytes()) {
+            body[at] ^= u8::from(is_damaging.load(Ordering::Relaxed));
+        }
+        client.write_all(&[&length[..], &body[..]].concat())?;
+    }
+}
+
+#[test]
+fn a_damaged_batch_stops_its_topic_and_is_not_stored() {
+    let [mut source, mut target] = planned_pair();
+    let is_damaging = Arc::new(AtomicBool::new(true));
+    let proxy = start_proxy(source.nodes[0].kafka, is_damaging.clone());
+    launch(&mut source, 0, &target.bootstrap(), &[&format!("--set=advertised.listeners=PLAINTEXT://{proxy}")]);
+    launch(&mut target, 0, &proxy, &[]);
+    source.wait_ready(0);
+    target.wait_ready(0);
+    create_topic(&source, "orders");
+    run(&target, &format!("mirror create old --source {proxy}"));
+    await_end(&target, "orders", 3);
+
+    source.rookery(&["produce", "orders", "--compression", "none"], FRAGILE);
+    assert_contains(&await_stop(&target, "orders"), &["offset 3"]);
+    assert_eq!(target.consume("orders"), expected(3));
+    is_damaging.store(false, Ordering::Relaxed);
+    run(&target, "mirror resume old orders");
+    await_end(&target, "orders", 4);
+    assert_same_batches(&source, &target, "orders");
+}

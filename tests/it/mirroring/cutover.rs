@@ -1,0 +1,92 @@
+//! Promotion: no record is lost, and groups resume where they stopped.
+
+use super::*;
+use crate::harness::{BINARY, PATIENCE, expected};
+use crate::raw_clients::Producer;
+use crate::raw_clients::share::{ACCEPT, ShareConsumer, configure_group};
+use rookery_protocol::ErrorCode;
+use rookery_protocol::messages::ProduceRequest;
+use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+/// Writes as a local producer that has the id, epoch and sequence of the first copied batch.
+fn produce_colliding(cluster: &Cluster, topic: &str) -> i64 {
+    let batch = batches(cluster, topic).remove(0);
+    assert!(batch.header().has_producer_id());
+    let partition_data = vec![PartitionProduceData { index: 0, records: Some(batch.into_bytes().into()) }];
+    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
+    let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
+    let response = send(cluster, 9, &request, |r| r.responses[0].partition_responses[0].error_code);
+    response.responses[0].partition_responses[0].base_offset
+}
+
+#[test]
+fn a_colliding_producer_id_loses_no_record_after_a_promotion_or_a_restart() {
+    let [source, mut target] = pair(&["first", "second"]);
+    mirror(&source, &target);
+    run(&target, "mirror promote old first");
+    assert_eq!(produce_colliding(&target, "first"), 3);
+    assert_eq!(source.produce_once(0, "first", 0), "POLICY_VIOLATION");
+    assert_eq!(target.produce_once(0, "second", 0), "POLICY_VIOLATION");
+
+    run(&target, "mirror promote old");
+    run(&target, "mirror delete old");
+    target.kill(0);
+    start(&mut target, &source);
+    assert_eq!(produce_colliding(&target, "second"), 3);
+    assert_eq!(produce_colliding(&target, "first"), 3, "a local producer's retry is still a duplicate");
+}
+
+#[test]
+fn groups_and_queues_resume_where_they_stopped() {
+    let [source, mut target] = pair(&["orders", "jobs"]);
+    run(&source, "group reset billing orders --to 1");
+    mirror(&source, &target);
+    target.until("the offset is copied", || committed(&target, "billing").filter(|offset| *offset == 1));
+
+    configure_group(&source, "workers", &["share.auto.offset.reset=earliest"]);
+    let mut worker = ShareConsumer::join(&source, "workers", "member", "jobs");
+    worker.take(2);
+    worker.close(&[(0, ACCEPT), (1, ACCEPT)]);
+    assert_eq!(worker.heartbeat(&source, -1), ErrorCode::None);
+    source.produce("orders", 3..6);
+    run(&source, "group reset billing orders --to 4");
+    run(&target, "mirror promote old");
+
+    target.kill(0);
+    start(&mut target, &source);
+    assert_eq!(target.until("the group is loaded", || committed(&target, "billing")), 4);
+    assert_eq!(target.consume("orders"), expected(6));
+    assert_eq!(ShareConsumer::join(&target, "workers", "member", "jobs").take(1), [(2, 1)]);
+}
+
+#[test]
+fn a_promotion_waits_for_an_open_transaction_and_can_be_cancelled_or_outlast_a_restart() {
+    let [source, mut target] = pair(&["orders"]);
+    let mut producer = Producer::init(&source, "slow");
+    producer.produce("orders", "slow");
+    mirror(&source, &target);
+    assert_contains(&run(&target, "mirror promote old --no-wait"), &["`rookery mirror resume old`"]);
+    await_text(&source, "config get topic orders", "read.only");
+    run(&target, "mirror resume old");
+    source.until("the source is writable again", || (source.produce_once(0, "orders", 0) == "NONE").then_some(()));
+
+    let mut promotion = Command::new("timeout")
+        .arg(PATIENCE.as_secs().to_string())
+        .args([BINARY, "mirror", "promote", "old", "--http", &target.url(0, "")])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut notices = BufReader::new(promotion.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(notices.any(|line| line.contains("waiting") && line.contains("transaction")));
+    target.kill(0);
+    start(&mut target, &source);
+    producer.commit();
+    let rest: Vec<_> = notices.collect();
+    assert!(promotion.wait().unwrap().success(), "{rest:?}");
+    assert_same_batches(&source, &target, "orders");
+    assert_eq!(target.consume("orders").last().unwrap(), "slow");
+}

@@ -1,0 +1,78 @@
+//! Two clusters with TLS, SCRAM and ACLs.
+
+use super::*;
+use crate::harness::expected;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+const PASSWORD: &str = "password-of-the-mirror";
+
+/// Ties a client config to `source`, and returns the setting that makes a node use it.
+fn login_setting(source: &Cluster, config: &Path) -> String {
+    let login = fs::read_to_string(config).unwrap();
+    fs::write(config, format!("{login}bootstrap.servers={}\n", source.bootstrap())).unwrap();
+    format!("--set=mirror.client.configs={}", config.display())
+}
+
+#[test]
+fn a_secured_source_is_copied_with_its_acls_and_quotas_and_its_password_stays_in_its_file() {
+    let [mut source, mut target] = planned_pair();
+    source.secure();
+    target.secure();
+    let config = source.client_config("copier", PASSWORD);
+    let setting = login_setting(&source, &config);
+    launch(&mut target, 0, &source.bootstrap(), &[&setting, "--set=log.level=info,rookery=debug"]);
+    start(&mut source, &target);
+    target.wait_ready(0);
+    create_topic(&source, "orders");
+
+    let create = format!("mirror create old --source {} --acls --quotas", source.bootstrap());
+    let refused_login = attempt(&target, &create);
+    assert!(!refused_login.status.success());
+    source.rookery(&["user", "create", "copier"], PASSWORD);
+    run(&source, "acl allow copier describe,describe-configs --cluster --topic * --group *");
+    run(&source, "acl allow alice read --topic orders");
+    run(&source, "quota set --user alice consumer_byte_rate=765432");
+    assert_contains(&exits(1, &target, &format!("{create} --dry-run")), &["error: topic orders", "Read", "alice"]);
+
+    run(&target, &create);
+    await_topic(&target, "orders", |topic| topic["error"].is_string());
+    run(&source, "acl allow copier read --topic orders");
+    run(&target, "mirror status old --wait");
+    assert_eq!(target.consume("orders"), expected(3));
+    await_text(&target, "acl list", "User:alice");
+    await_text(&target, "quota list --output json", "765432");
+    run(&target, "acl allow bob read --topic orders");
+    run(&source, "acl delete --principal alice --yes");
+    target.until("the ACL is removed", || (!run(&target, "acl list").contains("User:alice")).then_some(()));
+    assert_contains(&run(&target, "acl list"), &["User:bob"]);
+
+    let status = run(&target, "mirror failover old --output json");
+    await_text(&target, "audit list --resource Mirror:old", "failover");
+    assert!(!format!("{status}{refused_login:?}").contains(PASSWORD));
+    target.kill(0);
+    let search = Command::new("grep").args(["-rlF", PASSWORD]).args([target.data_dir(0), target.log(0)]).output();
+    let search = search.unwrap();
+    assert_eq!(search.status.code(), Some(1), "{search:?}");
+}
+
+#[test]
+fn reverse_logs_in_to_the_other_cluster_only_with_its_own_file() {
+    let [mut old, mut new] = planned_pair();
+    new.secure();
+    launch(&mut new, 0, &old.bootstrap(), &[]);
+    let config = new.client_config("admin", &new.admin_password());
+    let setting = login_setting(&new, &config);
+    // Without a login it admits everyone, but it refuses the other cluster's admin.
+    launch(&mut old, 0, &new.bootstrap(), &[&setting, "--set=http.authentication=optional"]);
+    old.wait_ready(0);
+    new.wait_ready(0);
+    create_topic(&old, "orders");
+    mirror(&old, &new);
+    run(&new, "mirror promote old");
+
+    let reverse = format!("mirror reverse old --to-http {}", old.url(0, ""));
+    assert_contains(&exits(1, &new, &format!("{reverse} --to-command-config {}", config.display())), &["401"]);
+    run(&new, &reverse);
+}
