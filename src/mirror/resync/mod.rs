@@ -1,0 +1,215 @@
+//! Takes each `Resyncing` topic back to `Mirroring`, after a `resync` or for an adoption.
+//!
+//! Once the leaders have stopped appending and their whole logs are committed, one task for each
+//! topic finds the records to keep (`prefix`). It commits all positions in one change, with the
+//! topic's revision, so an interrupted search changes nothing. In doubt it keeps less, since the
+//! source supplies the rest. If the source cannot do that, the topic stops with all its data.
+
+mod prefix;
+
+use crate::comparison::{Logs, Side};
+use crate::coordinator::{LocalTopic, MirrorRun, TopicNote, partitions_of};
+use crate::fetcher::PartitionProgress;
+use crate::reader::{Readers, SourceTopic, offsets, source_topics};
+use crate::remote::OffsetKind;
+use futures_util::future::{join4, try_join_all};
+use prefix::{PrefixSearch, end_without_transactions};
+use rookery_raft::ids::{TopicId, TopicPartition};
+use rookery_raft::mirror::{ResyncPosition, StopCause, TopicChange, TopicState};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const BACKOFF: Duration = Duration::from_secs(2);
+
+struct PartitionResync {
+    partition: TopicPartition,
+    search: PrefixSearch,
+    has_open_transactions: bool,
+}
+
+pub async fn run(run: MirrorRun) {
+    let readers = Arc::new(Readers::new(run.clone(), RETRY_TIMEOUT));
+    // By topic and revision.
+    let mut tasks: BTreeMap<(TopicId, i64), AbortOnDropHandle<()>> = BTreeMap::new();
+    loop {
+        let mut topics = run.topics(|state| *state == TopicState::Resyncing);
+        let revisions: BTreeMap<_, _> = topics.iter().map(|topic| (topic.id, topic.mirrored.revision)).collect();
+        tasks.retain(|(id, revision), task| revisions.get(id) == Some(revision) && !task.is_finished());
+        topics.retain(|topic| !tasks.contains_key(&(topic.id, topic.mirrored.revision)));
+        for ready in prepare(&run, topics).await {
+            let key = (ready.topic.id, ready.topic.mirrored.revision);
+            tasks.insert(key, AbortOnDropHandle::new(tokio::spawn(ready.execute(readers.clone()))));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Why a topic is still resyncing.
+enum Delay {
+    Failed(String),
+    Waiting(String),
+}
+
+impl From<Delay> for TopicNote {
+    fn from(delay: Delay) -> Self {
+        match delay {
+            Delay::Failed(error) => Self { error: Some(error), ..Self::default() },
+            Delay::Waiting(condition) => Self { waiting_for: Some(condition), ..Self::default() },
+        }
+    }
+}
+
+/// Returns the topics that are ready for the search, and stops or annotates the others.
+async fn prepare(run: &MirrorRun, topics: Vec<LocalTopic>) -> Vec<TopicResync> {
+    let Some(mirror) = run.mirror().filter(|_| !topics.is_empty()) else { return Vec::new() };
+    let sources = source_topics(run, &topics, BACKOFF).await;
+    let progress = run.ctx.progress(&run.name).await;
+    let names = partitions_of(&topics);
+    let (starts, stable_ends, high_watermarks, log_ends) = join4(
+        offsets(&run.source, &names, OffsetKind::Start, Duration::ZERO),
+        offsets(&run.source, &names, OffsetKind::LastStable, Duration::ZERO),
+        offsets(&run.source, &names, OffsetKind::HighWatermark, Duration::ZERO),
+        offsets(&run.source, &names, OffsetKind::LogEnd, Duration::ZERO),
+    )
+    .await;
+    let image = run.ctx.image();
+    let mut ready = Vec::new();
+    let mut stops = Vec::new();
+    for (topic, source) in topics.into_iter().zip(sources) {
+        let source = match source {
+            Ok(Some(source)) if source.partitions >= topic.image.partitions.len() => source,
+            Ok(source) => {
+                stops.push(topic.change(stop(source)));
+                continue;
+            }
+            Err(error) => {
+                run.set_note(topic.id, Delay::Failed(error.to_string()).into());
+                continue;
+            }
+        };
+        let partitions = topic.partitions().into_iter().map(|(id, partition)| {
+            let is_settled = |local: &&PartitionProgress| {
+                let is_current = image.partition(id).is_some_and(|state| state.leader_epoch == local.leader_epoch);
+                is_current && !local.is_fetching && local.high_watermark == local.log_end
+            };
+            let Some(local) = progress.get(&id).filter(is_settled) else {
+                return Err(Delay::Waiting(format!("the leader of {partition} to stop appending and commit its log")));
+            };
+            let history = image.mirrors().history(id).cloned().unwrap_or_default();
+            let source_end = log_ends.of(&partition).map_err(Delay::Failed)?;
+            let bound = local.log_end.min(source_end).min(history.switch_offset.unwrap_or(i64::MAX));
+            if high_watermarks.of(&partition).map_err(Delay::Failed)? < bound {
+                return Err(Delay::Waiting(format!("the source's high watermark of {partition} to reach {bound}")));
+            }
+            let search = PrefixSearch {
+                local: local.log_start..local.log_end,
+                source_start: starts.of(&partition).map_err(Delay::Failed)?,
+                bound,
+                stable_end: stable_ends.of(&partition).map_err(Delay::Failed)?.min(local.last_stable_offset),
+                source_epochs: history.source_epochs,
+                is_compacted: image.is_compacted(&topic.name),
+                has_diverged: topic.mirrored.stop_cause == Some(StopCause::Diverged),
+                local_retention: mirror.spec.local_retention,
+            };
+            Ok(PartitionResync { partition, search, has_open_transactions: local.open_transactions > 0 })
+        });
+        let partitions: Result<Vec<PartitionResync>, Delay> = partitions.collect();
+        match partitions {
+            Ok(partitions) => ready.push(TopicResync { topic, source, partitions }),
+            Err(delay) => run.set_note(topic.id, delay.into()),
+        }
+    }
+    if let Err(error) = run.change_all(stops).await {
+        tracing::warn!(mirror = %run.name, %error, "cannot stop a resync; retrying");
+    }
+    ready
+}
+
+fn stop(source: Option<SourceTopic>) -> TopicChange {
+    let Some(source) = source else {
+        let message = "cannot resync: the topic does not exist on the source".to_owned();
+        return TopicChange::Stop { cause: StopCause::TopicDeleted, message };
+    };
+    let cause = if source.is_same == Some(true) { StopCause::Diverged } else { StopCause::TopicRecreated };
+    let message = "cannot resync: the topic has fewer partitions on the source; add them there, or delete it here";
+    TopicChange::Stop { cause, message: message.to_owned() }
+}
+
+struct TopicResync {
+    topic: LocalTopic,
+    source: SourceTopic,
+    partitions: Vec<PartitionResync>,
+}
+
+impl TopicResync {
+    async fn execute(self, readers: Arc<Readers>) {
+        readers.run.set_note(self.topic.id, Delay::Waiting("the comparison with the source".to_owned()).into());
+        if let Err(error) = self.commit_positions(&readers).await {
+            readers.run.set_note(self.topic.id, Delay::Failed(error).into());
+            sleep(BACKOFF).await;
+        }
+    }
+
+    fn is_copied_whole(&self) -> bool {
+        match self.topic.mirrored.stop_cause {
+            Some(StopCause::TombstonesMissed) => true,
+            Some(StopCause::TopicDeleted | StopCause::TopicRecreated) => self.source.is_same != Some(true),
+            _ => self.source.is_same == Some(false),
+        }
+    }
+
+    async fn commit_positions(&self, readers: &Readers) -> Result<(), String> {
+        let run = &readers.run;
+        let kept_ends = if self.is_copied_whole() {
+            vec![0; self.partitions.len()]
+        } else {
+            let searches: Vec<_> = self.partitions.iter().map(|partition| partition.kept_end(readers)).collect();
+            try_join_all(searches).await?
+        };
+        // The source's log starts may have moved during the search.
+        let names = partitions_of(std::slice::from_ref(&self.topic));
+        let starts = offsets(&run.source, &names, OffsetKind::Start, RETRY_TIMEOUT).await;
+        let mut positions = Vec::new();
+        for (resync, mut end) in self.partitions.iter().zip(kept_ends) {
+            let resume_offset = starts.of(&resync.partition)?;
+            if 0 < end && end < resume_offset {
+                end = resync.end_before_skip(readers, end).await?;
+            }
+            let truncate_to = (end < resync.search.local.end).then_some(end);
+            positions.push(ResyncPosition { truncate_to, resume_offset });
+        }
+        let change = self.topic.change(TopicChange::Resynced { source_topic_id: self.source.id, positions });
+        run.change_all(vec![change]).await.map_err(|error| error.to_string())
+    }
+}
+
+impl PartitionResync {
+    async fn kept_end(&self, readers: &Readers) -> Result<i64, String> {
+        let reservation = readers.reserve(self.search.is_compacted).await;
+        let source = readers.log(Side::Source, &self.partition);
+        let local = readers.log(Side::Local, &self.partition);
+        let logs = Logs { source: &source, local: &local, unpackers: &readers.run.ctx.unpackers };
+        let end = self.search.kept_end(logs, reservation.spare_bytes()).await;
+        end.map_err(|error| format!("{}: {error}", self.partition))
+    }
+
+    /// What can stay if the offsets after `end` are lost, with their tombstones and markers.
+    async fn end_before_skip(&self, readers: &Readers, end: i64) -> Result<i64, String> {
+        if self.search.is_compacted {
+            return Ok(0);
+        }
+        if end == self.search.local.end && !self.has_open_transactions {
+            return Ok(end);
+        }
+        let _reservation = readers.reserve(false).await;
+        let local = readers.log(Side::Local, &self.partition);
+        let closed_end = end_without_transactions(&local, self.search.local.start..end).await?;
+        // Otherwise the open transaction lies wholly below the log start.
+        Ok(if closed_end < self.search.local.end { closed_end } else { 0 })
+    }
+}
