@@ -1,0 +1,202 @@
+//! What the coordinator remembers about a returning topic, and the topic's work in a round.
+
+use super::checkpoint::Checkpoint;
+use super::copy::PartitionCopy;
+use super::offsets::LocalGroups;
+use super::setup::Destination;
+use crate::coordinator::{LocalTopic, TopicNote};
+use crate::error::printable;
+use crate::fetcher::PartitionProgress;
+use rookery_api::MirrorLag;
+use rookery_raft::ids::{TopicIdPartition, TopicPartition};
+use rookery_raft::image::MetadataImage;
+use rookery_raft::mirror::TopicState;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// An unchanged checkpoint is committed again, so that the source does not expire it.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
+const FIRST_BACKOFF: Duration = Duration::from_millis(250);
+const BACKOFF_DOUBLINGS_MAX: u32 = 7;
+const REMARKS_MAX: usize = 10;
+
+/// This cluster's state at the start of a round. The groups are read last.
+pub(super) struct LocalState {
+    pub image: Arc<MetadataImage>,
+    pub progress: BTreeMap<TopicIdPartition, PartitionProgress>,
+    pub groups: LocalGroups,
+}
+
+#[derive(Default)]
+pub(super) struct TopicReturn {
+    pub destination: Option<Destination>,
+    /// Set from a failure until a round succeeds. Meanwhile the topic has its own transactions.
+    pub retry_at: Option<Instant>,
+    failures: u32,
+    pub note: TopicNote,
+    /// What did not return exactly.
+    pub remarks: BTreeSet<String>,
+    committed_at: BTreeMap<i32, Instant>,
+    meter: LagMeter,
+}
+
+pub(super) enum Work {
+    Copy(Vec<PartitionCopy>),
+    /// The topic is quiet, and the source has all its records.
+    Finish(BTreeMap<TopicPartition, Checkpoint>),
+}
+
+impl TopicReturn {
+    /// Counts one failure for a round. The topic is set up again after a backoff.
+    pub fn fail(&mut self, error: String) {
+        if self.destination.take().is_some() || self.is_due() {
+            self.retry_at = Some(Instant::now() + FIRST_BACKOFF * 2_u32.pow(self.failures));
+            self.failures = (self.failures + 1).min(BACKOFF_DOUBLINGS_MAX);
+        }
+        self.note.error = Some(error);
+    }
+
+    pub fn succeed(&mut self) {
+        self.retry_at = None;
+        self.failures = 0;
+        self.note.error = None;
+    }
+
+    pub fn is_due(&self) -> bool {
+        self.retry_at.is_none_or(|at| at <= Instant::now())
+    }
+
+    pub fn remark(&mut self, topic: &str, remark: String) {
+        if self.remarks.len() < REMARKS_MAX && !self.remarks.contains(&remark) {
+            tracing::warn!(topic, "return to the source: {remark}");
+            self.remarks.insert(remark);
+        }
+    }
+
+    pub fn committed(&mut self, partition: &TopicPartition, bytes: usize, has_skipped: bool) {
+        self.committed_at.insert(partition.partition, Instant::now());
+        self.meter.bytes += bytes;
+        if has_skipped {
+            self.remark(&partition.topic, "records that were already deleted here were skipped".to_owned());
+        }
+    }
+
+    /// Also updates the lag and what the topic waits for. `stored` holds the encoded checkpoints.
+    pub fn plan(
+        &mut self,
+        topic: &LocalTopic,
+        local: &LocalState,
+        stored: &BTreeMap<TopicPartition, String>,
+    ) -> Result<Work, String> {
+        let Some(destination) = self.destination.clone() else { return Ok(Work::Copy(Vec::new())) };
+        let active = local.groups.active(topic);
+        let is_finishing = matches!(topic.mirrored.state, TopicState::Returning { is_finishing: true, .. });
+        let mut waiting_for = if is_finishing { finish_obstacle(topic, local, &active) } else { None };
+        let is_quiet = is_finishing && waiting_for.is_none();
+        let mut copies = Vec::new();
+        let mut checkpoints = BTreeMap::new();
+        let mut copied: i64 = 0;
+        let mut total: i64 = 0;
+        for ((id, partition), source_end) in topic.partitions().into_iter().zip(destination.ends) {
+            let Some(leader) = local.progress.get(&id) else {
+                waiting_for.get_or_insert_with(|| format!("a leader of {partition}"));
+                continue;
+            };
+            let (identity, switch_offset) = switch_of(&local.image, id);
+            let restored = Checkpoint::decode(&identity, stored.get(&partition).map_or("", String::as_str))?;
+            if restored.is_none() && source_end != switch_offset {
+                let remark = "the source's log did not end at the switch offset, so the clusters' records differ there";
+                self.remark(&topic.name, remark.to_owned());
+            }
+            let checkpoint = restored.unwrap_or_else(|| Checkpoint::new(identity, switch_offset, source_end));
+            let position = checkpoint.position();
+            if !(switch_offset..=leader.log_end).contains(&position) {
+                return Err(format!("{partition} was returned up to offset {position}, which is outside its log"));
+            }
+            let mut limit = leader.last_stable_offset.max(position);
+            let held = local.groups.limit(&partition, position, &active);
+            if let Some((offset, group)) = held.filter(|(offset, _)| !is_quiet && *offset < limit) {
+                limit = offset;
+                waiting_for.get_or_insert_with(|| format!("group {} to consume {partition}", printable(group)));
+            }
+            copied = copied.saturating_add(position - switch_offset);
+            total = total.saturating_add(leader.high_watermark.max(position) - switch_offset);
+            checkpoints.insert(partition.clone(), checkpoint.clone());
+            if position < limit || self.committed_at.get(&id.partition).is_none_or(|at| at.elapsed() > REFRESH_INTERVAL)
+            {
+                let group_offsets = local.groups.offsets(&partition);
+                let message_bytes = destination.message_bytes;
+                copies.push(PartitionCopy {
+                    topic: topic.id,
+                    partition,
+                    checkpoint,
+                    limit,
+                    group_offsets,
+                    message_bytes,
+                });
+            }
+        }
+        let is_known = checkpoints.len() == topic.image.partitions.len();
+        self.note.lag = is_known.then(|| self.meter.measure(copied, total));
+        self.note.waiting_for = waiting_for;
+        Ok(if is_quiet && is_known && copies.is_empty() { Work::Finish(checkpoints) } else { Work::Copy(copies) })
+    }
+}
+
+/// The identity of a partition's switch, and its offset. A later partition starts at offset 0.
+fn switch_of(image: &MetadataImage, id: TopicIdPartition) -> (String, i64) {
+    let history = image.mirrors().history(id);
+    let offset = history.and_then(|history| history.switch_offset).unwrap_or(0);
+    let epoch = history.and_then(|history| history.mirrored_epochs.last()?.end).map_or(0, |epoch| epoch.0);
+    (format!("{}/{epoch}/{offset}", id.topic_id), offset)
+}
+
+fn finish_obstacle(topic: &LocalTopic, local: &LocalState, active: &[&str]) -> Option<String> {
+    for (id, partition) in topic.partitions() {
+        let epoch = local.image.partition(id).map(|state| state.leader_epoch);
+        let leader = local.progress.get(&id).filter(|leader| leader.is_read_only && Some(leader.leader_epoch) == epoch);
+        let Some(leader) = leader else { return Some(format!("the leader of {partition} to become read-only")) };
+        if leader.open_transactions > 0 {
+            return Some(format!("the open transactions in {partition} to end"));
+        }
+        if leader.last_stable_offset < leader.log_end {
+            return Some(format!("the last records of {partition} to be replicated"));
+        }
+    }
+    active.first().map(|group| format!("the members of group {} to leave this cluster", printable(group)))
+}
+
+#[derive(Default)]
+struct LagMeter {
+    /// Produced since the previous measurement.
+    bytes: usize,
+    /// The time and the lag of the previous measurement.
+    previous: Option<(Instant, i64)>,
+    /// An earlier total that the copy has yet to reach, with its time.
+    target: Option<(Instant, i64)>,
+    /// The source has all records from before this time.
+    complete_at: Option<Instant>,
+}
+
+impl LagMeter {
+    /// Both arguments count offsets since the switch.
+    fn measure(&mut self, copied: i64, total: i64) -> MirrorLag {
+        let now = Instant::now();
+        let records = total - copied;
+        let reached = self.target.take_if(|target| target.1 <= copied).map(|(at, _)| at);
+        self.complete_at = if records == 0 { Some(now) } else { reached.or(self.complete_at) };
+        self.target.get_or_insert((now, total));
+        let (previous_at, previous_records) = self.previous.replace((now, records)).unwrap_or((now, records));
+        let elapsed = (now - previous_at).as_secs_f64().max(0.001);
+        let gain = (previous_records - records) as f64 / elapsed;
+        MirrorLag {
+            records: Some(records),
+            seconds: self.complete_at.map(|at| (now - at).as_secs_f64()),
+            progress: Some(if records == 0 { 1.0 } else { copied as f64 / total as f64 }),
+            remaining_seconds: if records == 0 { Some(0.0) } else { (gain > 0.0).then_some(records as f64 / gain) },
+            bytes_per_second: (std::mem::take(&mut self.bytes) as f64 / elapsed) as u64,
+        }
+    }
+}
