@@ -1,0 +1,216 @@
+//! Reports what the source has beyond the switch offsets, and its new topics after the mirror has
+//! closed. An unreachable source is expected here, and leaves the last findings in place.
+//!
+//! Records that came from this cluster do not count: those that the source mirrors after `reverse`,
+//! and those of a paused return.
+
+use super::{LocalTopic, MirrorRun, Origin, listed, notice, problem};
+use crate::error::MirrorError;
+use crate::remote::{OffsetKind, Remote};
+use crate::selection::OWN_GROUP_PREFIX;
+use crate::sync::listing::{Listing, Presence};
+use rookery_api::MirrorFinding;
+use rookery_client::IsolationLevel;
+use rookery_protocol::batch::RecordBatchHeader;
+use rookery_protocol::messages::OffsetFetchRequest;
+use rookery_raft::ids::{TopicId, TopicIdPartition, TopicPartition};
+use rookery_raft::mirror::{MirrorPhase, READ_ONLY, SwitchKind, TopicState};
+use std::collections::BTreeMap;
+
+/// The partitions of a topic whose last batches are compared. Compaction may have changed some.
+const COMPARED_MAX: usize = 3;
+/// The last version of OffsetFetch for a single group.
+const SINGLE_GROUP_VERSION_MAX: i16 = 7;
+
+#[derive(Default)]
+pub(super) struct SourceWatch {
+    /// By topic and revision.
+    topics: BTreeMap<(TopicId, i64), Excess>,
+}
+
+#[derive(Clone, Default)]
+struct Excess {
+    /// The source's offsets from the switch offset on, for each partition that has any.
+    ranges: BTreeMap<i32, std::ops::Range<i64>>,
+    is_own: bool,
+}
+
+impl SourceWatch {
+    pub async fn poll(&mut self, run: &MirrorRun) {
+        let image = run.ctx.image();
+        let mut topics = run.topics(|state| matches!(state, TopicState::Switched(_)));
+        // The promotion of a reversed mirror has moved such a topic back.
+        topics.retain(|topic| image.configs.topic(&topic.name, READ_ONLY) != Some("true"));
+        self.topics = topics.iter().filter_map(|topic| self.topics.remove_entry(&key(topic))).collect();
+        if let Err(error) = self.read(run, &topics).await {
+            tracing::debug!(mirror = run.name, %error, "cannot check the source after the switch");
+        }
+        let mut findings = Vec::new();
+        let mut written = BTreeMap::new();
+        for topic in &topics {
+            let (Some(excess), TopicState::Switched(kind)) = (self.topics.get(&key(topic)), &topic.mirrored.state)
+            else {
+                continue;
+            };
+            let Some(finding) = excess.finding(&topic.name, *kind) else { continue };
+            findings.push(finding);
+            if *kind == SwitchKind::Promotion {
+                written.insert(topic.name.clone(), excess.count());
+            }
+        }
+        let mut observations = run.observations.lock();
+        observations.set_findings(Origin::AfterSwitch, findings);
+        observations.written_after_promotion = written;
+    }
+
+    async fn read(&mut self, run: &MirrorRun, topics: &[LocalTopic]) -> Result<(), MirrorError> {
+        let is_closed = run.mirror().is_some_and(|mirror| mirror.phase == MirrorPhase::Closed);
+        if !is_closed {
+            run.observations.lock().set_findings(Origin::AfterClose, Vec::new());
+            if topics.is_empty() {
+                return Ok(());
+            }
+        }
+        let listing = Listing::read(&run.source, None).await?;
+        let image = run.ctx.image();
+        if is_closed {
+            let message = "exists only on the source, and the mirror is closed; create another mirror to copy it";
+            let new = listing.selected(&run.selection).into_iter().filter(|name| image.topics.id_of(name).is_none());
+            let findings = new.map(|name| notice("topic", name, message)).collect();
+            run.observations.lock().set_findings(Origin::AfterClose, findings);
+        }
+        let mut watched = Vec::new();
+        let mut all = Vec::new();
+        for topic in topics {
+            let presence = listing.presence(topic);
+            let Some(listed) = listing.topics.get(&topic.name) else { continue };
+            // Partitions that were added here do not make it another topic.
+            let has_other_id = topic.mirrored.source_topic_id.is_some_and(|id| id != listed.topic_id);
+            if presence == Presence::Recreated && has_other_id {
+                self.topics.remove(&key(topic));
+            } else if !self.topics.get(&key(topic)).is_some_and(|excess| excess.is_own) {
+                let partitions: Vec<_> = listed.partitions.iter().map(|p| named(topic, p.partition_index)).collect();
+                all.extend_from_slice(&partitions);
+                watched.push((topic, partitions));
+            }
+        }
+        let ends = run.source.offsets(&all, OffsetKind::HighWatermark).await;
+        for (topic, partitions) in watched {
+            let known = self.topics.entry(key(topic)).or_default();
+            let mut excess = known.clone();
+            for named in &partitions {
+                let Some(Ok(end)) = ends.get(named) else { continue };
+                let history =
+                    image.mirrors().history(TopicIdPartition { topic_id: topic.id, partition: named.partition });
+                excess.update(named.partition, history.and_then(|history| history.switch_offset), *end);
+            }
+            if excess.ranges != known.ranges
+                && let Ok(is_own) = is_own(run, topic, &excess).await
+            {
+                *known = Excess { is_own, ..excess };
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Excess {
+    /// A partition that was added after the switch has no switch offset.
+    fn update(&mut self, partition: i32, switch_offset: Option<i64>, source_end: i64) {
+        let range = switch_offset.unwrap_or(0)..source_end;
+        if range.is_empty() {
+            self.ranges.remove(&partition);
+        } else {
+            self.ranges.insert(partition, range);
+        }
+    }
+
+    fn count(&self) -> i64 {
+        self.ranges.values().map(|range| range.end - range.start).fold(0, i64::saturating_add)
+    }
+
+    fn finding(&self, topic: &str, kind: SwitchKind) -> Option<MirrorFinding> {
+        if self.is_own || self.ranges.is_empty() {
+            return None;
+        }
+        let places = self.ranges.iter().map(|(partition, range)| format!("partition {partition} from {}", range.start));
+        let what = format!("{} offsets that are not here ({})", self.count(), listed(&places.collect::<Vec<_>>()));
+        let message = match kind {
+            SwitchKind::Promotion => {
+                format!("was written on the source after the promotion: {what}; move its producers and those records")
+            }
+            SwitchKind::Failover => {
+                format!("since the failover, the source has {what}; read them there to recover them")
+            }
+        };
+        Some(problem("topic", topic, message))
+    }
+}
+
+fn key(topic: &LocalTopic) -> (TopicId, i64) {
+    (topic.id, topic.mirrored.revision)
+}
+
+fn named(topic: &LocalTopic, partition: i32) -> TopicPartition {
+    TopicPartition { topic: topic.image.name.clone(), partition }
+}
+
+/// Whether the source's new records came from this cluster. Fails only if a retry may help.
+async fn is_own(run: &MirrorRun, topic: &LocalTopic, excess: &Excess) -> Result<bool, MirrorError> {
+    for (&partition, range) in excess.ranges.iter().take(COMPARED_MAX) {
+        let named = named(topic, partition);
+        if topic.image.partition(partition).is_some()
+            && let Some(here) = batch_at(&run.local, &named, range.end - 1).await?
+            && batch_at(&run.source, &named, range.end - 1).await? == Some(here)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(was_returned(run, topic, excess).await.unwrap_or(false))
+}
+
+/// A return commits the end of its records to a group on the source.
+async fn was_returned(run: &MirrorRun, topic: &LocalTopic, excess: &Excess) -> Option<bool> {
+    let group = format!("{OWN_GROUP_PREFIX}{}", run.name);
+    let coordinator = run.source.coordinators(std::slice::from_ref(&group)).await.remove(&group)?.ok()?;
+    let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
+    let response = run.source.node_up_to(coordinator, &request, SINGLE_GROUP_VERSION_MAX).await.ok()?;
+    let offsets = &response.topics.iter().find(|stored| stored.name == topic.name)?.partitions;
+    Some(offsets.iter().any(|offset| {
+        excess.ranges.get(&offset.partition_index).is_some_and(|range| offset.committed_offset > range.start)
+    }))
+}
+
+/// The base offset and the CRC.
+async fn batch_at(
+    cluster: &Remote,
+    partition: &TopicPartition,
+    offset: i64,
+) -> Result<Option<(i64, u32)>, MirrorError> {
+    match cluster.fetch(partition, offset, IsolationLevel::ReadUncommitted).await {
+        Ok(data) => {
+            let header = RecordBatchHeader::parse(&data.records.unwrap_or_default().into_bytes());
+            Ok(header.ok().map(|header| (header.base_offset, header.crc)))
+        }
+        Err(error) if error.is_retriable() => Err(error),
+        Err(_) => Ok(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_foreign_offsets_beyond_the_switch_are_reported() {
+        let mut excess = Excess::default();
+        excess.update(0, Some(10), 10);
+        excess.update(1, Some(10), 7);
+        assert_eq!(excess.finding("orders", SwitchKind::Promotion), None);
+        excess.update(0, Some(10), 13);
+        excess.update(2, None, 2);
+        let finding = excess.finding("orders", SwitchKind::Promotion).unwrap();
+        assert!(finding.message.contains("5 offsets that are not here (partition 0 from 10, partition 2 from 0)"));
+        assert_eq!(Excess { is_own: true, ..excess }.finding("orders", SwitchKind::Failover), None);
+    }
+}

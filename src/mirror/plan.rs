@@ -1,0 +1,273 @@
+//! The dry run: what a new mirror would copy, and everything that would not carry over.
+//!
+//! Only a source that cannot be listed is an error. Each other failed check is a finding.
+
+use crate::context::MirrorContext;
+use crate::coordinator::{bounded, listed, notice, problem};
+use crate::error::MirrorError;
+use crate::groups;
+use crate::remote::{OffsetKind, Remote};
+use crate::selection::{Selection, unmatched};
+use crate::sync::configs::{self, Omissions, TOPICS_PER_READ};
+use crate::sync::listing::{Listing, Presence, metadata_request, partition_count, topic_id};
+use crate::sync::{acls, quotas, topics};
+use futures_util::future::{join, join_all, join4};
+use rookery_api::{MirrorFinding, MirrorPlan, PlannedMirrorTopic};
+use rookery_client::{IsolationLevel, users};
+use rookery_protocol::batch::{BatchError, RecordBatchHeader};
+use rookery_protocol::messages::{DescribeDelegationTokenRequest, MetadataRequest};
+use rookery_raft::ids::TopicPartition;
+use rookery_raft::image::MetadataImage;
+use rookery_raft::mirror::MirrorSpec;
+use rookery_raft::record::AclOperation;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// The time for reading the oldest batch of each topic.
+const FORMAT_CHECK_TIME: Duration = Duration::from_secs(3);
+/// The authorized operations of a broker that does not report them.
+const OPERATIONS_UNKNOWN: i32 = i32::MIN;
+
+/// The `adopted` topics are expected to exist here.
+pub async fn plan(ctx: &MirrorContext, spec: &MirrorSpec, adopted: &[String]) -> Result<MirrorPlan, MirrorError> {
+    let selection = Selection::new(spec)?;
+    let source = ctx.source(spec, None)?;
+    let metadata = source.metadata(None).await?;
+    let source_cluster_id = metadata.cluster_id.as_ref().map(ToString::to_string);
+    let source_cluster_id =
+        source_cluster_id.ok_or_else(|| MirrorError::Invalid("the source reports no cluster id".to_owned()))?;
+    let listing = Listing::from(metadata);
+    let image = ctx.image();
+    let mut findings = Vec::new();
+    let mut names: BTreeSet<String> = adopted.iter().cloned().collect();
+    for name in listing.selected(&selection) {
+        if let Some(cause) = topics::clash(&image, &name).filter(|_| !names.contains(&name)) {
+            findings.push(problem("topic", name, cause));
+        } else {
+            names.insert(name);
+        }
+    }
+    let names = Vec::from_iter(names);
+    let (topics, broker_findings, (groups, group_findings), security) = join4(
+        check_topics(ctx, &source, &listing, &names, &mut findings),
+        check_brokers(&source, &listing),
+        groups::plan(&source, &selection),
+        check_security(ctx, &source, spec),
+    )
+    .await;
+    findings.extend(broker_findings.into_iter().chain(group_findings).chain(security.findings));
+    findings.extend(check_layout(ctx, &listing, &names));
+    let visible = Vec::from_iter(listing.topics.keys().cloned());
+    let selected = listing.selected(&selection);
+    for pattern in unmatched(&spec.topics, &selected).into_iter().chain(unmatched(&spec.exclude_topics, &visible)) {
+        findings.push(notice("topic", pattern, "this pattern matches no topic that the mirror's user may describe"));
+    }
+    for pattern in unmatched(&spec.groups, &groups) {
+        findings.push(notice("group", pattern, "this pattern matches no group that the mirror's user may describe"));
+    }
+    let findings = bounded(findings);
+    Ok(MirrorPlan { source_cluster_id, topics, groups, acls: security.acls, quotas: security.quotas, findings })
+}
+
+/// Also finds the advertised addresses that `mirror.sources` forbids, without contacting them.
+async fn check_brokers(source: &Remote, listing: &Listing) -> Vec<MirrorFinding> {
+    let requests: Vec<_> = listing.brokers.iter().map(|id| source.version::<MetadataRequest>(Some(*id))).collect();
+    let results = join_all(requests).await.into_iter().zip(&listing.brokers);
+    results.filter_map(|(result, id)| Some(problem("source", format!("broker {id}"), result.err()?))).collect()
+}
+
+fn check_layout(ctx: &MirrorContext, listing: &Listing, names: &[String]) -> Vec<MirrorFinding> {
+    let image = ctx.image();
+    let factor = usize::try_from(ctx.config.topics.replication_factor).unwrap_or(1).max(1);
+    let factor = factor.min(image.cluster.expected_brokers());
+    let mut weaker = Vec::new();
+    let mut without_id = Vec::new();
+    for name in names {
+        let Some(topic) = listing.topics.get(name) else { continue };
+        let is_new = image.topics.id_of(name).is_none();
+        if is_new && topic.partitions.iter().any(|partition| partition.replica_nodes.len() > factor) {
+            weaker.push(name.clone());
+        }
+        if topic_id(topic).is_none() {
+            without_id.push(name.clone());
+        }
+    }
+    let checks = [
+        (weaker, format!("the replication factor here is {factor}, which is lower than on the source")),
+        (without_id, "the source has no topic ids, so a recreated topic is recognized only by its log".to_owned()),
+    ];
+    let found = checks.into_iter().filter(|(names, _)| !names.is_empty());
+    found.map(|(names, message)| notice("topic", listed(&names), message)).collect()
+}
+
+async fn check_topics(
+    ctx: &MirrorContext,
+    source: &Remote,
+    listing: &Listing,
+    names: &[String],
+    findings: &mut Vec<MirrorFinding>,
+) -> Vec<PlannedMirrorTopic> {
+    let mut omissions = Omissions::default();
+    for chunk in names.chunks(TOPICS_PER_READ) {
+        for (name, wanted) in configs::read(ctx, source, chunk).await {
+            match wanted {
+                Ok(wanted) => omissions.add(&name, &wanted),
+                Err(error) => findings.push(problem("topic", name, configs::unreadable(&error))),
+            }
+        }
+        findings.extend(check_read_permission(source, chunk).await);
+    }
+    findings.extend(omissions.into_findings());
+    let mut planned = BTreeMap::new();
+    let mut all = Vec::new();
+    for name in names {
+        match listing.topics.get(name).map(partition_count) {
+            Some(Ok(partitions)) => {
+                all.extend((0..partitions).map(|partition| TopicPartition { topic: name.as_str().into(), partition }));
+                planned.insert(name.clone(), PlannedMirrorTopic { name: name.clone(), partitions, records: 0 });
+            }
+            Some(Err(error)) => findings.push(problem("topic", name, Presence::Unknown(error))),
+            None => findings.push(problem("topic", name, Presence::Missing)),
+        }
+    }
+    let (starts, ends) =
+        join(source.offsets(&all, OffsetKind::Start), source.offsets(&all, OffsetKind::HighWatermark)).await;
+    let mut oldest = Vec::new();
+    for ((partition, start), end) in starts.into_iter().zip(ends.into_values()) {
+        let Some(topic) = planned.get_mut(&*partition.topic) else { continue };
+        match (start, end) {
+            (Ok(start), Ok(end)) => {
+                if topic.records == 0 && end > start {
+                    oldest.push((partition, start));
+                }
+                topic.records = topic.records.saturating_add((end - start).max(0));
+            }
+            (Err(error), _) | (_, Err(error)) => {
+                findings.push(notice("topic", &topic.name, format!("cannot count all of its records: {error}")));
+            }
+        }
+    }
+    findings.extend(check_formats(source, oldest).await);
+    planned.into_values().collect()
+}
+
+async fn check_read_permission(source: &Remote, names: &[String]) -> Vec<MirrorFinding> {
+    let request = MetadataRequest { include_topic_authorized_operations: true, ..metadata_request(names) };
+    let mut topics = match source.any(&request).await {
+        Ok(response) => Listing::from(response).topics,
+        Err(error) => return vec![notice("topic", listed(names), format!("cannot check permissions: {error}"))],
+    };
+    topics.retain(|_, topic| {
+        let operations = topic.topic_authorized_operations;
+        operations != OPERATIONS_UNKNOWN && operations & (1 << (AclOperation::Read as i32)) == 0
+    });
+    let message = "cannot be fetched; allow the mirror's user Read on the source's topic";
+    topics.keys().map(|name| problem("topic", name, message)).collect()
+}
+
+/// `oldest` has one partition of each topic, with its log start.
+async fn check_formats(source: &Remote, oldest: Vec<(TopicPartition, i64)>) -> Vec<MirrorFinding> {
+    let deadline = Instant::now() + FORMAT_CHECK_TIME;
+    let mut findings = Vec::new();
+    let mut unchecked = Vec::new();
+    for (partition, start) in oldest {
+        if Instant::now() < deadline
+            && let Ok(Ok(data)) =
+                timeout_at(deadline, source.fetch(&partition, start, IsolationLevel::ReadUncommitted)).await
+        {
+            let header = RecordBatchHeader::parse(&data.records.unwrap_or_default().into_bytes());
+            if matches!(header, Err(BatchError::UnsupportedMagic(_))) {
+                let message = "has records in a message format before Kafka 0.11, at which the copy stops";
+                findings.push(problem("topic", &partition.topic, message));
+            }
+        } else {
+            unchecked.push(partition.topic.to_string());
+        }
+    }
+    if !unchecked.is_empty() {
+        findings.push(notice("topic", listed(&unchecked), "the message format of the oldest records was not checked"));
+    }
+    findings
+}
+
+/// Fills in the ACLs, the quotas and the findings about them and about users.
+async fn check_security(ctx: &MirrorContext, source: &Remote, spec: &MirrorSpec) -> MirrorPlan {
+    let image = ctx.image();
+    let mut plan = MirrorPlan::default();
+    let mut principals = BTreeSet::new();
+    match acls::read(source).await {
+        Ok(Some(found)) => {
+            let allowed = found.iter().filter(|acl| !acls::is_deny(acl));
+            principals.extend(allowed.filter_map(|acl| acl.principal.strip_prefix("User:")).map(str::to_owned));
+            plan.acls = if spec.acls { found.len() } else { 0 };
+            plan.findings.extend(check_acls(&image, found, spec.acls));
+        }
+        Ok(None) => plan.findings.extend(spec.acls.then(acls::no_source_authorizer)),
+        Err(error) => plan.findings.push(failed_check("acl", "ACLs", &error, spec.acls)),
+    }
+    match quotas::read(source).await {
+        Ok(Some(found)) if found.is_empty() => {}
+        Ok(Some(found)) if spec.quotas => {
+            plan.quotas = found.len();
+            let checked = quotas::plan(&ctx.local(), &image, &found).await;
+            plan.findings.extend(checked.unwrap_or_else(|error| vec![failed_check("quota", "quotas", &error, true)]));
+        }
+        Ok(Some(found)) => {
+            let message = format!("the source has {}, which only --quotas copies", found.len());
+            plan.findings.push(notice("quota", "quotas", message));
+        }
+        Ok(None) => plan.findings.push(quotas::no_source_api()),
+        Err(error) => plan.findings.push(failed_check("quota", "quotas", &error, spec.quotas)),
+    }
+    plan.findings.extend(check_users(source, &image, principals).await);
+    plan
+}
+
+fn check_acls(image: &MetadataImage, source: acls::Acls, is_requested: bool) -> Vec<MirrorFinding> {
+    let mut findings = Vec::new();
+    if image.cluster.authorizers().next().is_none() {
+        let message = "the source enforces ACLs, but this cluster has no authorizer: every client may read the copy";
+        findings.push(notice("acl", "ACLs", message));
+    }
+    if is_requested {
+        let changes = acls::changes(image, source, &acls::Acls::new());
+        findings.extend(changes.findings);
+        findings.extend(changes.obstacle.map(|why| problem("acl", "ACLs", format!("cannot copy the ACLs: {why}"))));
+    } else if !source.is_empty() {
+        findings.push(notice("acl", "ACLs", format!("the source has {}, which only --acls copies", source.len())));
+    }
+    findings
+}
+
+async fn check_users(source: &Remote, image: &MetadataImage, mut names: BTreeSet<String>) -> Vec<MirrorFinding> {
+    let mut findings = Vec::new();
+    // A source without delegation tokens refuses the request.
+    if let Ok(response) = source.any(&DescribeDelegationTokenRequest { owners: None }).await {
+        let message = "has delegation tokens, which are not valid here";
+        findings.extend(response.tokens.iter().map(|token| notice("user", &token.principal_name, message)));
+    }
+    let response = source.any(&users::describe_all()).await;
+    let scram = response.and_then(|response| users::described(response).map_err(MirrorError::from));
+    let scram = scram.unwrap_or_else(|error| {
+        findings.push(failed_check("user", "SCRAM users", &error, false));
+        BTreeMap::new()
+    });
+    names.extend(scram.keys().cloned());
+    for known in image.scram.iter().map(|credential| credential.user.as_str()).chain(["*", "ANONYMOUS"]) {
+        names.remove(known);
+    }
+    for name in names {
+        let message = if scram.contains_key(&name) {
+            "has no credentials here, and SCRAM passwords cannot be copied; create it with `rookery user`"
+        } else {
+            "has ACLs but no SCRAM credentials here; create it with `rookery user` unless it logs in another way"
+        };
+        findings.push(notice("user", name, message));
+    }
+    findings
+}
+
+fn failed_check(kind: &str, subject: &str, error: &MirrorError, is_error: bool) -> MirrorFinding {
+    MirrorFinding { is_error, ..notice(kind, subject, format!("cannot check the source's {subject}: {error}")) }
+}

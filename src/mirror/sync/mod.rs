@@ -1,0 +1,70 @@
+//! Copies the source's metadata, except for groups.
+//!
+//! | file | job |
+//! |---|---|
+//! | `listing` | reads the source's topics, and recognizes deleted and recreated ones |
+//! | `topics` | creates and updates the local topics |
+//! | `configs` | decides which topic configs carry over |
+//! | `acls`, `quotas` | copy entries, and change or remove only those that the mirror created |
+//!
+//! Each step compares both clusters and applies the difference, so it can be repeated after a
+//! crash. An unchanged source causes no write.
+
+pub mod acls;
+pub mod configs;
+pub mod listing;
+pub mod quotas;
+pub mod topics;
+
+use crate::coordinator::{MirrorRun, names_of, problem};
+use crate::error::MirrorError;
+use listing::{Listing, Presence};
+use rookery_api::MirrorFinding;
+use rookery_raft::mirror::{MirrorPhase, MirrorSpec};
+use std::collections::BTreeSet;
+
+/// The spec, while the mirror copies new topics, ACLs and quotas.
+fn followed_spec(run: &MirrorRun) -> Option<MirrorSpec> {
+    let mirror = run.mirror()?;
+    matches!(mirror.phase, MirrorPhase::Active | MirrorPhase::Promoting { .. }).then_some(mirror.spec)
+}
+
+/// Compares the partition counts and configs of the named topics, and the ACLs and quotas. Leaves
+/// out what the mirror never copies, or no longer does.
+pub async fn differences(run: &MirrorRun, names: &[String]) -> Result<Vec<MirrorFinding>, MirrorError> {
+    let names: BTreeSet<&String> = names.iter().collect();
+    let mut topics = run.topics(|state| state.is_mirrored());
+    topics.retain(|topic| names.contains(&topic.name));
+    let mut found = Vec::new();
+    for chunk in topics.chunks(configs::TOPICS_PER_READ) {
+        let listing = Listing::read(&run.source, Some(&names_of(chunk))).await?;
+        let mut wanted = configs::read(&run.ctx, &run.source, &names_of(chunk)).await;
+        let image = run.ctx.image();
+        for topic in chunk {
+            match listing.presence(topic) {
+                Presence::Same => {}
+                Presence::Unknown(error) => return Err(error),
+                other => {
+                    found.push(problem("topic", &topic.name, other));
+                    continue;
+                }
+            }
+            let Some(wanted) = wanted.remove(&topic.name).transpose()? else { continue };
+            for (name, value) in wanted.changes(&image, &topic.name) {
+                let here = run.ctx.config.topic_configs.text(&image, &topic.name, &name);
+                let there = value.as_deref().unwrap_or_else(|| configs::local_default(&run.ctx, &image, &name));
+                if here != there {
+                    found.push(problem("config", &topic.name, format!("{name} is {there} on the source, {here} here")));
+                }
+            }
+        }
+    }
+    let Some(mirror) = run.mirror().filter(|mirror| mirror.phase != MirrorPhase::Closed) else { return Ok(found) };
+    if mirror.spec.acls {
+        found.extend(acls::differences(run).await?);
+    }
+    if mirror.spec.quotas {
+        found.extend(quotas::differences(run).await?);
+    }
+    Ok(found)
+}

@@ -1,0 +1,184 @@
+//! Creates the selected topics, and follows their partition counts, configs and deletion.
+
+use super::configs::{self, Omissions, TOPICS_PER_READ};
+use super::followed_spec;
+use super::listing::{Listing, Presence, partition_count, topic_id};
+use crate::coordinator::{LocalTopic, MirrorRun, Origin, names_of};
+use crate::error::MirrorError;
+use rookery_raft::ids::TopicId;
+use rookery_raft::image::MetadataImage;
+use rookery_raft::mirror::{CoordinatorChange, StopCause, TopicChange};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// For how long all source brokers must report that a topic is gone. It spans at least two polls.
+const GONE_FOR: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub struct TopicSync {
+    gone_since: BTreeMap<TopicId, Instant>,
+}
+
+impl TopicSync {
+    /// Stores the errors of single topics in the run's observations.
+    pub async fn poll(&mut self, run: &MirrorRun) -> Result<(), MirrorError> {
+        let gone_since = std::mem::take(&mut self.gone_since);
+        let topics = run.topics(|state| state.is_fetching());
+        let creates_topics = followed_spec(run).is_some();
+        let mut omissions = Omissions::default();
+        let mut uncreated = BTreeMap::new();
+        let mut errors = BTreeMap::new();
+        if creates_topics || !topics.is_empty() {
+            let listing = Listing::read(&run.source, None).await?;
+            if creates_topics {
+                uncreated = create(run, &listing, &mut omissions).await?;
+            }
+            let (present, doubtful): (Vec<_>, Vec<_>) = topics
+                .into_iter()
+                .partition(|topic| matches!(listing.presence(topic), Presence::Same | Presence::Grown(_)));
+            errors = update(run, &listing, &present, &mut omissions).await?;
+            let confirmed = listing.confirm(&run.source, &doubtful).await;
+            let mut stops = Vec::new();
+            for (topic, presence) in doubtful.iter().zip(confirmed) {
+                if !matches!(presence, Presence::Same | Presence::Grown(_)) {
+                    errors.insert(topic.id, presence.to_string());
+                }
+                let Some(stop) = stop_for(&presence) else { continue };
+                let since = gone_since.get(&topic.id).copied().unwrap_or_else(Instant::now);
+                self.gone_since.insert(topic.id, since);
+                if since.elapsed() >= GONE_FOR {
+                    stops.push(topic.change(stop));
+                }
+            }
+            run.change(stops).await?;
+        }
+        let mut observations = run.observations.lock();
+        observations.has_polled = true;
+        observations.uncreated = uncreated;
+        observations.topic_errors = errors;
+        observations.set_findings(Origin::Topics, omissions.into_findings());
+        Ok(())
+    }
+}
+
+fn stop_for(presence: &Presence) -> Option<TopicChange> {
+    let (cause, message) = match presence {
+        Presence::Missing => (
+            StopCause::TopicDeleted,
+            "the source's topic was deleted; make this copy writable with `failover`, or delete it",
+        ),
+        Presence::Recreated => (
+            StopCause::TopicRecreated,
+            "the source's topic was deleted and recreated; keep this copy with `failover`, or replace it with `resync`",
+        ),
+        _ => return None,
+    };
+    Some(TopicChange::Stop { cause, message: message.to_owned() })
+}
+
+/// Why the name is not free here.
+pub fn clash(image: &MetadataImage, name: &str) -> Option<String> {
+    let owner = image.mirrors().topic(image.topics.id_of(name)?);
+    let owner = owner.map(|topic| format!(" in mirror {}", topic.mirror)).unwrap_or_default();
+    Some(format!("a topic of this name already exists here{owner}; delete it, or leave it out with --exclude-topics"))
+}
+
+/// Returns the topics that could not be created, with the cause.
+async fn create(
+    run: &MirrorRun,
+    listing: &Listing,
+    omissions: &mut Omissions,
+) -> Result<BTreeMap<String, String>, MirrorError> {
+    let image = run.ctx.image();
+    let mut uncreated = BTreeMap::new();
+    let mut new = Vec::new();
+    for name in listing.selected(&run.selection) {
+        let mirrored = image.topics.id_of(&name).and_then(|id| image.mirrors().topic(id));
+        if mirrored.is_some_and(|topic| topic.mirror == run.name) {
+            continue;
+        }
+        if let Some(cause) = clash(&image, &name) {
+            uncreated.insert(name, cause);
+        } else {
+            new.push(name);
+        }
+    }
+    for chunk in new.chunks(TOPICS_PER_READ) {
+        let mut names = Vec::new();
+        let mut changes = Vec::new();
+        for (name, wanted) in configs::read(&run.ctx, &run.source, chunk).await {
+            let Some(topic) = listing.topics.get(&name) else { continue };
+            match (partition_count(topic), wanted) {
+                (Ok(partitions), Ok(wanted)) => {
+                    omissions.add(&name, &wanted);
+                    names.push(name.clone());
+                    let source_topic_id = topic_id(topic);
+                    let configs = wanted.initial();
+                    changes.push(CoordinatorChange::CreateTopic { name, source_topic_id, partitions, configs });
+                }
+                (Err(error), _) => {
+                    uncreated.insert(name, Presence::Unknown(error).to_string());
+                }
+                (_, Err(error)) => {
+                    uncreated.insert(name, configs::unreadable(&error));
+                }
+            }
+        }
+        let refusals = run.change(changes).await?;
+        uncreated.extend(refusals.into_iter().filter_map(|(index, cause)| Some((names.get(index)?.clone(), cause))));
+    }
+    Ok(uncreated)
+}
+
+/// Copies partition counts and configs. Returns the topics for which that failed, with the cause.
+pub async fn update(
+    run: &MirrorRun,
+    listing: &Listing,
+    topics: &[LocalTopic],
+    omissions: &mut Omissions,
+) -> Result<BTreeMap<TopicId, String>, MirrorError> {
+    let mut errors = BTreeMap::new();
+    let mut changes = Vec::new();
+    for chunk in topics.chunks(TOPICS_PER_READ) {
+        let described = configs::read(&run.ctx, &run.source, &names_of(chunk)).await;
+        let image = run.ctx.image();
+        for topic in chunk {
+            if let Presence::Grown(partitions) = listing.presence(topic) {
+                changes.push((topic, TopicChange::Grow { partitions }));
+            }
+            match described.get(&topic.name) {
+                Some(Ok(wanted)) => {
+                    omissions.add(&topic.name, wanted);
+                    let changed = wanted.changes(&image, &topic.name);
+                    if !changed.is_empty() {
+                        changes.push((topic, TopicChange::Configs(changed)));
+                    }
+                }
+                Some(Err(error)) => {
+                    errors.insert(topic.id, configs::unreadable(error));
+                }
+                None => {}
+            }
+        }
+    }
+    if changes.is_empty() {
+        return Ok(errors);
+    }
+    // Configs are read by name. Those of a topic that was just recreated could delete records here.
+    let current = Listing::read(&run.source, None).await?;
+    let mut ids = Vec::new();
+    let mut confirmed = Vec::new();
+    for (topic, change) in changes {
+        let presence = current.presence(topic);
+        if matches!(presence, Presence::Same | Presence::Grown(_)) {
+            ids.push(topic.id);
+            confirmed.push(topic.change(change));
+        } else {
+            errors.insert(topic.id, presence.to_string());
+        }
+    }
+    let refusals = run.change(confirmed).await?;
+    errors.extend(refusals.into_iter().filter_map(|(index, cause)| Some((*ids.get(index)?, cause))));
+    Ok(errors)
+}
