@@ -24,6 +24,8 @@ export const ROUTES = {
   "brokers/:broker/:tab?": () => import("./views/operations/broker.js"),
   reassignments: () => import("./views/operations/reassignments.js"),
   balancer: () => import("./views/operations/balancer.js"),
+  mirrors: () => import("./views/mirrors/list.js"),
+  "mirrors/:mirror": () => import("./views/mirrors/mirror.js"),
   events: () => import("./views/operations/events.js"),
 
   users: () => import("./views/access/users.js"),
@@ -56,6 +58,7 @@ export const NAVIGATION = [
   { section: "Cluster", path: "brokers", label: "Brokers", icon: "broker", needs: "DESCRIBE" },
   { section: "Cluster", path: "reassignments", label: "Reassignments", icon: "move", needs: "DESCRIBE" },
   { section: "Cluster", path: "balancer", label: "Balancer", icon: "balance", needs: "DESCRIBE" },
+  { section: "Cluster", path: "mirrors", label: "Mirrors", icon: "copy", needs: "DESCRIBE" },
   { section: "Cluster", path: "events", label: "Events", icon: "event", needs: "DESCRIBE" },
   { section: "Access", path: "users", label: "Users", icon: "user", needs: "DESCRIBE" },
   { section: "Access", path: "acls", label: "ACLs", icon: "shield", needs: "DESCRIBE" },

@@ -7,7 +7,7 @@ import { mayOnCluster } from "./session.js";
 /**
  * `check` names a check of /admin/v1/health.
  * @typedef {{ topic: string, partition: number } | { broker: number } | { group: string }
- *   | { check: string } | { balancer: true }} Subject
+ *   | { mirror: string } | { check: string } | { balancer: true }} Subject
  */
 
 /** @param {Subject} subject */
@@ -15,6 +15,7 @@ function pathOf(subject) {
   if ("topic" in subject) return `partitions/${subject.topic}/${subject.partition}`;
   if ("broker" in subject) return `brokers/${subject.broker}`;
   if ("group" in subject) return `groups/${subject.group}`;
+  if ("mirror" in subject) return `mirrors/${subject.mirror}`;
   return "check" in subject ? `health/${subject.check}` : "balancer";
 }
 

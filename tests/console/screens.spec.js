@@ -3,7 +3,7 @@
 import { matchPath, parseHref } from "../../console/lib/router.js";
 import { ROUTES } from "../../console/routes.js";
 import { horizontalOverflow, mouseOnlyControls, nextPaint } from "./support/browser.js";
-import { expect, expectAccessible, loaded, test } from "./support/fixtures.js";
+import { expect, expectAccessible, loaded, MIRROR_TARGET, test } from "./support/fixtures.js";
 
 test.describe.configure({ mode: "parallel" });
 
@@ -17,6 +17,7 @@ const AREAS = {
       ...["/", "/?why=brokers/1", "/reassignments", "/balancer", "/balancer?if_joins=4:zone-a", "/events?topic=NAME"],
       ...["", "/quorum", "/configs?config=retention", "/1", "/1/events"].map((tab) => `/brokers${tab}`),
       "/brokers/1/configs?config=retention",
+      "/mirrors",
     ],
     prepare: createTopic,
   },
@@ -50,6 +51,16 @@ const AREAS = {
         await cluster.api("POST", `${queue}/acknowledge`, { acknowledgements });
       }).toPass();
       return name;
+    },
+  },
+  mirror: {
+    clusterKind: "private",
+    clusterSettings: MIRROR_TARGET,
+    links: ["/mirrors", "/mirrors/NAME", "/mirrors/NAME?why=mirrors/standby"],
+    async prepare(cluster, name, reusedCluster) {
+      const source = await reusedCluster("shared");
+      await cluster.createMirror("standby", source, await createTopic(source, name));
+      return "standby";
     },
   },
   access: {
@@ -92,13 +103,20 @@ async function checkScreen(page) {
   await page.setViewportSize(wide);
 }
 
-for (const [area, { clusterKind = "shared", links, prepare }] of Object.entries(AREAS)) {
+for (const [area, { clusterKind = "shared", clusterSettings = {}, links, prepare }] of Object.entries(AREAS)) {
   test.describe(() => {
-    test.use({ clusterKind });
+    test.use({ clusterKind, clusterSettings });
 
-    test(`the ${area} screens are accessible and fit a phone`, async ({ page, cluster, open, logIn, unique }) => {
+    test(`the ${area} screens are accessible and fit a phone`, async ({
+      page,
+      cluster,
+      reusedCluster,
+      open,
+      logIn,
+      unique,
+    }) => {
       test.slow();
-      const name = encodeURIComponent(await prepare(cluster, unique(LONG)));
+      const name = encodeURIComponent(await prepare(cluster, unique(LONG), reusedCluster));
       if (cluster.admin) {
         await open("/");
         await test.step("the login form", () => checkScreen(page));

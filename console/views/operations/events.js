@@ -19,6 +19,7 @@ const GROUPS = new Map([
   ["quorum", "cluster_formed,controller_activated,deposed,voter_added,voter_removed"],
   ["topics", "topics_created,topics_deleted,partitions_added"],
   ["configs", "configs_changed,feature_changed"],
+  ["mirrors", "mirror_changed"],
   ["security", "security_changed"],
 ]);
 

@@ -57,18 +57,20 @@ function entry(event) {
 }
 
 /**
- * The event's description, with the names of its broker and topics as links.
+ * The event's description, with the names of its broker, mirror and topics as links.
  * @param {EventView} event
  */
 function linked({ what, kind, broker, topics = [], configs = [] }) {
   if (kind === "topics_deleted" || kind === "broker_unregistered") return format.sentence(what);
-  const links = new Map(topics.map((topic) => [topic, href(["topics", topic])]));
+  const mirror = kind === "mirror_changed" && what.match(/^mirror ([\w.-]+):/)?.[1];
+  const links = new Map(topics.map((topic) => [mirror ? `topic ${topic}` : topic, href(["topics", topic])]));
+  if (mirror) links.set(`Mirror ${mirror}`, href(["mirrors", mirror]));
   if (broker) links.set(`Broker ${broker.id}`, href(["brokers", broker.id]));
   for (const config of configs) {
     const [type, name = ""] = config.of.split(" ");
     if (type === "topic" || type === "broker") links.set(config.of, href([`${type}s`, name, "configs"]));
   }
-  const words = format.sentence(what).split(/((?:[Bb]roker |topic )?[\w.-]+)/);
+  const words = format.sentence(what).split(/((?:[Bb]roker |^Mirror |topic )?[\w.-]+)/);
   return words.map((word) => (links.has(word) ? html`<a href=${links.get(word)}>${word}</a>` : word));
 }
 

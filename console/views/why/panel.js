@@ -38,6 +38,8 @@ async function loadWhy(kind, name, signal) {
       return api.get("/admin/v1/why/brokers/{broker}", { path: { broker: Number(name) }, signal });
     case "groups":
       return api.get("/admin/v1/why/groups/{group}", { path: { group: name }, signal });
+    case "mirrors":
+      return api.get("/admin/v1/why/mirrors/{mirror}", { path: { mirror: name }, signal });
     case "balancer":
       return api.get("/admin/v1/why/balancer", { signal });
     case "partitions": {
@@ -80,11 +82,18 @@ function explanation({ subject, healthy, summary, because, waiting_for, what_to_
 function healthCheck({ name, status, found, repair, topics }) {
   const links = topics.slice(0, TOPICS_MAX).map((t) => html`<a class="truncate" href=${href(["topics", t])}>${t}</a>`);
   const more = topics.length > TOPICS_MAX ? "and more" : nothing;
-  const group = repair?.match(/^`rookery why queue (.+)`$/)?.[1];
   return html`<h3 class="why-subject">Health check: ${name}</h3>
     ${notice(status === "healthy" ? "ok" : "warn", prose(found))}
-    ${section("What to do", group ? whyLink({ group }, `See why ${group} is stalled`) : prose(repair))}
+    ${section("What to do", remedy(repair))}
     ${section("Affected topics", links.length && html`<div class="row">${links} ${more}</div>`)}`;
+}
+
+/** @param {string | null} [repair] A `rookery why` command becomes a link. */
+function remedy(repair) {
+  const [, kind, name] = repair?.match(/^`rookery why (queue|mirror) (.+)`$/) ?? [];
+  if (kind === "queue") return whyLink({ group: name }, `See why ${name} is stalled`);
+  if (kind === "mirror") return whyLink({ mirror: name }, `See why ${name} needs attention`);
+  return prose(repair);
 }
 
 /** @param {Schema<"Reason">[]} reasons */

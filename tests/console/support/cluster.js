@@ -162,6 +162,13 @@ export class Cluster {
     await this.#onEveryNode((node) => this.api("GET", `${this.v3}/topics/${name}`, undefined, { node }));
   }
 
+  /** Mirrors one topic of the cluster `source`, and no group. */
+  async createMirror(name, source, topic) {
+    const settings = { source: source.bootstrap.split(","), topics: [topic] };
+    await this.api("POST", "/admin/v1/mirrors", { name, settings });
+    await this.#onEveryNode((node) => this.api("GET", `${this.v3}/topics/${topic}`, undefined, { node }));
+  }
+
   /** Each record is a value, or an object for `rookery produce --input json`. */
   produce(topic, records) {
     const lines = records.map((record) => JSON.stringify(typeof record === "string" ? { value: record } : record));

@@ -18,6 +18,8 @@ export const SLOW_FAILOVER = {
   "broker.session.timeout.ms": 15_000,
 };
 
+export const MIRROR_TARGET = { ...SLOW_FAILOVER, "mirror.sources": "127.0.0.1:*" };
+
 export const test = base.extend({
   /** Tests reuse the "shared" and the "secured" cluster. A "private" one serves a single test. */
   clusterKind: ["shared", { option: true }],
