@@ -12,7 +12,8 @@
 //! | `transactions` | a run with transactional producers and `read_committed` consumers |
 //! | `queues` | a run with share consumers and a dead-letter topic |
 //! | `administration` | a run in which records, topics and groups are deleted under long-lived consumers |
-//! | `workload` | runs the applications of those three |
+//! | `mirroring` | runs with two clusters, one of which mirrors the other |
+//! | `workload` | runs the applications of those four |
 //! | `schedules` | runs in which a certain thing happens |
 //! | `directed` | short runs that lead straight to a rare state |
 //! | `balancing` | runs in which the balancer heals, and maintenance mode |
@@ -31,6 +32,7 @@ mod faults;
 mod kafka;
 pub(super) mod links;
 mod machine;
+pub(super) mod mirroring;
 mod offsets;
 mod operator;
 mod queues;

@@ -28,6 +28,7 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
     ("exactly_once", |seed| cluster::schedules::transactions(seed).map(drop)),
     ("administration", |seed| cluster::schedules::administration(seed).map(drop)),
     ("queues", |seed| cluster::schedules::queues(seed).map(drop)),
+    ("mirror_failover", |seed| cluster::mirroring::plain_failover(seed).map(drop)),
     ("voting", |seed| cluster::schedules::voting(seed).map(drop)),
     ("caching", |seed| cluster::schedules::caching(seed).map(drop)),
     ("quorum", |seed| cluster::schedules::without_quorum(seed).map(drop)),

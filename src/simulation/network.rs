@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rookery_client::{ClientError, Dialer, Stream};
 use rookery_gossip::DatagramSocket;
 use rookery_peer::{
     Carrier, ClosedReason, Direction, Lane, PeerError, PeerEvent, PeerEvents, PeerIdentity, ProbeOutcome,
@@ -20,6 +21,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::{DuplexStream, duplex};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
@@ -65,6 +67,18 @@ impl Carrier for SimulatedCarrier {
         }
         .boxed()
     }
+}
+
+/// The address and the far end of each new connection to a mirror's source.
+pub(super) type Dialed = Arc<Mutex<Vec<(String, DuplexStream)>>>;
+
+/// Replaces a mirror's sockets.
+pub(super) fn dialer(dialed: Dialed) -> Dialer {
+    Arc::new(move |address: &str| {
+        let (near, far) = duplex(64 << 10);
+        dialed.lock().push((address.to_owned(), far));
+        std::future::ready(Ok::<Stream, ClientError>(Box::new(near))).boxed()
+    })
 }
 
 /// In the place of the gossip's socket.

@@ -3,7 +3,7 @@
 //!
 //! Dropping the process ends all its tasks. Only the disks outlive it.
 
-use super::network::{Arrived, Outbox, Sent, SimulatedCarrier, SimulatedSocket, address};
+use super::network::{Arrived, Dialed, Outbox, Sent, SimulatedCarrier, SimulatedSocket, address, dialer};
 use crate::handlers::Handlers;
 use crate::server::settings;
 use crate::server::simulated::{
@@ -229,6 +229,7 @@ pub(super) struct SimulatedNode {
     pub context: NodeContext,
     pub outbox: Outbox,
     pub arrived: Arc<Arrived>,
+    pub dialed: Dialed,
     metadata: MetadataRole,
     broker: OnceLock<BrokerRole>,
     listening: OnceLock<Arc<Handlers>>,
@@ -253,6 +254,8 @@ impl SimulatedNode {
         let context = NodeContext::new(config, security, identity, Handle::current(), |identity, addresses, events| {
             PeerPool::carried_by(identity, addresses, events, Arc::new(SimulatedCarrier(outbox.clone())))
         });
+        let dialed = Dialed::default();
+        context.mirrors.set_dialer(dialer(dialed.clone()));
         let parts = VoterParts {
             config: QuorumConfig {
                 execution: StorageExecution::Inline,
@@ -271,6 +274,7 @@ impl SimulatedNode {
             context,
             outbox,
             arrived: Arc::default(),
+            dialed,
             metadata,
             broker: OnceLock::new(),
             listening: OnceLock::new(),

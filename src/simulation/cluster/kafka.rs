@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 use rookery_protocol::messages::header::read_response;
 use rookery_protocol::messages::{Request, request_frame};
 use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 const REQUEST_TIMEOUT_MS: u64 = 2_000;
 const LENGTH_PREFIX: usize = 4;
@@ -59,6 +60,21 @@ fn connection(id: u64) -> ConnectionInfo {
 pub(super) fn encode<R: Request>(request: &R, version: i16) -> Bytes {
     let frame = request_frame(request, version, 0, Some("simulation")).expect("the request encodes");
     frame.into_bytes().slice(LENGTH_PREFIX..)
+}
+
+/// Serves the requests of connection `id` in order, until either end closes it.
+pub(super) async fn serve_stream(handlers: Arc<impl RequestHandler>, id: u64, mut stream: DuplexStream) {
+    while let Ok(length) = stream.read_u32().await {
+        let mut frame = vec![0; length as usize];
+        if stream.read_exact(&mut frame).await.is_err() {
+            break;
+        }
+        let Ok(response) = exchange(handlers.clone(), id, frame.into()).await else { break };
+        if stream.write_u32(response.len() as u32).await.is_err() || stream.write_all(&response).await.is_err() {
+            break;
+        }
+    }
+    handlers.connection_closed(&connection(id));
 }
 
 /// Returns the response to `frame` without its length prefix, or why the broker closed connection

@@ -283,7 +283,7 @@ fn the_same_seed_gives_the_same_rollbacks_and_recovery() {
     assert_deterministic(1, |world| world.run_lost_majority(1));
 }
 
-fn assert_deterministic(default_seeds: u64, schedule: fn(&mut World) -> Result<Seen, Violation>) {
+pub(super) fn assert_deterministic(default_seeds: u64, schedule: fn(&mut World) -> Result<Seen, Violation>) {
     if cfg!(not(tokio_unstable)) {
         panic!("tokio's lots are not seeded: run scripts/setup, or add `--cfg tokio_unstable` to RUSTFLAGS");
     }

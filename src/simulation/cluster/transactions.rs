@@ -47,19 +47,25 @@ impl World {
         self.end_whole()
     }
 
-    fn create_topics(&mut self) -> Result<(), Violation> {
+    pub(super) fn create_topics(&mut self) -> Result<(), Violation> {
         self.until_whole()?;
         let num_partitions = (INPUTS.len() + OUTPUTS.len()) as i32;
         let topic = CreatableTopic { name: TOPIC.into(), num_partitions, replication_factor: 3, ..Default::default() };
         self.request(0, 7, &CreateTopicsRequest { topics: vec![topic], ..Default::default() })?;
-        for key_type in [0, 1] {
-            self.request(0, 3, &FindCoordinatorRequest { key: "any".into(), key_type, ..Default::default() })?;
-        }
+        self.create_internal_topics()?;
         self.until(5_000, "all topics", |world| {
             let exists = |name| world.history.newest().is_some_and(|image| image.topics.by_name(name).is_some());
             [TOPIC, GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC].into_iter().all(exists) && world.is_whole()
         })?;
         self.pass(200)
+    }
+
+    /// Starts the creation of both coordinators' topics.
+    pub(super) fn create_internal_topics(&mut self) -> Result<(), Violation> {
+        for key_type in [0, 1] {
+            self.request(0, 3, &FindCoordinatorRequest { key: "any".into(), key_type, ..Default::default() })?;
+        }
+        Ok(())
     }
 
     /// Stores every transactional id with an almost exhausted epoch, and restarts the brokers so

@@ -49,6 +49,30 @@ impl Member {
     }
 }
 
+/// Fetches once. The size varies, so that responses end inside transactions.
+pub(in crate::simulation::cluster) async fn fetch_committed(
+    client: &Client,
+    partition: i32,
+    offset: i64,
+) -> Result<PartitionData, Stop> {
+    let wanted = FetchPartition {
+        partition,
+        fetch_offset: offset,
+        partition_max_bytes: 1 << client.random(6..13),
+        ..Default::default()
+    };
+    let request = FetchRequest {
+        max_wait_ms: 300,
+        min_bytes: 1,
+        isolation_level: 1,
+        topics: vec![FetchTopic { topic: TOPIC.into(), partitions: vec![wanted], ..Default::default() }],
+        ..Default::default()
+    };
+    let call = Call { target: Target::Partition(partition), version: 12, late: Late::Never, request };
+    let mut response = client.call(&call, |response| response.responses[0].partitions[0].error_code).await?;
+    Ok(response.responses.remove(0).partitions.remove(0))
+}
+
 pub(super) struct Consumer<'a> {
     client: &'a Client,
     partition: i32,
@@ -84,24 +108,9 @@ impl<'a> Consumer<'a> {
         Ok(())
     }
 
-    /// Fetches once. The size varies, so that responses end inside transactions.
     pub async fn poll(&mut self) -> Result<Vec<Value>, Stop> {
-        let partition = FetchPartition {
-            partition: self.partition,
-            fetch_offset: self.position,
-            partition_max_bytes: 1 << self.client.random(6..13),
-            ..Default::default()
-        };
-        let request = FetchRequest {
-            max_wait_ms: 300,
-            min_bytes: 1,
-            isolation_level: 1,
-            topics: vec![FetchTopic { topic: TOPIC.into(), partitions: vec![partition], ..Default::default() }],
-            ..Default::default()
-        };
-        let call = Call { target: Target::Partition(self.partition), version: 12, late: Late::Never, request };
-        let mut response = self.client.call(&call, |response| response.responses[0].partitions[0].error_code).await?;
-        self.committed_records(response.responses.remove(0).partitions.remove(0))
+        let data = fetch_committed(self.client, self.partition, self.position).await?;
+        self.committed_records(data)
     }
 
     /// Drops aborted batches as Kafka's consumers do, and reports the other records to the history.
