@@ -7,6 +7,7 @@ import bulk
 import compaction
 import console
 import exactly_once
+import mirroring
 import queues
 import security
 import small
@@ -116,7 +117,8 @@ def goals(bulk_loads, on_tmpfs):
     for kind, figure in security.THROUGHPUT.items():
         yield figure, "peer", AT_LEAST, 1.5
         yield security.CPU[kind], "peer", AT_MOST, 0.4
-    for figure, limit in (balancing.LIMITS | security.LIMITS | console.LIMITS).items():
+    yield mirroring.SPEEDUP, None, AT_LEAST, 2.0
+    for figure, limit in (balancing.LIMITS | security.LIMITS | console.LIMITS | mirroring.LIMITS).items():
         yield figure, None, AT_MOST, limit
     for figure in console.SEARCHES:
         yield figure, None, AT_LEAST, 100.0

@@ -1,6 +1,6 @@
 package main
 
-// Starts and awaits the brokers' background work for the `disk-*` suites.
+// Starts and awaits the brokers' background work for the `disk-*` and `mirror` suites.
 
 import (
 	"log"
@@ -91,4 +91,10 @@ func awaitRetention() figures {
 		starts.Each(func(start kadm.ListedOffset) { deleted += start.Offset })
 		return err == nil && deleted == written
 	})
+}
+
+// awaitRecords waits until the topic exists and has -records.
+func awaitRecords() figures {
+	client := newClient()
+	return poll("the copy", 20*time.Millisecond, func() bool { return storedRecords(client) >= int64(*records) })
 }

@@ -48,6 +48,7 @@ var (
 // The flags of the small and bulk loads.
 var (
 	useNATS    = flag.Bool("nats", false, "the brokers are NATS servers")
+	readFrom   = flag.String("read-from", "", "brokers of a mirror, from which a small load reads")
 	inFlight   = flag.Int("in-flight", 1, "records that are sent and not yet received")
 	records    = flag.Int("records", 1, "number of records of a bulk load")
 	valueBytes = flag.Int("record-bytes", recordBytes, "size of their values, at least 8")
@@ -71,7 +72,7 @@ func main() {
 		"produce": bulkProduce, "consume": bulkConsume, "queue-fill": queueFill, "group-state": groupState,
 		"idle-ids": idleIDs, "known-ids": knownIDs, "idle-producers": idleProducers,
 		"keyed": keyed, "steady": steady, "replay": replay, "move": move, "await-leaders": awaitLeaders,
-		"await-compaction": awaitCompaction, "await-retention": awaitRetention,
+		"await-compaction": awaitCompaction, "await-retention": awaitRetention, "await-records": awaitRecords,
 	}
 	load, found := loads[flag.Arg(0)]
 	if !found {

@@ -3,7 +3,9 @@ package main
 // The loads of the `small` suite, written once for a Kafka partition and a JetStream stream.
 
 import (
+	"cmp"
 	"log"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -103,7 +105,8 @@ func newPartitionStream(received func(number int)) *partitionStream {
 	s := &partitionStream{}
 	s.producer = newClient(kgo.ProducerLinger(0), kgo.WithHooks(&s.batches))
 	start := map[string]map[int32]kgo.Offset{*topic: {0: kgo.NewOffset().At(storedRecords(s.producer))}}
-	consumer := newClient(kgo.ConsumePartitions(start), kgo.FetchIsolationLevel(kgo.ReadUncommitted()))
+	brokers := kgo.SeedBrokers(strings.Split(cmp.Or(*readFrom, *bootstrap), ",")...)
+	consumer := newClient(brokers, kgo.ConsumePartitions(start), kgo.FetchIsolationLevel(kgo.ReadUncommitted()))
 	go func() {
 		for {
 			fetches := consumer.PollFetches(ctx)
