@@ -3,7 +3,7 @@
 ifeq ($(PROFILE),quick)
 export ROOKERY ?= $(abspath $(or $(CARGO_TARGET_DIR),target))/quick/rookery
 endif
-.PHONY: help root setup build package test-package cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-console test-clients test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth scale soak clean
+.PHONY: help root setup build package test-package cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-console test-clients test-mirroring test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth scale soak clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -40,6 +40,8 @@ test-console: setup ## Test the web console in Chromium against real nodes (ROOK
 	@scripts/console test
 test-clients: build ## Test a cluster with every supported Kafka client
 	@scripts/setup clients && tests/clients/run
+test-mirroring: build ## Move topics and an exactly-once application from a real Kafka, and back (SCENARIOS=)
+	@scripts/setup clients && CLIENTS=kafka ONLY=mirroring tests/clients/run
 root:
 	@[ "$$(id -u)" = 0 ] || { echo "These tests need root, for network namespaces: sudo make $(MAKECMDGOALS)" >&2; exit 1; }
 faults: root build ## Inject faults into a cluster and check its history; needs root (SECONDS= ONCE= SEED= FAULTS= CLIENTS= WORKLOADS= RATE= RECORD_BYTES= CONFIGS= SECURE=1)

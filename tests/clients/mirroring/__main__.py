@@ -1,0 +1,12 @@
+"""Mirrors from a real Apache Kafka. SCENARIOS selects some of the checks."""
+
+import os
+
+from checks import check
+
+from . import records, streams, unclean
+
+SCENARIOS = {"records": records.run, "unclean": unclean.run, "streams": streams.run}
+
+for name in os.environ.get("SCENARIOS", "").split() or SCENARIOS:
+    check(f"mirror-{name}", SCENARIOS[name])
