@@ -18,7 +18,7 @@ mod dates;
 mod events;
 mod health;
 mod interned;
-pub mod mirrors;
+mod mirrors;
 mod quorum;
 mod reassignments;
 mod security;
