@@ -109,3 +109,13 @@ fn a_copy_under_traffic_survives_the_loss_of_its_coordinator() {
     run(&target, "mirror promote old");
     assert_eq!(target.consume("orders"), expected(written));
 }
+
+#[test]
+fn verify_reports_a_source_topic_that_a_paused_mirror_lacks() {
+    let [source, target] = pair(&["orders"]);
+    mirror(&source, &target);
+    run(&target, "mirror pause old");
+    create_topic(&source, "later");
+    run(&target, "mirror verify old orders");
+    assert_contains(&exits(1, &target, "mirror verify old"), &["later", "not mirrored yet"]);
+}

@@ -77,3 +77,37 @@ fn a_return_produces_each_committed_record_once_and_translates_offsets() {
     assert_contains(&run(&old, &format!("consume orders --partition 0 --offset {offset} -n 1")), &["record-000007"]);
     assert_eq!([&old, &new].map(|cluster| cluster.produce_once(0, "orders", 0)), ["NONE", "POLICY_VIOLATION"]);
 }
+
+#[test]
+fn a_return_that_has_lost_its_progress_repeats_records_only_on_request() {
+    let [old, mut new] = pair(&["orders"]);
+    mirror(&old, &new);
+    run(&new, "mirror promote old");
+    new.produce("orders", 3..6);
+    run(&new, "mirror reverse old");
+    old.until("the progress", || (committed(&old, "rookery-mirror-old") == Some(6)).then_some(()));
+    new.kill(0);
+    run(&old, "group delete rookery-mirror-old");
+    start(&mut new, &old);
+    await_text(&new, "mirror status old", "has no progress");
+    assert_eq!(old.consume("orders"), expected(6));
+
+    run(&old, "group reset rookery-mirror-old orders --to 0");
+    assert_contains(&run(&new, "mirror reverse old --finish"), &["twice", "state directories"]);
+    assert_eq!(old.consume("orders").len(), 9);
+}
+
+#[test]
+fn a_late_return_warns_of_removed_tombstones() {
+    let [old, new] = pair(&[]);
+    let produce = |cluster: &Cluster, records| cluster.rookery(&["produce", "table", "--key-separator", ":"], records);
+    run(&old, "topic create table --partitions 1 --config cleanup.policy=compact --config max.compaction.lag.ms=1");
+    produce(&old, "a:1\n");
+    mirror(&old, &new);
+    run(&new, "mirror promote old");
+    run(&new, "config set topic table delete.retention.ms=1");
+    produce(&new, "a:2\n");
+    produce(&new, "a:3\n");
+    new.until("compaction", || (new.consume("table") == ["3"]).then_some(()));
+    assert_contains(&run(&new, "mirror reverse old --finish"), &["delete.retention.ms"]);
+}
