@@ -32,6 +32,8 @@ pub(super) struct Chunk {
     pub bytes: usize,
     /// Whether the log start has passed offsets that were not returned.
     pub has_skipped: bool,
+    /// Whether compaction has removed records, which may have been tombstones.
+    pub has_gaps: bool,
 }
 
 pub(super) struct ChunkLimits<'a> {
@@ -95,6 +97,7 @@ pub(super) async fn read(log: &dyn Log, unpackers: &Unpackers, limits: &ChunkLim
             chunk.bytes += size;
         }
     }
+    chunk.has_gaps = reader.has_gaps;
     for Draft { builder, local_end, .. } in drafts {
         let built = unpackers.run(move |_| builder.build(), BatchError::is_beyond_limit).await;
         let batch = built.ok_or("the node is stopping")?.map_err(|error| error.to_string())?;

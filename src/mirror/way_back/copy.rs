@@ -50,7 +50,7 @@ pub(super) async fn copy(
         }
         let sizes: Vec<usize> =
             parts.iter().map(|(_, chunk)| chunk.batches.iter().map(|outgoing| outgoing.batch.size()).sum()).collect();
-        let result = transact(&mut producer, &mut parts).await;
+        let result = transact(&mut producer, &mut parts, topics).await;
         drop(reservation);
         for ((copy, chunk), size) in parts.into_iter().zip(&sizes) {
             let topic = topics.entry(copy.topic).or_default();
@@ -58,7 +58,7 @@ pub(super) async fn copy(
                 topic.fail(format!("cannot write to the source: {error}"));
                 continue;
             }
-            topic.committed(&copy.partition, *size, chunk.has_skipped);
+            topic.committed(&copy.partition, *size, &chunk);
             if copy.checkpoint.position() < copy.limit && started.elapsed() < TURNS_TIMEOUT {
                 queue.push_back(copy);
             }
@@ -97,7 +97,11 @@ async fn read(
     parts
 }
 
-async fn transact(producer: &mut Producer, parts: &mut [(PartitionCopy, Chunk)]) -> Result<(), MirrorError> {
+async fn transact(
+    producer: &mut Producer,
+    parts: &mut [(PartitionCopy, Chunk)],
+    topics: &mut BTreeMap<TopicId, TopicReturn>,
+) -> Result<(), MirrorError> {
     let written: Vec<TopicPartition> = next_batches(parts).into_iter().map(|(partition, _)| partition).collect();
     producer.begin(&written).await?;
     while parts.iter().any(|(_, chunk)| !chunk.batches.is_empty()) {
@@ -107,6 +111,8 @@ async fn transact(producer: &mut Producer, parts: &mut [(PartitionCopy, Chunk)])
             let base_offset = offsets.get(&copy.partition).filter(|base| **base >= copy.checkpoint.source_position());
             let Some(base_offset) = base_offset else {
                 let message = format!("{} was truncated on the source, and has lost returned records", copy.partition);
+                // The error passes once aborted attempts have filled the lost offsets.
+                topics.entry(copy.topic).or_default().remark(&copy.partition.topic, message.clone());
                 return Err(MirrorError::Invalid(message));
             };
             let source_end = base_offset.saturating_add(outgoing.batch.header().records_count.into());

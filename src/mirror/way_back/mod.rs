@@ -13,6 +13,8 @@
 //!    that offset's translation. The exception is an idle group that is already below the position.
 //! 3. A translated offset never lies above a returned record that its group has not consumed.
 //! 4. Group offsets are committed after the topic's records, and the commit is safe to repeat.
+//! 5. A return whose checkpoints were deleted or have expired starts again only with a remark, and
+//!    after a promotion only on an operator's request.
 
 mod checkpoint;
 mod chunk;
@@ -60,6 +62,10 @@ pub async fn run(run: MirrorRun) {
 impl WayBack {
     /// An error concerns all topics.
     async fn round(&mut self, run: &MirrorRun) -> Result<(), String> {
+        if self.producer.is_none() {
+            // A checkpoint that the next producer does not find must meet the source's current end.
+            self.topics.values_mut().for_each(|state| state.destination = None);
+        }
         let topics = self.ready_topics(run).await;
         let producer = match self.producer.take() {
             _ if topics.is_empty() => return Ok(()),
@@ -78,9 +84,15 @@ impl WayBack {
         let mut queues: BTreeMap<Option<(Instant, TopicId)>, VecDeque<_>> = BTreeMap::new();
         let mut finished = Vec::new();
         let mut checkpoints = BTreeMap::new();
+        let mut needs_reload = false;
         for topic in topics {
             let state = self.topics.entry(topic.id).or_default();
-            match state.plan(&topic, &local, &producer.stored) {
+            if let Err(error) = state.check_progress(&self.readers, &topic, &producer.stored).await {
+                state.fail(error);
+                needs_reload = true;
+                continue;
+            }
+            match state.plan(&run.ctx, &topic, &local, &producer.stored) {
                 Ok(Work::Copy(copies)) => {
                     queues.entry(state.retry_at.map(|at| (at, topic.id))).or_default().extend(copies);
                 }
@@ -100,6 +112,9 @@ impl WayBack {
             if let Some(state) = retried.filter(|state| state.destination.is_some()) {
                 state.succeed();
             }
+        }
+        if needs_reload {
+            self.producer = None;
         }
         result
     }

@@ -1,23 +1,30 @@
 //! What the coordinator remembers about a returning topic, and the topic's work in a round.
 
 use super::checkpoint::Checkpoint;
+use super::chunk::Chunk;
 use super::copy::PartitionCopy;
 use super::offsets::LocalGroups;
 use super::setup::Destination;
+use crate::comparison::Side;
+use crate::context::MirrorContext;
 use crate::coordinator::{LocalTopic, TopicNote};
 use crate::error::printable;
 use crate::fetcher::PartitionProgress;
+use crate::reader::{BatchReader, Readers};
+use crate::selection::OWN_GROUP_PREFIX;
+use crate::sync::configs::DELETE_RETENTION;
 use rookery_api::MirrorLag;
+use rookery_client::IsolationLevel;
 use rookery_raft::ids::{TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
-use rookery_raft::mirror::TopicState;
+use rookery_raft::mirror::{SwitchKind, TopicState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// An unchanged checkpoint is committed again, so that the source does not expire it.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
+/// An unchanged checkpoint is committed again, so that it does not expire or stay deleted.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
 const BACKOFF_DOUBLINGS_MAX: u32 = 7;
 const REMARKS_MAX: usize = 10;
@@ -40,6 +47,8 @@ pub(super) struct TopicReturn {
     pub remarks: BTreeSet<String>,
     committed_at: BTreeMap<i32, Instant>,
     meter: LagMeter,
+    /// Whether the source may be behind by more than `delete.retention.ms`.
+    is_overdue: bool,
 }
 
 pub(super) enum Work {
@@ -75,17 +84,58 @@ impl TopicReturn {
         }
     }
 
-    pub fn committed(&mut self, partition: &TopicPartition, bytes: usize, has_skipped: bool) {
+    pub fn committed(&mut self, partition: &TopicPartition, bytes: usize, chunk: &Chunk) {
         self.committed_at.insert(partition.partition, Instant::now());
         self.meter.bytes += bytes;
-        if has_skipped {
+        if chunk.has_skipped {
             self.remark(&partition.topic, "records that were already deleted here were skipped".to_owned());
         }
+        if chunk.has_gaps && self.is_overdue {
+            let remark = "the return was behind for longer than delete.retention.ms, so the source may keep keys that \
+                          were deleted here";
+            self.remark(&partition.topic, remark.to_owned());
+        }
+    }
+
+    /// Refuses a promoted topic without a checkpoint if its first new record on the source is
+    /// transactional, as returned ones are. After a failover, such records are expected.
+    pub async fn check_progress(
+        &self,
+        readers: &Readers,
+        topic: &LocalTopic,
+        stored: &BTreeMap<TopicPartition, String>,
+    ) -> Result<(), String> {
+        let is_promoted = matches!(topic.mirrored.state, TopicState::Returning { kind: SwitchKind::Promotion, .. });
+        let Some(destination) = self.destination.as_ref().filter(|_| is_promoted) else { return Ok(()) };
+        for ((id, partition), &source_end) in topic.partitions().into_iter().zip(&destination.ends) {
+            if stored.contains_key(&partition) {
+                continue;
+            }
+            let (_, switch_offset) = switch_of(&readers.run.ctx.image(), id);
+            let _reservation = readers.reserve(false).await;
+            let log = readers.log(Side::Source, &partition);
+            let mut reader = BatchReader::new(&log, switch_offset..source_end, IsolationLevel::ReadCommitted);
+            while let Some(read) = reader.next().await.map_err(|error| Side::Source.failed(&error))? {
+                if !read.batch.header().is_transactional() {
+                    break;
+                }
+                if read.is_visible {
+                    return Err(format!(
+                        "{partition} may have been returned before, but group {OWN_GROUP_PREFIX}{} on the source has \
+                         no progress for it; to return all records since the switch, possibly twice, reset that \
+                         group to any offset of the topic",
+                        readers.run.name
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Also updates the lag and what the topic waits for. `stored` holds the encoded checkpoints.
     pub fn plan(
         &mut self,
+        ctx: &MirrorContext,
         topic: &LocalTopic,
         local: &LocalState,
         stored: &BTreeMap<TopicPartition, String>,
@@ -107,7 +157,8 @@ impl TopicReturn {
             let (identity, switch_offset) = switch_of(&local.image, id);
             let restored = Checkpoint::decode(&identity, stored.get(&partition).map_or("", String::as_str))?;
             if restored.is_none() && source_end != switch_offset {
-                let remark = "the source's log did not end at the switch offset, so the clusters' records differ there";
+                let remark = "the source's log did not end at the switch offset, so the clusters' records differ \
+                              there; any records of an earlier return are there twice";
                 self.remark(&topic.name, remark.to_owned());
             }
             let checkpoint = restored.unwrap_or_else(|| Checkpoint::new(identity, switch_offset, source_end));
@@ -141,6 +192,11 @@ impl TopicReturn {
         let is_known = checkpoints.len() == topic.image.partitions.len();
         self.note.lag = is_known.then(|| self.meter.measure(copied, total));
         self.note.waiting_for = waiting_for;
+        let behind_ms = match self.meter.complete_at {
+            Some(at) => at.elapsed().as_millis() as i64,
+            None => ctx.clock.wall_ms().saturating_sub(topic.mirrored.caught_up_ms.unwrap_or(0)),
+        };
+        self.is_overdue = behind_ms > ctx.config.topic_configs.number(&local.image, &topic.name, DELETE_RETENTION);
         Ok(if is_quiet && is_known && copies.is_empty() { Work::Finish(checkpoints) } else { Work::Copy(copies) })
     }
 }
