@@ -2,8 +2,8 @@
 //!
 //! 1. What lasts: a name clash, a stopped topic, or a missing, recreated or shorter source.
 //! 2. The records that both clusters had at the start, up to the switch offset if there is one.
-//! 3. Configs, ACLs, quotas and group offsets. These are copied at intervals, so a
-//!    difference counts only if it persists.
+//! 3. New topics and partitions, configs, ACLs, quotas and group offsets. These are copied at
+//!    intervals, so a difference counts only if it persists.
 //!
 //! A verification changes nothing. It lives in memory, and ends when the coordinator moves.
 
@@ -11,9 +11,11 @@ mod records;
 
 use crate::coordinator::{LocalTopic, MirrorRun, names_of, problem};
 use crate::error::{MirrorError, printable};
+use crate::sync::listing::Listing;
 use crate::{groups, sync};
 use parking_lot::Mutex;
 use rookery_api::{MirrorFinding, MirrorVerification};
+use rookery_raft::mirror::MirrorPhase;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -133,6 +135,17 @@ impl Verification {
         status.finding = finding;
     }
 
+    async fn metadata_differences(&self, names: &[String]) -> Result<Vec<MirrorFinding>, MirrorError> {
+        let mut findings = sync::differences(&self.run, names).await?;
+        if self.topics.is_empty() && self.run.mirror().is_some_and(|mirror| mirror.phase != MirrorPhase::Closed) {
+            let selected = Listing::read(&self.run.source, None).await?.selected(&self.run.selection);
+            let mirrored = BTreeSet::from_iter(names_of(&self.selected_topics()));
+            let missing = selected.iter().filter(|name| !mirrored.contains(*name));
+            findings.extend(missing.map(|name| problem("topic", name, "the source's topic is not mirrored yet")));
+        }
+        Ok(findings)
+    }
+
     /// A resource differs if it does so in every check.
     async fn compare_configs(&self, names: &[String]) -> Result<(), Unverified> {
         let started = Instant::now();
@@ -140,7 +153,7 @@ impl Verification {
         let mut first_check: Option<Instant> = None;
         let mut lasting: BTreeSet<(String, String)> = BTreeSet::new();
         loop {
-            match sync::differences(&self.run, names).await {
+            match self.metadata_differences(names).await {
                 Ok(mut findings) => {
                     let resource = |finding: &MirrorFinding| (finding.kind.clone(), finding.subject.clone());
                     findings.retain(|finding| first_check.is_none() || lasting.contains(&resource(finding)));
