@@ -69,6 +69,8 @@ fn produce_back(http: &HttpAddress, scope: &MirrorScope, finish: bool, output: O
     }
     let status = waiting::until(http, scope, Goal::Returned, false)?;
     status.findings.iter().for_each(say);
+    say("the returned records have other offsets on the source: first clear the state directories of Streams \
+         applications, and do not use offsets that are stored outside of groups");
     let topics = counted(status.topics.iter().filter(|topic| topic.state == "returned").count(), "topic");
     output.show(&status, || format!("Returned {topics}. Start the clients on the source."))
 }

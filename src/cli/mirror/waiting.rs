@@ -104,8 +104,10 @@ fn obstacle(scope: &MirrorScope, mirror: &MirrorStatus, goal: Goal, waited: Dura
         }
         Goal::Switched | Goal::Returned => None,
     };
-    let error = mirror.findings.iter().find(|finding| finding.is_error).map(|finding| format!("; {finding}"));
-    Ok(cause.map(|cause| cause + &error.unwrap_or_default()))
+    // The coordinator reports what it waits for as a notice about the mirror itself.
+    let notice = mirror.findings.iter().find(|finding| finding.kind == "source" && finding.subject == mirror.name);
+    let finding = notice.or_else(|| mirror.findings.iter().find(|finding| finding.is_error));
+    Ok(cause.map(|cause| cause + &finding.map(|finding| format!("; {finding}")).unwrap_or_default()))
 }
 
 fn has_reached(topic: &MirrorTopicStatus, goal: Goal, waited: Duration) -> Result<bool> {
@@ -130,7 +132,7 @@ fn has_reached(topic: &MirrorTopicStatus, goal: Goal, waited: Duration) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rookery_api::MirrorLag;
+    use rookery_api::{MirrorFinding, MirrorLag};
 
     fn topic(state: &str, records: Option<i64>, seconds: Option<f64>) -> MirrorTopicStatus {
         let lag = MirrorLag { records, seconds, ..Default::default() };
@@ -144,6 +146,15 @@ mod tests {
         };
         assert!(is_done(Some(900), Some(4.0)));
         assert!(!is_done(Some(0), Some(6.0)) && !is_done(Some(900), None) && !is_done(None, None));
+    }
+
+    #[test]
+    fn a_promotion_prints_what_its_coordinator_waits_for() {
+        let message = "the promotion waits for the ACLs".to_owned();
+        let findings = vec![MirrorFinding { kind: "source".into(), subject: "m".into(), message, is_error: false }];
+        let mirror = MirrorStatus { name: "m".into(), phase: "promoting".into(), findings, ..Default::default() };
+        let cause = obstacle(&MirrorScope::whole("m"), &mirror, Goal::Switched, Duration::ZERO).unwrap().unwrap();
+        assert!(cause.ends_with("waits for the ACLs"), "{cause}");
     }
 
     #[test]
