@@ -5,9 +5,19 @@ use rookery_protocol::batch::TransactionMarker;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::MetadataOffset;
 use rookery_raft::mirror::{EpochRange, MirrorRecord, MirroredTopic, SwitchKind, TopicState, Truncation};
-use rookery_storage::MarkerRules;
+use rookery_storage::{AppendOrigin, LeaderAppend, MarkerRules, TimestampType};
 
 impl Pair {
+    /// Both have `abX`, with `X` in an open transaction. Also returns the image without the mirror.
+    async fn with_source_transaction() -> (Self, Arc<MetadataImage>) {
+        let mut pair = Self::new(FeatureLevel::METADATA_7).await;
+        let before = pair.metadata.0.clone();
+        let epoch = pair.mirror(TopicState::Mirroring, None);
+        pair.leader().append_mirrored(from_source(2, "X"), epoch, 2).unwrap();
+        pair.until(|pair| pair.log(OTHER) == "abX").await;
+        (pair, before)
+    }
+
     /// Sets the topic's state in a new leader epoch, and returns that epoch.
     fn mirror(&mut self, state: TopicState, truncate_to: Option<i64>) -> LeaderEpoch {
         let image = self.metadata.0.clone();
@@ -115,4 +125,43 @@ async fn read_only_applies_with_its_image_and_lets_transactions_end() {
     leader.append_marker(TransactionMarker::new(7, 0, 0, true), MarkerRules::default(), LeaderEpoch(0)).unwrap();
     pair.apply(&[config("read.only", "false")]);
     assert_eq!(append(pair.manager(ME), P, 0), Ok(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unclean_leader_writes_the_abort_markers_of_the_switch_again() {
+    let mut pair = Pair::with_source_transaction().await.0;
+    let epoch = pair.mirror(TopicState::Switching(SwitchKind::Failover), None);
+    assert_eq!(pair.leader().abort_mirrored_transactions(epoch), Ok(4));
+    pair.mirror(TopicState::Switched(SwitchKind::Failover), None);
+    pair.elect(OTHER, LeaderRecoveryState::Recovering);
+    let leader = pair.partition(OTHER);
+    assert_eq!(leader.log().aborted_transactions(0..4).unwrap().len(), 1);
+
+    // A local transaction with the same producer id outlasts the next election.
+    pair.elect(OTHER, LeaderRecoveryState::Recovered);
+    let how = LeaderAppend {
+        leader_epoch: leader.role().1,
+        timestamp_type: TimestampType::CreateTime,
+        origin: AppendOrigin::Client,
+        now_ms: 0,
+    };
+    leader.log().append_as_leader(from_source(0, "y"), how).unwrap();
+    pair.elect(OTHER, LeaderRecoveryState::Recovered);
+    assert_eq!(leader.log().open_transactions(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn recovered_metadata_without_the_mirror_makes_its_logs_ordinary() {
+    let (mut pair, backup) = Pair::with_source_transaction().await;
+    let stores = [ME, OTHER].map(|node| (node, pair.crash(node)));
+    pair.metadata = Log(recovered(backup));
+    stores.into_iter().for_each(|(node, store)| pair.start(node, store));
+    pair.elect(ME, LeaderRecoveryState::Recovered);
+    let mut batch = RecordBatchBuilder::new().producer(8, 0, 0);
+    batch.push(1, None, Some(b"y"), &[]);
+    pair.leader().append_as_leader(batch.build().unwrap().into_bytes(), acks_of_leader(LeaderEpoch::NONE)).unwrap();
+    pair.until(|pair| pair.log(OTHER).ends_with('y')).await;
+    let follower = pair.partition(OTHER).log();
+    assert!(follower.producers().producers().contains_key(&8), "a retry would be written twice");
+    assert_eq!(follower.open_transactions(), 0);
 }
