@@ -29,6 +29,17 @@ impl MirrorMeta {
         self.epochs.last().is_some_and(|range| range.end.is_none())
     }
 
+    /// The first writable epoch after the last switch.
+    pub fn switched_in(&self) -> Option<LeaderEpoch> {
+        self.epochs.last()?.end
+    }
+
+    /// The same state, in which an open range ends before the epoch `end`.
+    pub fn closed_at(&self, end: LeaderEpoch) -> Self {
+        let close = |range: &EpochRange| EpochRange { end: range.end.or(Some(end.max(range.first))), ..*range };
+        Self { epochs: self.epochs.iter().map(close).collect(), truncated_in: self.truncated_in }
+    }
+
     pub fn was_ever_mirrored(&self) -> bool {
         !self.epochs.is_empty()
     }

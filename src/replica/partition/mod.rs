@@ -393,7 +393,11 @@ impl Partition {
             self.context.events.log_damaged(self.id);
             return Ok(Applied::Waits);
         }
-        if image.mirrors().history(self.id).is_some_and(|history| !role.log.adopt_mirror_history(history)) {
+        let history = image.mirrors().history(self.id);
+        if history.is_none() {
+            role.log.close_mirrored_epochs();
+        }
+        if history.is_some_and(|history| !role.log.adopt_mirror_history(history)) {
             role.role = Role::Offline;
             let waiting = self.stop_leading(None);
             drop(role);
@@ -459,6 +463,10 @@ impl Partition {
         let term = LeaderState::new(me, state, brokers, offsets.log_end, now, self.context.config.lag_max);
         role.role = Role::Leader;
         self.end_divergence(role);
+        if let Err(error) = role.log.abort_transactions_before_switch(state.leader_epoch, self.context.clock.wall_ms())
+        {
+            tracing::warn!(partition = %self.id, %error, "cannot abort a mirror's transactions; the next leader retries");
+        }
         self.meter.restart(now);
         let mut replication = self.activate();
         #[cfg(test)]

@@ -10,9 +10,11 @@
 //!    also ends a local transaction that was open when the log was adopted.
 //! 4. A leader epoch starts at the same offset on all replicas. Followers take that offset from the
 //!    first batch, so a leader that would start with a gap writes an empty batch there.
+//! 5. No transaction outlasts a switch. If an unclean election or a quorum recovery has lost the
+//!    abort markers, the next leader writes them before any client's batch.
 
 use super::append::{LogBatches, corrupt};
-use super::{PartitionLog, StorageError};
+use super::{LogState, PartitionLog, StorageError};
 use crate::error::AppendError;
 use crate::leader_epoch_cache::OffsetAndEpoch;
 use crate::log_store::ExtendedOp;
@@ -71,6 +73,40 @@ impl PartitionLog {
             into_parts(marker.assign_offsets(offset, leader_epoch.0))
         });
         self.queue_mirrored(markers.collect(), leader_epoch, log_end, now_ms)
+    }
+
+    /// Queues an abort marker for each transaction that began before the last switch (invariant 5).
+    #[doc(hidden)]
+    pub fn abort_transactions_before_switch(
+        self: &Arc<Self>,
+        leader_epoch: LeaderEpoch,
+        now_ms: i64,
+    ) -> Result<(), StorageError> {
+        let mut state = self.state.lock();
+        let switched_in = state.mirror.switched_in().filter(|_| !planted!(SkipMirrorAbortMarkers));
+        let Some(switched_in) = switched_in else { return Ok(()) };
+        // The epochs are known from the last deleted record on.
+        let is_older = |offset: i64| {
+            state.epochs.epoch_of(offset.max(state.log_start - 1)).is_some_and(|epoch| epoch < switched_in)
+        };
+        let entries = state.producers.producers().iter();
+        let open = entries.filter(|(_, entry)| entry.transaction_first_offset.is_some_and(is_older));
+        let mut producers = state.producers.begin();
+        let mut batches = LogBatches::new();
+        for ((id, _), offset) in open.zip(state.log_end..) {
+            // The source's producer epoch would fence a local producer with the same id.
+            let marker = TransactionMarker::new(*id, 0, 0, false);
+            let batch = marker.to_batch(now_ms).assign_offsets(offset, leader_epoch.0);
+            producers.add_batch(batch.header(), Some(marker), now_ms);
+            batches.push(into_parts(batch));
+        }
+        let Some(last_offset) = batches.last().map(|(header, _)| header.last_offset()) else { return Ok(()) };
+        let changed = producers.finish();
+        let bytes = self.queue_batches(&mut state, batches, changed, now_ms)?;
+        drop(state);
+        let log: Weak<dyn EvictTail> = Arc::<Self>::downgrade(self);
+        self.config.tail_cache.charge(log, last_offset, bytes as usize);
+        Ok(())
     }
 
     fn queue_mirrored(
@@ -139,15 +175,27 @@ impl PartitionLog {
         if self.pending_truncation(history).is_some() {
             return false;
         }
-        let mirror = MirrorMeta::of(history);
+        self.store_mirror(&mut self.state.lock(), MirrorMeta::of(history));
+        true
+    }
+
+    /// Makes all later leader epochs local, for recovered metadata that lacks the log's mirror.
+    #[doc(hidden)]
+    pub fn close_mirrored_epochs(self: &Arc<Self>) {
         let mut state = self.state.lock();
+        if state.mirror.is_mirrored() {
+            let mirror = state.mirror.closed_at(state.end().epoch.next());
+            self.store_mirror(&mut state, mirror);
+        }
+    }
+
+    fn store_mirror(self: &Arc<Self>, state: &mut LogState, mirror: MirrorMeta) {
         if state.mirror != mirror {
             state.mirror = mirror;
-            let meta = self.meta(&state);
+            let meta = self.meta(state);
             // Only an offline log or store refuses this, and it refuses all later batches too.
-            let _offline = self.sync_meta(&mut state, &meta, vec![ExtendedOp::IgnoreQueueLimit]);
+            let _offline = self.sync_meta(state, &meta, vec![ExtendedOp::IgnoreQueueLimit]);
         }
-        true
     }
 
     /// The lowest offset from which `history` has removed records that this log still has.
