@@ -5,6 +5,8 @@ mod offsets;
 
 use super::*;
 use rookery_coordinator::transaction::Producer;
+use rookery_raft::delta::MetadataDelta;
+use rookery_raft::mirror::{MirrorRecord, MirroredTopic, TopicState};
 use rookery_raft::record::FeatureLevel;
 use wire::add_partitions_to_txn::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
 use wire::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -324,4 +326,29 @@ async fn the_marker_of_a_deposed_coordinator_is_refused_where_its_producer_has_e
         let response = service.call(peer(OTHER), rookery_peer::kind::MARKER, request).await.unwrap();
         assert_eq!(decode::<Vec<i16>>(&response[0]).unwrap(), [expected]);
     }
+}
+
+fn set_mirror_state(f: &Fixture, state: TopicState) {
+    let index = MetadataOffset(f.metadata.image().offset.0 + 1);
+    let mut delta = MetadataDelta::new(f.metadata.image());
+    let topic = MirroredTopic::new("old", None, state);
+    delta.replay_mirror(index, &MirrorRecord::Topic { id: TOPIC, topic }).unwrap();
+    let image = Arc::new(delta.apply());
+    f.handlers.replicas.on_metadata_update(&delta, &image);
+    f.metadata.0.send_replace(image);
+}
+
+#[tokio::test]
+async fn a_mirrored_partition_joins_no_transaction_and_takes_no_marker() {
+    let f = Fixture::with_transactions().await;
+    let producer = init(&f, 3).await;
+    assert_eq!(add(&f, 3, producer, &["t"]).await, [OK]);
+    set_mirror_state(&f, TopicState::Mirroring);
+    assert_eq!(f.ask_both(3, &end(producer, false)).await.error_code, OK);
+    until(async || describe(&f).await.transaction_state == "CompleteAbort").await;
+    assert_eq!(write_marker(&f, 2, producer, "t", false).await, ErrorCode::PolicyViolation.code());
+    assert_eq!(stable(&f).await, (0, vec![]));
+    assert_eq!(add(&f, 3, producer, &["t"]).await, [ErrorCode::PolicyViolation.code()]);
+    set_mirror_state(&f, TopicState::Promoting { fence: false });
+    assert_eq!(add(&f, 3, producer, &["t"]).await, [ErrorCode::ConcurrentTransactions.code()]);
 }

@@ -3,8 +3,9 @@
 use super::tests::{EVERYTHING, Rig, how, rig_with};
 use super::*;
 use crate::batch_header::testing::TestBatch;
+use crate::compaction_model::{EAGER, LIMITS, records_of};
 use rookery_base::planted::{Mistake, plant};
-use rookery_protocol::batch::{ControlRecordType, HEADER_BYTES, RecordBatchBuilder, TransactionMarker};
+use rookery_protocol::batch::{ControlRecordType, HEADER_BYTES, RecordBatch, RecordBatchBuilder, TransactionMarker};
 use rookery_raft::mirror::{EpochRange, MirrorHistory, Truncation};
 
 const PRODUCER: i64 = 7;
@@ -171,4 +172,46 @@ fn a_truncation_ends_at_a_batch_and_is_applied_once() {
     rig.log.restart_mirrored(20, leader_epoch, rig.log.end()).unwrap();
     rig.store.commit();
     assert_eq!(rig.restarted(0).log.pending_truncation(&history), None);
+}
+
+#[test]
+fn a_cleaner_pass_keeps_the_last_committed_value_and_the_open_transaction() {
+    let keyed = |offset| {
+        let mut builder = RecordBatchBuilder::new().place(offset, 90).producer(PRODUCER, 0, 0).transactional(true);
+        builder.push(1, Some(b"k"), Some(b"v"), &[]);
+        builder.build().unwrap().into_bytes()
+    };
+    let rig = mirror();
+    copy(&rig, &[keyed(2), keyed(5), marker(6, true), keyed(9), marker(12, false), keyed(15)]).unwrap();
+    let bounds = CleanerBounds { high_watermark: 16, last_stable_offset: 15 };
+    let mut pass = rig.log.begin_cleaning(&EAGER, bounds, 4096, 1_000_000).unwrap().unwrap();
+    while !pass.step(0, LIMITS, 1_000_000).unwrap().is_done {
+        rig.store.commit();
+    }
+    rig.store.commit();
+    on_every_replica(&rig, |rig| {
+        let batches = stored(rig).into_iter().map(|bytes| RecordBatch::parse(bytes).unwrap());
+        let data: Vec<_> = batches.filter(|batch| !batch.header().is_control()).collect();
+        let offsets: Vec<_> = data.iter().flat_map(records_of).map(|record| record.offset).collect();
+        assert_eq!(offsets, [5, 15]);
+        assert_eq!(rig.log.last_stable_offset(16), 15);
+    });
+}
+
+#[test]
+fn a_log_in_another_directory_is_still_mirrored() {
+    let rig = mirror();
+    copy(&rig, &[transactional(3, 0), marker(6, false), transactional(9, 0)]).unwrap();
+    let target = rig_with(0);
+    let mut moving = LogCopy::begin(rig.log.clone(), target.store.clone()).unwrap();
+    while !moving.step(1).unwrap() {
+        target.store.commit();
+    }
+    moving.seal().unwrap();
+    target.store.commit();
+    let moved = moving.load(target.log.generation(), 0).unwrap();
+    assert_eq!(moved.read(0, i64::MAX, EVERYTHING).unwrap().batches, stored(&rig));
+    assert_eq!(moved.append_mirrored(&marker(10, false), MIRRORED, 10, 0), Ok(11));
+    assert_eq!(moved.aborted_transactions(0..11).unwrap().len(), 2);
+    assert!(!moved.knows_producer(PRODUCER));
 }
