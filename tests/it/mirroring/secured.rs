@@ -76,3 +76,25 @@ fn reverse_logs_in_to_the_other_cluster_only_with_its_own_file() {
     assert_contains(&exits(1, &new, &format!("{reverse} --to-command-config {}", config.display())), &["401"]);
     run(&new, &reverse);
 }
+
+#[test]
+fn a_user_who_sees_only_one_topic_and_one_group_can_promote() {
+    let [mut source, mut target] = planned_pair();
+    source.secure();
+    let config = source.client_config("copier", PASSWORD);
+    let setting = login_setting(&source, &config);
+    launch(&mut target, 0, &source.bootstrap(), &[&setting]);
+    start(&mut source, &target);
+    target.wait_ready(0);
+    create_topic(&source, "orders");
+    source.rookery(&["user", "create", "copier"], PASSWORD);
+    run(&source, "acl allow copier read,describe-configs,alter-configs --topic orders");
+    run(&source, "acl allow copier describe,describe-configs --group billing");
+    run(&source, "group reset billing orders --to 2");
+    run(&source, "group reset hidden orders --to 1");
+
+    mirror(&source, &target);
+    run(&target, "mirror promote old --no-wait");
+    await_topic(&target, "orders", |topic| topic["state"] == "promoted");
+    assert_eq!(["billing", "hidden"].map(|group| committed(&target, group)), [Some(2), None]);
+}
