@@ -83,14 +83,28 @@ async fn leaders(remote: &Remote, metadata: &MetadataResponse) -> Result<Leaders
 /// Finds the coordinators of ids with consecutive hashes, which cover up to 94 partitions.
 async fn probe_leaders(remote: &Remote) -> Result<Leaders, MirrorError> {
     let ids: Vec<String> = ('!'..='~').map(|last| format!("rookery-mirror-{last}")).collect();
-    let found = remote.coordinators(&ids).await;
-    let leaders = (0..).zip(found.into_values()).map(|(index, found)| match found {
-        Err(error) if error.kafka() == Some(ErrorCode::GroupAuthorizationFailed) => {
-            Err(MirrorError::Invalid(format!("the mirror's user needs Describe on the topic {GROUP_METADATA_TOPIC}")))
+    let mut found = Vec::new();
+    // One id goes first, because the source logs each denial.
+    for ids in [&ids[..1], &ids[1..]] {
+        for coordinator in remote.coordinators(ids).await.into_values() {
+            if coordinator.as_ref().is_err_and(|error| error.kafka() == Some(ErrorCode::GroupAuthorizationFailed)) {
+                return possible_leaders(&remote.metadata(None).await?);
+            }
+            found.push((coordinator?, -1));
         }
-        found => found.map(|broker| (index, (broker, -1))),
-    });
-    leaders.collect()
+    }
+    Ok((0..).zip(found).collect())
+}
+
+/// For a user who cannot find the coordinators, any broker may be one. Replicas reveal dead ones.
+fn possible_leaders(metadata: &MetadataResponse) -> Result<Leaders, MirrorError> {
+    let online: Leaders = metadata.brokers.iter().map(|broker| (broker.node_id, (broker.node_id, -1))).collect();
+    let mut replicas = metadata.topics.iter().flat_map(|topic| &topic.partitions).flat_map(|p| &p.replica_nodes);
+    let Some(id) = replicas.find(|id| !online.contains_key(*id)) else { return Ok(online) };
+    Err(MirrorError::Unavailable(format!(
+        "the source's broker {id} is offline and may have groups; start it, or allow the mirror's user Describe on \
+         the topic {GROUP_METADATA_TOPIC}"
+    )))
 }
 
 fn check_coordinators(brokers: &BTreeSet<i32>, before: &Leaders, after: &Leaders) -> Result<(), MirrorError> {

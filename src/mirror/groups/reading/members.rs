@@ -46,6 +46,8 @@ impl BrokerRead<'_> {
                 self.apply(ids, results, |id, group, described| {
                     match ErrorCode::from_code(described.error_code) {
                         Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion) => remaining.push(id.clone()),
+                        // Its members also read a topic that the mirror's user may not describe.
+                        Some(ErrorCode::TopicAuthorizationFailed) => group.has_unknown_subscriptions = true,
                         _ if described.error_code != 0 => check(described.error_code, None)?,
                         _ if described.state == "Dead" => remaining.push(id.clone()),
                         _ if described.has_members => {
