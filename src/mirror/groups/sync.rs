@@ -4,7 +4,7 @@
 //! of offsets. Every "waits for" text completes the phrase "waiting for".
 
 use super::configs;
-use super::reading::{Groups, ReadMode};
+use super::reading::{Group, Groups, ReadMode};
 use super::snapshot::Snapshot;
 use super::store::{OffsetWriter, Outcome, explain};
 use crate::coordinator::{MirrorRun, problem};
@@ -169,9 +169,7 @@ impl GroupSync {
         let snapshot = Snapshot::take(&self.run, topics, mode, &expected).await;
         let snapshot = snapshot.map_err(|error| format!("the source's groups: {error}"))?;
 
-        let groups = snapshot.groups.groups.values();
-        let sets: Vec<BTreeSet<TopicName>> =
-            groups.map(|group| group.offsets.keys().map(|key| key.topic.clone()).collect()).collect();
+        let sets: Vec<_> = snapshot.groups.groups.values().map(Group::topics).collect();
         let mut state = self.state.lock();
         state.read_findings = snapshot.groups.findings();
         if snapshot.groups.incomplete.is_none() {

@@ -56,6 +56,11 @@ pub struct Group {
 }
 
 impl Group {
+    /// The topics for which it has offsets, including those that could not be read.
+    pub fn topics(&self) -> BTreeSet<TopicName> {
+        self.offsets.keys().map(|key| &key.topic).chain(self.topic_errors.keys()).cloned().collect()
+    }
+
     /// Whether a member may read the topic.
     pub fn uses(&self, topic: &str) -> bool {
         let first = || self.offsets.range(TopicPartition { topic: topic.into(), partition: 0 }..).next();
@@ -77,7 +82,8 @@ impl Groups {
                 findings.push(notice("group", id, message));
             }
             if let Some(error) = group.error.iter().chain(group.topic_errors.values()).find(|e| !e.is_retriable()) {
-                findings.push(problem("group", id, format!("cannot read its offsets: {error}")));
+                let message = format!("cannot read its offsets: {error}; fix that, or use --exclude-groups");
+                findings.push(problem("group", id, message));
             }
         }
         findings
@@ -112,7 +118,9 @@ impl Groups {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ReadMode {
     /// The last committed offsets, ignoring open transactions. A busy exactly-once application
-    /// always has one, so a read that required stable offsets might never succeed.
+    /// always has one, so a read that required stable offsets might never succeed. A visible
+    /// offset's transaction may still lack markers, but its records are below the high watermarks,
+    /// which the local last stable offsets reach only with those markers.
     Committed,
     /// The members, and then stable offsets (KIP-447).
     Final,

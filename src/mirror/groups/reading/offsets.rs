@@ -167,6 +167,7 @@ mod tests {
         group.add(fetched(), &ReadBudget::default()).unwrap();
         assert_eq!(group.offsets.values().map(|copied| copied.offset).collect::<Vec<_>>(), [5]);
         assert_eq!(group.topic_errors.keys().map(|topic| &**topic).collect::<Vec<_>>(), ["b"]);
+        assert_eq!(Vec::from_iter(group.topics()), ["a", "b"].map(TopicName::from));
     }
 
     #[test]
