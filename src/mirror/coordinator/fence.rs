@@ -6,10 +6,12 @@
 //! 1. The metadata records a fence before it is set, and until it is lifted.
 //! 2. A fence that exists without that record belongs to an operator, and is never lifted.
 //! 3. A fence counts once the leader of every partition reports it.
+//! 4. A fence is never a topic's first ACL, which would end `allow.everyone.if.no.acl.found`.
 
 use super::{LocalTopic, MirrorRun, names_of, problem};
 use crate::error::MirrorError;
 use crate::remote::Remote;
+use crate::sync::acls::{Acls, read as read_acls};
 use crate::sync::listing::Listing;
 use futures_util::future::join_all;
 use rookery_api::{AclBinding, MirrorFinding};
@@ -29,6 +31,8 @@ const TOPICS_PER_REQUEST: usize = 1000;
 /// Each refused attempt writes metadata twice.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(5);
 const NOT_APPLIED: &str = "every leader on the source to apply the fence; check the source's brokers if this lasts";
+const WITHOUT_ACL: &str = "an ACL for the source's topic, since a fence as its only ACL would also deny reads; allow \
+                           its clients and the mirror's user there, or `resume` and promote without --fence";
 
 /// What one leader reports about one topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +93,19 @@ impl Fencer {
             };
             states.insert(topic.id, state);
         }
+        if missing.iter().any(|(_, fence)| *fence == SourceFence::DenyAcl) {
+            let existing = read_acls(&run.source).await;
+            missing.retain(|(topic, _)| {
+                let refusal = match &existing {
+                    Ok(Some(existing)) if !has_acl(existing, &topic.name) => WITHOUT_ACL.to_owned(),
+                    Ok(_) => return true,
+                    Err(error) => explain(error),
+                };
+                self.refusals.insert(topic.id, (Instant::now(), refusal.clone()));
+                states.insert(topic.id, Err(refusal));
+                false
+            });
+        }
         let mut never_set = Vec::new();
         for (topic, result) in apply(run, missing, true).await {
             let Err(error) = result else { continue };
@@ -104,6 +121,13 @@ impl Fencer {
         }
         states
     }
+}
+
+fn has_acl(existing: &Acls, topic: &str) -> bool {
+    existing.iter().filter(|acl| acl.resource_type == "TOPIC").any(|acl| match acl.pattern_type.as_str() {
+        "PREFIXED" => topic.starts_with(&acl.resource_name),
+        _ => acl.resource_name == topic || acl.resource_name == "*",
+    })
 }
 
 fn step(views: &[LeaderView]) -> Step {
@@ -125,10 +149,10 @@ fn is_refusal(error: &MirrorError) -> bool {
 fn explain(error: &MirrorError) -> String {
     let remedy = match error.kafka() {
         Some(ErrorCode::SecurityDisabled) => {
-            "the source has no authorizer, so stop the producers and promote without --fence"
+            "the source has no authorizer, so stop the producers, `resume` and promote without --fence"
         }
         Some(ErrorCode::ClusterAuthorizationFailed) => {
-            "allow the mirror's user Alter on the source cluster, or promote without --fence"
+            "allow the mirror's user Alter on the source cluster, or `resume` and promote without --fence"
         }
         Some(ErrorCode::TopicAuthorizationFailed) => {
             "allow the mirror's user DescribeConfigs on the source's topic, and on Rookery also AlterConfigs"
@@ -335,6 +359,16 @@ mod tests {
         assert_eq!(step(&[Fenced(ReadOnly), Fenced(ReadOnly)]), Step::Proceed(Some(ReadOnly)));
         assert_eq!(step(&[Unfenceable]), Step::Proceed(None));
         assert_eq!(step(&[]), Step::Wait);
+    }
+
+    #[test]
+    fn literal_wildcard_and_prefixed_acls_count_for_a_topic() {
+        for (pattern, name, counts) in
+            [("LITERAL", "orders", true), ("LITERAL", "*", true), ("PREFIXED", "or", true), ("LITERAL", "or", false)]
+        {
+            let acl = AclBinding { pattern_type: pattern.into(), ..deny_writes(name) };
+            assert_eq!(has_acl(&[acl].into(), "orders"), counts, "{pattern} {name}");
+        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ use crate::sync::listing::{Listing, Presence};
 use crate::sync::topics;
 use futures_util::future::{join, join3};
 use rookery_raft::ids::{TopicId, TopicPartition};
-use rookery_raft::mirror::{CoordinatorChange, SourceFence, TopicChange};
+use rookery_raft::mirror::{CoordinatorChange, TopicChange};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
@@ -145,11 +145,6 @@ impl Round<'_> {
         self.require(|topic| match listing.presence(topic) {
             Presence::Same => Ok(()),
             Presence::Grown(_) => Err("the source's new partitions, which the next poll creates here".to_owned()),
-            Presence::Hidden if topic.mirrored.fence == Some(SourceFence::DenyAcl) => Err(format!(
-                "access, since allow.everyone.if.no.acl.found does not apply to a fenced topic ({}); `resume` lifts \
-                 the fence",
-                Presence::Hidden
-            )),
             other => Err(format!("the source's topic ({other}); if it is lost, use `failover`")),
         });
         Ok(listing)
