@@ -23,7 +23,8 @@ type Out = ShardOutput<GroupShard>;
 /// Far above Kafka's types, so that its tools skip the record.
 const APPLIED_EPOCHS: i16 = 0x4010;
 const KEY_PREFIX: [u8; 4] = ((APPLIED_EPOCHS as i32) << 16).to_be_bytes();
-/// A topic that a mirror has created is mirrored from this epoch, and has no earlier offsets.
+/// A partition that a mirror creates is mirrored from this epoch, unless its name has an epoch
+/// floor. Then it counts as adopted, which is harmless as long as it has no offsets yet.
 const FIRST_EPOCH: LeaderEpoch = LeaderEpoch(0);
 
 impl MirrorState {
@@ -127,9 +128,14 @@ fn changed_topics(previous: &MetadataImage, image: &MetadataImage) -> BTreeSet<T
         let ids = image.topics.iter().map(|topic| topic.id);
         return ids.filter(|&topic_id| new.history(TopicIdPartition { topic_id, partition: 0 }).is_some()).collect();
     }
+    let size = |of: &MetadataImage, id: TopicId| of.topics.by_id(id).map(|topic| topic.partitions.len());
     let mut changed = BTreeSet::new();
     for (name, _) in new.iter() {
-        changed.extend(new.topics_of(name).filter(|(id, topic)| old.topic(*id) != Some(*topic)).map(|(id, _)| id));
+        for (id, topic) in new.topics_of(name) {
+            if old.topic(id) != Some(topic) || size(previous, id) != size(image, id) {
+                changed.insert(id);
+            }
+        }
     }
     for (name, _) in old.iter().filter(|(name, _)| new.get(name).is_none()) {
         changed.extend(old.topics_of(name).map(|(id, _)| id));
