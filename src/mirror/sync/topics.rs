@@ -4,7 +4,7 @@ use super::configs::{self, Omissions, TOPICS_PER_READ};
 use super::followed_spec;
 use super::listing::{Listing, Presence, partition_count, topic_id};
 use crate::coordinator::{LocalTopic, MirrorRun, Origin, names_of};
-use crate::error::MirrorError;
+use crate::error::{MirrorError, printable};
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::{CoordinatorChange, StopCause, TopicChange};
@@ -20,14 +20,33 @@ pub struct TopicSync {
     gone_since: BTreeMap<TopicId, Instant>,
 }
 
+/// The selected topics that a poll could not create.
+#[derive(Default)]
+struct Uncreated {
+    /// Those that need an operator, with the cause.
+    stopped: BTreeMap<String, String>,
+    /// The error of one that the next poll may create.
+    delay: Option<MirrorError>,
+}
+
+impl Uncreated {
+    fn add(&mut self, name: String, is_retriable: bool, cause: String) {
+        if is_retriable {
+            self.delay = Some(MirrorError::Unavailable(format!("cannot create {} yet: {cause}", printable(name))));
+        } else {
+            self.stopped.insert(name, cause);
+        }
+    }
+}
+
 impl TopicSync {
-    /// Stores the errors of single topics in the run's observations.
+    /// Stores the errors of single topics in the run's observations. Fails if a retry is needed.
     pub async fn poll(&mut self, run: &MirrorRun) -> Result<(), MirrorError> {
         let gone_since = std::mem::take(&mut self.gone_since);
         let topics = run.topics(|state| state.is_fetching());
         let creates_topics = followed_spec(run).is_some();
         let mut omissions = Omissions::default();
-        let mut uncreated = BTreeMap::new();
+        let mut uncreated = Uncreated::default();
         let mut errors = BTreeMap::new();
         if creates_topics || !topics.is_empty() {
             let listing = Listing::read(&run.source, None).await?;
@@ -54,11 +73,11 @@ impl TopicSync {
             run.change(stops).await?;
         }
         let mut observations = run.observations.lock();
-        observations.has_polled = true;
-        observations.uncreated = uncreated;
+        observations.has_polled = uncreated.delay.is_none();
+        observations.uncreated = uncreated.stopped;
         observations.topic_errors = errors;
         observations.set_findings(Origin::Topics, omissions.into_findings());
-        Ok(())
+        uncreated.delay.map_or(Ok(()), Err)
     }
 }
 
@@ -84,14 +103,9 @@ pub fn clash(image: &MetadataImage, name: &str) -> Option<String> {
     Some(format!("a topic of this name already exists here{owner}; delete it, or leave it out with --exclude-topics"))
 }
 
-/// Returns the topics that could not be created, with the cause.
-async fn create(
-    run: &MirrorRun,
-    listing: &Listing,
-    omissions: &mut Omissions,
-) -> Result<BTreeMap<String, String>, MirrorError> {
+async fn create(run: &MirrorRun, listing: &Listing, omissions: &mut Omissions) -> Result<Uncreated, MirrorError> {
     let image = run.ctx.image();
-    let mut uncreated = BTreeMap::new();
+    let mut uncreated = Uncreated::default();
     let mut new = Vec::new();
     for name in listing.selected(&run.selection) {
         let mirrored = image.topics.id_of(&name).and_then(|id| image.mirrors().topic(id));
@@ -99,7 +113,7 @@ async fn create(
             continue;
         }
         if let Some(cause) = clash(&image, &name) {
-            uncreated.insert(name, cause);
+            uncreated.stopped.insert(name, cause);
         } else {
             new.push(name);
         }
@@ -117,16 +131,16 @@ async fn create(
                     let configs = wanted.initial();
                     changes.push(CoordinatorChange::CreateTopic { name, source_topic_id, partitions, configs });
                 }
-                (Err(error), _) => {
-                    uncreated.insert(name, Presence::Unknown(error).to_string());
-                }
-                (_, Err(error)) => {
-                    uncreated.insert(name, configs::unreadable(&error));
-                }
+                (Err(error), _) => uncreated.add(name, error.is_retriable(), Presence::Unknown(error).to_string()),
+                (_, Err(error)) => uncreated.add(name, error.is_retriable(), configs::unreadable(&error)),
             }
         }
         let refusals = run.change(changes).await?;
-        uncreated.extend(refusals.into_iter().filter_map(|(index, cause)| Some((names.get(index)?.clone(), cause))));
+        // The accepted topics may have used up the command's limit on new partitions.
+        let is_retriable = refusals.len() < names.len();
+        for (name, cause) in refusals.into_iter().filter_map(|(index, cause)| Some((names.get(index)?, cause))) {
+            uncreated.add(name.clone(), is_retriable, cause);
+        }
     }
     Ok(uncreated)
 }
