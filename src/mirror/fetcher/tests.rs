@@ -29,6 +29,10 @@ fn rules() -> Rules<'static> {
     Rules { epochs: &EPOCHS, ..Default::default() }
 }
 
+fn first_copy() -> Rules<'static> {
+    Rules { is_first_copy: true, ..rules() }
+}
+
 fn local() -> LocalLog {
     LocalLog { end: 10, last_batch: Some(*batch(8, 0, b"a").header()) }
 }
@@ -107,13 +111,38 @@ fn lost_records_stop_the_topic_unless_the_loss_is_expected() {
 #[test]
 fn a_first_copy_begins_at_the_batch_that_contains_the_log_start() {
     let mut cursor = Cursor::default();
-    cursor.validate(LocalLog::default(), SourceLog { start: 21, ..SOURCE }, rules(), NOW).unwrap();
+    cursor.validate(LocalLog::default(), SourceLog { start: 21, ..SOURCE }, first_copy(), NOW).unwrap();
     assert_eq!(cursor.fetched(&response(&[], 21), rules(), NOW), Ok(Step::Skip(21)));
     let fetched = response(&[batch(20, 5, b"a")], 50);
     assert_eq!(cursor.fetched(&fetched, rules(), NOW), Ok(Step::Skip(20)));
     cursor.advanced(20);
     assert_eq!(cursor.phase(), Phase::Copying(21));
     assert!(matches!(cursor.fetched(&fetched, rules(), NOW), Ok(Step::Append(_))));
+}
+
+#[test]
+fn a_log_that_caught_up_while_empty_reports_lost_records() {
+    let mut cursor = Cursor::default();
+    let source = SourceLog { start: 20, ..SOURCE };
+    let result = repeat(CONFIRM_AFTER, |now| cursor.validate(LocalLog::default(), source, rules(), now));
+    assert!(matches!(result, Err(Setback::Stop(StopCause::RecordsLost, _))));
+}
+
+#[test]
+fn a_first_copy_follows_a_log_start_that_overtakes_it() {
+    let source = SourceLog { start: 20, ..SOURCE };
+    assert_eq!(validate(source, first_copy(), CONFIRM_AFTER), Ok(Phase::Copying(20)));
+}
+
+#[test]
+fn an_invalid_batch_stops_the_topic_although_each_retry_validates_again() {
+    let mut cursor = Cursor::default();
+    let result = repeat(NOW, |now| {
+        cursor.validate(local(), SOURCE, rules(), now)?;
+        cursor.fetched(&response(&[batch(8, 5, b"a")], 50), rules(), now)?;
+        cursor.fetched(&response(&[batch(99, 5, b"a")], 50), rules(), now)
+    });
+    assert!(matches!(result, Err(Setback::Stop(StopCause::InvalidBatch, _))));
 }
 
 #[test]
