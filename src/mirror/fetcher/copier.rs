@@ -76,13 +76,12 @@ impl Copier {
 
     pub fn rules<'a>(&self, image: &'a MetadataImage) -> Rules<'a> {
         let history = image.mirrors().history(self.led.id);
+        let is_new_topic = image.mirrors().topic(self.led.id.topic_id).is_some_and(|it| it.caught_up_ms.is_none());
         Rules {
             epochs: history.map(|history| &history.source_epochs[..]).unwrap_or_default(),
             resume_offset: history.map_or(0, |history| history.resume_offset),
-            is_first_copy: image
-                .mirrors()
-                .topic(self.led.id.topic_id)
-                .is_some_and(|topic| topic.caught_up_ms.is_none()),
+            is_first_copy: is_new_topic && self.led.tracker.lock().complete_at.is_none(),
+            local_retention: self.link.spec.local_retention,
             is_compacted: image.is_compacted(&self.led.topic),
             is_purged: !self.link.spec.local_retention && self.led.topic.ends_with("-repartition"),
         }
@@ -120,7 +119,13 @@ impl Copier {
         let mut step = self.cursor.fetched(&fetched, rules, now)?;
         self.source_start = data.log_start_offset.clamp(0, data.high_watermark.max(0));
         if let Step::Skip(offset) = step {
+            let from = self.cursor.log_end();
             self.skip(offset)?;
+            if from > 0 && !rules.is_purged {
+                let topic = &*self.led.topic;
+                let partition = self.led.id.partition;
+                tracing::warn!(topic, partition, from, to = offset, "skipped records that the source has deleted");
+            }
             step = self.cursor.fetched(&fetched, rules, now)?;
         }
         match step {
@@ -170,7 +175,8 @@ impl Copier {
 
     /// Updates the tracker. `sent_at` is the time of a request that has confirmed the source's end.
     pub fn publish(&self, sent_at: Option<Duration>) {
-        let high_watermark = self.led.replica.high_watermark();
+        // A log that has restarted empty has caught up only once its followers have restarted too.
+        let high_watermark = self.led.replica.mirror_position().map_or(-1, |position| position.high_watermark);
         let mut tracker = self.led.tracker.lock();
         tracker.is_validated = self.cursor.source_end().is_some();
         tracker.error.clone_from(&self.error);

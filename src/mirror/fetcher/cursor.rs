@@ -52,7 +52,9 @@ pub struct SourceLog {
 pub struct Rules<'a> {
     pub epochs: &'a [SourceEpoch],
     pub resume_offset: i64,
+    /// The partition has not caught up since it was created or resynced.
     pub is_first_copy: bool,
+    pub local_retention: bool,
     pub is_compacted: bool,
     /// The source deletes records as soon as they are consumed, so their loss is expected.
     pub is_purged: bool,
@@ -176,7 +178,9 @@ impl Cursor {
             let message = format!("the source was truncated to offset {end}, but the copy ends at {}", local.end);
             return Err(self.suspect(StopCause::Diverged, message, now, CONFIRM_AFTER));
         }
-        let is_new = local.end == 0 || (local.last_batch.is_none() && rules.is_first_copy);
+        // A first copy reads the records that retention deletes next. Starting over gives the same
+        // log as a mirror that was created later, unless local retention keeps the earlier records.
+        let is_new = rules.is_first_copy && (local.last_batch.is_none() || !rules.local_retention);
         if source.start > local.end.max(rules.resume_offset) && !is_new && !rules.is_purged {
             let message =
                 format!("the source deleted offsets {} to {} before they were copied", local.end, source.start - 1);
@@ -260,7 +264,6 @@ impl Cursor {
     fn compare(&mut self, last: &RecordBatchHeader, batch: Bytes, now: Duration) -> Result<(), Setback> {
         let checked = RecordBatch::parse(batch).and_then(|batch| batch.check().map(|()| *batch.header()));
         let theirs = checked.map_err(|error| self.invalid_batch(error))?;
-        self.invalid_batches = 0;
         let is_gap = theirs.base_offset > last.last_offset() || is_filler(&theirs) || is_filler(last);
         if !is_gap && !have_same_origin(last, &theirs) {
             let message = format!("the source has a different batch at offset {}", last.last_offset());
@@ -276,6 +279,9 @@ impl Cursor {
             return Err(Setback::Source(format!(
                 "the source returns no records at offset {offset}, but ends at {end}"
             )));
+        }
+        if offset > self.log_end {
+            return Ok(Step::Skip(offset));
         }
         if matches!(self.phase, Phase::Comparing(_)) {
             self.copy_from(self.log_end);

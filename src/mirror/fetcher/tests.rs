@@ -132,6 +132,8 @@ fn a_log_that_caught_up_while_empty_reports_lost_records() {
 fn a_first_copy_follows_a_log_start_that_overtakes_it() {
     let source = SourceLog { start: 20, ..SOURCE };
     assert_eq!(validate(source, first_copy(), CONFIRM_AFTER), Ok(Phase::Copying(20)));
+    let result = validate(source, Rules { local_retention: true, ..first_copy() }, CONFIRM_AFTER);
+    assert!(matches!(result, Err(Setback::Stop(StopCause::RecordsLost, _))));
 }
 
 #[test]
