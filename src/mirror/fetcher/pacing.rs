@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 const FETCH_BYTES_MIN: usize = 16 << 10;
 const FETCH_BYTES_MAX: usize = 8 << 20;
+const SLOW_FETCH: Duration = Duration::from_secs(3);
 /// A throttled fetch carries the bytes of this much time, so that each local sync stays short.
 pub const THROTTLE_STEP: Duration = Duration::from_millis(20);
 /// How long an append may hold up other partitions while its followers are slow, or its disk.
@@ -36,6 +37,28 @@ pub fn fetch_bytes(share_bytes: usize, throttle: Option<u64>, round_trip: Durati
     let step = round_trip.max(THROTTLE_STEP).as_secs_f64();
     let throttled = throttle.map_or(usize::MAX, |rate| (rate as f64 * step) as usize);
     throttled.min(share_bytes / 4).clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX)
+}
+
+/// Keeps fetches small enough to cross a slow network within the request timeout.
+pub struct FetchLimit(usize);
+
+impl Default for FetchLimit {
+    fn default() -> Self {
+        Self(FETCH_BYTES_MAX)
+    }
+}
+
+impl FetchLimit {
+    /// The size of the next fetch. Unless that fetch completes, the following one is smaller.
+    pub fn begin(&mut self, wanted_bytes: usize) -> usize {
+        let bytes = wanted_bytes.min(self.0);
+        self.0 = (bytes / 4).max(FETCH_BYTES_MIN);
+        bytes
+    }
+
+    pub fn completed(&mut self, bytes: usize, elapsed: Duration) {
+        self.0 = if elapsed < SLOW_FETCH { 2 * bytes } else { bytes };
+    }
 }
 
 /// Waits until the high watermark has reached `offset`.
@@ -94,5 +117,20 @@ impl Window {
 
     fn pop(&mut self) {
         self.bytes -= self.appends.pop_front().map_or(0, |append| append.bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fetches_shrink_after_a_failure_and_grow_only_while_they_are_fast() {
+        let mut limit = FetchLimit::default();
+        assert_eq!([(); 2].map(|()| limit.begin(4 << 20)), [4 << 20, 1 << 20]);
+        for (elapsed, expected) in [(SLOW_FETCH, 1 << 20), (Duration::ZERO, 2 << 20)] {
+            limit.completed(1 << 20, elapsed);
+            assert_eq!(limit.begin(4 << 20), expected);
+        }
     }
 }

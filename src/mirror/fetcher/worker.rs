@@ -6,7 +6,7 @@
 use super::LedPartition;
 use super::copier::{Copier, Outcome, Wait, follow_log_starts, local_log};
 use super::cursor::Setback;
-use super::pacing::{Backoff, Window, fetch_bytes};
+use super::pacing::{Backoff, FetchLimit, Window, fetch_bytes};
 use super::probe::{Probe, send, source_logs};
 use super::router::{Link, Route};
 use super::session::{FetchSession, SourceTopic};
@@ -52,6 +52,7 @@ struct Worker {
     waits: FuturesUnordered<BoxFuture<'static, (TopicIdPartition, Result<(), String>)>>,
     uncommitted: Window,
     backoff: Backoff,
+    limit: FetchLimit,
     /// Of the last fetch that did not wait for records.
     round_trip: Duration,
     has_backlog: bool,
@@ -74,6 +75,7 @@ pub(super) async fn run(link: Arc<Link>, broker: i32, assigned: Assigned) {
         waits: FuturesUnordered::new(),
         uncommitted: Window::default(),
         backoff: Backoff::default(),
+        limit: FetchLimit::default(),
         round_trip: Duration::ZERO,
         has_backlog: false,
         is_by_id: false,
@@ -218,7 +220,7 @@ impl Worker {
 
     async fn fetch(&mut self, connection: &mut Connection<Stream>) -> Result<(), MirrorError> {
         let share_bytes = self.link.ctx.sources.fetches.total() / self.link.worker_count.load(Ordering::Relaxed);
-        let max_bytes = fetch_bytes(share_bytes, self.link.spec.throttle, self.round_trip);
+        let max_bytes = self.limit.begin(fetch_bytes(share_bytes, self.link.spec.throttle, self.round_trip));
         self.uncommitted.shrink_to(2 * max_bytes).await;
         let sent_at = self.now();
         let (mut request, order) = self.session.request(|id| self.copiers[id].served_at);
@@ -229,6 +231,8 @@ impl Worker {
         let version = connection.version::<FetchRequest>(version_max)?;
         self.is_by_id = version > NAMED_TOPICS_VERSION_MAX;
         let response = send(connection, &request, version).await?;
+        let elapsed = self.now().saturating_sub(sent_at);
+        self.limit.completed(max_bytes, elapsed);
         if request.session_epoch == 0 {
             self.full_request_at = sent_at;
         } else if response.error_code != 0 {
@@ -238,7 +242,6 @@ impl Worker {
         rookery_client::check(response.error_code, None)?;
         self.session.responded(response.session_id);
         self.backoff = Backoff::default();
-        let elapsed = self.now().saturating_sub(sent_at);
         let quota_pause = Duration::from_millis(response.throttle_time_ms.clamp(0, QUOTA_PAUSE_MAX_MS) as u64);
         let had_backlog = std::mem::take(&mut self.has_backlog);
         // A throttled response may be empty although the source has records.
@@ -318,9 +321,9 @@ impl Worker {
             let is_fetched = self.session.contains(*id);
             copier.publish(is_fetched.then_some(sent_at));
             // A large batch arrives only for the first partition that has records, and only a full
-            // request sets the order.
+            // request sets the order. Only a response that lists a partition clears its error.
             let is_starved = sent_at >= copier.served_at.max(self.full_request_at) + STARVED_AFTER;
-            if is_fetched && is_starved && !copier.cursor.is_caught_up() {
+            if is_fetched && is_starved && (!copier.cursor.is_caught_up() || copier.error.is_some()) {
                 self.session.restart();
             }
         }
