@@ -127,6 +127,8 @@ async fn refresh(link: &Link, led: watch::Receiver<Vec<LedPartition>>, routes: w
                 routes.send_modify(|routes| routes.error = Some(error.to_string()));
             }
         }
+        // A broker that has lost its controller keeps listing the old leaders, including itself.
+        link.source.rotate();
         sleep(pause).await;
     }
 }

@@ -71,6 +71,13 @@ impl Remote {
         }
     }
 
+    /// Makes [`Self::any`] and [`Self::metadata`] prefer the source's next broker.
+    pub fn rotate(&self) {
+        if let Target::Source(source) = &self.0 {
+            source.rotate();
+        }
+    }
+
     /// Sends a request to one broker, in the highest common version.
     pub async fn node<R: Request>(&self, id: i32, request: &R) -> Result<R::Response, MirrorError> {
         self.node_up_to(id, request, i16::MAX).await

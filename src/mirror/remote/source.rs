@@ -11,6 +11,7 @@ use rookery_protocol::messages::{MetadataRequest, MetadataResponse, Request};
 use rookery_raft::ids::TopicPartition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::time::Instant;
 
 pub(super) const BROKERS_MAX: usize = 2000;
@@ -21,6 +22,8 @@ type TopicLeaders = Result<BTreeMap<i32, PartitionLeader>, MirrorError>;
 pub(super) struct SourceCluster {
     pub connector: Arc<SourceConnector>,
     connections: Connections,
+    /// Selects the address that [`Self::any`] tries first.
+    rotation: AtomicUsize,
     brokers: Mutex<BTreeMap<i32, String>>,
     /// Only of topics that a caller has named, so a source cannot add entries.
     leaders: Mutex<BTreeMap<SmolStr, TopicLeaders>>,
@@ -30,7 +33,13 @@ impl SourceCluster {
     pub fn new(connector: SourceConnector) -> Self {
         let connector = Arc::new(connector);
         let connections = Connections::with_connector(CONFIG, connector.clone());
-        Self { connector, connections, brokers: Mutex::default(), leaders: Mutex::default() }
+        Self {
+            connector,
+            connections,
+            rotation: AtomicUsize::new(0),
+            brokers: Mutex::default(),
+            leaders: Mutex::default(),
+        }
     }
 
     pub async fn send<R: Request>(
@@ -76,12 +85,18 @@ impl SourceCluster {
         Err(cause.expect("a source has a bootstrap address"))
     }
 
+    pub fn rotate(&self) {
+        self.rotation.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// The allowed addresses, with the most recent failure last.
     fn candidates(&self) -> Vec<String> {
         let SourceConnector { bootstrap, sources, .. } = &*self.connector;
         let is_further = |address: &&String| !bootstrap.contains(address) && sources.check_allowed(address).is_ok();
         let mut addresses = bootstrap.clone();
         addresses.extend(self.brokers.lock().values().filter(is_further).cloned());
+        let first = self.rotation.load(Ordering::Relaxed) % addresses.len();
+        addresses.rotate_left(first);
         addresses.sort_by_cached_key(|address| self.connector.backoff_end(address));
         addresses
     }
