@@ -112,7 +112,8 @@ impl MirrorView {
             },
             waiting_for: note.waiting_for.or_else(|| ids(topic).find_map(|id| self.waiting_for(id))),
             lag: lag.lag(),
-            caught_up_ms: caught_up_ms.max(mirrored.caught_up_ms),
+            // Until the metadata has a time, a new leader would continue as in a first copy.
+            caught_up_ms: mirrored.caught_up_ms.and(caught_up_ms).max(mirrored.caught_up_ms),
             is_compacted: self.image.is_compacted(&topic.name),
             partition_count: i32::try_from(partitions.len()).expect("partition numbers are i32"),
             partitions: if with_partitions { partitions } else { Vec::new() },
