@@ -132,7 +132,7 @@ impl Comparison<'_> {
                     if is_visible && !is_identical {
                         let in_source = self.suspect_keys(pass, Side::Source, source).await?;
                         let in_local = self.suspect_keys(pass, Side::Local, local).await?;
-                        difference = in_source.or(in_local);
+                        difference = difference.or(in_source).or(in_local);
                     } else if is_visible && !pass.suspects.is_empty() {
                         let plain = decompress(self.logs.unpackers, &local.batch).await?;
                         for key in local.batch.walk(&plain).filter_map(|record| record.ok()?.key) {
@@ -178,12 +178,17 @@ impl Pass {
     fn track_transactions(&mut self, pair: &Pair) -> Option<Difference> {
         let (Pair::Same { local, .. } | Pair::Only(Side::Local, local)) = pair else { return None };
         let header = local.batch.header();
+        let dispute =
+            |offset| Difference { offset, message: "only one cluster has aborted this transaction".to_owned() };
         if header.is_control() {
             self.orphaned.remove(&header.producer_id);
-            let offset = self.disputed.remove(&header.producer_id)?;
-            return Some(Difference { offset, message: "only one cluster has aborted this transaction".to_owned() });
+            return self.disputed.remove(&header.producer_id).map(dispute);
         }
         let transactions = match pair {
+            // The local cleaner has made the commit final.
+            Pair::Same { source, .. } if !source.is_visible && !header.is_transactional() => {
+                return Some(dispute(header.base_offset));
+            }
             Pair::Same { source, .. } if source.is_visible != local.is_visible => &mut self.disputed,
             Pair::Only(..) if header.is_transactional() => &mut self.orphaned,
             _ => return None,

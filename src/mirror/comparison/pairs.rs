@@ -1,14 +1,12 @@
 //! Aligns the batches of two logs by offset.
 
 use super::{Logs, Side};
+use crate::fetcher::has_new_header;
 use crate::reader::{BatchReader, ReadBatch, decompress, invalid, is_complete};
 use rookery_client::IsolationLevel;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatch, RecordBatchHeader};
 use rookery_replica::Unpackers;
 use std::ops::Range;
-
-/// The attribute that a cleaner sets when it stores a delete horizon in a batch (KIP-534).
-const DELETE_HORIZON: i16 = 0x40;
 
 pub(crate) enum Pair {
     /// The same batch. Unless `is_identical`, a cleaner has rewritten it on at least one side.
@@ -90,7 +88,7 @@ async fn overlapping(unpackers: &Unpackers, source: ReadBatch, local: ReadBatch)
             return Ok(Pair::Conflict { offset: record.offset(left.header()) });
         }
     }
-    if is_rewritten(left) || is_rewritten(right) {
+    if !is_complete(left) || !is_complete(right) || has_new_header(left.header(), right.header()) {
         Ok(Pair::Same { source, local, is_identical: false })
     } else {
         Ok(Pair::Conflict { offset: first_offset })
@@ -104,9 +102,5 @@ fn without_epoch(batch: &RecordBatch) -> (RecordBatchHeader, &[u8]) {
 /// The header fields that compaction keeps.
 fn origin(header: &RecordBatchHeader) -> impl PartialEq + use<> {
     let producer = (header.producer_id, header.producer_epoch, header.base_sequence);
-    (header.base_offset, header.last_offset_delta, producer, header.is_transactional(), header.is_control())
-}
-
-fn is_rewritten(batch: &RecordBatch) -> bool {
-    !is_complete(batch) || batch.header().attributes & DELETE_HORIZON != 0
+    (header.base_offset, header.last_offset_delta, producer, header.is_control())
 }

@@ -52,3 +52,18 @@ async fn an_abort_on_one_side_counts_only_if_the_transaction_ends_in_the_range()
         assert_eq!(compare(&TestLog::parse(text, 0), &local).await, expected);
     }
 }
+
+#[tokio::test]
+async fn a_cleaner_may_clear_the_transactional_flag_only_of_a_committed_batch() {
+    let cleaned = |text| {
+        let mut log = TestLog::parse(text, 0);
+        log.batches[0] = log.batches[0].clone().without_transaction();
+        log
+    };
+    let text = "7:a=1 7:commit z=1";
+    assert_eq!(compare(&TestLog::parse(text, 0), &cleaned(text)).await, None);
+    assert_eq!(compare(&cleaned("7:a=1 _ z=1"), &TestLog::parse(text, 0)).await, None);
+    let aborted = vec![AbortedTransaction { producer_id: 7, first_offset: 0 }];
+    let source = TestLog { aborted, ..TestLog::parse("7:a=1 7:a=2", 0) };
+    assert_eq!(compare(&source, &cleaned("7:a=1")).await, Some(0));
+}

@@ -6,6 +6,7 @@
 
 use super::{LocalTopic, MirrorRun, Origin, listed, notice, problem};
 use crate::error::MirrorError;
+use crate::fetcher::have_same_origin;
 use crate::remote::{OffsetKind, Remote};
 use crate::selection::OWN_GROUP_PREFIX;
 use crate::sync::listing::{Listing, Presence};
@@ -161,7 +162,7 @@ async fn is_own(run: &MirrorRun, topic: &LocalTopic, excess: &Excess) -> Result<
         let named = named(topic, partition);
         if topic.image.partition(partition).is_some()
             && let Some(here) = batch_at(&run.local, &named, range.end - 1).await?
-            && batch_at(&run.source, &named, range.end - 1).await? == Some(here)
+            && batch_at(&run.source, &named, range.end - 1).await?.is_some_and(|it| have_same_origin(&it, &here))
         {
             return Ok(true);
         }
@@ -181,17 +182,13 @@ async fn was_returned(run: &MirrorRun, topic: &LocalTopic, excess: &Excess) -> O
     }))
 }
 
-/// The base offset and the CRC.
 async fn batch_at(
     cluster: &Remote,
     partition: &TopicPartition,
     offset: i64,
-) -> Result<Option<(i64, u32)>, MirrorError> {
+) -> Result<Option<RecordBatchHeader>, MirrorError> {
     match cluster.fetch(partition, offset, IsolationLevel::ReadUncommitted).await {
-        Ok(data) => {
-            let header = RecordBatchHeader::parse(&data.records.unwrap_or_default().into_bytes());
-            Ok(header.ok().map(|header| (header.base_offset, header.crc)))
-        }
+        Ok(data) => Ok(RecordBatchHeader::parse(&data.records.unwrap_or_default().into_bytes()).ok()),
         Err(error) if error.is_retriable() => Err(error),
         Err(_) => Ok(None),
     }

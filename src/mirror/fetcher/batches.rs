@@ -59,15 +59,18 @@ pub fn have_same_origin(a: &RecordBatchHeader, b: &RecordBatchHeader) -> bool {
     let identity =
         |h: &RecordBatchHeader| (h.base_offset, h.last_offset_delta, h.producer_id, h.producer_epoch, h.base_sequence);
     let has_all_records = |h: &RecordBatchHeader| h.records_count > h.last_offset_delta;
-    let has_new_header =
-        a.is_transactional() != b.is_transactional() || (a.attributes | b.attributes) & DELETE_HORIZON != 0;
     identity(a) == identity(b)
         && match (has_all_records(a), has_all_records(b)) {
-            (true, true) => a.crc == b.crc || (has_new_header && a.max_timestamp == b.max_timestamp),
+            (true, true) => a.crc == b.crc || (has_new_header(a, b) && a.max_timestamp == b.max_timestamp),
             (true, false) => b.max_timestamp <= a.max_timestamp,
             (false, true) => a.max_timestamp <= b.max_timestamp,
             (false, false) => true,
         }
+}
+
+/// Whether a cleaner has changed a header. Rookery's clears the flag of committed transactions.
+pub fn has_new_header(a: &RecordBatchHeader, b: &RecordBatchHeader) -> bool {
+    a.is_transactional() != b.is_transactional() || (a.attributes | b.attributes) & DELETE_HORIZON != 0
 }
 
 /// Whether the batch may only stand for a gap, which the other cluster need not have.

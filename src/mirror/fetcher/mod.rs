@@ -38,6 +38,7 @@ mod switch;
 mod tests;
 mod worker;
 
+pub use batches::{has_new_header, have_same_origin};
 pub use progress::PartitionProgress;
 
 use crate::context::MirrorContext;
