@@ -33,11 +33,18 @@ impl AllowedSources {
 impl SourcePattern {
     fn parse(text: &str) -> Option<Self> {
         host_of(&text.replace('*', "1"))?;
-        let (host, _) = text.rsplit_once(':')?;
-        let parts: Vec<String> = text.split('*').map(regex_lite::escape).collect();
+        let (host, port) = text.rsplit_once(':')?;
+        let is_numeric = host != "*" && host.bytes().all(|byte| byte.is_ascii_digit() || b".*".contains(&byte));
+        let expand = |text: &str, wildcard| Vec::from_iter(text.split('*').map(regex_lite::escape)).join(wildcard);
+        // In a name, only a leading `*` spans labels: `kafka-*` must not match another domain.
+        let host = match host.strip_prefix('*') {
+            _ if is_numeric => expand(host, ".*"),
+            Some(rest) => format!(".*{}", expand(rest, "[^.]*")),
+            None => expand(host, "[^.]*"),
+        };
         Some(Self {
-            address: regex_lite::Regex::new(&format!("(?i)^{}$", parts.join(".*"))).ok()?,
-            is_numeric: host != "*" && host.bytes().all(|byte| byte.is_ascii_digit() || b".*".contains(&byte)),
+            address: regex_lite::Regex::new(&format!("(?i)^{host}:{}$", expand(port, "[0-9]*"))).ok()?,
+            is_numeric,
         })
     }
 }
@@ -69,6 +76,10 @@ mod tests {
         for address in ["a.old.test:9093", "a.old.test.test:9092", "192.0.2.test:1", "a@b.old.test:9092", ""] {
             assert!(!sources.allows(address), "{address}");
         }
+        let sources = parse("kafka-*:1,*:909*").unwrap();
+        assert!(
+            sources.allows("kafka-1:1") && !sources.allows("kafka-1.other.test:1") && !sources.allows("[::9091]:22")
+        );
         assert!(!parse("").unwrap().allows("old.test:9092"));
         assert!(["old.test", "*", "SSL://old.test:1", "old.test:70000"].iter().all(|text| parse(text).is_err()));
     }
