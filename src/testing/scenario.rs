@@ -63,7 +63,11 @@ impl Scenario {
         let author = Author { controller: NodeId::NONE, term: 1, unix_ms: self.now.as_millis() as i64 };
         let mut batch = Batch::new(author, self.image.clone());
         let response = self.controller.handle_command(&mut batch, command, self.now);
-        self.replay(&batch.into_records());
+        // Unlike its records, the batch's image includes the internal ones.
+        if !Arc::ptr_eq(batch.image(), &self.image) {
+            let offset = MetadataOffset(self.image.offset.0 + 1);
+            self.image = Arc::new(MetadataImage { offset, ..MetadataImage::clone(batch.image()) });
+        }
         response
     }
 

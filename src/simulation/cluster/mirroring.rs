@@ -102,10 +102,12 @@ impl ClusterPair<'_> {
 
     fn act(&mut self, action: MirrorAction) -> Result<(), Violation> {
         let before = self.state;
+        // A resync of the whole mirror applies only to stopped topics.
+        let topics = move || Vec::from_iter((action == MirrorAction::Resync).then(|| TOPIC.to_owned()));
         self.operate(
             self.target,
             &format!("{action:?}"),
-            |service| async move { service.act(MIRROR, Vec::new(), action).await },
+            |service| async move { service.act(MIRROR, topics(), action).await },
             |pair| pair.state != before,
         )
     }
