@@ -326,6 +326,89 @@ export interface paths {
       responses: { 204: { content?: never } };
     };
   };
+  "/admin/v1/mirrors": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["MirrorList"] } } };
+    };
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["CreateMirror"] } };
+      responses: { 200: { content: { "application/json": Schemas["MirrorPlan"] } } };
+    };
+  };
+  "/admin/v1/mirrors/{mirror}": {
+    get: {
+      parameters: { path: { mirror: string }; query?: { partitions?: boolean } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["MirrorStatus"] } } };
+    };
+    put: {
+      parameters: { path: { mirror: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["MirrorSettings"] } };
+      responses: { 204: { content?: never } };
+    };
+    delete: {
+      parameters: { path: { mirror: string }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/mirrors/{mirror}/failover": {
+    post: {
+      parameters: { path: { mirror: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["MirrorActionRequest"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/mirrors/{mirror}/pause": {
+    post: {
+      parameters: { path: { mirror: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["MirrorActionRequest"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/mirrors/{mirror}/promote": {
+    post: {
+      parameters: { path: { mirror: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["MirrorActionRequest"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/mirrors/{mirror}/resume": {
+    post: {
+      parameters: { path: { mirror: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["MirrorActionRequest"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/mirrors/{mirror}/resync": {
+    post: {
+      parameters: { path: { mirror: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["MirrorActionRequest"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/mirrors/{mirror}/reverse": {
+    post: {
+      parameters: { path: { mirror: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["MirrorActionRequest"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/mirrors/{mirror}/verification": {
+    get: {
+      parameters: { path: { mirror: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["MirrorVerification"] } } };
+    };
+    post: {
+      parameters: { path: { mirror: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["MirrorActionRequest"] } };
+      responses: { 200: { content: { "application/json": Schemas["MirrorVerification"] } } };
+    };
+  };
   "/admin/v1/quorum": {
     get: {
       parameters: { path?: never; query?: never };
@@ -572,6 +655,13 @@ export interface paths {
   "/admin/v1/why/groups/{group}": {
     get: {
       parameters: { path: { group: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["Why"] } } };
+    };
+  };
+  "/admin/v1/why/mirrors/{mirror}": {
+    get: {
+      parameters: { path: { mirror: string }; query?: never };
       requestBody?: never;
       responses: { 200: { content: { "application/json": Schemas["Why"] } } };
     };
@@ -1483,6 +1573,12 @@ interface Schemas {
   };
   ControllerSummary: { node_id: number };
   CreateAclRequestDataList: { data: Array<Schemas["AclBinding"]> };
+  CreateMirror: {
+    adopt?: Record<string, Array<Int64>>;
+    dry_run?: boolean;
+    name: string;
+    settings: Schemas["MirrorSettings"];
+  };
   CreateTopicRequestData: {
     configs?: Array<Schemas["TopicConfig"]> | null;
     partitions_count?: number | null;
@@ -1982,6 +2078,77 @@ interface Schemas {
   LogsToAdopt: { topic: string; topic_id: string };
   MaintenanceToBegin: { duration_ms?: Int64 | null; force?: boolean };
   Metadata: { resource_name: string; self: string };
+  MirrorActionRequest: { fence?: boolean; finish?: boolean; topics?: Array<string> };
+  MirrorFinding: { is_error: boolean; kind: string; message: string; subject: string };
+  MirrorGroupsStatus: { count: number; read_ms?: Int64 | null; waiting_for?: string | null };
+  MirrorLag: {
+    bytes_per_second: Int64;
+    progress?: number | null;
+    records?: Int64 | null;
+    remaining_seconds?: number | null;
+    seconds?: number | null;
+  };
+  MirrorList: { mirrors: Array<Schemas["MirrorStatus"]> };
+  MirrorPartitionStatus: {
+    aborted_transactions: number;
+    error?: string | null;
+    high_watermark?: Int64 | null;
+    lag: Schemas["MirrorLag"];
+    partition: number;
+    source_high_watermark?: Int64 | null;
+    switch_offset?: Int64 | null;
+  };
+  MirrorPlan: {
+    acls: number;
+    findings: Array<Schemas["MirrorFinding"]>;
+    groups: Array<string>;
+    quotas: number;
+    source_cluster_id: string;
+    topics: Array<Schemas["PlannedMirrorTopic"]>;
+  };
+  MirrorSettings: {
+    acls?: boolean;
+    exclude_groups?: Array<string>;
+    exclude_topics?: Array<string>;
+    groups?: Array<string>;
+    local_retention?: boolean;
+    quotas?: boolean;
+    source?: Array<string>;
+    throttle?: Int64 | null;
+    topics?: Array<string>;
+  };
+  MirrorStatus: {
+    coordinator?: number | null;
+    findings: Array<Schemas["MirrorFinding"]>;
+    groups: Schemas["MirrorGroupsStatus"];
+    lag: Schemas["MirrorLag"];
+    name: string;
+    phase: string;
+    settings: Schemas["MirrorSettings"];
+    source_cluster_id: string;
+    topics: Array<Schemas["MirrorTopicStatus"]>;
+  };
+  MirrorTopicStatus: {
+    caught_up_ms?: Int64 | null;
+    error?: string | null;
+    is_compacted: boolean;
+    lag: Schemas["MirrorLag"];
+    name: string;
+    partition_count: number;
+    partitions: Array<Schemas["MirrorPartitionStatus"]>;
+    state: string;
+    waiting_for?: string | null;
+  };
+  MirrorVerification: {
+    compared_groups: number;
+    compared_partitions: number;
+    compared_records: Int64;
+    finding?: Schemas["MirrorFinding"] | null;
+    id: string;
+    partitions: number;
+    state: string;
+    uncopied_records: Int64;
+  };
   Move: {
     adding: Array<number>;
     copied_bytes?: Int64 | null;
@@ -2085,6 +2252,7 @@ interface Schemas {
     topic_name: string;
   };
   PlanToApply: { moves: Array<Schemas["PlannedMove"]> };
+  PlannedMirrorTopic: { name: string; partitions: number; records: Int64 };
   PlannedMove: {
     bytes?: Int64;
     from?: Array<number>;
