@@ -62,11 +62,14 @@ impl Scenario {
     pub fn command(&mut self, command: ControllerCommand) -> Result<CommandResponse, ControllerError> {
         let author = Author { controller: NodeId::NONE, term: 1, unix_ms: self.now.as_millis() as i64 };
         let mut batch = Batch::new(author, self.image.clone());
+        let is_internal = matches!(command, ControllerCommand::Mirror(_));
         let response = self.controller.handle_command(&mut batch, command, self.now);
-        // Unlike its records, the batch's image includes the internal ones.
-        if !Arc::ptr_eq(batch.image(), &self.image) {
+        if is_internal {
+            // Only the batch's image has the internal records. It lacks the causes of events.
             let offset = MetadataOffset(self.image.offset.0 + 1);
             self.image = Arc::new(MetadataImage { offset, ..MetadataImage::clone(batch.image()) });
+        } else {
+            self.replay(&batch.into_records());
         }
         response
     }
