@@ -98,7 +98,9 @@ fn read_security(path: &Path, addresses: &[String]) -> Result<Option<ClientSecur
     let jvm = JvmProperties::new(|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()));
     let file = PropertiesFile::parse(&read_text(path)?, &jvm, |name, _| BOOTSTRAP_NAMES.contains(&name))?;
     let list = BOOTSTRAP_NAMES.iter().find_map(|name| file.get(name)).ok_or("bootstrap.servers is missing")?;
-    let listed: Vec<&str> = list.split(',').filter_map(|item| item.trim().rsplit("://").next()).collect();
+    // Quotes must not make this look like another source's file, which would mean plaintext.
+    let unquoted = list.replace(['"', '\''], "");
+    let listed: Vec<&str> = unquoted.split(',').filter_map(|item| item.trim().rsplit("://").next()).collect();
     let is_listed = |address: &str| listed.iter().any(|item| item.eq_ignore_ascii_case(address));
     if !addresses.iter().any(|address| is_listed(address)) {
         return Ok(None);
@@ -139,6 +141,7 @@ mod tests {
             ("sasl.mechanism=GSSAPI", "Kerberos"),
             ("sasl.mechanism=AWS_MSK_IAM", "IAM"),
             ("sasl.jaas.config=password=\"hunter2", "line 6"),
+            ("bootstrap.servers=\"a.test:1\"\nsecurity.protocol=\"SSL\"", "security.protocol"),
         ] {
             let error = find(&format!("{FILE}{line}"), "a.test:1").unwrap_err();
             assert!(error.contains(cause) && !error.contains("hunter2"), "{error}");

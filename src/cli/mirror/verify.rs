@@ -30,7 +30,11 @@ fn compare(http: &HttpAddress, scope: &MirrorScope) -> Result<Typed<MirrorVerifi
     let mut restarts = 0;
     while run.state == "running" {
         let records = counted(run.compared_records, "record");
-        poller.pause(&format!("compared {} of {} partitions, {records}", run.compared_partitions, run.partitions));
+        let notice = match run.partitions {
+            0 => format!("waiting: no partitions are listed yet; see {}", scope.command("status")),
+            total => format!("compared {} of {total} partitions, {records}", run.compared_partitions),
+        };
+        poller.pause(&notice);
         run = match across_restarts(|| http.get_within::<MirrorVerification>(&path, &[], CHANGE_MAX)) {
             Ok(current) if current.id == run.id => current,
             Err(error) if Failure::of(&error) != Failure::Unknown => return Err(error),

@@ -215,5 +215,5 @@ fn offsets_of(topic: &LocalTopic, offsets: &Offsets) -> Result<Vec<i64>, String>
 }
 
 fn for_acls(error: MirrorError) -> String {
-    format!("the ACLs ({error}); fix that, or stop copying ACLs with `rookery mirror alter`")
+    format!("the ACLs ({error}); fix that, or stop copying ACLs with `rookery mirror alter NAME --acls=false`")
 }
