@@ -108,7 +108,7 @@ enum MirrorCommand {
     Promote {
         #[command(flatten)]
         scope: MirrorScope,
-        /// Deny writes to a Kafka source with an ACL; a Rookery source always becomes read-only
+        /// Deny writes to a Kafka source with an ACL; a source with `read.only` needs no flag
         #[arg(long)]
         fence: bool,
         /// Return once the promotion has begun

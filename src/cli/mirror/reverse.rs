@@ -108,6 +108,10 @@ fn mirror_back(
 
     let loss = |topic: &String| format!("topic {topic} at {other} loses the records that were not copied here");
     let mut losses = abridged(request.adopt.keys().map(loss));
+    let further = plan.topics.iter().map(|topic| &topic.name).filter(|topic| !request.adopt.contains_key(*topic));
+    losses.extend(abridged(
+        further.map(|topic| format!("topic {topic} also matches the patterns, and moves with the others")),
+    ));
     losses.extend(abridged(plan.findings.iter().filter(|finding| finding.is_error).map(ToString::to_string)));
     losses.push("`rookery saved-tails` on its nodes exports the removed records".to_owned());
     arguments.confirm.ask(losses, &format!("Make {other} a mirror of this cluster?"))?;
