@@ -41,6 +41,8 @@ pub struct MirrorContext {
     /// For what a task keeps between requests. Responses have pools of their own, so the holder of
     /// a reservation may send requests.
     pub memory: Pool,
+    /// For group offsets and configs. Separate, so that a `verify` cannot delay a promotion.
+    pub group_memory: Pool,
     pub unpackers: Unpackers,
     pub sources: Sources,
     pub pool: PeerPool,
@@ -60,6 +62,7 @@ impl MirrorContext {
         let responses = Pool::above(64 << 10, "mirror_responses", bytes / 8);
         Arc::new(Self {
             memory: Pool::new("mirror_state", bytes / 8 * 3),
+            group_memory: Pool::new("mirror_groups", bytes),
             sources: Sources::new(&config.settings, fetches, responses),
             channel: ControllerChannel::new(node, metadata.clone(), pool.clone()),
             local: Remote::local(node, metadata.clone(), EnvelopeSender::new(node, envelopes, &pool)),

@@ -52,7 +52,7 @@ pub async fn plan(ctx: &MirrorContext, spec: &MirrorSpec, adopted: &[String]) ->
     let (topics, broker_findings, (groups, group_findings), security) = join4(
         check_topics(ctx, &source, &listing, &names, &mut findings),
         check_brokers(&source, &listing),
-        groups::plan(&source, &selection),
+        groups::plan(&ctx.group_memory, &source, &selection),
         check_security(ctx, &source, spec),
     )
     .await;

@@ -7,6 +7,7 @@ use crate::error::{MirrorError, printable};
 use crate::remote::{OffsetKind, Remote};
 use crate::selection::Selection;
 use rookery_api::MirrorFinding;
+use rookery_base::memory::Pool;
 use rookery_client::configs::of_group;
 use rookery_coordinator::group::mirrored::CopiedOffset;
 use rookery_raft::ids::TopicPartition;
@@ -19,8 +20,8 @@ const COPY_TIME: Duration = Duration::from_secs(15);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The groups that a new mirror copies, and what does not carry over.
-pub async fn plan(source: &Remote, selection: &Selection) -> (Vec<String>, Vec<MirrorFinding>) {
-    let groups = match read_groups(source, selection, ReadMode::Committed, &BTreeMap::new()).await {
+pub async fn plan(memory: &Pool, source: &Remote, selection: &Selection) -> (Vec<String>, Vec<MirrorFinding>) {
+    let groups = match read_groups(memory, source, selection, ReadMode::Committed, &BTreeMap::new()).await {
         Ok(groups) => groups,
         Err(error) => return (Vec::new(), vec![problem("group", "*", format!("cannot list the groups: {error}"))]),
     };
@@ -28,7 +29,7 @@ pub async fn plan(source: &Remote, selection: &Selection) -> (Vec<String>, Vec<M
     if !findings.iter().any(|finding| finding.is_error) {
         findings.extend(groups.gap().map(|gap| problem("group", "*", format!("cannot read {gap}"))));
     }
-    match configs::read(source, selection, &groups, BTreeSet::new()).await {
+    match configs::read(memory, source, selection, &groups, BTreeSet::new()).await {
         Ok(configs) => findings.extend(configs.findings),
         Err(error) => findings.push(configs::failure("*", &error)),
     }
@@ -66,8 +67,8 @@ pub async fn differences(run: &MirrorRun, topics: &[String]) -> Result<(usize, V
 }
 
 async fn compare(run: &MirrorRun, topics: &BTreeSet<&str>) -> Result<(usize, BTreeSet<MirrorFinding>), MirrorError> {
-    let source = read_all(&run.source, &run.selection, topics).await?;
-    let local = read_all(&run.local, &run.selection, topics).await?;
+    let source = read_all(run, &run.source, topics).await?;
+    let local = read_all(run, &run.local, topics).await?;
     let partitions: BTreeSet<_> = source.groups.values().flat_map(|group| group.offsets.keys().cloned()).collect();
     let ends = run.source.offsets(&Vec::from_iter(partitions), OffsetKind::HighWatermark).await;
     let mut found = BTreeSet::new();
@@ -79,7 +80,7 @@ async fn compare(run: &MirrorRun, topics: &BTreeSet<&str>) -> Result<(usize, BTr
             found.extend(message.map(|message| problem("group", id, message)));
         }
     }
-    let configs = configs::read(&run.source, &run.selection, &source, BTreeSet::new()).await?;
+    let configs = configs::read(&run.ctx.group_memory, &run.source, &run.selection, &source, BTreeSet::new()).await?;
     let image = run.ctx.image();
     for (id, configs) in &configs.by_group {
         let here = image.configs.of(&of_group(id));
@@ -91,8 +92,9 @@ async fn compare(run: &MirrorRun, topics: &BTreeSet<&str>) -> Result<(usize, BTr
 }
 
 /// The offsets for `topics`. Fails if any may be missing.
-async fn read_all(remote: &Remote, selection: &Selection, topics: &BTreeSet<&str>) -> Result<Groups, MirrorError> {
-    let mut groups = read_groups(remote, selection, ReadMode::Committed, &BTreeMap::new()).await?;
+async fn read_all(run: &MirrorRun, remote: &Remote, topics: &BTreeSet<&str>) -> Result<Groups, MirrorError> {
+    let mut groups =
+        read_groups(&run.ctx.group_memory, remote, &run.selection, ReadMode::Committed, &BTreeMap::new()).await?;
     for group in groups.groups.values_mut() {
         group.offsets.retain(|key, _| topics.contains(&*key.topic));
         if let Some((_, error)) = group.topic_errors.iter().find(|(topic, _)| topics.contains(&topic[..])) {

@@ -9,6 +9,7 @@ use crate::error::{MirrorError, printable};
 use crate::remote::Remote;
 use crate::selection::Selection;
 use rookery_api::MirrorFinding;
+use rookery_base::memory::Pool;
 use rookery_client::check;
 use rookery_client::configs::{alter, describe, of_group};
 use rookery_protocol::codec::SmolStr;
@@ -37,6 +38,7 @@ pub fn failure(group: &str, error: &MirrorError) -> MirrorFinding {
 
 /// Describes the groups in `ids`, and all others that may have configs.
 pub async fn read(
+    memory: &Pool,
     source: &Remote,
     selection: &Selection,
     groups: &Groups,
@@ -51,7 +53,7 @@ pub async fn read(
         None => ids.extend(groups.groups.iter().filter(|(_, group)| group.is_modern).map(|(id, _)| id.clone())),
     }
     let ids: Vec<String> = ids.into_iter().filter(|id| selection.group(id)).collect();
-    let budget = ReadBudget::default();
+    let budget = ReadBudget::new(memory);
     for ids in ids.chunks(GROUPS_PER_REQUEST) {
         let resources = ids.iter().flat_map(|id| describe(&of_group(id), None).resources).collect();
         for result in source.any(&DescribeConfigsRequest { resources, ..Default::default() }).await?.results {
@@ -95,7 +97,8 @@ fn finding_or_retry(group: &str, error: MirrorError) -> Result<MirrorFinding, Mi
 pub async fn copy(run: &MirrorRun, groups: &Groups) -> Result<Vec<MirrorFinding>, MirrorError> {
     let mut owned = owned_configs(run);
     let ids = owned.keys().cloned().collect();
-    let SourceConfigs { by_group, mut findings } = read(&run.source, &run.selection, groups, ids).await?;
+    let SourceConfigs { by_group, mut findings } =
+        read(&run.ctx.group_memory, &run.source, &run.selection, groups, ids).await?;
     let image = run.ctx.image();
     let mut claims = Vec::new();
     let mut changed = Vec::new();

@@ -28,6 +28,6 @@ mod store;
 mod sync;
 
 pub use compare::{differences, plan};
-pub use reading::{Group, Groups, ReadMode, read, read_groups};
+pub use reading::{Group, Groups, ReadMode, read_groups};
 pub use rookery_coordinator::group::mirrored::StoreOffsets;
 pub use sync::GroupSync;

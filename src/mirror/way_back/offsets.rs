@@ -28,9 +28,11 @@ pub(super) struct LocalGroups {
 impl LocalGroups {
     /// Fails if a group may be missing, because a return must not pass its offsets unknowingly.
     pub async fn read(run: &MirrorRun) -> Result<Self, String> {
-        let latest = groups::read_groups(&run.local, &run.selection, ReadMode::Committed, &BTreeMap::new()).await;
+        let expected = BTreeMap::new();
+        let read = |mode| groups::read_groups(&run.ctx.group_memory, &run.local, &run.selection, mode, &expected);
+        let latest = read(ReadMode::Committed).await;
         let latest = latest.map_err(|error| error.to_string())?;
-        let stable = groups::read(&run.local, &run.selection).await.map_err(|error| error.to_string())?;
+        let stable = read(ReadMode::Final).await.map_err(|error| error.to_string())?;
         if let Some(gap) = latest.gap().or_else(|| stable.gap()) {
             return Err(format!("cannot read {gap}"));
         }

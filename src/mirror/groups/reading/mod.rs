@@ -12,6 +12,7 @@ use crate::selection::Selection;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rookery_api::MirrorFinding;
+use rookery_base::memory::{Held, Pool};
 use rookery_client::ClientError;
 use rookery_coordinator::group::mirrored::CopiedOffset;
 use rookery_protocol::codec::SmolStr;
@@ -33,6 +34,7 @@ pub struct Groups {
     pub groups: GroupMap,
     /// Why groups may be missing.
     pub incomplete: Option<MirrorError>,
+    _memory: Option<ReadBudget>,
 }
 
 #[derive(Debug, Default)]
@@ -127,28 +129,36 @@ pub enum ReadMode {
 }
 
 /// The bytes that one read has kept.
-#[derive(Default)]
-pub struct ReadBudget(Mutex<usize>);
+#[derive(Debug)]
+pub struct ReadBudget {
+    held: Mutex<Held>,
+    bytes_max: usize,
+}
 
 impl ReadBudget {
+    /// A read takes at most half of the pool, so that a final one fits beside a periodic one.
+    pub fn new(memory: &Pool) -> Self {
+        Self { held: Mutex::new(memory.nothing()), bytes_max: READ_BYTES_MAX.min(memory.total() / 2) }
+    }
+
     pub fn charge(&self, bytes: usize) -> Result<(), MirrorError> {
-        let mut used = self.0.lock();
-        if bytes > READ_BYTES_MAX - *used {
-            let message = format!("the groups exceed {} MiB; select fewer of them", READ_BYTES_MAX >> 20);
+        let mut held = self.held.lock();
+        let total = held.bytes() + bytes;
+        if total > self.bytes_max {
+            let remedy = if self.bytes_max < READ_BYTES_MAX { ", or raise memory.budget" } else { "" };
+            let message = format!("the groups exceed {} MiB; select fewer of them{remedy}", self.bytes_max >> 20);
             return Err(MirrorError::Invalid(message));
         }
-        *used += bytes;
+        if !held.try_grow_to(total) {
+            return Err(MirrorError::Unavailable("other reads of groups fill their part of memory.budget".to_owned()));
+        }
         Ok(())
     }
 }
 
-/// Reads the members of the selected groups, and then their stable offsets.
-pub async fn read(remote: &Remote, selection: &Selection) -> Result<Groups, MirrorError> {
-    read_groups(remote, selection, ReadMode::Final, &BTreeMap::new()).await
-}
-
 /// Also reads the `expected` groups if a complete listing lacks them. The flag marks share groups.
 pub async fn read_groups(
+    memory: &Pool,
     remote: &Remote,
     selection: &Selection,
     mode: ReadMode,
@@ -157,8 +167,8 @@ pub async fn read_groups(
     if !selection.has_groups() {
         return Ok(Groups::default());
     }
-    let budget = &ReadBudget::default();
-    let listing::Listing { mut by_broker, incomplete } = listing::list(remote, selection, budget).await?;
+    let budget = ReadBudget::new(memory);
+    let listing::Listing { mut by_broker, incomplete } = listing::list(remote, selection, &budget).await?;
     let mut groups = GroupMap::new();
     if incomplete.is_none() {
         let is_listed = |id: &str| by_broker.values().any(|listed| listed.contains_key(id));
@@ -173,10 +183,10 @@ pub async fn read_groups(
     }
     let mut reads = Vec::new();
     for (broker, groups) in by_broker {
-        reads.push(BrokerRead { remote, broker, budget, groups }.run(mode));
+        reads.push(BrokerRead { remote, broker, budget: &budget, groups }.run(mode));
     }
     groups.extend(join_all(reads).await.into_iter().flatten());
-    Ok(Groups { groups, incomplete })
+    Ok(Groups { groups, incomplete, _memory: Some(budget) })
 }
 
 /// Reads the groups that one broker coordinates.

@@ -138,6 +138,7 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rookery_base::memory::Pool;
     use rookery_protocol::codec::Encoder;
     use rookery_protocol::messages::Message;
 
@@ -164,7 +165,7 @@ mod tests {
     #[test]
     fn an_unstable_offset_affects_only_its_topic() {
         let mut group = Group::default();
-        group.add(fetched(), &ReadBudget::default()).unwrap();
+        group.add(fetched(), &ReadBudget::new(&Pool::new("test", 1 << 20))).unwrap();
         assert_eq!(group.offsets.values().map(|copied| copied.offset).collect::<Vec<_>>(), [5]);
         assert_eq!(group.topic_errors.keys().map(|topic| &**topic).collect::<Vec<_>>(), ["b"]);
         assert_eq!(Vec::from_iter(group.topics()), ["a", "b"].map(TopicName::from));
@@ -173,7 +174,7 @@ mod tests {
     #[test]
     fn a_rebalancing_group_uses_the_topics_that_it_has_offsets_for() {
         let mut group = Group::default();
-        group.add(fetched(), &ReadBudget::default()).unwrap();
+        group.add(fetched(), &ReadBudget::new(&Pool::new("test", 1 << 20))).unwrap();
         assert!(!group.uses("a"));
         group.has_unknown_subscriptions = true;
         assert_eq!(["A", "a", "c"].map(|topic| group.uses(topic)), [false, true, false]);
@@ -181,8 +182,13 @@ mod tests {
 
     #[test]
     fn offsets_beyond_the_bound_are_refused() {
-        let budget = ReadBudget::default();
-        budget.charge(super::super::READ_BYTES_MAX).unwrap();
-        assert!(Group::default().add(fetched(), &budget).is_err());
+        let pool = Pool::new("test", 2 << 20);
+        let [first, second, third] = [(); 3].map(|()| ReadBudget::new(&pool));
+        first.charge(1 << 20).unwrap();
+        assert!(!Group::default().add(fetched(), &first).unwrap_err().is_retriable());
+        second.charge(1 << 20).unwrap();
+        assert!(Group::default().add(fetched(), &third).unwrap_err().is_retriable());
+        drop(first);
+        Group::default().add(fetched(), &third).unwrap();
     }
 }
