@@ -215,7 +215,7 @@ async fn check_security(ctx: &MirrorContext, source: &Remote, spec: &MirrorSpec)
         }
         Ok(Some(found)) => {
             let message = format!("the source has {}, which only --quotas copies", found.len());
-            plan.findings.push(notice("quota", "quotas", message));
+            plan.findings.push(notice("quota", "*", message));
         }
         Ok(None) => plan.findings.push(quotas::no_source_api()),
         Err(error) => plan.findings.push(failed_check("quota", "quotas", &error, spec.quotas)),
@@ -228,14 +228,14 @@ fn check_acls(image: &MetadataImage, source: acls::Acls, is_requested: bool) -> 
     let mut findings = Vec::new();
     if image.cluster.authorizers().next().is_none() {
         let message = "the source enforces ACLs, but this cluster has no authorizer: every client may read the copy";
-        findings.push(notice("acl", "ACLs", message));
+        findings.push(notice("acl", "*", message));
     }
     if is_requested {
         let changes = acls::changes(image, source, &acls::Acls::new());
         findings.extend(changes.findings);
-        findings.extend(changes.obstacle.map(|why| problem("acl", "ACLs", format!("cannot copy the ACLs: {why}"))));
+        findings.extend(changes.obstacle.map(|why| problem("acl", "*", format!("cannot copy the ACLs: {why}"))));
     } else if !source.is_empty() {
-        findings.push(notice("acl", "ACLs", format!("the source has {}, which only --acls copies", source.len())));
+        findings.push(notice("acl", "*", format!("the source has {}, which only --acls copies", source.len())));
     }
     findings
 }
@@ -269,5 +269,5 @@ async fn check_users(source: &Remote, image: &MetadataImage, mut names: BTreeSet
 }
 
 fn failed_check(kind: &str, subject: &str, error: &MirrorError, is_error: bool) -> MirrorFinding {
-    MirrorFinding { is_error, ..notice(kind, subject, format!("cannot check the source's {subject}: {error}")) }
+    MirrorFinding { is_error, ..notice(kind, "*", format!("cannot check the source's {subject}: {error}")) }
 }

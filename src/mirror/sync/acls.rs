@@ -61,7 +61,7 @@ pub async fn sync(run: &MirrorRun) -> Result<(), MirrorError> {
     let mut findings = Vec::new();
     let result = copy(run, &mut findings).await;
     if let Err(error) = &result {
-        let finding = notice("acl", "ACLs", format!("cannot copy the ACLs: {error}"));
+        let finding = notice("acl", "*", format!("cannot copy the ACLs: {error}"));
         findings.push(MirrorFinding { is_error: !error.is_retriable() && run.needs_source(), ..finding });
     }
     let mut observations = run.observations.lock();
@@ -148,7 +148,7 @@ async fn compare(run: &MirrorRun) -> Result<AclChanges, MirrorError> {
 }
 
 pub fn no_source_authorizer() -> MirrorFinding {
-    notice("acl", "ACLs", "the source has no authorizer, so there are no ACLs to copy")
+    notice("acl", "*", "the source has no authorizer, so there are no ACLs to copy")
 }
 
 pub fn changes(image: &MetadataImage, mut source: Acls, owned: &Acls) -> AclChanges {

@@ -46,13 +46,13 @@ pub async fn read(source: &Remote) -> Result<Option<Quotas>, MirrorError> {
 }
 
 pub fn no_source_api() -> MirrorFinding {
-    notice("quota", "quotas", "a source before Kafka 2.6 cannot list its quotas; set them here")
+    notice("quota", "*", "a source before Kafka 2.6 cannot list its quotas; set them here")
 }
 
 /// Copies the quotas if the mirror follows them, and stores the findings.
 pub async fn sync(run: &MirrorRun) {
     let findings = copy(run).await.unwrap_or_else(|error| {
-        let finding = notice("quota", "quotas", format!("cannot copy the quotas: {error}"));
+        let finding = notice("quota", "*", format!("cannot copy the quotas: {error}"));
         vec![MirrorFinding { is_error: !error.is_retriable() && run.needs_source(), ..finding }]
     });
     run.observations.lock().set_findings(Origin::Quotas, findings);
