@@ -12,6 +12,9 @@ const FETCH_BYTES_MAX: usize = 8 << 20;
 const SLOW_FETCH: Duration = Duration::from_secs(3);
 /// A throttled fetch carries the bytes of this much time, so that each local sync stays short.
 pub const THROTTLE_STEP: Duration = Duration::from_millis(20);
+/// It carries at least this much, if that takes no more than 250 ms. The store would copy shorter
+/// runs of one partition again when it sorts them.
+const THROTTLED_BYTES_MIN: u64 = 384 << 10;
 /// How long an append may hold up other partitions while its followers are slow, or its disk.
 const FOLLOWER_WAIT: Duration = Duration::from_millis(100);
 const SYNC_WAIT: Duration = Duration::from_secs(1);
@@ -35,7 +38,8 @@ impl Backoff {
 /// to reach the throttle's rate.
 pub fn fetch_bytes(share_bytes: usize, throttle: Option<u64>, round_trip: Duration) -> usize {
     let step = round_trip.max(THROTTLE_STEP).as_secs_f64();
-    let throttled = throttle.map_or(usize::MAX, |rate| (rate as f64 * step) as usize);
+    let throttled = throttle
+        .map_or(usize::MAX, |rate| ((rate as f64 * step) as u64).max(THROTTLED_BYTES_MIN.min(rate / 4)) as usize);
     throttled.min(share_bytes / 4).clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX)
 }
 
@@ -123,6 +127,12 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_throttled_fetch_is_a_long_run_unless_the_rate_is_low() {
+        let bytes = [100_000, 10_000_000, 100_000_000].map(|rate| fetch_bytes(64 << 20, Some(rate), Duration::ZERO));
+        assert_eq!(bytes, [25_000, 384 << 10, 2_000_000]);
+    }
 
     #[test]
     fn fetches_shrink_after_a_failure_and_grow_only_while_they_are_fast() {
