@@ -10,7 +10,7 @@
 //!    the checkpoints after it has fenced its predecessor. So a `read_committed` consumer sees each
 //!    record once, whatever crashes.
 //! 2. The copy passes a group's offset only when the topic is quiet, and the checkpoint then keeps
-//!    that offset's translation. The exception is an idle group that is already below the position.
+//!    that offset's translation. A group that is created or rewound later may have none.
 //! 3. A translated offset never lies above a returned record that its group has not consumed.
 //! 4. Group offsets are committed after the topic's records, and the commit is safe to repeat.
 //! 5. A return whose checkpoints were deleted or have expired starts again only with a remark, and

@@ -55,8 +55,8 @@ impl LocalGroups {
         self.offsets.get(partition).into_iter().flat_map(BTreeMap::values).copied().collect()
     }
 
-    /// The offset that the copy must not pass yet, and its group. An active group below `position`
-    /// holds the copy there, since it would otherwise stop inside the copied range.
+    /// The offset that the copy must not pass yet, and its group. A group below `position` holds
+    /// the copy there, since it could stop inside the copied range. It needs no members for that.
     pub fn limit<'a>(
         &'a self,
         partition: &TopicPartition,
@@ -64,11 +64,10 @@ impl LocalGroups {
         active: &[&'a str],
     ) -> Option<(i64, &'a str)> {
         let offsets = self.offsets.get(partition);
-        let is_behind = |id: &str| offsets.and_then(|offsets| offsets.get(id)).is_none_or(|offset| *offset < position);
-        if let Some(id) = active.iter().copied().find(|id| is_behind(id)) {
+        if let Some(id) = active.iter().copied().find(|id| offsets.is_none_or(|offsets| !offsets.contains_key(*id))) {
             return Some((position, id));
         }
-        offsets?.iter().map(|(id, offset)| (*offset, id.as_str())).filter(|(offset, _)| *offset >= position).min()
+        offsets?.iter().map(|(id, offset)| (position.max(*offset), id.as_str())).min()
     }
 
     /// Commits the translated offsets of the partitions that have a checkpoint.
@@ -181,13 +180,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_below_the_position_holds_the_copy_only_while_it_is_active() {
+    fn the_slowest_group_holds_the_copy_even_without_members() {
         let partition = TopicPartition { topic: "orders".into(), partition: 0 };
         let offsets = BTreeMap::from([("old".to_owned(), 5), ("slow".to_owned(), 20), ("fast".to_owned(), 30)]);
         let groups = LocalGroups { stable: Groups::default(), offsets: BTreeMap::from([(partition.clone(), offsets)]) };
-        assert_eq!(groups.limit(&partition, 10, &["fast"]), Some((20, "slow")));
-        assert_eq!(groups.limit(&partition, 10, &["old"]), Some((10, "old")));
+        assert_eq!(groups.limit(&partition, 0, &["fast"]), Some((5, "old")));
+        assert_eq!(groups.limit(&partition, 10, &[]), Some((10, "old")));
         assert_eq!(groups.limit(&partition, 10, &["new"]), Some((10, "new")));
-        assert_eq!(groups.limit(&partition, 31, &[]), None);
     }
 }

@@ -170,7 +170,9 @@ impl TopicReturn {
             let held = local.groups.limit(&partition, position, &active);
             if let Some((offset, group)) = held.filter(|(offset, _)| !is_quiet && *offset < limit) {
                 limit = offset;
-                waiting_for.get_or_insert_with(|| format!("group {} to consume {partition}", printable(group)));
+                waiting_for.get_or_insert_with(|| {
+                    format!("group {} to consume {partition}; delete or exclude it if it is unused", printable(group))
+                });
             }
             copied = copied.saturating_add(position - switch_offset);
             total = total.saturating_add(leader.high_watermark.max(position) - switch_offset);
