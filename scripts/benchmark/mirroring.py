@@ -134,11 +134,12 @@ class Suite:
             timing = "--rate", 1000, "--warm-up", "1s", "--duration", f"{self.seconds}s"
             return float(self.target.bench("produce", other, *timing)["produced"]["ack_ms"]["p99"])
 
+        self.source.cluster.until_disks_rest()
         before = p99()
-        touch_free_memory(4 * records * 1024 / 1e6)
         self.create_mirror("throttled", "--topics", bulk, "--throttle", "10MB")
         during = p99()
         self.copied(bulk, records)
+        self.target.cluster.until_disks_rest()
         after = p99()
         for when, latency in ("before", before), ("during", during), ("after", after):
             yield f"mirror: another topic's p99 {when} a throttled copy", latency, "ms"
@@ -167,6 +168,10 @@ def suite(binary: str, cluster: Rookery, megabytes: float, seconds: int) -> Iter
             cluster.clean()
             source.clean()
 
+    # These come first, because a disk can be slow after the large copies are deleted.
+    for part in Suite.throttled, Suite.promotion:
+        with fresh() as clusters:
+            yield from part(clusters)
     found = []
     for name, measure in ("mirror", Suite.with_mirror), ("MirrorMaker 2", Suite.with_mirror_maker):
         with fresh() as clusters:
@@ -177,6 +182,3 @@ def suite(binary: str, cluster: Rookery, megabytes: float, seconds: int) -> Iter
         yield f"{name}: {LAG}", lag, "ms"
     yield SPEEDUP, found[0][0] / found[1][0], ""
     yield CPU, found[0][1] / found[1][1], ""
-    for part in Suite.throttled, Suite.promotion:
-        with fresh() as clusters:
-            yield from part(clusters)
