@@ -1,0 +1,21 @@
+//! Avro, Protobuf and JSON Schema: parsing, compatibility, and payloads.
+//!
+//! This crate is internal to Rookery. It does no I/O, so a reference cannot read a file or a URL.
+//! All input is untrusted: [`limits`] bounds the time, memory and stack of every function.
+
+mod avro;
+mod diff;
+mod error;
+mod json;
+mod json_text;
+pub mod limits;
+mod protobuf;
+mod schema;
+#[cfg(test)]
+mod testing;
+pub mod wire;
+
+pub use diff::unified_diff;
+pub use error::{Incompatibility, PayloadError, SchemaError};
+pub use protobuf::is_bundled_import;
+pub use schema::{Format, Policy, Reference, Schema, Strictness};

@@ -1,0 +1,204 @@
+//! [`Schema`]: one interface to the three formats.
+
+use crate::avro::AvroSchema;
+use crate::json::JsonSchema;
+use crate::limits::{DECODED_BYTES, REFERENCES, RESOLVED_BYTES, SCHEMA_BYTES};
+use crate::protobuf::ProtobufSchema;
+use crate::{Incompatibility, PayloadError, SchemaError, json_text};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Format {
+    #[default]
+    Avro,
+    Protobuf,
+    Json,
+}
+
+impl Format {
+    pub const ALL: [Self; 3] = [Self::Avro, Self::Protobuf, Self::Json];
+
+    /// The value of `schemaType`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Avro => "AVRO",
+            Self::Protobuf => "PROTOBUF",
+            Self::Json => "JSON",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(name))
+    }
+
+    /// A stored text for people to read, with one item on each line.
+    pub fn pretty(self, text: &str) -> String {
+        if self == Self::Protobuf { text.to_owned() } else { json_text::indent(text) }
+    }
+}
+
+/// A schema that another one uses by `name`: a type name, an import path or a `$ref` URI.
+#[derive(Clone, Copy, Debug)]
+pub struct Reference<'a> {
+    pub name: &'a str,
+    pub text: &'a str,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Strictness {
+    /// For a schema that is being registered.
+    New,
+    /// Tolerates what other registries have accepted, such as an invalid Avro default.
+    Stored,
+}
+
+/// The value of `compatibilityPolicy`. It affects only JSON Schema.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Policy {
+    #[default]
+    Strict,
+    /// Assumes that writers send only the properties that they declare.
+    Lenient,
+}
+
+/// A parsed schema with its references.
+///
+/// A *payload* is a key or value without its schema id. `message` selects a Protobuf message by its
+/// indexes, and the other formats ignore it.
+pub struct Schema(Parsed);
+
+enum Parsed {
+    Avro(Box<AvroSchema>),
+    Protobuf(Box<ProtobufSchema>),
+    Json(Box<JsonSchema>),
+}
+
+impl Schema {
+    /// `references` has the direct and indirect ones, each after those that it uses. A Protobuf
+    /// text may also be a `FileDescriptorProto` in base64.
+    pub fn parse(
+        format: Format,
+        text: &str,
+        references: &[Reference<'_>],
+        strictness: Strictness,
+    ) -> Result<Self, SchemaError> {
+        let within = |count: usize, limit: usize, unit: &str| {
+            let excess = || SchemaError::Invalid(format!("the schema has {count} {unit}, and the limit is {limit}"));
+            (count <= limit).then_some(()).ok_or_else(excess)
+        };
+        let referenced: usize = references.iter().map(|reference| reference.text.len()).sum();
+        within(text.len(), SCHEMA_BYTES, "bytes")?;
+        within(references.len(), REFERENCES, "references")?;
+        within(text.len() + referenced, RESOLVED_BYTES, "bytes with its references")?;
+        let text = text.trim_start_matches('\u{feff}');
+        Ok(Self(match format {
+            Format::Avro => Parsed::Avro(Box::new(AvroSchema::parse(text, references, strictness)?)),
+            Format::Protobuf => Parsed::Protobuf(Box::new(ProtobufSchema::parse(text, references)?)),
+            Format::Json => Parsed::Json(Box::new(JsonSchema::parse(text, references, strictness)?)),
+        }))
+    }
+
+    pub fn format(&self) -> Format {
+        match self.0 {
+            Parsed::Avro(_) => Format::Avro,
+            Parsed::Protobuf(_) => Format::Protobuf,
+            Parsed::Json(_) => Format::Json,
+        }
+    }
+
+    /// The text to store. Two spellings with the same canonical text are the same schema. It keeps
+    /// defaults, docs and unknown attributes, and parses to the same canonical text again.
+    pub fn canonical(&self) -> &str {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.canonical(),
+            Parsed::Protobuf(schema) => schema.canonical(),
+            Parsed::Json(schema) => schema.canonical(),
+        }
+    }
+
+    /// Like [`Self::canonical`], but it also sorts whatever has no meaningful order.
+    pub fn normalized(&self) -> String {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.normalized(),
+            Parsed::Protobuf(schema) => schema.normalized(),
+            Parsed::Json(schema) => schema.normalized(),
+        }
+    }
+
+    /// The text for the parameter `format`, or `None` if that does not change the stored text.
+    pub fn formatted(&self, format: &str) -> Option<String> {
+        match &self.0 {
+            Parsed::Avro(schema) if format.eq_ignore_ascii_case("resolved") => Some(schema.resolved()),
+            Parsed::Protobuf(schema) if format.eq_ignore_ascii_case("serialized") => Some(schema.serialized()),
+            _ => None,
+        }
+    }
+
+    /// An estimate of the heap that this value holds.
+    pub fn memory_bytes(&self) -> usize {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.memory_bytes(),
+            Parsed::Protobuf(schema) => schema.memory_bytes(),
+            Parsed::Json(schema) => schema.memory_bytes(),
+        }
+    }
+
+    /// Empty if a reader with this schema can read all that `writer` allows.
+    pub fn check_reads(&self, writer: &Self, policy: Policy) -> Vec<Incompatibility> {
+        match (&self.0, &writer.0) {
+            (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.check_reads(writer),
+            (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => reader.check_reads(writer),
+            (Parsed::Json(reader), Parsed::Json(writer)) => reader.check_reads(writer, policy),
+            _ => vec![Incompatibility {
+                rule: "SCHEMA_TYPE_CHANGED",
+                field: "schemaType".to_owned(),
+                problem: format!("the reader is {}, and the writer is {}", self.format().name(), writer.format().name()),
+                remedy: "use a new subject, or set the compatibility level to NONE".to_owned(),
+            }],
+        }
+    }
+
+    /// The name that subject name strategies use: the full name, or a JSON Schema's `title`.
+    pub fn record_name(&self, message: &[u32]) -> Option<String> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.record_name(),
+            Parsed::Protobuf(schema) => schema.record_name(message),
+            Parsed::Json(schema) => schema.record_name(),
+        }
+    }
+
+    /// The indexes of the Protobuf message `name`, by default of the first. Otherwise empty.
+    pub fn message_indexes(&self, name: Option<&str>) -> Result<Vec<u32>, PayloadError> {
+        match &self.0 {
+            Parsed::Protobuf(schema) => schema.message_indexes(name),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    pub fn validate(&self, message: &[u32], payload: &[u8]) -> Result<(), PayloadError> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.validate(payload),
+            Parsed::Protobuf(schema) => schema.validate(message, payload),
+            Parsed::Json(schema) => schema.validate(payload),
+        }
+    }
+
+    /// The payload as JSON on one line, which [`Self::encode`] accepts. No integer is rounded.
+    pub fn decode(&self, message: &[u32], payload: &[u8]) -> Result<String, PayloadError> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.decode(payload),
+            Parsed::Protobuf(schema) => schema.decode(message, payload),
+            Parsed::Json(schema) => schema.decode(payload),
+        }
+    }
+
+    pub fn encode(&self, message: &[u32], json: &str) -> Result<Vec<u8>, PayloadError> {
+        if json.len() > DECODED_BYTES {
+            return Err(PayloadError::new(format!("the JSON exceeds {DECODED_BYTES} bytes")));
+        }
+        match &self.0 {
+            Parsed::Avro(schema) => schema.encode(json),
+            Parsed::Protobuf(schema) => schema.encode(message, json),
+            Parsed::Json(schema) => schema.encode(json),
+        }
+    }
+}
