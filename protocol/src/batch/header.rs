@@ -29,6 +29,7 @@ const COMPRESSION_MASK: i16 = 0x07;
 const LOG_APPEND_TIME: i16 = 0x08;
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
+const DELETE_HORIZON: i16 = 0x40;
 
 /// Who set the timestamps of a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -216,6 +217,12 @@ impl RecordBatchHeader {
     /// Whether the batch holds a marker for the log instead of records for consumers.
     pub fn is_control(&self) -> bool {
         self.attributes & CONTROL != 0
+    }
+
+    /// Whether Kafka's cleaner has replaced the base timestamp (KIP-534).
+    #[doc(hidden)]
+    pub fn has_delete_horizon(&self) -> bool {
+        self.attributes & DELETE_HORIZON != 0
     }
 
     /// Whether an idempotent producer sent the batch.

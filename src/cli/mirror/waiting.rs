@@ -15,6 +15,8 @@ const POLL_MAX: Duration = Duration::from_secs(1);
 const NOTICE_INTERVAL_MIN: Duration = Duration::from_secs(2);
 const NOTICE_INTERVAL_MAX: Duration = Duration::from_secs(30);
 const CREATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// A transaction that stays open on the source holds the offsets back. The status then names it.
+const FIRST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Goal {
@@ -53,10 +55,17 @@ pub(super) fn until(
     with_partitions: bool,
 ) -> Result<Typed<MirrorStatus>> {
     let mut poller = Poller::new();
+    let mut records_took = None;
     loop {
         let waited = poller.began.elapsed();
         let status = across_restarts(|| scope.status(http, with_partitions))?;
+        let lacks_offsets = goal == Goal::CaughtUp
+            && status.groups.read_ms.is_none()
+            && status.topics.iter().any(|topic| topic.state == "mirroring");
         match obstacle(scope, &status, goal, waited)? {
+            None if lacks_offsets && waited < *records_took.get_or_insert(waited) + FIRST_OFFSETS_TIMEOUT => {
+                poller.pause("waiting: the first copy of group offsets");
+            }
             None => return Ok(status),
             Some(cause) => poller.pause(&format!("waiting: {cause}")),
         }

@@ -5,7 +5,7 @@
 //! | this one | claims mirrors, and starts and stops their tasks |
 //! | `run`, `report` | the handle that the tasks share; what they have seen |
 //! | `task` | the loops of one mirror, and the end of a whole-mirror promotion |
-//! | `catch_up` | `caught_up_ms`, and missed tombstones |
+//! | `catch_up` | `caught_up_ms` |
 //! | `promotion`, `readiness`, `fence` | a promotion's steps; its conditions; the source's fence |
 //! | `after_switch` | writes on the source after a promotion or failover |
 //!

@@ -25,7 +25,7 @@ use crate::sync::topics;
 use futures_util::future::{join, join3};
 use rookery_raft::ids::{TopicId, TopicPartition};
 use rookery_raft::mirror::{CoordinatorChange, TopicChange};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 #[derive(Default)]
@@ -57,9 +57,13 @@ impl Promotion {
         let previous = std::mem::take(&mut self.quiet);
         let (listing, progress) = join(round.require_same_topics(), run.ctx.progress(&run.name)).await;
         let listing = listing?;
-        round.require_caught_up(task, &progress).await?;
+        round.require(|topic| {
+            let mut partitions = topic.partitions().into_iter();
+            partitions.try_for_each(|(id, _)| nearly_caught_up(id.partition, topic.progress(id, &progress)))
+        });
+        // Without these checks, the source would be fenced for a promotion that cannot end.
+        round.require(|topic| task.groups.conflict(topic.id).map_or(Ok(()), Err));
         round.keep_groups_together(task);
-        // Without this check, the source would be fenced for a promotion that cannot end.
         let acl_obstacle = run.observations.lock().acl_obstacle.clone();
         acl_obstacle.map_or(Ok(()), |error| Err(for_acls(error)))?;
         self.require_quiet(round, &listing, &progress, previous).await;
@@ -148,28 +152,6 @@ impl Round<'_> {
             other => Err(format!("the source's topic ({other}); if it is lost, use `failover`")),
         });
         Ok(listing)
-    }
-
-    /// Also stops the topics that may have missed tombstones, such as those of a long pause.
-    async fn require_caught_up(&mut self, task: &MirrorTask, progress: &Progress) -> Result<(), String> {
-        let changes = task.catch_up.observe(self.run, &self.ready, progress);
-        let mut stopped = BTreeSet::new();
-        for change in &changes {
-            if let CoordinatorChange::Topic { id, change: TopicChange::Stop { .. }, .. } = change {
-                stopped.insert(*id);
-            }
-        }
-        self.commit(changes).await?;
-        self.require(|topic| {
-            if stopped.contains(&topic.id) {
-                return Err("`resync`, because the copy may lack tombstones".to_owned());
-            }
-            topic
-                .partitions()
-                .iter()
-                .try_for_each(|(id, _)| nearly_caught_up(id.partition, topic.progress(*id, progress)))
-        });
-        Ok(())
     }
 
     fn keep_groups_together(&mut self, task: &MirrorTask) {

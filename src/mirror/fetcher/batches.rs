@@ -3,8 +3,6 @@
 use rookery_protocol::batch::{BatchError, RecordBatchHeader};
 use rookery_raft::mirror::{REPORTED_EPOCHS_MAX, SourceEpoch};
 
-/// The attribute of a batch whose base timestamp Kafka's cleaner has replaced (KIP-534).
-const DELETE_HORIZON: i16 = 0x40;
 
 /// The leading batches of a response that can be appended now.
 #[derive(Debug, Default, PartialEq)]
@@ -70,7 +68,7 @@ pub fn have_same_origin(a: &RecordBatchHeader, b: &RecordBatchHeader) -> bool {
 
 /// Whether a cleaner has changed a header. Rookery's clears the flag of committed transactions.
 pub fn has_new_header(a: &RecordBatchHeader, b: &RecordBatchHeader) -> bool {
-    a.is_transactional() != b.is_transactional() || (a.attributes | b.attributes) & DELETE_HORIZON != 0
+    a.is_transactional() != b.is_transactional() || a.has_delete_horizon() || b.has_delete_horizon()
 }
 
 /// Whether the batch may only stand for a gap, which the other cluster need not have.

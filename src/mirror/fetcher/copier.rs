@@ -6,6 +6,8 @@ use super::cursor::{Cursor, Fetched, LocalLog, Phase, Rules, Setback, Step};
 use super::pacing::{Append, Backoff, Window, committed};
 use super::router::{Link, Route};
 use super::session::Wanted;
+use crate::context::MirrorContext;
+use crate::sync::configs::DELETE_RETENTION;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -13,7 +15,7 @@ use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::fetch::PartitionData;
 use rookery_raft::image::MetadataImage;
-use rookery_raft::mirror::LeaderEvent;
+use rookery_raft::mirror::{LeaderEvent, StopCause};
 use rookery_replica::ReplicaError;
 use rookery_storage::{AppendError, StorageError, blocking};
 use std::sync::Arc;
@@ -25,6 +27,8 @@ const PARTITION_FETCH_BYTES: usize = 4 << 20;
 /// that has refused an append may refuse the next.
 const TRIAL_FETCH_BYTES: usize = 64 << 10;
 const UNCOMMITTED_BYTES_MAX: usize = 2 * PARTITION_FETCH_BYTES;
+/// With a shorter `delete.retention.ms`, every broker restart would stop the topic.
+const TOMBSTONE_GRACE_MS_MIN: i64 = 60_000;
 
 /// Keeps a partition out of the fetch session until it completes.
 pub type Wait = BoxFuture<'static, Result<(), String>>;
@@ -117,6 +121,9 @@ impl Copier {
         let mut outcome = Outcome::default();
         let was_validated = self.cursor.source_end().is_some();
         let mut step = self.cursor.fetched(&fetched, rules, now)?;
+        if rules.is_compacted && step != Step::Nothing {
+            self.check_tombstones(image, now)?;
+        }
         self.source_start = data.log_start_offset.clamp(0, data.high_watermark.max(0));
         if let Step::Skip(offset) = step {
             let from = self.cursor.log_end();
@@ -196,6 +203,18 @@ impl Copier {
         (start > self.led.replica.log().offsets().log_start).then_some(start)
     }
 
+    fn check_tombstones(&self, image: &MetadataImage, now: Duration) -> Result<(), Setback> {
+        let ctx = &self.link.ctx;
+        let stored_ms = image.mirrors().topic(self.led.id.topic_id).and_then(|topic| topic.caught_up_ms);
+        let behind = self.led.tracker.lock().time_behind(self.cursor.log_end(), stored_ms, now, ctx.clock.wall_ms());
+        if behind <= Duration::from_millis(tombstone_grace_ms(ctx, image, &self.led.topic).unsigned_abs()) {
+            return Ok(());
+        }
+        let why = "it was behind for longer than delete.retention.ms, so it may lack tombstones or transaction \
+                   markers; run `resync`";
+        Err(Setback::Stop(StopCause::TombstonesMissed, why.to_owned()))
+    }
+
     fn skip(&mut self, offset: i64) -> Result<(), Setback> {
         let local = self.led.replica.log().offsets();
         if self.link.spec.local_retention && local.log_start < local.log_end {
@@ -261,6 +280,12 @@ impl Drop for Copier {
     fn drop(&mut self) {
         self.led.tracker.lock().is_validated = false;
     }
+}
+
+/// How long the source keeps the tombstones and markers of a topic.
+pub fn tombstone_grace_ms(ctx: &MirrorContext, image: &MetadataImage, topic: &str) -> i64 {
+    let retention_ms = ctx.config.topic_configs.number(image, topic, DELETE_RETENTION);
+    if image.is_compacted(topic) { retention_ms.max(TOMBSTONE_GRACE_MS_MIN) } else { i64::MAX }
 }
 
 /// The local side of a validation.

@@ -59,6 +59,7 @@ pub struct LagTracker {
     samples: VecDeque<Sample>,
     first_sample_at: Option<Duration>,
     last_timestamp_ms: Option<i64>,
+    empty_at: Option<Duration>,
 }
 
 impl LagTracker {
@@ -92,6 +93,16 @@ impl LagTracker {
         while self.samples.front().is_some_and(|first| first.source_end <= high_watermark) {
             self.complete_at = self.samples.pop_front().map(|sample| sample.at);
         }
+    }
+
+    /// The time since the log last had no record that an uncopied tombstone deletes. `stored_ms` is
+    /// the topic's last catch-up in the metadata. A first copy has none, and is never behind.
+    pub fn time_behind(&mut self, log_end: i64, stored_ms: Option<i64>, now: Duration, wall_ms: i64) -> Duration {
+        if log_end == 0 {
+            self.empty_at = Some(now);
+        }
+        let own = self.complete_at.max(self.empty_at).map_or(Duration::MAX, |at| now.saturating_sub(at));
+        stored_ms.map_or(Duration::ZERO, |stored_ms| age(stored_ms, wall_ms).min(own))
     }
 
     pub fn lag(&self, now: Duration, wall_ms: i64) -> Option<Duration> {
@@ -137,6 +148,20 @@ mod tests {
         }
         assert!((at(200)..at(230)).contains(&tracker.lag(at(1000), 0).unwrap()));
         assert!((9.0..12.0).contains(&tracker.source_records.per_second(at(1000))));
+    }
+
+    #[test]
+    fn a_new_leader_inherits_a_stall_unless_its_log_is_empty_or_complete() {
+        let mut tracker = LagTracker::default();
+        assert_eq!(tracker.time_behind(5, Some(0), at(1), 900_000), at(900));
+        assert_eq!(tracker.time_behind(5, None, at(1), 900_000), at(0));
+        tracker.sample(5, at(1));
+        tracker.committed(5);
+        assert_eq!(tracker.time_behind(5, Some(0), at(3), 902_000), at(2));
+
+        let mut empty = LagTracker::default();
+        assert_eq!(empty.time_behind(0, Some(0), at(1), 900_000), at(0));
+        assert_eq!(empty.time_behind(5, Some(0), at(3), 902_000), at(2));
     }
 
     #[test]

@@ -40,7 +40,8 @@ impl Snapshot {
         let began = Instant::now();
         let read_ms = run.ctx.clock.wall_ms();
         let image = run.ctx.image();
-        let groups = read_groups(&run.ctx.group_memory, &run.source, &run.selection, mode, expected).await?;
+        let sizes = topics.iter().map(|topic| (topic.image.name.clone(), topic.image.partitions.len())).collect();
+        let groups = read_groups(&run.ctx.group_memory, &run.source, &run.selection, mode, expected, &sizes).await?;
         let topics = topics.into_iter().map(|topic| (topic.image.name.clone(), topic)).collect();
         let mut snapshot = Self { began, read_ms, groups, topics, awaited: BTreeMap::new(), limits: BTreeMap::new() };
         if !snapshot.groups.groups.is_empty() {

@@ -71,6 +71,13 @@ impl GroupSync {
         all.into_iter().take(FINDINGS_MAX).cloned().collect()
     }
 
+    /// What the topic's promotion would wait for, as the last copy of offsets found.
+    pub fn conflict(&self, topic: TopicId) -> Option<String> {
+        let state = self.state.lock();
+        let finding = state.conflicts.get(&topic)?.first()?;
+        Some(format!("group {}; {}", finding.subject, finding.message))
+    }
+
     /// The topics for which each group has offsets, as last read.
     pub fn topic_sets(&self) -> Vec<BTreeSet<String>> {
         self.state.lock().topic_sets.iter().map(|set| set.iter().map(ToString::to_string).collect()).collect()

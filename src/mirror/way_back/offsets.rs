@@ -29,7 +29,8 @@ impl LocalGroups {
     /// Fails if a group may be missing, because a return must not pass its offsets unknowingly.
     pub async fn read(run: &MirrorRun) -> Result<Self, String> {
         let expected = BTreeMap::new();
-        let read = |mode| groups::read_groups(&run.ctx.group_memory, &run.local, &run.selection, mode, &expected);
+        let promoted = BTreeMap::new();
+        let read = |mode| groups::read_groups(&run.ctx.group_memory, &run.local, &run.selection, mode, &expected, &promoted);
         let latest = read(ReadMode::Committed).await;
         let latest = latest.map_err(|error| error.to_string())?;
         let stable = read(ReadMode::Final).await.map_err(|error| error.to_string())?;

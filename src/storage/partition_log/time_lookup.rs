@@ -11,8 +11,6 @@ use rookery_protocol::batch::RecordBatchHeader;
 use std::cmp::Reverse;
 use std::ops::Range;
 
-/// The attribute of a mirrored batch whose base timestamp Kafka's cleaner has replaced (KIP-534).
-const HAS_DELETE_HORIZON: i16 = 0x40;
 const PAGE: usize = 256;
 const SCAN_BYTES: usize = 256 * 1024;
 /// Chunks that a search for the largest timestamp may read. Compaction overstates the timestamp of
@@ -139,7 +137,7 @@ impl PartitionLog {
         self.scan(offsets.start, offsets.end, |header, batch| {
             // Compaction sets the largest timestamp exactly, and may remove the first record.
             let is_filtered =
-                header.records_count <= header.last_offset_delta || header.attributes & HAS_DELETE_HORIZON != 0;
+                header.records_count <= header.last_offset_delta || header.has_delete_horizon();
             let largest = header.max_timestamp.max(if is_filtered { -1 } else { header.record_timestamp(0) });
             let rank = (largest, Reverse(header.last_offset()));
             if largest >= 0 && best.as_ref().is_none_or(|best| rank > best.rank) {

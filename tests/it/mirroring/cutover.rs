@@ -43,7 +43,7 @@ fn groups_and_queues_resume_where_they_stopped() {
     let [source, mut target] = pair(&["orders", "jobs"]);
     run(&source, "group reset billing orders --to 1");
     mirror(&source, &target);
-    target.until("the offset is copied", || committed(&target, "billing").filter(|offset| *offset == 1));
+    assert_eq!(committed(&target, "billing"), Some(1), "`status --wait` includes the first offsets");
 
     configure_group(&source, "workers", &["share.auto.offset.reset=earliest"]);
     let mut worker = ShareConsumer::join(&source, "workers", "member", "jobs");
@@ -89,4 +89,32 @@ fn a_promotion_waits_for_an_open_transaction_and_can_be_cancelled_or_outlast_a_r
     assert!(promotion.wait().unwrap().success(), "{rest:?}");
     assert_same_batches(&source, &target, "orders");
     assert_eq!(target.consume("orders").last().unwrap(), "slow");
+}
+
+#[test]
+fn a_promotion_waits_for_a_first_offset_in_an_open_transaction() {
+    let [source, target] = pair(&["orders"]);
+    let mut producer = Producer::init(&source, "slow");
+    producer.send_offset("billing", "orders", 2);
+    mirror(&source, &target);
+    run(&target, "mirror promote old --no-wait");
+    let has_decided = |t: &Value| t["state"] == "promoted" || t["waiting_for"].to_string().contains("billing");
+    assert_eq!(await_topic(&target, "orders", has_decided)["state"], "promoting");
+    producer.commit();
+    await_topic(&target, "orders", |topic| topic["state"] == "promoted");
+    assert_eq!(committed(&target, "billing"), Some(2));
+}
+
+#[test]
+fn a_known_group_conflict_leaves_the_source_writable() {
+    let [source, target] = pair(&["orders"]);
+    mirror(&source, &target);
+    run(&target, "group reset billing orders --to 2");
+    run(&source, "group reset billing orders --to 1");
+    await_text(&target, "mirror status old", "billing");
+    run(&target, "mirror promote old --no-wait");
+    await_topic(&target, "orders", |topic| topic["waiting_for"].to_string().contains("billing"));
+    assert_eq!(source.produce_once(0, "orders", 0), "NONE");
+    run(&target, "group delete billing --yes");
+    await_topic(&target, "orders", |topic| topic["state"] == "promoted");
 }

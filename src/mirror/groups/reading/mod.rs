@@ -157,12 +157,15 @@ impl ReadBudget {
 }
 
 /// Also reads the `expected` groups if a complete listing lacks them. The flag marks share groups.
+/// A final read also looks for first offsets in the `promoted` topics, given with their partition
+/// counts.
 pub async fn read_groups(
     memory: &Pool,
     remote: &Remote,
     selection: &Selection,
     mode: ReadMode,
     expected: &BTreeMap<String, bool>,
+    promoted: &BTreeMap<TopicName, usize>,
 ) -> Result<Groups, MirrorError> {
     if !selection.has_groups() {
         return Ok(Groups::default());
@@ -183,7 +186,7 @@ pub async fn read_groups(
     }
     let mut reads = Vec::new();
     for (broker, groups) in by_broker {
-        reads.push(BrokerRead { remote, broker, budget: &budget, groups }.run(mode));
+        reads.push(BrokerRead { remote, broker, budget: &budget, groups }.run(mode, promoted));
     }
     groups.extend(join_all(reads).await.into_iter().flatten());
     Ok(Groups { groups, incomplete, _memory: Some(budget) })
@@ -198,7 +201,7 @@ struct BrokerRead<'a> {
 }
 
 impl BrokerRead<'_> {
-    async fn run(mut self, mode: ReadMode) -> GroupMap {
+    async fn run(mut self, mode: ReadMode, promoted: &BTreeMap<TopicName, usize>) -> GroupMap {
         if mode == ReadMode::Final
             && let Err(error) = self.read_members().await
         {
@@ -213,6 +216,11 @@ impl BrokerRead<'_> {
             if let Err(error) = read {
                 self.fail(&ids, &error);
             }
+        }
+        if mode == ReadMode::Final
+            && let Err(error) = self.read_first_offsets(promoted).await
+        {
+            self.fail(&self.ids(|group| !group.is_share), &error);
         }
         self.groups
     }

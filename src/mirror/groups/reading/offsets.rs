@@ -10,7 +10,7 @@ use rookery_coordinator::group::mirrored::CopiedOffset;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup;
-use rookery_protocol::messages::offset_fetch::OffsetFetchRequestGroup;
+use rookery_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopic};
 use rookery_protocol::messages::{DescribeShareGroupOffsetsRequest, OffsetFetchRequest, OffsetFetchResponse};
 use rookery_raft::ids::{TopicName, TopicPartition};
 use std::collections::BTreeMap;
@@ -21,6 +21,10 @@ const STABLE_VERSION: i16 = 7;
 /// The first version with several groups (Kafka 3.0).
 const BATCHED_VERSION: i16 = 8;
 const CONCURRENT_SINGLE_FETCHES: usize = 4;
+/// With more pairs of a group and a partition on one broker, a group that has offsets is checked
+/// for first offsets only in its own topics.
+const NAMED_PAIRS_MAX: usize = 50_000;
+const NAMED_PARTITIONS_PER_REQUEST: usize = 8_000;
 
 /// The response for one group, from any API and version.
 struct Fetched {
@@ -68,6 +72,22 @@ impl BrokerRead<'_> {
         Ok(())
     }
 
+    /// A request for all offsets omits a partition whose first offset is in an open transaction.
+    /// Only a request that names the partition gets UNSTABLE_OFFSET_COMMIT.
+    pub(super) async fn read_first_offsets(&mut self, topics: &BTreeMap<TopicName, usize>) -> Result<(), MirrorError> {
+        if topics.is_empty() || self.version::<OffsetFetchRequest>().await < Some(STABLE_VERSION) {
+            return Ok(());
+        }
+        let checks_all = self.groups.len() * topics.values().sum::<usize>() <= NAMED_PAIRS_MAX;
+        for (id, group) in self.groups.iter_mut().filter(|(_, group)| !group.is_share && group.error.is_none()) {
+            for partitions in group.without_offsets(topics, checks_all).chunks(NAMED_PARTITIONS_PER_REQUEST) {
+                let response = self.remote.node_up_to(self.broker, &naming(id, partitions), STABLE_VERSION).await?;
+                group.add(fetched!(response), self.budget)?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) async fn read_start_offsets(&mut self, ids: &[SmolStr]) -> Result<(), MirrorError> {
         let budget = self.budget;
         if self.version::<DescribeShareGroupOffsetsRequest>().await.is_none() {
@@ -106,6 +126,15 @@ fn requests(ids: &[SmolStr], version: i16, mode: ReadMode) -> Vec<OffsetFetchReq
     vec![OffsetFetchRequest { groups: groups.collect(), require_stable, ..Default::default() }]
 }
 
+fn naming(group: &str, partitions: &[TopicPartition]) -> OffsetFetchRequest {
+    let topics = partitions.chunk_by(|a, b| a.topic == b.topic).map(|same| OffsetFetchRequestTopic {
+        name: SmolStr::new(&*same[0].topic),
+        partition_indexes: same.iter().map(|named| named.partition).collect(),
+    });
+    let topics = Some(topics.collect());
+    OffsetFetchRequest { group_id: group.into(), topics, require_stable: true, ..Default::default() }
+}
+
 fn results_of(request: &OffsetFetchRequest, response: &OffsetFetchResponse) -> Vec<(SmolStr, Fetched)> {
     if request.groups.is_empty() {
         return vec![(request.group_id.clone(), fetched!(response))];
@@ -114,19 +143,30 @@ fn results_of(request: &OffsetFetchRequest, response: &OffsetFetchResponse) -> V
 }
 
 impl Group {
+    fn without_offsets(&self, topics: &BTreeMap<TopicName, usize>, checks_all: bool) -> Vec<TopicPartition> {
+        let own = self.topics();
+        let names = if checks_all || own.is_empty() { topics.keys().cloned().collect() } else { own };
+        let partitions = names.into_iter().flat_map(|topic| {
+            let numbers = (0..).take(topics.get(&topic).copied().unwrap_or(0));
+            numbers.map(move |partition| TopicPartition { topic: topic.clone(), partition })
+        });
+        partitions.filter(|named| !self.offsets.contains_key(named)).collect()
+    }
+
     fn add(&mut self, fetched: Fetched, budget: &ReadBudget) -> Result<(), MirrorError> {
         match ErrorCode::from_code(fetched.error_code) {
             Some(ErrorCode::GroupIdNotFound) => {}
             Some(ErrorCode::UnsupportedVersion) if self.is_share => self.is_unsupported = true,
             _ => check(fetched.error_code, None)?,
         }
-        for (topic, partitions) in fetched.topics {
+        for (topic, mut partitions) in fetched.topics {
+            partitions.retain(|fetched| fetched.error_code != 0 || fetched.offset.offset >= 0);
             let bytes: usize = partitions.iter().map(|fetched| ENTRY_BYTES + fetched.offset.metadata.len()).sum();
             budget.charge(topic.len() + bytes)?;
             for FetchedPartition { partition, error_code, offset } in partitions {
                 if let Err(error) = check(error_code, None) {
                     self.topic_errors.entry(topic.clone()).or_insert_with(|| error.into());
-                } else if offset.offset >= 0 && partition >= 0 {
+                } else if partition >= 0 {
                     self.offsets.insert(TopicPartition { topic: topic.clone(), partition }, offset);
                 }
             }
