@@ -13,6 +13,7 @@
 //! | [`quorum`] | openraft behind `MetadataQuorum`: log, network, cluster formation, observers |
 //! | `history` | stamps, which detect rolled-back and forked metadata; not a supported API |
 //! | `mirror` | the states, records and commands of mirrors; not a supported API |
+//! | `schemas` | the schema registry's claim on its topic; not a supported API |
 //! | `limits` | the sizes of entries, messages and frames; not a supported API |
 //! | `control_runtime` | the thread that runs the quorum in a server; not a supported API |
 //! | [`planted`] | mutations that tests switch on to check that the simulations detect them |
@@ -38,3 +39,5 @@ pub mod mirror;
 pub mod planted;
 pub mod quorum;
 pub mod record;
+#[doc(hidden)]
+pub mod schemas;

@@ -5,6 +5,7 @@ use super::Broker;
 use super::topics::InternalTopic;
 use rookery_raft::controller::internal_growth::Growth;
 use rookery_raft::image::MetadataImage;
+use rookery_raft::schemas::SCHEMAS_TOPIC;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,9 @@ impl Broker {
     /// Only leaders send the request, so that a broker that joins with the default setting does not
     /// override an explicit one.
     fn leads_partition_to_grow(&self, image: &MetadataImage, internal: &InternalTopic) -> bool {
+        if internal.name == SCHEMAS_TOPIC && image.schema_registry().is_none() {
+            return false;
+        }
         let Some(topic) = image.topics.by_name(internal.name) else { return false };
         Growth::of(image, internal.name, internal.replication_factor)
             .is_some_and(|growth| topic.iter().any(|(_, p)| p.leader == self.config.node_id && growth.applies_to(p)))

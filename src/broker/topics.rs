@@ -12,6 +12,7 @@ use rookery_raft::controller::{
     ControllerError, ControllerRequest, ControllerResponse, CreateTopicsRequest, EnsureInternalTopicRequest, NewTopic,
 };
 use rookery_raft::image::config_def::MIN_INSYNC_REPLICAS;
+use rookery_raft::schemas::SCHEMAS_TOPIC;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -43,6 +44,11 @@ impl InternalTopic {
             configs: &[("cleanup.policy", "compact"), ("compression.type", "producer"), ("segment.bytes", "104857600")],
             min_isr: None,
         }
+    }
+
+    /// `_schemas`, only for adding replicas. The schema registry creates it.
+    pub fn schemas(groups: &GroupSettings) -> Self {
+        Self { name: SCHEMAS_TOPIC, partitions: 1, configs: &[], ..Self::group_metadata(groups) }
     }
 
     /// `__transaction_state`.

@@ -103,6 +103,6 @@ fn resolve(image: &MetadataImage, version: i16, topic: &str, partition: i32) -> 
         WriteMode::Writable => Ok(TopicPartition { topic: topic.name.clone(), partition }),
         // Every producer retries this error.
         WriteMode::Mirrored { is_promoting: true, .. } | WriteMode::Switching => Err(ErrorCode::ConcurrentTransactions),
-        WriteMode::Mirrored { .. } | WriteMode::ReadOnly => Err(ErrorCode::PolicyViolation),
+        WriteMode::Mirrored { .. } | WriteMode::ReadOnly | WriteMode::Registry => Err(ErrorCode::PolicyViolation),
     }
 }

@@ -14,6 +14,7 @@ use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
 use crate::mirror::{MirrorCommand, Refusals};
 use crate::record::{DeadLetterOwner, FeatureLevel, InternalRecord, NodePolicy};
+use crate::schemas::SchemasCommand;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -55,6 +56,9 @@ pub enum ControllerCommand {
     /// Changes a mirror.
     #[doc(hidden)]
     Mirror(MirrorCommand),
+    /// Changes the schema registry's claim on its topic.
+    #[doc(hidden)]
+    Schemas(SchemasCommand),
 }
 
 /// The result of the [`ControllerCommand`] with the same name.
@@ -95,7 +99,7 @@ impl ControllerCommand {
             Self::SlowDisk { broker, .. } | Self::AssignDirectories { broker, .. } => Some(*broker),
             Self::Election(command) => command.speaker(),
             Self::Mirror(command) => command.speaker(),
-            Self::Security(_) | Self::Balancer(_) | Self::Recovery(_) | Self::Configs { .. } => None,
+            Self::Security(_) | Self::Balancer(_) | Self::Recovery(_) | Self::Configs { .. } | Self::Schemas(_) => None,
         }
     }
 
@@ -106,7 +110,7 @@ impl ControllerCommand {
             Self::Stamped(_) => return Ok(()),
             Self::DedicatedController(_) | Self::Recovery(_) | Self::Election(_) => FeatureLevel::METADATA_7,
             Self::Policy { .. } | Self::Configs { .. } | Self::SlowDisk { .. } => FeatureLevel::METADATA_7,
-            Self::AssignDirectories { .. } | Self::Mirror(_) => FeatureLevel::METADATA_7,
+            Self::AssignDirectories { .. } | Self::Mirror(_) | Self::Schemas(_) => FeatureLevel::METADATA_7,
             Self::Security(SecurityCommand::EndSessions { .. }) => FeatureLevel::METADATA_7,
             Self::Security(_) | Self::Balancer(_) => FeatureLevel::METADATA_5,
         };
@@ -171,6 +175,7 @@ impl Controller {
                 self.cluster.assign_directories(batch, broker, epoch, &assignments).map(|()| CommandResponse::Done)
             }
             ControllerCommand::Mirror(command) => self.mirror_command(batch, command).map(CommandResponse::Mirror),
+            ControllerCommand::Schemas(command) => self.schemas_command(batch, command).map(|()| CommandResponse::Done),
             ControllerCommand::Recovery(command) => {
                 self.recovery_command(batch, command).map(|()| CommandResponse::Done)
             }

@@ -3,6 +3,7 @@
 use super::cluster_control::ClusterControl;
 use super::internal_growth::SUSPENDED;
 use super::partition_control::PartitionControl;
+use super::schemas_control::check_pinned_configs;
 use super::{
     AlterConfigsRequest, Batch, ConfigChange, ConfigOp, ControllerError, ControllerResponse,
     IncrementalAlterConfigsRequest,
@@ -13,6 +14,7 @@ use crate::mirror::READ_ONLY;
 use crate::record::{
     Cause, ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel, InternalRecord, MetadataRecord,
 };
+use crate::schemas::VALIDATION_CONFIGS;
 use std::collections::{BTreeMap, BTreeSet};
 
 const NAME_BYTES_MAX: usize = 256;
@@ -115,6 +117,7 @@ impl ConfigControl<'_> {
         for name in present.keys().filter(|name| !wanted.contains_key(*name) && *name != SUSPENDED) {
             set(name, None);
         }
+        check_pinned_configs(batch.image(), resource, wanted)?;
         config_def::validate_together(|name| wanted.get(name).cloned())?;
         if validate_only {
             return Ok(());
@@ -171,7 +174,8 @@ pub(super) fn check_finalized(image: &MetadataImage, name: &str, value: &str) ->
         (READ_ONLY, FeatureLevel::METADATA_7),
     ];
     let limits = config_def::state_limits::CONFIGS.iter().map(|def| (def.name, FeatureLevel::METADATA_7));
-    let mut gates = gates.into_iter().chain(limits);
+    let mut gates =
+        gates.into_iter().chain(limits).chain(VALIDATION_CONFIGS.map(|name| (name, FeatureLevel::METADATA_7)));
     if gates.any(|(prefix, level)| name.starts_with(prefix) && !image.features.is_finalized(level)) {
         return Err(ControllerError::InvalidConfig(format!(
             "{name} is not available yet: upgrade all nodes, then run `rookery cluster finalize-upgrade`"

@@ -73,6 +73,7 @@ pub mod reassignment_plan;
 #[doc(hidden)]
 pub mod recovery_control;
 mod request;
+mod schemas_control;
 pub mod security_control;
 mod stamp_control;
 mod topic_control;
@@ -94,6 +95,7 @@ use crate::history::TermId;
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
 use crate::record::{Cause, ConfigResource, MetadataRecord, Observation};
+use crate::schemas::SCHEMAS_TOPIC;
 use cluster_control::ClusterControl;
 use config_control::ConfigControl;
 use feature_control::FeatureControl;
@@ -255,6 +257,11 @@ impl Controller {
             ControllerRequest::CreateTopics(request) => Ok(self.topics().create_topics(batch, request)),
             ControllerRequest::DeleteTopics { topics } => Ok(self.topics().delete_topics(batch, topics)),
             ControllerRequest::CreatePartitions(request) => Ok(self.topics().create_partitions(batch, request)),
+            ControllerRequest::EnsureInternalTopic(request)
+                if request.name == SCHEMAS_TOPIC && batch.image().schema_registry().is_none() =>
+            {
+                Err(ControllerError::NotReady(format!("the schema registry has released {SCHEMAS_TOPIC}")))
+            }
             ControllerRequest::EnsureInternalTopic(request) => self.topics().ensure_internal_topic(batch, request),
             ControllerRequest::AlterPartition(request) => self.partitions().alter_partition(batch, request),
             ControllerRequest::ElectLeaders(request) => self.partitions().elect_leaders(batch, request, now),

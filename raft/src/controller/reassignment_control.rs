@@ -28,7 +28,8 @@ impl PartitionControl<'_> {
         };
         let results: Vec<_> = request.partitions.iter().map(&mut reassign).collect();
         let accepted = request.partitions.iter().zip(&results).filter(|(_, result)| result.is_ok());
-        for topic in crate::image::COORDINATOR_TOPICS {
+        let claimed = image.schema_registry().map(|_| crate::schemas::SCHEMAS_TOPIC);
+        for topic in crate::image::COORDINATOR_TOPICS.into_iter().chain(claimed) {
             changes.extend(suspension_change(&image, topic, accepted.clone().map(|(reassignment, _)| reassignment)));
         }
         changes.extend(overrides(&image, accepted.map(|(reassignment, _)| reassignment)));

@@ -14,6 +14,7 @@ mod mirrors;
 mod moves;
 mod plans;
 mod recreated_topics;
+mod schemas;
 mod slow_disks;
 mod stamps;
 mod stopped_broker;

@@ -4,6 +4,7 @@ use super::cluster_control::ClusterControl;
 use super::mirror_control::check_may_grow;
 use super::partition_control::PartitionControl;
 use super::reassignment::checked_replicas;
+use super::schemas_control::check_unclaimed;
 use super::{
     Answer, Batch, ControllerConfig, ControllerError, ControllerResponse, CreatePartitionsRequest, CreateTopicsRequest,
     EnsureInternalTopicRequest, Fitness, NewPartitions, NewTopic, Placement, PlacementBroker, TopicCreated,
@@ -263,6 +264,7 @@ impl TopicControl<'_> {
                 TopicRef::Name(name) => image.topics.by_name(name).ok_or(ControllerError::UnknownTopicOrPartition)?,
                 TopicRef::Id(id) => image.topics.by_id(*id).ok_or(ControllerError::UnknownTopicId)?,
             };
+            check_unclaimed(&image, &found.name, "delete it")?;
             batch.push(Cause::TopicDeletionRequested, vec![MetadataRecord::RemoveTopic { topic_id: found.id }])?;
             tracing::info!(topic = %found.name, id = %found.id, "topic deleted");
             Ok(TopicDeleted { name: found.name.clone(), id: found.id })
@@ -279,6 +281,7 @@ impl TopicControl<'_> {
     ) -> ControllerResponse {
         let mut budget = self.config.partitions_per_request_max;
         let add = |topic: &NewPartitions| {
+            check_unclaimed(batch.image(), &topic.topic, "add partitions")?;
             check_may_grow(batch.image(), &topic.topic)?;
             self.add_partitions(batch, Cause::PartitionsRequested, topic, request.validate_only, &mut budget)
         };

@@ -20,6 +20,12 @@ impl MetadataDelta {
     pub fn replay_mirror(&mut self, index: MetadataOffset, record: &MirrorRecord) -> Result<(), ReplayError> {
         self.enter(index)?;
         self.note_mirror_change(record).map_err(|why| ReplayError { index, why })?;
+        if let MirrorRecord::Topic { id, topic } = record
+            && topic.state.is_mirrored()
+            && self.topics.registry.owns(*id)
+        {
+            self.topics.registry.set_claim(None);
+        }
         self.topics.mirrors.apply(record.clone());
         Ok(())
     }

@@ -27,14 +27,16 @@ pub use topics::{TopicDelta, TopicsDelta};
 
 use events::EventsDelta;
 
+use crate::history::{Stamp, TermId};
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicIdPartition};
 use crate::image::events::{Happening, cut};
 use crate::image::{AclsImage, ClientQuotasImage, FeaturesImage, MetadataImage, ScramImage};
 use crate::mirror::READ_ONLY;
 use crate::record::{
-    FeatureLevel, InternalRecord, LeaderRecoveryState, LogRecord, METADATA_VERSION_FEATURE, MetadataRecord,
-    MetadataVersion,
+    DirectoryState, FeatureLevel, InternalRecord, LeaderRecoveryState, LogRecord, METADATA_VERSION_FEATURE,
+    MetadataRecord, MetadataVersion,
 };
+use crate::schemas::SCHEMAS_TOPIC;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -246,12 +248,29 @@ impl MetadataDelta {
             InternalRecord::DedicatedController(node) => self.cluster.dedicate(node),
             InternalRecord::SlowDisk { broker, is_slow } => self.cluster.set_slow_disk(broker, is_slow),
             InternalRecord::Mirror(ref record) => self.replay_mirror(index, record)?,
+            InternalRecord::SchemaRegistry { topic, skips_ids } => {
+                if let Some(unknown) = topic.filter(|id| self.topics.name_of(*id).is_none()) {
+                    return Err(ReplayError { index, why: Impossible::UnknownTopic(unknown) });
+                }
+                self.topics.registry.set_claim(topic);
+                if skips_ids {
+                    self.renew_schema_id_epoch();
+                }
+            }
             InternalRecord::Policy { node, ref settings } => self.cluster.set_policy(node, settings.clone()),
             InternalRecord::DeadLetterOwner { ref group, ref owner } => {
                 self.cluster.set_dead_letter_owner(group, owner.clone())
             }
         }
         Ok(())
+    }
+
+    /// See the invariants of [`crate::schemas`].
+    fn renew_schema_id_epoch(&mut self) {
+        if self.features.is_finalized(FeatureLevel::METADATA_7) {
+            let term_id = self.cluster.history().stamp().map_or(TermId(0), |stamp| stamp.term_id);
+            self.topics.registry.renew_id_epoch(Stamp { term_id, offset: self.offset });
+        }
     }
 
     fn enter(&mut self, index: MetadataOffset) -> Result<(), ReplayError> {
@@ -272,6 +291,11 @@ impl MetadataDelta {
                 let before = self.cluster.image().broker(registration.id).cloned();
                 self.cluster.register(index, registration)?;
                 open.registered(before.as_deref(), registration);
+                // The metadata may be restored too, from before the registry's first write.
+                let may_be_restored = registration.directories.iter().any(|it| it.state == DirectoryState::LogLost);
+                if may_be_restored && self.topics.registry.claim().is_none() {
+                    self.renew_schema_id_epoch();
+                }
             }
             MetadataRecord::FenceBroker { id, epoch } => {
                 self.cluster.change(*id, *epoch, |b| b.fenced = true)?;
@@ -316,6 +340,9 @@ impl MetadataDelta {
                 {
                     let id = TopicIdPartition { topic_id: change.topic_id, partition: change.partition };
                     self.topics.unclean_epochs.insert_mut(id, after.leader_epoch);
+                    if self.topics.registry.owns(id.topic_id) {
+                        self.renew_schema_id_epoch();
+                    }
                 }
             }
             MetadataRecord::RemoveTopic { topic_id } => {
@@ -325,6 +352,10 @@ impl MetadataDelta {
                 let name = self.topics.remove(*topic_id)?;
                 self.configs.clear_topic(&name);
                 open.topic_deleted(&name);
+                if &*name == SCHEMAS_TOPIC {
+                    self.topics.registry.set_claim(None);
+                    self.renew_schema_id_epoch();
+                }
             }
             MetadataRecord::Config { resource, name, value } if resource.is_state_table() => {
                 self.configs.set_table_entry(resource, name, value.as_deref());

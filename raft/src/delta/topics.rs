@@ -5,6 +5,7 @@ use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
 use crate::image::{EpochFloors, TopicImage, TopicsImage};
 use crate::mirror::MirrorsImage;
 use crate::record::{PartitionChange, PartitionRegistration};
+use crate::schemas::RegistryImage;
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -77,6 +78,7 @@ pub struct TopicsDelta {
     epoch_floors: EpochFloors,
     pub(super) unclean_epochs: RedBlackTreeMapSync<TopicIdPartition, LeaderEpoch>,
     pub(super) mirrors: MirrorsImage,
+    pub(super) registry: RegistryImage,
 }
 
 impl TopicsDelta {
@@ -88,6 +90,7 @@ impl TopicsDelta {
             epoch_floors: base.epoch_floors.clone(),
             unclean_epochs: base.unclean_epochs.clone(),
             mirrors: base.mirrors.clone(),
+            registry: base.registry,
             base,
         }
     }
@@ -96,6 +99,7 @@ impl TopicsDelta {
         self.epoch_floors = new.epoch_floors.clone();
         self.unclean_epochs = new.unclean_epochs.clone();
         self.mirrors = new.mirrors.clone();
+        self.registry = new.registry;
         for old in self.base.iter().filter(|old| new.by_id(old.id).is_none()) {
             self.deleted.insert(old.id, old.clone());
         }
@@ -255,6 +259,7 @@ impl TopicsDelta {
         image.epoch_floors = self.epoch_floors.clone();
         image.unclean_epochs = self.unclean_epochs.clone();
         image.mirrors = self.mirrors.clone();
+        image.registry = self.registry;
         for id in self.deleted.keys() {
             image.remove(*id);
         }

@@ -22,6 +22,7 @@ use crate::record::{
     METADATA_VERSION_FEATURE, MetadataRecord, NodePolicy, PartitionRegistration, QuotaEntity, RecordError,
     RegisterBroker, UserScramCredential, decode_records, encode_records,
 };
+use crate::schemas::RegistryImage;
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -63,6 +64,7 @@ mod tag {
     pub(super) const LOGOUTS: u64 = 20;
     pub(super) const SLOW_DISK: u64 = 21;
     pub(super) const MIRROR: u64 = 22;
+    pub(super) const SCHEMA_REGISTRY: u64 = 23;
 }
 
 /// Why a snapshot could not be written or read.
@@ -186,6 +188,9 @@ fn write_small_sections<W: Write>(image: &MetadataImage, out: &mut ChunkWriter<W
     }
     for record in image.mirrors().records() {
         out.item(tag::MIRROR, |e| record.encode(e))?;
+    }
+    if image.topics.registry != RegistryImage::default() {
+        out.item(tag::SCHEMA_REGISTRY, |e| image.topics.registry.encode(e))?;
     }
     out.item(tag::PRODUCER_IDS, |e| e.i64(image.next_producer_id))?;
     for (entity, quotas) in image.quotas.iter() {
@@ -358,6 +363,7 @@ impl Builder {
                 self.image.cluster.dead_letter_owners.insert_mut(input.string()?, DeadLetterOwner::decode(input)?);
             }
             tag::MIRROR => self.image.topics.mirrors.apply(MirrorRecord::decode(input)?),
+            tag::SCHEMA_REGISTRY => self.image.topics.registry = RegistryImage::decode(input)?,
             tag::PRODUCER_IDS => self.image.next_producer_id = input.i64()?,
             tag::QUOTA => {
                 let entity = input.list(QuotaEntity::decode)?;

@@ -5,6 +5,7 @@ use super::replica_index::ReplicaIndex;
 use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
 use crate::mirror::MirrorsImage;
 use crate::record::PartitionRegistration;
+use crate::schemas::RegistryImage;
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -41,6 +42,7 @@ pub struct TopicsImage {
     pub(crate) epoch_floors: EpochFloors,
     pub(crate) unclean_epochs: RedBlackTreeMapSync<TopicIdPartition, LeaderEpoch>,
     pub(crate) mirrors: MirrorsImage,
+    pub(crate) registry: RegistryImage,
 }
 
 impl TopicsImage {

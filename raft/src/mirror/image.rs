@@ -145,6 +145,7 @@ impl MetadataImage {
             }
             Some(TopicState::Returning { is_finishing: true, .. } | TopicState::Returned) => WriteMode::ReadOnly,
             _ if self.is_read_only(id.topic_id) => WriteMode::ReadOnly,
+            _ if self.topics.registry.owns(id.topic_id) => WriteMode::Registry,
             _ => WriteMode::Writable,
         }
     }

@@ -166,6 +166,8 @@ pub struct SourceEpoch {
 pub enum WriteMode {
     #[default]
     Writable,
+    /// Only the schema registry, which has claimed the topic. Open transactions can still end.
+    Registry,
     /// `read.only`, or a return to the source. Open transactions can still end.
     ReadOnly,
     /// Only the mirror, and only if `is_fetching`. Clients get a retriable error if `is_promoting`.

@@ -18,6 +18,7 @@
 //!    every broker its epoch. The controller elects by the logs that the brokers report.
 //! 4. **The image is marked as recovering**, so brokers keep the logs that it does not list.
 //! 5. **Mirrors wait for the operator**, because a topic may have become writable since.
+//! 6. **The schema registry skips ids**, even if the source predates it.
 //!
 //! The mark needs `metadata.version` 7, so the rewrite finalizes that level.
 
@@ -32,7 +33,7 @@ use super::types::{
     CommittedLeader, LogEntry, LogIndexId, MembershipConfig, QuorumNode, StoredMembershipConfig, VoteValue,
 };
 use crate::delta::MetadataDelta;
-use crate::history::TermId;
+use crate::history::{Stamp, TermId};
 use crate::ids::{BrokerEpoch, ClusterId, LeaderEpoch, MetadataOffset, NodeId};
 use crate::image::{BrokerRegistration, MetadataImage, SnapshotError, TopicImage, read_snapshot, write_snapshot};
 use crate::record::{FeatureLevel, Formation, LeaderRecoveryState, PartitionRegistration, ReplicaList, Voter};
@@ -194,6 +195,7 @@ impl Rewrite {
         let epoch = LeaderEpoch(jump(highest.0, EPOCH_STEP)?);
         image.topics.epoch_floors.set_all(epoch);
         image.topics.mirrors.halt(image.offset);
+        image.topics.registry.renew_id_epoch(Stamp { term_id: self.term_id, offset: image.offset });
         for topic in source.topics.iter() {
             let partitions = topic.partitions.iter().map(|partition| leaderless(partition, epoch)).collect();
             image.topics.update(Arc::new(TopicImage { name: topic.name.clone(), id: topic.id, partitions }));

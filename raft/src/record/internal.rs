@@ -7,7 +7,7 @@
 
 use super::{DeadLetterOwner, Decoder, Encoder, FeatureLevel, MetadataRecord, NodePolicy, RecordError};
 use crate::history::TermId;
-use crate::ids::{DirectoryId, MetadataOffset, NodeId};
+use crate::ids::{DirectoryId, MetadataOffset, NodeId, TopicId};
 use crate::mirror::MirrorRecord;
 
 const TERM_STARTED: u64 = 23;
@@ -19,8 +19,9 @@ const DEAD_LETTER_OWNER: u64 = 28;
 const SESSIONS_ENDED: u64 = 29;
 const SLOW_DISK: u64 = 30;
 const MIRROR: u64 = 31;
+const SCHEMA_REGISTRY: u64 = 32;
 /// The highest type number that this build knows.
-pub(super) const LAST_KIND: u64 = MIRROR;
+pub(super) const LAST_KIND: u64 = SCHEMA_REGISTRY;
 
 /// Any record of the metadata log.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,6 +51,8 @@ pub(crate) enum InternalRecord {
     SlowDisk { broker: NodeId, is_slow: bool },
     /// A change of a mirror, or of one of its topics or partitions.
     Mirror(Box<MirrorRecord>),
+    /// The schema registry claims this topic, or none. `skips_ids` replaces its id epoch.
+    SchemaRegistry { topic: Option<TopicId>, skips_ids: bool },
 }
 
 impl From<MirrorRecord> for InternalRecord {
@@ -67,6 +70,7 @@ impl InternalRecord {
             | Self::SessionsEnded { .. }
             | Self::SlowDisk { .. }
             | Self::Mirror(_)
+            | Self::SchemaRegistry { .. }
             | Self::StampSynced { .. }
             | Self::DedicatedController(_)
             | Self::Policy { .. }
@@ -116,6 +120,11 @@ impl InternalRecord {
                 header(MIRROR);
                 record.encode(out);
             }
+            Self::SchemaRegistry { topic, skips_ids } => {
+                header(SCHEMA_REGISTRY);
+                out.option(topic.as_ref(), |out, topic| out.uuid(topic.0));
+                out.bool(*skips_ids);
+            }
             Self::DedicatedController(node) => {
                 header(DEDICATED_CONTROLLER);
                 out.i32(node.0);
@@ -141,6 +150,10 @@ impl InternalRecord {
             SESSIONS_ENDED => Self::SessionsEnded { user: input.u64()?, until_ms: input.i64()? },
             SLOW_DISK => Self::SlowDisk { broker: NodeId(input.i32()?), is_slow: input.bool()? },
             MIRROR => MirrorRecord::decode(input)?.into(),
+            SCHEMA_REGISTRY => {
+                let topic = input.option(|input| input.uuid())?.map(TopicId);
+                Self::SchemaRegistry { topic, skips_ids: input.bool()? }
+            }
             unknown => return Err(RecordError::UnknownType(unknown)),
         })
     }

@@ -196,6 +196,9 @@ impl fmt::Display for Cause {
         if let Some(cause) = BalancerCause::of(*self) {
             return f.write_str(cause.text());
         }
+        if *self == crate::schemas::REGISTRY_CHANGED {
+            return f.write_str("an operator ran `rookery schema adopt`, `release` or `skip-ids`");
+        }
         if let Some(cause) = MirrorCause::of(*self) {
             return f.write_str(cause.text());
         }

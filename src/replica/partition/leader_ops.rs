@@ -4,7 +4,7 @@ use super::divergence::check_follower_position;
 use super::log_starts::LogStartReads;
 use super::purgatory::DelayedProduce;
 use super::refused::ProducerBatch;
-use super::write_mode::{DELETION_REFUSED, check_append};
+use super::write_mode::{DELETION_REFUSED, check_append, check_marker};
 use super::{Partition, Role, RoleState, check_epoch};
 use crate::error::ReplicaError;
 use crate::leader::state::LeaderState;
@@ -186,7 +186,10 @@ impl Partition {
         let now = self.context.clock.now();
         let role = self.role.read();
         self.check_leads(&role, how.leader_epoch, now)?;
-        check_append(role.write_mode, how.origin)?;
+        match check {
+            TransactionCheck::Marker(_) => check_marker(role.write_mode)?,
+            _ => check_append(role.write_mode, how.origin)?,
+        }
         if how.origin == AppendOrigin::Client && self.context.disk_space_of(&role.log) != DiskSpace::Ample {
             return Err(ReplicaError::ShortOfSpace.into());
         }

@@ -15,7 +15,7 @@
 //! | `log_report` | what the controller compares to elect a leader |
 //! | `log_starts` | advances the log starts of many partitions together |
 //! | `mirrored`, `resync` | a mirror's appends; its truncations |
-//! | `write_mode` | refuses clients on mirrored and read-only partitions |
+//! | `write_mode` | refuses clients on mirrored and read-only partitions, and on `_schemas` |
 //! | `offset_lookup`, `offset_spec`, `time_search` | ListOffsets and OffsetForLeaderEpoch |
 //! | `transactions` | markers, verification guards, and the oldest open transaction |
 //! | [`purgatory`] | produces that wait for the high watermark |

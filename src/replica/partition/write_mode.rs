@@ -36,12 +36,17 @@ pub fn is_mirrored(mode: WriteMode) -> bool {
     matches!(mode, WriteMode::Mirrored { .. } | WriteMode::Switching)
 }
 
-/// A read-only partition still takes markers, so that its open transactions can end.
+/// The schema registry appends as a coordinator.
 pub(super) fn check_append(mode: WriteMode, origin: AppendOrigin) -> Result<(), ReplicaError> {
     match (mode, origin) {
-        (WriteMode::Writable, _) | (WriteMode::ReadOnly, AppendOrigin::Coordinator) => Ok(()),
+        (WriteMode::Writable, _) | (WriteMode::Registry, AppendOrigin::Coordinator) => Ok(()),
         _ => Err(ReplicaError::NotEnoughReplicas),
     }
+}
+
+/// A read-only partition still takes markers, so that its open transactions can end.
+pub(super) fn check_marker(mode: WriteMode) -> Result<(), ReplicaError> {
+    if is_mirrored(mode) { Err(ReplicaError::NotEnoughReplicas) } else { Ok(()) }
 }
 
 impl Partition {
@@ -55,6 +60,11 @@ impl Partition {
         let image = self.context.image.load();
         let mirror = image.mirrors().topic(self.id.topic_id).map(|topic| topic.mirror.as_str());
         let (code, message) = match (mode, mirror) {
+            (WriteMode::Registry, _) => (
+                ErrorCode::PolicyViolation,
+                "the topic belongs to the built-in schema registry: use its API, or run `rookery schema release`"
+                    .into(),
+            ),
             (WriteMode::ReadOnly, None) => {
                 (ErrorCode::PolicyViolation, "the topic is read-only: its config has read.only=true".to_owned())
             }
@@ -96,8 +106,24 @@ impl Partition {
         let mut role = self.role.write();
         if image.partition(self.id).is_some_and(|state| state.leader_epoch == role.leader_epoch) {
             role.write_mode = mode;
-        } else if role.write_mode == WriteMode::Writable {
+        } else if !is_mirrored(role.write_mode) {
             role.write_mode = WriteMode::ReadOnly;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_stops_clients_and_a_fence_also_stops_the_registry() {
+        for (mode, expected) in
+            [(WriteMode::Registry, [false, true, true]), (WriteMode::ReadOnly, [false, false, true])]
+        {
+            let client = check_append(mode, AppendOrigin::Client);
+            let registry = check_append(mode, AppendOrigin::Coordinator);
+            assert_eq!([client, registry, check_marker(mode)].map(|allowed| allowed.is_ok()), expected, "{mode:?}");
         }
     }
 }

@@ -239,3 +239,15 @@ fn a_quorum_recovery_stops_mirrored_topics_and_adopts_their_logs_as_mirrored() {
     assert!(cluster.mirror_history(TopicIdPartition { partition: 1, ..id }).is_open());
     assert!(cluster.send(action(&["t"], Resume)).unwrap_err().contains("resync"));
 }
+
+#[test]
+fn a_mirror_that_takes_over_the_schemas_ends_the_claim() {
+    use crate::schemas::{SCHEMAS_TOPIC, SchemasCommand};
+    let (mut cluster, _) = Cluster::mirroring(1);
+    submit(&mut cluster, ControllerCommand::Schemas(SchemasCommand::Create { replication_factor: 3 })).unwrap();
+    cluster.set_config(ConfigResource::topic(SCHEMAS_TOPIC), READ_ONLY, ConfigOp::Set("true".into())).unwrap();
+    cluster.send(creation(&[SCHEMAS_TOPIC])).unwrap();
+    assert_eq!(cluster.image.schema_registry(), None);
+    let refusal = submit(&mut cluster, ControllerCommand::Schemas(SchemasCommand::Adopt)).unwrap_err();
+    assert!(refusal.to_string().contains("rookery mirror promote"), "{refusal}");
+}

@@ -31,6 +31,7 @@ pub use topic::TOPIC_CONFIGS;
 
 use crate::mirror::READ_ONLY;
 use crate::record::{ConfigResource, ConfigResourceType};
+use crate::schemas::{CONTEXT_NAME, SCHEMAS_TOPIC, VALIDATION_CONFIGS};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -235,6 +236,13 @@ pub fn validate(resource: &ConfigResource, name: &str, value: &str) -> Result<()
     }
     if name == READ_ONLY && value == "true" && super::COORDINATOR_TOPICS.contains(&resource.name.as_str()) {
         return Err(Config(format!("the internal topic {} cannot be read-only", resource.name)));
+    }
+    let is_internal = resource.name == SCHEMAS_TOPIC || super::COORDINATOR_TOPICS.contains(&resource.name.as_str());
+    if is_internal && VALIDATION_CONFIGS.contains(&name) && value != def.default {
+        return Err(Config(format!("the internal topic {} cannot have schema validation", resource.name)));
+    }
+    if name == CONTEXT_NAME && (value.len() > 255 || value.trim_matches(':').contains([':', '*', '\n'])) {
+        return Err(Config(illegal("must be the name of one context, of at most 255 bytes".to_owned())));
     }
     def.kind.check(value).map_err(|why| match resource.kind {
         ConfigResourceType::Broker => Request(illegal(why)),

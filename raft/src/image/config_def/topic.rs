@@ -8,6 +8,9 @@ use super::{
     MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE,
 };
 use crate::mirror::READ_ONLY;
+use crate::schemas::{
+    CONTEXT_NAME, KEY_STRATEGY, KEY_VALIDATION, PAYLOAD_VALIDATION, STRATEGIES, VALUE_STRATEGY, VALUE_VALIDATION,
+};
 
 const CODECS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 const NEVER: &str = "9223372036854775807";
@@ -31,6 +34,11 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     def("compression.lz4.level", "compression.lz4.level", Int(1, 17), "9", Nothing("only one lz4 compression level is supported")),
     def("compression.type", "compression.type", OneOf(CODECS), "producer", Does("compression codec of stored batches; `producer` keeps the producer's codec")),
     def("compression.zstd.level", "compression.zstd.level", Int(-131_072, 22), "3", Does("compression level if `compression.type` is zstd")),
+    def(KEY_VALIDATION, "", Boolean, "false", Does("reject a record whose key lacks the id of a schema of its subject in the built-in schema registry; null keys pass")),
+    def(KEY_STRATEGY, "", OneOf(STRATEGIES), STRATEGIES[0], Does("how schema validation finds the subject of a key: `TopicNameStrategy`, `RecordNameStrategy` or `TopicRecordNameStrategy`, with or without Confluent's package name")),
+    def(CONTEXT_NAME, "", Text, "default", Does("the schema registry context in which this topic's schema ids are validated and decoded")),
+    def(VALUE_VALIDATION, "", Boolean, "false", Does("reject a record whose value lacks the id of a schema of its subject in the built-in schema registry; null values pass")),
+    def(VALUE_STRATEGY, "", OneOf(STRATEGIES), STRATEGIES[0], Does("how schema validation finds the subject of a value: `TopicNameStrategy`, `RecordNameStrategy` or `TopicRecordNameStrategy`, with or without Confluent's package name")),
     def("delete.retention.ms", "log.cleaner.delete.retention.ms", Long(0, LONG), "86400000", Does("minimum time that tombstones and transaction markers are kept after they are first compacted, in milliseconds")),
     def(DURABILITY, "", OneOf(&[DURABILITY_FSYNC, DURABILITY_OS]), DURABILITY_FSYNC, Does("Rookery extension: when a replica acknowledges a record. `fsync`: after syncing it to disk. `os`: after writing it to the page cache, which lowers latency if fsync is slow, but may lower throughput and may lose acknowledged records if several machines lose power at once")),
     def("errors.deadletterqueue.group.enable", "", Boolean, "false", Does("allow share groups to use this topic as their dead-letter topic")),
@@ -60,6 +68,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     def("remote.storage.enable", "", Disabled, "false", Nothing("there is no tiered storage, so only `false` is accepted")),
     def("retention.bytes", "log.retention.bytes", Long(i64::MIN, LONG), "-1", Does("how many bytes are kept per partition; -1 for no limit")),
     def("retention.ms", "log.retention.ms", Long(-1, LONG), "604800000", Does("how long records are kept, in milliseconds; -1 for no limit")),
+    def(PAYLOAD_VALIDATION, "", OneOf(&["off", "log", "enforce"]), "off", Does("Rookery extension: check keys and values whose schema ids are validated against their schemas. `log` reports a mismatch, and `enforce` rejects it. Without id validation it applies to values, and `log` rejects nothing")),
     def("segment.bytes", "log.segment.bytes", Int(1 << 20, INT), "1073741824", Nothing(SEGMENTS)),
     def("segment.index.bytes", "log.index.size.max.bytes", Int(4, INT), "10485760", Nothing(SEGMENTS)),
     def("segment.jitter.ms", "log.roll.jitter.ms", Long(0, LONG), "0", Nothing(SEGMENTS)),

@@ -99,6 +99,14 @@ fn each_rewrite_jumps_every_number_and_leaves_no_leader() {
 }
 
 #[test]
+fn two_rewrites_of_one_source_get_different_schema_id_epochs() {
+    let source = read(&old_log(0)).unwrap();
+    let [first, second] = [1, 2]
+        .map(|id| rewritten(&Rewrite { term_id: TermId(id), ..sole_voter() }, &source).unwrap().image.topics.registry);
+    assert!(first != second && first != source.image.topics.registry);
+}
+
+#[test]
 fn a_new_cluster_is_equal_on_each_node_and_knows_no_old_broker() {
     let source = read(&old_log(0)).unwrap();
     let rewrite = Rewrite { new_cluster_id: Some(ClusterId::random()), ..sole_voter() };

@@ -1,0 +1,44 @@
+//! The topic configs of schema validation, and those of a claimed `_schemas`.
+
+use crate::image::MetadataImage;
+use crate::image::config_def::{DURABILITY, DURABILITY_FSYNC, UNCLEAN_LEADER_ELECTION_ENABLE};
+
+pub const KEY_VALIDATION: &str = "confluent.key.schema.validation";
+pub const VALUE_VALIDATION: &str = "confluent.value.schema.validation";
+pub const KEY_STRATEGY: &str = "confluent.key.subject.name.strategy";
+pub const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
+pub const CONTEXT_NAME: &str = "confluent.schema.validation.context.name";
+pub const PAYLOAD_VALIDATION: &str = "rookery.schema.validation.payload";
+
+pub const VALIDATION_CONFIGS: [&str; 6] =
+    [KEY_VALIDATION, VALUE_VALIDATION, KEY_STRATEGY, VALUE_STRATEGY, CONTEXT_NAME, PAYLOAD_VALIDATION];
+
+/// The first is the default.
+pub(crate) const STRATEGIES: &[&str] = &[
+    "io.confluent.kafka.serializers.subject.TopicNameStrategy",
+    "io.confluent.kafka.serializers.subject.RecordNameStrategy",
+    "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
+    "TopicNameStrategy",
+    "RecordNameStrategy",
+    "TopicRecordNameStrategy",
+];
+
+/// Set on the claimed topic, so that no default of the cluster or a broker applies.
+pub(crate) const PINNED_CONFIGS: [(&str, &str); 5] = [
+    ("cleanup.policy", "compact"),
+    // A year: a node that misses a tombstone keeps serving the deleted version.
+    ("delete.retention.ms", "31536000000"),
+    (DURABILITY, DURABILITY_FSYNC),
+    ("max.message.bytes", "8388608"),
+    (UNCLEAN_LEADER_ELECTION_ENABLE, "false"),
+];
+
+impl MetadataImage {
+    /// The context of a topic's schemas, without a leading dot. Empty for the default context.
+    #[doc(hidden)]
+    pub fn schema_context(&self, topic: &str) -> &str {
+        let name = self.configs.topic(topic, CONTEXT_NAME).filter(|name| *name != "default").unwrap_or_default();
+        let name = name.trim_matches(':');
+        name.strip_prefix('.').unwrap_or(name)
+    }
+}
