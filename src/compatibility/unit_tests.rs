@@ -17,6 +17,12 @@ pub fn of_config(name: &str) -> Option<&'static str> {
         "authorizer.class.name" => "every_version_of_every_api_is_authorized_as_in_kafka",
         "slow.disk.threshold.ms" => "a_slow_disk_leaves_the_isr_until_it_is_needed_or_detection_is_off",
         "read.only" => "a_read_only_topic_refuses_a_produce_and_names_the_cause",
+        "confluent.key.schema.validation"
+        | "confluent.key.subject.name.strategy"
+        | "confluent.schema.validation.context.name"
+        | "confluent.value.schema.validation"
+        | "confluent.value.subject.name.strategy" => "an_id_must_belong_to_the_subject_of_its_strategy_and_context",
+        "rookery.schema.validation.payload" => "each_mode_refuses_only_its_records_and_names_the_field",
         "balancer.mode" => "only_mode_full_evens_out_load_and_mode_off_has_no_timer",
         "balancer.enable" => "a_topic_that_opts_out_is_not_repaired",
         "balancer.heal.delay.ms" | "balancer.copies.per.broker" => {

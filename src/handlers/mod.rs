@@ -140,6 +140,7 @@ mod renew_delegation_token;
 mod request;
 mod sasl_authenticate;
 mod sasl_handshake;
+mod schema_validation;
 mod share_acknowledge;
 mod share_delivery;
 mod share_fetch;
@@ -160,6 +161,7 @@ use rookery_broker::Broker;
 use rookery_coordinator::ReplicaLog;
 use rookery_coordinator::group::GroupCoordinator;
 use rookery_coordinator::transaction::TransactionCoordinator;
+use rookery_registry::Registry;
 use rookery_replica::{ProducerAdmission, ReplicaManager};
 use rookery_security::Security;
 use rookery_security::acl::Authorizer;
@@ -178,6 +180,7 @@ pub struct Handlers {
     transactions: Option<Arc<TransactionCoordinator>>,
     share: Option<Arc<share_delivery::ShareDelivery>>,
     security: Option<Arc<Security>>,
+    schemas: Option<Arc<schema_validation::SchemaValidator>>,
 }
 
 impl Handlers {
@@ -199,12 +202,19 @@ impl Handlers {
             transactions: None,
             share: None,
             security: None,
+            schemas: None,
         }
     }
 
     /// Without it, the handlers apply no ACLs and no quotas, and audit nothing.
     pub(crate) fn with_security(self, security: Arc<Security>) -> Self {
         Self { security: Some(security), ..self }
+    }
+
+    /// Without a registry, Produce refuses the records of topics that validate schemas.
+    pub(crate) fn with_schemas(self, registry: Arc<Registry>) -> Self {
+        let validator = schema_validation::SchemaValidator::new(registry, self.replicas.unpackers().clone());
+        Self { schemas: Some(Arc::new(validator)), ..self }
     }
 
     fn authorizer(&self) -> Option<Arc<Authorizer>> {

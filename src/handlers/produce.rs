@@ -19,6 +19,7 @@ use super::outcome::{Completion, Outcome};
 use super::produce_config::ProduceConfig;
 use super::produce_verification::{Unverified, Verifications};
 use super::record_validation::{RecordRules, RecordValidator};
+use super::schema_validation::{BatchCheck, CaughtUp, SchemaRefusal, SchemaRules};
 use crate::net::count_errors;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -38,7 +39,9 @@ use rookery_protocol::messages::{ApiKey, ProduceRequest, ProduceResponse};
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::TopicImage;
-use rookery_replica::{AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, ReplicaError, RequiredAcks};
+use rookery_replica::{
+    AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, Partition, ReplicaError, RequiredAcks,
+};
 use rookery_storage::{AppendInfo, AppendOrigin, CheckedAppendError, LeaderRecords, StorageError};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -78,6 +81,13 @@ impl Refusal {
     }
 }
 
+fn record_error(index: usize, message: String) -> BatchIndexAndErrorMessage {
+    BatchIndexAndErrorMessage {
+        batch_index: i32::try_from(index).unwrap_or(i32::MAX),
+        batch_index_error_message: Some(message.into()),
+    }
+}
+
 impl From<ErrorCode> for Refusal {
     fn from(code: ErrorCode) -> Self {
         Self { code: code.code(), message: None, records: Vec::new() }
@@ -102,10 +112,7 @@ impl From<BatchError> for Refusal {
 
 impl From<InvalidRecords> for Refusal {
     fn from(invalid: InvalidRecords) -> Self {
-        let named = invalid.records.into_iter().map(|(index, error)| BatchIndexAndErrorMessage {
-            batch_index: i32::try_from(index).unwrap_or(i32::MAX),
-            batch_index_error_message: Some(error.to_string().into()),
-        });
+        let named = invalid.records.into_iter().map(|(index, error)| record_error(index, error.to_string()));
         Self { records: named.collect(), ..invalid.error.into() }
     }
 }
@@ -140,6 +147,7 @@ struct Shared<'a> {
     version: i16,
     validator: RecordValidator<'a>,
     verifications: Verifications,
+    caught_up: CaughtUp,
     /// Only if the session awaits them.
     local_writes: Option<Vec<oneshot::Receiver<Result<(), StorageError>>>>,
 }
@@ -170,7 +178,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     let verifications = Verifications::of(handlers, &image, &request, version, by_id).await;
     let validator = RecordValidator::new(handlers.replicas.unpackers());
     let local_writes = context.session.awaits_local_writes.then(Vec::new);
-    let mut shared = Shared { version, validator, verifications, local_writes };
+    let mut shared = Shared { version, validator, verifications, caught_up: None, local_writes };
     let mut record_errors_left = RECORD_ERRORS_MAX;
     for topic in request.topic_data {
         let named = NamedTopic::new(by_id, &topic.name, topic.topic_id);
@@ -313,8 +321,13 @@ async fn append(
             "a producer may not set the timestamp type LogAppendTime",
         ));
     }
-    let rules = RecordRules::new(config);
-    let batch = shared.validator.validate(batch, rules).await.ok_or(ErrorCode::NotLeaderOrFollower)??;
+    let batch = if let Some(rules) = config.schemas {
+        // Boxed, so that it does not enlarge the future of every request.
+        Box::pin(validate_schemas(handlers, config, rules, shared, topic, &partition, batch)).await?
+    } else {
+        let validated = shared.validator.validate(batch, RecordRules::new(config), ()).await;
+        validated.ok_or(ErrorCode::NotLeaderOrFollower)??.0
+    };
     let how = AppendRequest { acks, timestamp_type, origin: AppendOrigin::Client, leader_epoch: LeaderEpoch::NONE };
     let header = *batch.header();
     if handlers.producers.as_ref().is_some_and(|producers| !producers.admit(&partition, header.producer_id)) {
@@ -329,6 +342,38 @@ async fn append(
         writes.push(partition.log().when_written());
     }
     Ok(appended)
+}
+
+/// Validates the records and their schemas, and returns the batch as the log stores it.
+async fn validate_schemas(
+    handlers: &Handlers,
+    config: &ProduceConfig,
+    rules: SchemaRules,
+    shared: &mut Shared<'_>,
+    topic: &TopicImage,
+    partition: &Partition,
+    batch: RecordBatch,
+) -> Result<RecordBatch, Refusal> {
+    let Some(validator) = &handlers.schemas else {
+        return Err(Refusal::new(ErrorCode::PolicyViolation, "this broker has no schema registry"));
+    };
+    let header = *batch.header();
+    let image = handlers.broker.image();
+    let context = image.schema_context(&topic.name);
+    let check = BatchCheck { validator, topic, context, rules, caught_up: &mut shared.caught_up };
+    check.run(&mut shared.validator, RecordRules::new(config), batch).await.map_err(|refusal| match refusal {
+        SchemaRefusal::Batch(invalid) => invalid.into(),
+        SchemaRefusal::Records(records) => {
+            let message = records.first().map(|(_, why)| why.clone());
+            let records = records.into_iter().map(|(index, why)| record_error(index, why)).collect();
+            Refusal { code: ErrorCode::InvalidRecord.code(), message, records }
+        }
+        SchemaRefusal::Unavailable(why) => {
+            // Every client retries this error with the same sequence.
+            partition.note_unverified(&header, &ReplicaError::NotEnoughReplicas);
+            Refusal::new(ErrorCode::NotEnoughReplicas, format!("cannot validate schemas now: {why}"))
+        }
+    })
 }
 
 /// With acks=0 the client hears nothing, unless something went wrong: then the connection closes, and it looks again.

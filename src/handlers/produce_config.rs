@@ -6,6 +6,7 @@
 //! change applies to the first request that sees the new image, and a deleted topic leaves no entry
 //! once that request has run.
 
+use super::schema_validation::SchemaRules;
 use parking_lot::RwLock;
 use rookery_protocol::batch::TimestampType;
 use rookery_protocol::compression::Compression;
@@ -37,6 +38,8 @@ pub struct ProduceConfig {
     pub is_compacted: bool,
     /// Whether `durability` is `fsync`.
     pub fsync: bool,
+    /// `None` unless the topic validates schemas.
+    pub schemas: Option<SchemaRules>,
 }
 
 impl ProduceConfig {
@@ -65,6 +68,7 @@ impl ProduceConfig {
             level,
             is_compacted: image.is_compacted(topic),
             fsync: image.durability(topic) != DURABILITY_OS,
+            schemas: SchemaRules::of(image, topic),
         }
     }
 }

@@ -6,7 +6,9 @@
 
 use super::produce_config::ProduceConfig;
 use rookery_base::clock;
-use rookery_protocol::batch::{BatchError, InvalidRecords, ProduceRules, RecordBatch, TimestampType, ValidatedBatch};
+use rookery_protocol::batch::{
+    BatchError, InvalidRecords, ProduceRules, RecordBatch, RecordInspector, TimestampType, ValidatedBatch,
+};
 use rookery_protocol::compression::{Compression, DecompressionLimits};
 use rookery_replica::Unpackers;
 use std::time::{Duration, Instant};
@@ -50,9 +52,20 @@ impl RecordRules {
         Self { rules, record_bytes_max: config.record_bytes_max, codec: config.codec, level: config.level }
     }
 
-    fn validate(&self, batch: RecordBatch, limits: DecompressionLimits) -> Result<ValidatedBatch, InvalidRecords> {
-        batch.validate_records(&self.rules, DecompressionLimits { record_bytes: self.record_bytes_max, ..limits })
+    fn validate<I: RecordInspector>(
+        &self,
+        batch: RecordBatch,
+        limits: DecompressionLimits,
+        mut inspector: I,
+    ) -> Result<(ValidatedBatch, I), InvalidRecords> {
+        let limits = DecompressionLimits { record_bytes: self.record_bytes_max, ..limits };
+        Ok((batch.validate_and_inspect(&self.rules, limits, &mut inspector)?, inspector))
     }
+}
+
+/// Divides a seat's memory between the codec and an inspector's copy of a record.
+pub fn for_inspection(limits: DecompressionLimits) -> DecompressionLimits {
+    DecompressionLimits { memory_bytes: limits.memory_bytes / 2, ..limits }
 }
 
 /// Validates the batches of one request.
@@ -67,20 +80,23 @@ impl<'a> RecordValidator<'a> {
         Self { unpackers, inline_time: Duration::ZERO }
     }
 
-    /// The batch as the log stores it. `None` means that the process is ending.
-    pub async fn validate(
+    /// The batch as the log stores it, and `inspector` after one pass over its records. `None`
+    /// means that the process is ending.
+    pub async fn validate<I: RecordInspector + Clone + Send + 'static>(
         &mut self,
         batch: RecordBatch,
         rules: RecordRules,
-    ) -> Option<Result<RecordBatch, InvalidRecords>> {
+        inspector: I,
+    ) -> Option<Result<(RecordBatch, I), InvalidRecords>> {
         let sent = match batch.header().compression() {
             Ok(codec) => codec,
             Err(error) => return Some(Err(error.into())),
         };
         let codec = rules.codec.unwrap_or(sent);
         let (level, batch_bytes_max) = (rules.level, rules.rules.batch_bytes_max);
-        let store =
-            move |valid: ValidatedBatch, limits| Ok(valid.into_stored(codec, level, batch_bytes_max, limits)?);
+        let store = move |valid: ValidatedBatch, inspector: I, limits| {
+            Ok((valid.into_stored(codec, level, batch_bytes_max, limits)?, inspector))
+        };
         let needs_more = |invalid: &InvalidRecords| BatchError::is_beyond_limit(&invalid.error);
 
         let inline_max = if sent == Compression::None { INLINE_BYTES } else { INLINE_COMPRESSED_BYTES };
@@ -93,15 +109,19 @@ impl<'a> RecordValidator<'a> {
             }
             let limits = DecompressionLimits::of(INLINE_PLAIN_BYTES);
             let started = Instant::now();
-            let validated = rules.validate(batch.clone(), limits);
+            let validated = rules.validate(batch.clone(), limits, inspector.clone());
             self.inline_time += started.elapsed();
             match validated {
-                Ok(valid) if !valid.needs_rewrite(codec) => return Some(store(valid, limits)),
+                Ok((valid, inspector)) if !valid.needs_rewrite(codec) => return Some(store(valid, inspector, limits)),
                 Err(invalid) if !needs_more(&invalid) => return Some(Err(invalid)),
                 _ => {}
             }
         }
-        let work = move |limits| store(rules.validate(batch, limits)?, limits);
+        let work = move |limits| {
+            let scan_limits = if I::IS_ACTIVE { for_inspection(limits) } else { limits };
+            let (valid, inspector) = rules.validate(batch, scan_limits, inspector)?;
+            store(valid, inspector, limits)
+        };
         // Boxed, because every request allocates and copies the future that contains this one.
         Box::pin(self.unpackers.stream(None, work, needs_more)).await
     }

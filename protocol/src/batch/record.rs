@@ -37,11 +37,25 @@ impl RecordRef<'_> {
 /// U+FFFD in its place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeaders<'a> {
-    left: usize,
-    bytes: Cursor<'a>,
+    pub(super) left: usize,
+    pub(super) bytes: Cursor<'a>,
 }
 
 impl<'a> RecordHeaders<'a> {
+    /// The value of the last header with this name, unless that is null.
+    #[doc(hidden)]
+    #[inline]
+    pub fn last_value(mut self, name: &str) -> Option<&'a [u8]> {
+        let mut last = None;
+        while let Some((key, value)) = self.next_raw() {
+            if key == name.as_bytes() {
+                last = value;
+            }
+        }
+        last
+    }
+
+    #[inline]
     fn next_raw(&mut self) -> Option<(&'a [u8], Option<&'a [u8]>)> {
         self.left = self.left.checked_sub(1)?;
         Some(self.bytes.header().expect("headers were checked when the record was read"))

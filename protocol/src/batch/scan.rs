@@ -1,10 +1,10 @@
 //! [`RecordBatch::scan_records`]: walks a batch's records as a stream, without holding any in
-//! memory.
+//! memory. Only a [`RecordInspector`] needs a copy of a record that spans several chunks.
 
 use std::ops::ControlFlow;
 
-use super::record_format::{Cursor, RecordInput, TRAILING_BYTES, TRUNCATED};
-use super::{BatchError, HEADER_BYTES, RecordBatch};
+use super::record_format::{Cursor, Fields, RecordInput, TRAILING_BYTES, TRUNCATED};
+use super::{BatchError, HEADER_BYTES, RecordBatch, RecordHeaders, RecordRef};
 use crate::compression::{CompressionError, DecompressionLimits, Decompressor};
 
 const TOO_LARGE: &str = "it is larger than max.decompressed.message.bytes";
@@ -23,6 +23,22 @@ pub struct ScannedRecord {
     pub has_key: bool,
 }
 
+/// Reads the keys, values and headers of well-formed records during a scan. The scan may then use
+/// its memory limit twice: for the codec, and for one record.
+pub trait RecordInspector {
+    /// If false, the inspection is compiled out of the scan.
+    const IS_ACTIVE: bool = true;
+
+    /// `index` is the record's position in the batch. Its offset delta is unchecked.
+    fn inspect(&mut self, index: usize, record: &RecordRef<'_>);
+}
+
+impl RecordInspector for () {
+    const IS_ACTIVE: bool = false;
+
+    fn inspect(&mut self, _: usize, _: &RecordRef<'_>) {}
+}
+
 impl RecordBatch {
     /// Calls `visit` for each record until it breaks, and returns the decompressed size of the
     /// records visited. It is an error if there are more or fewer records than the header says.
@@ -31,17 +47,29 @@ impl RecordBatch {
         limits: DecompressionLimits,
         visit: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<usize, BatchError> {
-        self.scan_stream(&mut self.decompressor(limits)?, visit)
+        self.scan_stream(&mut self.decompressor(limits)?, &mut (), visit)
     }
 
-    pub(super) fn scan_stream(
+    /// Passes every record to `inspector`.
+    #[doc(hidden)]
+    pub fn inspect_records(
+        &self,
+        limits: DecompressionLimits,
+        inspector: &mut impl RecordInspector,
+    ) -> Result<(), BatchError> {
+        self.scan_stream(&mut self.decompressor(limits)?, inspector, |_| ControlFlow::Continue(())).map(drop)
+    }
+
+    pub(super) fn scan_stream<I: RecordInspector>(
         &self,
         stream: &mut Decompressor<'_>,
+        inspector: &mut I,
         mut visit: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<usize, BatchError> {
         let count = usize::try_from(self.header().records_count).unwrap_or(0);
         let record_bytes_max = stream.record_bytes_max();
         let mut index = 0;
+        let mut copy = Vec::new();
         let mut flow = ControlFlow::Continue(());
         while index < count && flow.is_continue() {
             // Most records lie within one chunk, where they are parsed in place.
@@ -59,14 +87,21 @@ impl RecordBatch {
                 if body.len() > record_bytes_max {
                     return Err(BatchError::MalformedRecord { index, what: TOO_LARGE });
                 }
-                flow =
-                    visit(scan(&mut Cursor(body), index).map_err(|what| BatchError::MalformedRecord { index, what })?);
+                let record =
+                    if I::IS_ACTIVE { inspect(body, index, inspector) } else { scan(&mut Cursor(body), index) };
+                flow = visit(record.map_err(|what| BatchError::MalformedRecord { index, what })?);
                 rest = after;
                 index += 1;
             }
             match chunk.len() - rest.0.len() {
                 0 => {
-                    flow = visit(StreamedRecord::parse(stream, index, |record| scan(record, index))?);
+                    flow = visit(StreamedRecord::parse(stream, index, |record| {
+                        if !I::IS_ACTIVE {
+                            return scan(record, index);
+                        }
+                        record.copy_to(&mut copy)?;
+                        inspect(&copy, index, inspector)
+                    })?);
                     index += 1;
                 }
                 parsed => stream.consume(parsed),
@@ -89,6 +124,16 @@ fn scan(body: &mut impl RecordInput, index: usize) -> Result<ScannedRecord, &'st
     body.skip_headers(fields.header_count)?;
     let has_key = fields.key.is_some();
     Ok(ScannedRecord { index, timestamp_delta: fields.timestamp_delta, offset_delta: fields.offset_delta, has_key })
+}
+
+#[inline(always)]
+fn inspect(body: &[u8], index: usize, inspector: &mut impl RecordInspector) -> Result<ScannedRecord, &'static str> {
+    let mut body = Cursor(body);
+    let Fields { timestamp_delta, offset_delta, key, value, header_count } = body.fields()?;
+    let headers = RecordHeaders { left: header_count, bytes: body };
+    body.skip_headers(header_count)?;
+    inspector.inspect(index, &RecordRef { timestamp_delta, offset_delta, key, value, headers });
+    Ok(ScannedRecord { index, timestamp_delta, offset_delta, has_key: key.is_some() })
 }
 
 /// The body of one record, which may span many chunks of a stream.
@@ -118,6 +163,16 @@ impl<'s, 'a> StreamedRecord<'s, 'a> {
             Err(what) => Err(what),
         };
         parsed.map_err(|what| record.failure.map_or(BatchError::MalformedRecord { index, what }, BatchError::from))
+    }
+
+    /// Reserves nothing in advance, because the record's length is untrusted.
+    fn copy_to(&mut self, copy: &mut Vec<u8>) -> Result<(), &'static str> {
+        if let Err(error) = self.stream.allow_copy(self.remaining) {
+            self.failure = Some(error);
+            return Err(TRUNCATED);
+        }
+        copy.clear();
+        self.read(self.remaining, |piece| copy.extend_from_slice(piece))
     }
 
     /// Passes the next `length` bytes to `visit`, in pieces.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use super::rewrite::Rewrite;
-use super::{BatchError, HEADER_BYTES, NO_SEQUENCE, RecordBatch, RecordBatches, TimestampType};
+use super::{BatchError, HEADER_BYTES, NO_SEQUENCE, RecordBatch, RecordBatches, RecordInspector, TimestampType};
 use crate::compression::{Compression, DecompressionLimits};
 
 /// Timestamp of a record that has none: Kafka lets it pass every range.
@@ -124,7 +124,7 @@ impl RecordBatch {
         batch.check_produced_header(rules)?;
         if rules.every_record || rules.keys_required {
             let limits = DecompressionLimits::of(rules.plain_bytes_max);
-            let scanned = batch.check_records(rules, limits).map_err(|invalid| invalid.error)?;
+            let scanned = batch.check_records(rules, limits, &mut ()).map_err(|invalid| invalid.error)?;
             if let Some(index) = scanned.first_misnumbered {
                 return Err(BatchError::MalformedRecord { index, what: "its offset is not consecutive" });
             }
@@ -166,7 +166,18 @@ impl RecordBatch {
         rules: &ProduceRules,
         limits: DecompressionLimits,
     ) -> Result<ValidatedBatch, InvalidRecords> {
-        let scanned = self.check_records(rules, limits)?;
+        self.validate_and_inspect(rules, limits, &mut ())
+    }
+
+    /// [`Self::validate_records`], which also passes the records to `inspector`.
+    #[doc(hidden)]
+    pub fn validate_and_inspect(
+        self,
+        rules: &ProduceRules,
+        limits: DecompressionLimits,
+        inspector: &mut impl RecordInspector,
+    ) -> Result<ValidatedBatch, InvalidRecords> {
+        let scanned = self.check_records(rules, limits, inspector)?;
         Ok(ValidatedBatch {
             batch: self.assign_create_time(scanned.max_timestamp),
             plain_bytes: scanned.plain_bytes,
@@ -175,7 +186,12 @@ impl RecordBatch {
         })
     }
 
-    fn check_records(&self, rules: &ProduceRules, limits: DecompressionLimits) -> Result<Scanned, InvalidRecords> {
+    fn check_records(
+        &self,
+        rules: &ProduceRules,
+        limits: DecompressionLimits,
+        inspector: &mut impl RecordInspector,
+    ) -> Result<Scanned, InvalidRecords> {
         let header = self.header();
         header.compression()?.check_framing(&self.bytes()[HEADER_BYTES..]).map_err(BatchError::from)?;
         let mut max_timestamp = NO_TIMESTAMP;
@@ -183,7 +199,7 @@ impl RecordBatch {
         let mut records = Vec::new();
         let mut stream = self.decompressor(limits)?;
         stream.check_portability();
-        let scanned = self.scan_stream(&mut stream, |record| {
+        let scanned = self.scan_stream(&mut stream, inspector, |record| {
             let index = record.index;
             let timestamp = header.base_timestamp.wrapping_add(record.timestamp_delta);
             max_timestamp = max_timestamp.max(timestamp);

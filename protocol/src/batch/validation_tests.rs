@@ -274,3 +274,28 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_inspector_sees_whole_records_across_chunks_within_the_memory_limit() {
+    struct Sizes(Vec<usize>);
+    impl RecordInspector for Sizes {
+        fn inspect(&mut self, index: usize, record: &RecordRef<'_>) {
+            assert_eq!((index, record.headers.last_value("h")), (self.0.len(), Some(&b"last"[..])));
+            self.0.push(record.value.unwrap().len());
+        }
+    }
+    let sizes = [0, 70_000, 3, 1_200_000, 5];
+    for codec in Compression::ALL {
+        let mut builder = RecordBatchBuilder::new().compression(codec);
+        for size in sizes {
+            builder.push(0, None, Some(&vec![7; size]), &[("h", None), ("h", Some(&b"last"[..])), ("i", None)]);
+        }
+        let batch = builder.build().unwrap();
+        let mut seen = Sizes(Vec::new());
+        batch.clone().validate_and_inspect(&ProduceRules::default(), LIMITS, &mut seen).unwrap();
+        assert_eq!(seen.0, sizes, "{codec}");
+        let tight = DecompressionLimits { memory_bytes: 1 << 20, ..LIMITS };
+        let inspected = batch.inspect_records(tight, &mut Sizes(Vec::new()));
+        assert_eq!(inspected.is_err_and(|error| error.is_beyond_limit()), codec != Compression::None, "{codec}");
+    }
+}

@@ -143,6 +143,11 @@ impl<'a> Decompressor<'a> {
         Ok(())
     }
 
+    /// Fails if a copy of `bytes` of output would exceed the memory limit.
+    pub fn allow_copy(&self, bytes: usize) -> Result<(), CompressionError> {
+        if bytes > self.limits.memory_bytes { Err(self.too_large(self.limits.memory_bytes)) } else { Ok(()) }
+    }
+
     #[inline]
     fn unread(&self) -> &[u8] {
         if self.unread_input.is_empty() {

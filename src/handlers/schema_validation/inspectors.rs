@@ -1,0 +1,137 @@
+//! The two passes over a batch's records.
+
+use super::rules::{Mode, SchemaRules};
+use rookery_protocol::batch::{RecordInspector, RecordRef};
+use rookery_schema::Schema;
+use rookery_schema::wire::{Framed, Part, SchemaId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::sync::Arc;
+
+/// The order of every array with two items.
+pub(super) const PARTS: [Part; 2] = [Part::Key, Part::Value];
+/// The most schemas among a batch's keys, or its values.
+const IDS_MAX: usize = 256;
+/// The check of a batch ends at this many refused records.
+const REFUSED_MAX: usize = 100;
+const MESSAGE_CHARS_MAX: usize = 2000;
+
+/// Calls `visit` with the position in [`PARTS`] of each validated part that is not null.
+#[inline(always)]
+fn for_each_part<'a>(rules: SchemaRules, record: &RecordRef<'a>, mut visit: impl FnMut(usize, Option<Framed<'a>>)) {
+    if let (Some(_), Some(key)) = (rules.strategies[0], record.key) {
+        visit(0, Framed::read(key, record.headers.last_value(Part::Key.header())));
+    }
+    if let (Some(_), Some(value)) = (rules.strategies[1], record.value) {
+        visit(1, Framed::read(value, record.headers.last_value(Part::Value.header())));
+    }
+}
+
+/// The first pass, which collects the distinct schema ids.
+#[derive(Clone)]
+pub(super) struct UsedIds {
+    rules: SchemaRules,
+    last: [Option<SchemaId>; 2],
+    pub ids: [BTreeSet<SchemaId>; 2],
+    /// Whether each validated part has one of `ids`.
+    pub is_complete: bool,
+}
+
+impl UsedIds {
+    pub fn new(rules: SchemaRules) -> Self {
+        Self { rules, last: [None; 2], ids: Default::default(), is_complete: true }
+    }
+
+    #[inline(never)]
+    fn add(&mut self, part: usize, id: SchemaId) {
+        self.last[part] = Some(id);
+        if self.ids[part].len() < IDS_MAX {
+            self.ids[part].insert(id);
+        } else {
+            self.is_complete &= self.ids[part].contains(&id);
+        }
+    }
+}
+
+impl RecordInspector for UsedIds {
+    #[inline(always)]
+    fn inspect(&mut self, _: usize, record: &RecordRef<'_>) {
+        for_each_part(self.rules, record, |part, framed| match framed {
+            Some(framed) if self.last[part] == Some(framed.id) => {}
+            Some(framed) => self.add(part, framed.id),
+            None => self.is_complete = false,
+        });
+    }
+}
+
+/// What the registry has for one schema id.
+#[derive(Clone)]
+pub(super) enum Resolution {
+    /// The id is valid, and payloads are not checked.
+    Valid,
+    /// The id is valid. The error says why its schema cannot check a payload.
+    Parsed(Result<Arc<Schema>, String>),
+    Invalid(String),
+}
+
+pub(super) type Resolutions = [BTreeMap<SchemaId, Resolution>; 2];
+
+/// The second pass, which checks payloads and names the invalid records.
+#[derive(Clone)]
+pub(super) struct RecordCheck {
+    pub rules: SchemaRules,
+    pub resolutions: Resolutions,
+    pub findings: Findings,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Findings {
+    /// Each record once, by its index.
+    pub refused: Vec<(usize, String)>,
+    /// The invalid keys and values that the topic accepts.
+    pub logged: u64,
+    pub first_logged: Option<String>,
+}
+
+impl Findings {
+    fn add(&mut self, index: usize, part: Part, refuses: bool, problem: &dyn Display) {
+        let message = || -> String {
+            format!("record {index}, {}: {problem}", part.name()).chars().take(MESSAGE_CHARS_MAX).collect()
+        };
+        if !refuses {
+            self.logged += 1;
+            self.first_logged.get_or_insert_with(message);
+        } else if self.refused.last().is_none_or(|(last, _)| *last != index) {
+            self.refused.push((index, message()));
+        }
+    }
+}
+
+impl RecordInspector for RecordCheck {
+    fn inspect(&mut self, index: usize, record: &RecordRef<'_>) {
+        let Self { rules, resolutions, findings } = self;
+        if findings.refused.len() == REFUSED_MAX {
+            return;
+        }
+        let refuses_ids = rules.mode != Mode::Trial;
+        let refuses_payloads = rules.mode == Mode::Enforce;
+        for_each_part(*rules, record, |part, framed| {
+            let mut fail = |refuses: bool, problem: &dyn Display| findings.add(index, PARTS[part], refuses, problem);
+            let Some(framed) = framed else {
+                return fail(refuses_ids, &"it has no schema id; use a schema registry serializer");
+            };
+            match resolutions[part].get(&framed.id) {
+                Some(Resolution::Valid) => {}
+                Some(Resolution::Parsed(Ok(schema))) => {
+                    let body = framed.body(schema.format());
+                    if let Err(error) = body.and_then(|body| schema.validate(&body.message, body.payload)) {
+                        fail(refuses_payloads, &format_args!("it does not match schema {}: {error}", framed.id));
+                    }
+                }
+                Some(Resolution::Parsed(Err(why))) => fail(refuses_payloads, why),
+                Some(Resolution::Invalid(why)) => fail(refuses_ids, why),
+                None => fail(refuses_ids, &format_args!("the batch has over {IDS_MAX} schema ids; send smaller ones")),
+            }
+        });
+    }
+}

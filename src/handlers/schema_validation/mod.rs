@@ -1,0 +1,205 @@
+//! Validates produced records against the schema registry.
+//!
+//! | step | runs | for |
+//! |---|---|---|
+//! | collect the distinct schema ids | within the scan of `record_validation` | every batch |
+//! | check the subject of each id | on the connection's task | every batch |
+//! | check each record | on a blocking thread | payloads, or a batch with an invalid id |
+//!
+//! Null keys and values pass. Markers, mirrored batches and dead letters do not go through Produce.
+//!
+//! # Invariants
+//!
+//! 1. An id is refused only after the registry has caught up. If it cannot, the client retries.
+//! 2. A trial refuses no batch, even if the registry is unavailable.
+//! 3. At most one check of records uses the [`Unpackers`], which other topics need too.
+
+mod inspectors;
+mod rules;
+mod subjects;
+
+pub use rules::SchemaRules;
+
+use super::record_validation::{RecordRules, RecordValidator, for_inspection};
+use inspectors::{Findings, PARTS, RecordCheck, Resolution, Resolutions, UsedIds};
+use parking_lot::Mutex;
+use rookery_protocol::batch::{BatchError, InvalidRecords, RecordBatch};
+use rookery_protocol::compression::DecompressionLimits;
+use rookery_raft::ids::TopicId;
+use rookery_raft::image::TopicImage;
+use rookery_registry::{Catalog, Registry, RegistryError};
+use rookery_replica::Unpackers;
+use rookery_storage::blocking;
+use rules::Mode;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::thread::available_parallelism;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout};
+
+/// The most that a batch may decompress to without the [`Unpackers`].
+const SMALL_PLAIN_BYTES: usize = 2 << 20;
+/// How long a trial waits for the registry, and how long all trials pause if that fails.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(2);
+const TRIAL_PAUSE: Duration = Duration::from_secs(30);
+/// Between two warnings about one topic.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The result of a request's one attempt to catch up with the registry, if it has needed one.
+pub type CaughtUp = Option<Box<Result<Arc<Catalog>, RegistryError>>>;
+
+pub enum SchemaRefusal {
+    /// The batch is invalid whatever its schemas, or too large to check.
+    Batch(InvalidRecords),
+    /// Each invalid record's index and message.
+    Records(Vec<(usize, String)>),
+    /// The client must retry.
+    Unavailable(String),
+}
+
+fn stopping() -> SchemaRefusal {
+    SchemaRefusal::Unavailable("the broker is stopping".to_owned())
+}
+
+/// What the checks of one broker share.
+pub struct SchemaValidator {
+    registry: Arc<Registry>,
+    unpackers: Unpackers,
+    small_checks: Arc<Semaphore>,
+    large_checks: Arc<Semaphore>,
+    /// Holds only recent warnings.
+    warned_at: Mutex<BTreeMap<TopicId, Instant>>,
+    /// When a trial last failed to reach the registry.
+    trial_failed_at: Mutex<Option<Instant>>,
+}
+
+impl SchemaValidator {
+    pub fn new(registry: Arc<Registry>, unpackers: Unpackers) -> Self {
+        let threads = (available_parallelism().map_or(1, usize::from) / 2).clamp(2, 16);
+        Self {
+            registry,
+            unpackers,
+            small_checks: Arc::new(Semaphore::new(threads)),
+            large_checks: Arc::new(Semaphore::new(1)),
+            warned_at: Mutex::default(),
+            trial_failed_at: Mutex::default(),
+        }
+    }
+
+    /// `None` means that the process is ending.
+    async fn check_records(&self, batch: RecordBatch, check: RecordCheck) -> Option<Result<Findings, BatchError>> {
+        // The work owns its permit, because it continues if the connection closes.
+        let work = |permit: OwnedSemaphorePermit| {
+            let permit = Arc::new(permit);
+            let batch = batch.clone();
+            let mut check = check.clone();
+            move |limits: DecompressionLimits| {
+                let _permit = permit;
+                batch.inspect_records(limits, &mut check).map(|()| check.findings)
+            }
+        };
+        let small = work(self.small_checks.clone().acquire_owned().await.ok()?);
+        match blocking(move || small(DecompressionLimits::of(SMALL_PLAIN_BYTES))).await? {
+            Err(error) if error.is_beyond_limit() => {}
+            done => return Some(done),
+        }
+        let large = work(self.large_checks.clone().acquire_owned().await.ok()?);
+        self.unpackers.stream(None, move |limits| large(for_inspection(limits)), BatchError::is_beyond_limit).await
+    }
+}
+
+/// The validation of one batch.
+pub struct BatchCheck<'a> {
+    pub validator: &'a SchemaValidator,
+    pub topic: &'a TopicImage,
+    pub context: &'a str,
+    pub rules: SchemaRules,
+    pub caught_up: &'a mut CaughtUp,
+}
+
+impl BatchCheck<'_> {
+    /// Includes the checks of `record_validation`. Returns the batch as the log stores it.
+    pub async fn run(
+        mut self,
+        records: &mut RecordValidator<'_>,
+        record_rules: RecordRules,
+        batch: RecordBatch,
+    ) -> Result<RecordBatch, SchemaRefusal> {
+        let is_trial = self.rules.mode == Mode::Trial;
+        let scanned = records.validate(batch.clone(), record_rules.clone(), UsedIds::new(self.rules)).await;
+        let (stored, used) = match scanned.ok_or_else(stopping)? {
+            Err(invalid) if is_trial && invalid.error.is_beyond_limit() => {
+                self.report_unchecked("skipped", &batch, &invalid.to_string());
+                let validated = Box::pin(records.validate(batch, record_rules, ())).await.ok_or_else(stopping)?;
+                return validated.map(|(stored, ())| stored).map_err(SchemaRefusal::Batch);
+            }
+            scanned => scanned.map_err(SchemaRefusal::Batch)?,
+        };
+        let resolved =
+            if is_trial { Box::pin(self.resolve_for_trial(&used)).await } else { self.resolve_all(&used).await };
+        let resolutions = match resolved {
+            Ok(resolutions) => resolutions,
+            Err(why) => {
+                self.report_unchecked(if is_trial { "skipped" } else { "retried" }, &batch, &why);
+                return if is_trial { Ok(stored) } else { Err(SchemaRefusal::Unavailable(why)) };
+            }
+        };
+        if used.is_complete && resolutions.iter().flatten().all(|(_, it)| matches!(it, Resolution::Valid)) {
+            return Ok(stored);
+        }
+        // The first pass has read `batch` within the same limits, but not a recompressed `stored`.
+        let check = RecordCheck { rules: self.rules, resolutions, findings: Findings::default() };
+        let checked = Box::pin(self.validator.check_records(batch, check)).await.ok_or_else(stopping)?;
+        let findings = checked.map_err(|error| SchemaRefusal::Batch(error.into()))?;
+        if let Some((_, first)) = findings.refused.first() {
+            self.report("refused", findings.refused.len() as u64, first);
+            return Err(SchemaRefusal::Records(findings.refused));
+        }
+        if let Some(first) = &findings.first_logged {
+            self.report("logged", findings.logged, first);
+        }
+        Ok(stored)
+    }
+
+    async fn resolve_all(&mut self, used: &UsedIds) -> Result<Resolutions, String> {
+        let mut resolutions = Resolutions::default();
+        for (at, strategy) in self.rules.strategies.into_iter().enumerate() {
+            let Some(strategy) = strategy else { continue };
+            for &id in &used.ids[at] {
+                let resolution = self.resolve(PARTS[at], strategy, id).await.map_err(|error| error.message)?;
+                resolutions[at].insert(id, resolution);
+            }
+        }
+        Ok(resolutions)
+    }
+
+    /// A trial must not make every batch wait for an unavailable registry.
+    async fn resolve_for_trial(&mut self, used: &UsedIds) -> Result<Resolutions, String> {
+        let unavailable = || "the schema registry is unavailable".to_owned();
+        if self.validator.trial_failed_at.lock().is_some_and(|at| at.elapsed() < TRIAL_PAUSE) {
+            return Err(unavailable());
+        }
+        let resolved = timeout(TRIAL_TIMEOUT, self.resolve_all(used)).await.unwrap_or_else(|_| Err(unavailable()));
+        resolved.inspect_err(|_| *self.validator.trial_failed_at.lock() = Some(Instant::now()))
+    }
+
+    fn report_unchecked(&self, result: &'static str, batch: &RecordBatch, problem: &str) {
+        self.report(result, batch.header().records_count.unsigned_abs().into(), problem);
+    }
+
+    fn report(&self, result: &'static str, records: u64, problem: &str) {
+        let topic = &*self.topic.name;
+        metrics::counter!("rookery_schema_validation_failures_total", "topic" => topic.to_owned(), "result" => result)
+            .increment(records);
+        {
+            let mut warned_at = self.validator.warned_at.lock();
+            if warned_at.get(&self.topic.id).is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
+                return;
+            }
+            warned_at.retain(|_, at| at.elapsed() < WARNING_INTERVAL);
+            warned_at.insert(self.topic.id, Instant::now());
+        }
+        tracing::warn!(topic, result, records, problem, "schema validation failed");
+    }
+}
