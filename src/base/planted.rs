@@ -425,6 +425,12 @@ mod switch {
         RebuildCountsAsMove,
         /// A mirror stores the source's leader epoch with a group's offset.
         KeepCommittedEpochs,
+        /// The schema registry does not skip ids after it may have lost records.
+        ReuseLostSchemaIds,
+        /// The schema registry forgets its highest id when that schema is hard-deleted.
+        ForgetHighestSchemaId,
+        /// The schema registry responds before the commit.
+        RegisterBeforeCommit,
     }
 
     thread_local! {

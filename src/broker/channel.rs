@@ -112,6 +112,16 @@ impl ControllerChannel {
         self.call(Lane::Controller, command, timeout).await.map(|(_, response)| response)
     }
 
+    /// Waits until this node has applied everything that is committed now. Returns false after
+    /// `timeout`, or if the controller refuses.
+    #[doc(hidden)]
+    pub async fn catch_up(&self, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
+        let response = self.ask(ControllerRequest::DescribeQuorum, timeout).await;
+        let Ok(ControllerResponse::DescribeQuorum(quorum)) = response else { return false };
+        timeout_at(deadline, self.metadata.applied(quorum.committed)).await.is_ok()
+    }
+
     async fn call<C: Call>(
         &self,
         lane: Lane,

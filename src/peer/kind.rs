@@ -60,3 +60,7 @@ pub const MIRROR_REPORT: u16 = 0x841;
 pub const MIRROR_START_VERIFICATION: u16 = 0x842;
 pub const MIRROR_VERIFICATION: u16 = 0x843;
 pub const MIRROR_STORE_OFFSETS: u16 = 0x844;
+pub const SCHEMAS_LOG: u16 = 0x880;
+pub const SCHEMAS_END: u16 = 0x881;
+pub const SCHEMAS_PARTITION_EPOCH: u16 = 0x882;
+pub const SCHEMAS_WRITE: u16 = 0x883;

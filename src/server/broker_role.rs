@@ -147,6 +147,7 @@ impl BrokerRole {
         node.group_summaries.open(&groups);
         let group_elections = wiring.start_coordinator("the group coordinator election task", groups.clone());
         tasks.spawn(broker.clone().grow_internal_topic(InternalTopic::group_metadata(&config.groups)));
+        tasks.spawn(broker.clone().grow_internal_topic(InternalTopic::schemas(&config.groups)));
 
         tasks.spawn(broker.clone().grow_internal_topic(transaction_config.topic.clone()));
         let markers = MarkerWriter {
@@ -163,7 +164,7 @@ impl BrokerRole {
         let shares = wiring.start_share_manager(&broker, &groups, share_budget.clone());
 
         let admission = Admission::reporting_to(node.pool.stalls().clone(), ConnectionBounds::default());
-        let bounds = Arc::new(FollowedBounds::new(config.broker_configs.clone(), admission.clone()));
+        let bounds = Arc::new(FollowedBounds::new(config, admission.clone()));
         if let Some((metadata, stamp)) = node.metadata.get().zip(replicas.directory().stamp().synced()) {
             metadata.note_store(
                 node.identity.current().incarnation,
@@ -199,6 +200,7 @@ impl BrokerRole {
             .with_producer_admission(producers)
             .with_security(node.security.clone())
             .with_transactions(transactions)
+            .with_schemas(node.schemas.clone())
             .with_share_groups(shares.clone(), node.share_router.clone());
         Ok(Self {
             space,

@@ -14,11 +14,14 @@ use rookery_coordinator::transaction::TransactionService;
 use rookery_mirror::{MirrorParts, MirrorService};
 use rookery_peer::{AddressBook, LocalIdentity, PeerEvents, PeerIdentity, PeerPool};
 use rookery_raft::ids::{DirectoryId, QuorumNodeId};
+use rookery_raft::image::MetadataImage;
+use rookery_registry::{Registry, RegistryParts};
 use rookery_replica::{ReplicaLane, Unpackers};
 use rookery_security::Security;
 use rookery_share::rpc::ShareRouter;
 use std::sync::Arc;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 
 /// The handles that exist before any role starts. The roles fill `metadata`, `publishers`,
 /// `replica_lane`, `transaction_service` and `share_router`, so the peer listener can serve from
@@ -45,6 +48,7 @@ pub struct NodeContext {
     pub history: History,
     pub envelopes: Arc<EnvelopeService>,
     pub mirrors: Arc<MirrorService>,
+    pub schemas: Arc<Registry>,
     pub departures: Arc<Departures>,
     /// Decompression memory, shared by the broker and the HTTP API.
     pub unpackers: Unpackers,
@@ -78,6 +82,21 @@ impl NodeContext {
         let config = Arc::new(config);
         let envelopes = Arc::new(EnvelopeService::default());
         let unpackers = Unpackers::new(config.limits.memory.unpacking);
+        let replica_lane = ReplicaLane::default();
+        let (schemas, registry_task) = Registry::new(RegistryParts {
+            node: config.node_id,
+            images: watch::Sender::new(MetadataImage::empty()),
+            controller: ControllerChannel::new(config.node_id, Arc::new(metadata.clone()), pool.clone()),
+            pool: pool.dedicated("schemas"),
+            replicas: replica_lane.clone(),
+            clock: Arc::new(clock),
+            unpackers: unpackers.clone(),
+            replication_factor: config.groups.offsets_replication_factor,
+            bytes_max: config.limits.memory.schemas(&config.settings).expect("ServerConfig has checked the limit"),
+            cache_bytes: config.limits.memory.schema_cache(),
+            stop: tasks.stop_token(),
+        });
+        tasks.spawn_vital("the schema registry", registry_task);
         Self {
             mirrors: MirrorService::new(MirrorParts {
                 config: config.clone(),
@@ -107,7 +126,8 @@ impl NodeContext {
             clock,
             publishers: Arc::default(),
             envelopes,
-            replica_lane: ReplicaLane::default(),
+            schemas,
+            replica_lane,
             tasks,
             identity,
             peer_events,

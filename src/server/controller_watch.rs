@@ -14,14 +14,14 @@ use rookery_raft::ids::{MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Every node polls, and each response lists every broker, so a large cluster polls less often.
 const POLL_INTERVAL_PER_BROKER: Duration = Duration::from_millis(20);
 const FORMATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Longer than an election, including the time lost on a controller that hangs.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A handle to the result of the last poll.
@@ -92,18 +92,6 @@ impl ControllerWatch {
             sleep(until_tick(interval)).await;
         }
     }
-}
-
-/// Waits until this node has applied everything that is committed now. Returns false after
-/// [`RESPONSE_TIMEOUT`], or if the controller refuses.
-pub async fn catch_up(metadata: &MetadataCell, channel: &ControllerChannel) -> bool {
-    let catching_up = async {
-        let response = channel.ask(ControllerRequest::DescribeQuorum, RESPONSE_TIMEOUT).await;
-        let Ok(ControllerResponse::DescribeQuorum(quorum)) = response else { return false };
-        metadata.applied(quorum.committed).await;
-        true
-    };
-    timeout(RESPONSE_TIMEOUT, catching_up).await.unwrap_or(false)
 }
 
 async fn warn_of_outage(admin: &QuorumAdmin, duration: Duration) {

@@ -130,7 +130,7 @@ fn addresses(node: &NodeContext) -> Arc<Addresses> {
     node.addresses.clone()
 }
 
-/// In the order in which they see each delta: the broker's come last.
+/// In the order in which they see each delta. The schema registry relies on the broker's replicas.
 fn publishers(node: &NodeContext, addresses: Arc<Addresses>) -> Vec<Arc<dyn MetadataPublisher>> {
     vec![
         addresses,
@@ -138,6 +138,7 @@ fn publishers(node: &NodeContext, addresses: Arc<Addresses>) -> Vec<Arc<dyn Meta
         node.security.sasl.clone(),
         node.security.quotas.clone(),
         node.publishers.clone(),
+        node.schemas.clone(),
     ]
 }
 

@@ -138,6 +138,15 @@ pub fn of_mirrors(view: &View, text: &mut String) {
     lines.render(METRICS, text);
 }
 
+/// The gauges of the schema registry, while it is loaded.
+pub fn of_schemas(view: &View, text: &mut String) {
+    let mut lines = Lines::default();
+    for (name, value) in view.schemas.gauges() {
+        lines.0.insert(name, format!("{name} {value}\n"));
+    }
+    lines.render(METRICS, text);
+}
+
 fn add_partitions(view: &View, lines: &mut Lines) {
     let Some(replicas) = view.replicas.get() else { return };
     let image = view.metadata.image();

@@ -40,5 +40,6 @@ fn services(node: &NodeContext) -> PeerServices {
         .and(audit::rpc::service(node.security.audit.clone()))
         .and(stalls::rpc::service(node.pool.stalls().clone()))
         .and(node.mirrors.peer_services())
+        .and(node.schemas.peer_services())
         .and(node.recovery_service().into_services())
 }

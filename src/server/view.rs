@@ -2,7 +2,7 @@
 
 use super::broker_role::BrokerRole;
 use super::context::NodeContext;
-use super::controller_watch::{ControllerWatch, catch_up};
+use super::controller_watch::{ControllerWatch, RESPONSE_TIMEOUT};
 use super::disk::Disk;
 use super::isr_rejoin::IsrRejoin;
 use super::metadata_stalls::exclusion;
@@ -26,6 +26,7 @@ use rookery_peer::PeerOverload;
 use rookery_raft::controller::VoterFeatures;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
+use rookery_registry::Registry;
 use rookery_replica::ReplicaManager;
 use rookery_security::Security;
 use rookery_share::manager::ShareManager;
@@ -54,6 +55,7 @@ pub struct View {
     channel: ControllerChannel,
     pub(super) stalls: Stalls,
     pub(super) mirrors: Arc<MirrorService>,
+    pub(super) schemas: Arc<Registry>,
     pub controller_watch: ControllerWatch,
     pub isr_rejoin: IsrRejoin,
     pub broker: OnceLock<watch::Receiver<BrokerState>>,
@@ -87,6 +89,7 @@ impl View {
             channel: node.controller_channel(),
             stalls: node.pool.stalls().clone(),
             mirrors: node.mirrors.clone(),
+            schemas: node.schemas.clone(),
             controller_watch: Default::default(),
             isr_rejoin: Default::default(),
             broker: OnceLock::new(),
@@ -310,7 +313,7 @@ impl NodeView for View {
     }
 
     fn catch_up(&self) -> BoxFuture<'_, bool> {
-        catch_up(&self.metadata, &self.channel).boxed()
+        self.channel.catch_up(RESPONSE_TIMEOUT).boxed()
     }
 
     fn metrics(&self, of_partitions: bool) -> BoxFuture<'_, String> {
@@ -321,6 +324,7 @@ impl NodeView for View {
             text += &process_metrics::render_cpu_time();
             node_metrics::of_queues(self, &mut text);
             node_metrics::of_mirrors(self, &mut text);
+            node_metrics::of_schemas(self, &mut text);
             if of_partitions {
                 node_metrics::of_partitions(self, &mut text).await;
             }

@@ -17,11 +17,11 @@ fn backup_args<'a>(data_dir: &'a Path, to: &'a Path) -> Vec<&'a str> {
     vec!["backup", "--data-dir", text(data_dir), "--to", text(to)]
 }
 
-fn restore_args<'a>(from: &'a Path, data_dir: &'a Path, more: &[&'a str]) -> Vec<&'a str> {
+pub(crate) fn restore_args<'a>(from: &'a Path, data_dir: &'a Path, more: &[&'a str]) -> Vec<&'a str> {
     [&["restore", "--from", text(from), "--data-dir", text(data_dir)], more].concat()
 }
 
-fn succeed(args: &[&str]) -> Value {
+pub(crate) fn succeed(args: &[&str]) -> Value {
     let output = rookery(&[args, &["--output", "json"]].concat(), "");
     assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).unwrap()
@@ -33,7 +33,7 @@ fn fail(args: &[&str], cause: &str) {
     assert!(output.status.code() == Some(1) && errors.contains(cause), "{args:?}: no {cause:?} in: {errors}");
 }
 
-fn back_up(cluster: &Cluster, node: usize, name: &str) -> PathBuf {
+pub(crate) fn back_up(cluster: &Cluster, node: usize, name: &str) -> PathBuf {
     let to = cluster.data_dir(node).with_extension(name);
     succeed(&backup_args(&cluster.data_dir(node), &to));
     to

@@ -120,6 +120,20 @@ pub const OWN: &[ConfigDef] = &[
          hosts of the other listeners; `*` accepts any, which disables the protection against DNS rebinding",
     ),
     ConfigDef::setting(
+        "schema.registry.listener",
+        Text,
+        "",
+        "HOST:PORT of a further HTTP port that serves only the schema registry, with its own connection limit and the \
+         TLS and logins of http.listener; empty disables it",
+    ),
+    ConfigDef::setting(
+        "schema.registry.max.bytes",
+        Text,
+        "",
+        "memory for the schemas that each node holds, such as 256MiB; new ones are refused beyond it (by default a \
+         sixth of `memory.budget` beyond its first 64 MiB)",
+    ),
+    ConfigDef::setting(
         "mirror.sources",
         Text,
         "",

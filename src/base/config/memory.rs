@@ -28,6 +28,7 @@ const OWN_CONNECTIONS: usize = (16 << 20) / CONNECTION;
 /// Unless more are asked for: each takes a file descriptor, too.
 const CONNECTIONS_MAX: usize = 10_000;
 const NAME: &str = "memory.budget";
+const SCHEMAS: &str = "schema.registry.max.bytes";
 pub(super) const STATE_KINDS: [StateKind; 4] =
     [StateKind::Groups, StateKind::Producers, StateKind::Transactions, StateKind::SharePartitions];
 /// The smallest limit for a kind of state, as in the settings' definitions.
@@ -119,8 +120,23 @@ impl MemoryShares {
     ///
     /// State is not one of the shares. Those bound bursts and are mostly unused, so they overlap.
     pub fn state_limit(&self, s: &Settings, kind: StateKind) -> Result<usize, ConfigError> {
-        let name = kind.setting();
         let divisor = if matches!(kind, StateKind::Transactions | StateKind::SharePartitions) { 8 } else { 3 };
+        self.limit(s, kind.setting(), divisor)
+    }
+
+    /// The limit for the schema registry's state: its setting, or a sixth of what is shared out.
+    #[doc(hidden)]
+    pub fn schemas(&self, s: &Settings) -> Result<usize, ConfigError> {
+        self.limit(s, SCHEMAS, 6)
+    }
+
+    /// Bytes for parsed schemas. They overlap the shares.
+    #[doc(hidden)]
+    pub fn schema_cache(&self) -> usize {
+        usize::try_from(self.budget.saturating_sub(OWN) / 16).unwrap_or(usize::MAX)
+    }
+
+    fn limit(&self, s: &Settings, name: &'static str, divisor: u64) -> Result<usize, ConfigError> {
         let bytes = if s.is_set(name) {
             size::bytes(s.text(name).trim())
         } else {
@@ -147,6 +163,7 @@ impl MemoryShares {
         for kind in STATE_KINDS {
             s.set(kind.setting(), self.state_limit(s, kind)?.to_string(), s.source(kind.setting()).clone())?;
         }
+        s.set(SCHEMAS, self.schemas(s)?.to_string(), s.source(SCHEMAS).clone())?;
         s.set(NAME, self.budget.to_string(), s.source(NAME).clone())
     }
 
@@ -223,9 +240,11 @@ impl MemoryShares {
         }
         // The defaults are not checked: the other two limits may be set to use the whole budget.
         let mut left = (budget - OWN).saturating_sub((groups + producers) as u64);
-        for (kind, bytes) in [(StateKind::Transactions, transactions?), (StateKind::SharePartitions, share_partitions?)]
-        {
-            let name = kind.setting();
+        for (name, bytes) in [
+            (StateKind::Transactions.setting(), transactions?),
+            (StateKind::SharePartitions.setting(), share_partitions?),
+            (SCHEMAS, shares.schemas(s)?),
+        ] {
             if set != 0 && s.is_set(name) {
                 left = left.checked_sub(bytes as u64).ok_or_else(|| {
                     ConfigError::Conflict(format!(
@@ -304,6 +323,7 @@ mod tests {
         assert_eq!(limits(&[("memory.budget", "128MiB"), ("group.state.max.bytes", "42MiB")]), Ok([42, 21, 8, 8]));
         assert!(limits(&[("memory.budget", "128MiB"), ("transaction.state.max.bytes", "22MiB")]).is_err());
         assert!(limits(&[("memory.budget", "128MiB"), ("share.state.max.bytes", "22MiB")]).is_err());
+        assert!(limits(&[("memory.budget", "128MiB"), (SCHEMAS, "22MiB")]).is_err());
         let refused = limits(&[("memory.budget", "128MiB"), ("group.state.max.bytes", "43MiB")]).unwrap_err();
         assert!(refused.contains("together exceed memory.budget"), "{refused}");
         for value in ["0", "many"] {

@@ -1,0 +1,116 @@
+//! Takes a change to the writer, and repeats it across a failover.
+//!
+//! This node first decides the change as a dry run. That finds a registration that exists, and
+//! keeps a refused change from creating the topic. Records may be applied meanwhile, so once the
+//! topic is claimed, the writer repeats a decision that has failed here.
+//!
+//! An attempt without a response may have been committed. So `latest` becomes a number before the
+//! first attempt, and a repeated deletion that finds nothing returns the dry run's outcome.
+
+use crate::catalog::Catalog;
+use crate::change::{Change, Conditions, Outcome, Version};
+use crate::context::{MOVED, Route, unavailable};
+use crate::error::{Code, RegistryError, Result};
+use crate::rpc::Call;
+use crate::service::{Registry, Workload};
+use crate::writer::{WriteChange, Written};
+use rookery_raft::schemas::SchemasCommand;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// How long a response waits for the local catalog, which serves ids without a barrier.
+const LOCAL_APPLY_MAX: Duration = Duration::from_millis(500);
+
+struct DryRun {
+    outcome: Outcome,
+    writes: bool,
+}
+
+impl Registry {
+    /// Returns after the commit. After [`Code::Unavailable`], the change may still take effect.
+    pub async fn change(&self, change: Change) -> Result<Outcome> {
+        let result = Box::pin(self.try_change(Arc::new(change))).await;
+        let label =
+            result.as_ref().map_or_else(|error| if error.status() < 500 { "refused" } else { "failed" }, |_| "ok");
+        metrics::counter!("rookery_schema_registry_changes_total", "result" => label).increment(1);
+        result
+    }
+
+    async fn try_change(&self, mut change: Arc<Change>) -> Result<Outcome> {
+        let (route, catalog) = self.barrier.pass(self).await?;
+        let is_registration = matches!(*change, Change::Register { .. });
+        if route.is_some() && !is_registration && !is_deletion(&change) {
+            return self.forward(change, None).await;
+        }
+        let expected = match (route, self.dry_run(route, catalog, change.clone()).await) {
+            (None, Ok(DryRun { outcome, writes: false })) => return Ok(outcome),
+            (_, Ok(DryRun { outcome, writes: false })) if is_registration => return Ok(outcome),
+            (Some(Route { id_epoch: None, .. }), _) => return Err(unclaimed()),
+            (None, Err(error)) => return Err(error),
+            (_, dry_run) => dry_run.map(|dry_run| dry_run.outcome),
+        };
+        if let Change::DeleteVersion { version: version @ Version::Latest, .. } = Arc::make_mut(&mut change)
+            && let Outcome::DeletedVersion(number) = expected.clone()?
+        {
+            *version = Version::Number(number);
+        }
+        if route.is_none() {
+            self.command(SchemasCommand::Create { replication_factor: self.parts.replication_factor }).await?;
+        }
+        let if_gone = expected.ok().filter(|_| is_deletion(&change));
+        self.forward(change, if_gone).await
+    }
+
+    async fn dry_run(&self, route: Option<Route>, catalog: Arc<Catalog>, change: Arc<Change>) -> Result<DryRun> {
+        let conditions = Conditions {
+            id_epoch: route.and_then(|route| route.id_epoch).unwrap_or_default(),
+            now_ms: self.parts.clock.wall_ms(),
+            bytes_max: self.parts.bytes_max,
+        };
+        let (records, outcome) =
+            self.compute(Workload::Schemas, move || catalog.decide(&change, &conditions)).await??;
+        Ok(DryRun { outcome, writes: !records.is_empty() })
+    }
+
+    async fn forward(&self, change: Arc<Change>, if_gone: Option<Outcome>) -> Result<Outcome> {
+        let deadline = Instant::now() + WriteChange::TIMEOUT;
+        let mut retry = self.parts.retry();
+        let mut failure: Option<String> = None;
+        while Instant::now() < deadline && !self.parts.stop.is_cancelled() {
+            let route = Route::of(&retry.image()).ok_or_else(|| unavailable(MOVED))?;
+            if route.id_epoch.is_none() {
+                return Err(failure.map_or_else(unclaimed, unavailable));
+            }
+            match timeout_at(deadline, self.call_leader(route, WriteChange { route, change: change.clone() })).await {
+                Ok(Ok(Ok(Written { outcome, end }))) => {
+                    let _ = timeout(LOCAL_APPLY_MAX, self.parts.while_on(route, self.reader.reach(route, end))).await;
+                    return Ok(outcome);
+                }
+                Ok(Ok(Err(error))) => {
+                    return if_gone.filter(|_| failure.is_some() && error.status() == 404).ok_or(error);
+                }
+                Ok(Err(cause)) => failure = Some(cause),
+                Err(_) => break,
+            }
+            retry.pause().await;
+        }
+        Err(unavailable(failure.as_deref().unwrap_or("the leader of _schemas has not responded")))
+    }
+}
+
+fn is_deletion(change: &Change) -> bool {
+    use Change::*;
+    match change {
+        DeleteVersion { .. } | DeleteSubject { .. } | DeleteContext { .. } => true,
+        DeleteConfig { .. } | DeleteMode { .. } => true,
+        Register { .. } | Import { .. } | SetConfig { .. } | SetMode { .. } => false,
+    }
+}
+
+fn unclaimed() -> RegistryError {
+    Code::NotPermitted.error(
+        "The registry is read-only, because _schemas belongs to another registry: stop that one or promote the \
+         mirror, then run `rookery schema adopt`",
+    )
+}

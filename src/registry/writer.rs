@@ -1,0 +1,156 @@
+//! Decides and appends changes on the leader of `_schemas`, one at a time.
+//!
+//! A change is queued, waits for the catalog, is decided, is appended, and waits for its commit.
+//! The writer keeps no state between changes: its records reach the catalog through the reader.
+//!
+//! # Invariants
+//!
+//! 1. **A decision sees the log up to its end**, not only up to the high watermark. The records of
+//!    an earlier leader, of an external registry or of a timed-out append may still be committed.
+//! 2. **An append carries the leader epoch of its decision.** A claim begins and ends with a leader
+//!    epoch, so no other writer's record comes in between.
+//! 3. **The response follows the commit.**
+//! 4. A change runs in the writer's task, so a cancelled caller cannot interrupt it.
+
+use crate::change::{Change, Conditions, Outcome, Record};
+use crate::context::{MOVED, RegistryParts, Route, STOPPING, isolated};
+use crate::error::{Code, Result};
+use crate::rpc::Call;
+use crate::service::Registry;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use rookery_base::planted::planted;
+use rookery_base::stalls::{Kind, Work};
+use rookery_peer::message::refusal;
+use rookery_peer::rpc::Rpc;
+use rookery_peer::{Lane, PeerError, kind};
+use rookery_protocol::batch::{RecordBatchBuilder, TimestampType};
+use rookery_raft::mirror::WriteMode;
+use rookery_replica::{AppendRequest, IsolationLevel, RequiredAcks};
+use rookery_storage::AppendOrigin;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+pub(crate) const QUEUE: usize = 128;
+/// For the catalog, and again for each commit.
+const WAIT_MAX: Duration = Duration::from_secs(4);
+/// Below Kafka's default `max.message.bytes`. Only a single record exceeds it.
+const BATCH_BYTES: usize = 1_000_000;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct WriteChange {
+    pub route: Route,
+    pub change: Arc<Change>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Written {
+    pub outcome: Outcome,
+    /// A catalog that has reached this offset shows the change.
+    pub end: i64,
+}
+
+pub(crate) struct Job {
+    request: WriteChange,
+    response: oneshot::Sender<Result<Result<Written>, PeerError>>,
+}
+
+impl Call for WriteChange {
+    type Response = Result<Written>;
+    const RPC: Rpc<Self, Self::Response> = Rpc::new(Lane::Replication, kind::SCHEMAS_WRITE);
+    const TIMEOUT: Duration = Duration::from_secs(15);
+
+    fn serve(self, on: &Registry) -> BoxFuture<'_, Result<Self::Response, PeerError>> {
+        Box::pin(async move {
+            let (response, done) = oneshot::channel();
+            on.jobs.try_send(Job { request: self, response }).map_err(|_| refusal("too many changes are waiting"))?;
+            done.await.map_err(|_| refusal(STOPPING))?
+        })
+    }
+}
+
+pub(crate) async fn run(registry: &Registry, mut jobs: mpsc::Receiver<Job>) {
+    let stalls = registry.parts.pool.stalls();
+    while let Some(Job { request, response }) = jobs.recv().await {
+        if response.is_closed() {
+            continue;
+        }
+        let route = request.route;
+        let written = write(registry, request).await;
+        let work = Work::new(Kind::Coordinator, "write to the schema registry's topic");
+        match &written {
+            Err(PeerError::Service { message, .. }) if registry.parts.route() == Some(route) => {
+                stalls.failed(work, message);
+            }
+            _ => stalls.clear(work),
+        }
+        let _ = response.send(written);
+    }
+}
+
+async fn write(registry: &Registry, request: WriteChange) -> Result<Result<Written>, PeerError> {
+    let WriteChange { route, change } = request;
+    let parts = &registry.parts;
+    let id_epoch = route.id_epoch.ok_or_else(|| refusal(MOVED))?;
+    let offsets = parts.replica(route)?.visible_offsets(route.leader_epoch, IsolationLevel::ReadCommitted);
+    let offsets = offsets.map_err(refusal)?;
+    if parts.image().write_mode(route.partition) == WriteMode::ReadOnly {
+        return Ok(Err(Code::NotPermitted.error("The registry is read-only, because the topic _schemas is")));
+    }
+    let mut end = offsets.log_end;
+    let Ok(reached) = timeout(WAIT_MAX, parts.while_on(route, registry.reader.reach(route, end))).await else {
+        return Err(refusal(match offsets.upper_bound < offsets.high_watermark {
+            true => "_schemas has an open transaction",
+            false => "earlier records of _schemas are not committed and loaded yet",
+        }));
+    };
+    let catalog = reached.ok_or_else(|| refusal(MOVED))?.map_err(refusal)?;
+    let conditions = Conditions { id_epoch, now_ms: parts.clock.wall_ms(), bytes_max: parts.bytes_max };
+    let decide = move || {
+        catalog.decide(&change, &conditions).map(|(records, outcome)| (batches(records, conditions.now_ms), outcome))
+    };
+    let (batches, outcome) = match isolated(decide).await {
+        Ok(Ok(decision)) => decision,
+        Ok(Err(error)) | Err(error) => return Ok(Err(error)),
+    };
+    for batch in batches {
+        end = append(parts, route, batch).await?;
+    }
+    Ok(Ok(Written { outcome, end }))
+}
+
+/// Returns the offset after the batch, once it is committed.
+async fn append(parts: &RegistryParts, route: Route, batch: Bytes) -> Result<i64, PeerError> {
+    let how = AppendRequest {
+        acks: RequiredAcks::All,
+        timestamp_type: TimestampType::CreateTime,
+        origin: AppendOrigin::Coordinator,
+        leader_epoch: route.leader_epoch,
+    };
+    let appended = parts.replica(route)?.append_as_leader(batch, how).map_err(refusal)?;
+    if planted!(RegisterBeforeCommit) {
+        return Ok(appended.info.first_offset);
+    }
+    let committed = timeout(WAIT_MAX, appended.acknowledged()).await;
+    let committed = committed.map_err(|_| refusal("the replicas of _schemas have not acknowledged the write"))?;
+    Ok(committed.map_err(refusal)?.last_offset + 1)
+}
+
+/// Every prefix of a decision is valid, so a failover between two batches does no harm.
+fn batches(records: Vec<Record>, now_ms: i64) -> Vec<Bytes> {
+    let size = |record: &Record| record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
+    let mut records = records.into_iter().peekable();
+    let mut batches = Vec::new();
+    while records.peek().is_some() {
+        let mut batch = RecordBatchBuilder::new();
+        while let Some(record) = records.next_if(|it| batch.is_empty() || batch.plain_size() + size(it) <= BATCH_BYTES)
+        {
+            batch.push(now_ms, Some(&record.key), record.value.as_deref(), &[]);
+        }
+        batches.push(batch.build().expect("the batch has records of a limited size").into_bytes());
+    }
+    batches
+}

@@ -1,0 +1,210 @@
+//! An id keeps its schema through restarts, compaction, failover, restore, mirroring and adoption.
+
+use super::{avro, refused, register};
+use crate::backup::{back_up, restore_args, succeed};
+use crate::harness::{Cluster, Role};
+use crate::http_security::Client;
+use crate::raw_clients::Producer;
+use serde_json::{Value, json};
+
+const STATUS: &str = "/admin/v1/schemas";
+/// The least number of ids that a new id epoch skips.
+const SKIPPED: i64 = 100_000;
+
+fn start(cluster: &mut Cluster, settings: &[&str]) -> Client {
+    cluster.launch_with(0, &[settings, &["--set=log.dirs.reserve.bytes=0"]].concat());
+    cluster.wait_ready(0);
+    let client = Client::plain(cluster, 0);
+    cluster.until("the registry responds", || cluster.get(0, "/subjects"));
+    client
+}
+
+fn run(cluster: &Cluster, line: &str, input: &str) -> String {
+    String::from_utf8(cluster.rookery(&line.split(' ').collect::<Vec<_>>(), input).stdout).unwrap()
+}
+
+/// Registers a schema with the field `name` under the subject `name`.
+#[track_caller]
+fn add(client: &Client, name: &str) -> i64 {
+    register(client, name, "AVRO", &avro(&[name]))
+}
+
+#[track_caller]
+fn name_of(client: &Client, id: i64) -> Value {
+    let response = client.get(&format!("/schemas/ids/{id}"));
+    serde_json::from_str::<Value>(response["schema"].as_str().unwrap()).unwrap()["fields"][0]["name"].clone()
+}
+
+#[track_caller]
+fn assert_read_only(client: &Client, ownership: &str) {
+    let message = refused(client, "POST /subjects/refused/versions", json!({ "schema": avro(&["refused"]) }), 42205);
+    assert!(message.contains("rookery schema adopt"), "{message}");
+    assert_eq!(client.get(STATUS)["ownership"], ownership);
+}
+
+/// Writes what an external registry writes for [`add`].
+fn add_externally(cluster: &Cluster, schemas: &[(&str, i64)]) {
+    let line = |&(name, id): &(&str, i64)| {
+        let key = json!({ "keytype": "SCHEMA", "subject": name, "version": 1, "magic": 1 });
+        format!("{key}={}\n", json!({ "subject": name, "version": 1, "id": id, "schema": avro(&[name]) }))
+    };
+    run(
+        cluster,
+        "produce _schemas --key-separator = --compression gzip",
+        &schemas.iter().map(line).collect::<String>(),
+    );
+}
+
+fn values(cluster: &Cluster) -> String {
+    run(cluster, "consume _schemas --from-beginning -e", "")
+}
+
+#[test]
+fn a_deleted_id_is_not_reused_after_compaction_and_a_crash() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    let client =
+        start(&mut cluster, &["--set=log.cleaner.backoff.ms=100", "--set=log.cleaner.max.compaction.lag.ms=100"]);
+    assert_eq!(["kept", "erased"].map(|name| add(&client, name)), [1, 2]);
+    let stored = r#"\"erased\""#;
+    assert!(values(&cluster).contains(stored));
+    client.ok("DELETE", "/subjects/erased", "");
+    client.ok("DELETE", "/subjects/erased?permanent=true", "");
+    cluster.until("compaction removes the schema", || (!values(&cluster).contains(stored)).then_some(()));
+
+    cluster.kill(0);
+    let client = start(&mut cluster, &[]);
+    assert_eq!(client.get("/subjects?deleted=true"), json!(["kept"]));
+    refused(&client, "GET /schemas/ids/2", "", 40403);
+    assert_eq!(["kept", "next"].map(|name| add(&client, name)), [1, 3]);
+}
+
+#[test]
+fn requests_outlast_a_hung_and_a_killed_leader() {
+    let mut cluster = Cluster::start(3);
+    let clients = [0, 1, 2].map(|i| Client::plain(&cluster, i));
+    assert_eq!(add(&clients[0], "first"), 1);
+    assert_eq!(name_of(&clients[1], 1), "first");
+    assert_eq!(register(&clients[2], "first", "AVRO", &avro(&["first", "more?"])), 2);
+
+    cluster.wait_in_sync(0);
+    let hung = cluster.leader("_schemas", "0");
+    let other = (hung + 1) % 3;
+    cluster.pause(hung);
+    assert_eq!(name_of(&clients[other], 1), "first");
+    assert_eq!(add(&clients[other], "second"), 3);
+    cluster.resume(hung);
+    assert_ne!(clients[hung].send("GET", "/schemas/ids/3", "").status, 404);
+
+    cluster.wait_in_sync(other);
+    let killed = cluster.leader("_schemas", "0");
+    let [one, another] = [1, 2].map(|step| &clients[(killed + step) % 3]);
+    cluster.kill(killed);
+    assert_eq!(one.ok("DELETE", "/subjects/first/versions/latest", ""), 2);
+    assert_eq!(another.get("/subjects/first/versions"), json!([1]));
+    assert_eq!(add(another, "third"), 4);
+    assert_eq!(name_of(one, 4), "third");
+}
+
+#[test]
+fn a_dedicated_controller_forwards_writes_and_reads_continue_without_it() {
+    let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);
+    cluster.launch_all();
+    let [controller, broker] = [0, 1].map(|i| Client::plain(&cluster, i));
+    assert_eq!(add(&controller, "first"), 1);
+    assert_eq!(name_of(&controller, add(&broker, "second")), "second");
+    cluster.kill(0);
+    assert_eq!(broker.get("/subjects"), json!(["first", "second"]));
+}
+
+#[test]
+fn an_external_topic_is_written_only_between_adoption_and_release() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    let client = start(&mut cluster, &[]);
+    run(&cluster, "topic create _schemas --partitions 1 --config cleanup.policy=compact", "");
+    add_externally(&cluster, &[("theirs", 7)]);
+    let before = values(&cluster);
+    assert!(!cluster.metrics(0).contains("rookery_schema_registry_schemas"));
+    assert_eq!(add(&client, "theirs"), 7);
+    assert_read_only(&client, "external");
+    assert_eq!(values(&cluster), before);
+    add_externally(&cluster, &[("later", 8)]);
+    assert_eq!(name_of(&client, 8), "later");
+    assert!(cluster.metrics(0).contains("rookery_schema_registry_schemas 2\n"));
+
+    cluster.post(0, "/admin/v1/schemas/adopt");
+    let ours = add(&client, "ours");
+    assert!(ours > SKIPPED, "{ours}");
+    assert!(!cluster.rookery_fallible(&["produce", "_schemas", "--key", "k"], "v\n").status.success());
+
+    cluster.post(0, "/admin/v1/schemas/release");
+    assert_read_only(&client, "external");
+    add_externally(&cluster, &[("last", ours + 1)]);
+    assert_eq!([7, ours, ours + 1].map(|id| name_of(&client, id)), ["theirs", "ours", "last"]);
+}
+
+#[test]
+fn an_oversized_topic_is_an_error_and_its_successor_is_read_without_aborted_records() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    let settings = ["--set=schema.registry.max.bytes=64KiB", "--set=transaction.state.log.num.partitions=1"];
+    let client = start(&mut cluster, &settings);
+    run(&cluster, "topic create _schemas --partitions 1", "");
+    let names: Vec<String> = (0..2000).map(|number| format!("s{number}")).collect();
+    add_externally(&cluster, &names.iter().map(String::as_str).zip(1..).collect::<Vec<_>>());
+    assert!(refused(&client, "GET /schemas/ids/1", "", 503).contains("schema.registry.max.bytes"));
+    assert_eq!(client.send("POST", "/admin/v1/schemas/adopt", "{}").status, 503);
+
+    run(&cluster, "topic delete _schemas --yes", "");
+    run(&cluster, "topic create _schemas --partitions 1", "");
+    Producer::init(&cluster, "aborting").produce("_schemas", "invalid").abort();
+    Producer::init(&cluster, "committing").produce("_schemas", "invalid").commit();
+    add_externally(&cluster, &[("valid", 1)]);
+    cluster.until("both transactions have ended", || (client.get("/subjects") == json!(["valid"])).then_some(()));
+    assert_eq!(client.get(STATUS)["skipped_records"], 1);
+}
+
+#[test]
+fn a_restored_cluster_does_not_reuse_the_ids_after_its_backup() {
+    let [mut cluster, mut drill] = [(); 2].map(|()| Cluster::planned(&[Role::Both]));
+    let client = start(&mut cluster, &[]);
+    let before_any = back_up(&cluster, 0, "empty");
+    assert_eq!(add(&client, "kept"), 1);
+    let backup = back_up(&cluster, 0, "backup");
+    assert_eq!(add(&client, "lost"), 2);
+    let check = |cluster: &mut Cluster, subjects: Value| {
+        let client = start(cluster, &[]);
+        assert_eq!(client.get("/subjects"), subjects);
+        let next = add(&client, "next");
+        assert!(next > SKIPPED, "{next}");
+        assert_eq!(add(&client, "last"), next + 1);
+        refused(&client, "GET /schemas/ids/2", "", 40403);
+    };
+
+    let peer = format!("127.0.0.1:{}", drill.nodes[0].peer);
+    succeed(&restore_args(&backup, &drill.data_dir(0), &["--new-cluster", "--peer", &peer]));
+    check(&mut drill, json!(["kept"]));
+    for (backup, subjects) in [(backup, json!(["kept"])), (before_any, json!([]))] {
+        cluster.kill(0);
+        cluster.wipe(0);
+        succeed(&restore_args(&backup, &cluster.data_dir(0), &[]));
+        check(&mut cluster, subjects);
+    }
+}
+
+#[test]
+fn a_mirrored_topic_is_served_and_adopted_after_its_promotion() {
+    let [mut source, mut target] = [(); 2].map(|()| Cluster::planned(&[Role::Both]));
+    let old = start(&mut source, &[]);
+    let new = start(&mut target, &[&format!("--set=mirror.sources={}", source.bootstrap())]);
+    assert_eq!(add(&old, "first"), 1);
+    run(&target, &format!("mirror create old --source {}", source.bootstrap()), "");
+    target.until("the schema is copied", || target.get(0, "/schemas/ids/1"));
+    assert_eq!(add(&new, "first"), 1);
+    assert_read_only(&new, "mirrored");
+    assert_eq!(new.send("POST", "/admin/v1/schemas/adopt", "{}").status, 422);
+
+    assert_eq!(add(&old, "second"), 2);
+    run(&target, "mirror promote old", "");
+    target.post(0, "/admin/v1/schemas/adopt");
+    assert_eq!([1, 2].map(|id| name_of(&new, id)), ["first", "second"]);
+    assert!(add(&new, "third") > SKIPPED);
+}
