@@ -9,6 +9,7 @@
 
 use crate::blocking::off_runtime;
 use crate::memory::{BODY_COST, Held};
+use crate::registry::dialect::is_registry_path;
 use crate::{Api, Caller, Problem};
 use axum::RequestExt;
 use axum::body::{Body, BodyDataStream};
@@ -24,6 +25,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const BODY_BYTES_MAX: usize = 1 << 20;
+/// A schema of 1 MiB grows when it is quoted in JSON.
+const SCHEMA_BODY_BYTES_MAX: usize = 2 << 20;
 /// Clients that have not logged in must not use up the memory for requests.
 const PUBLIC_BODY_BYTES_MAX: usize = 16 << 10;
 const GZIP_STEP_BYTES: u64 = 32 << 10;
@@ -49,6 +52,11 @@ fn is_produce(caller: &Caller) -> bool {
     route.starts_with("/topics/") || route.ends_with("/records") || route.ends_with("/records:batch")
 }
 
+fn has_schema(caller: &Caller) -> bool {
+    let route = caller.route().strip_prefix("POST ").unwrap_or_default();
+    is_registry_path(route) || route == "/admin/v1/schemas/import"
+}
+
 /// A decompressed body without its byte-order mark. Produce routes take it as an extractor.
 pub struct WholeBody {
     pub bytes: Vec<u8>,
@@ -71,6 +79,7 @@ impl WholeBody {
         let bytes_max = match caller.identity().is_admitted {
             false => PUBLIC_BODY_BYTES_MAX,
             true if is_produce(caller) => api.memory.produce_bytes_max(),
+            true if has_schema(caller) => SCHEMA_BODY_BYTES_MAX,
             true => BODY_BYTES_MAX,
         };
         let mut pieces = body.into_data_stream();
@@ -120,7 +129,7 @@ impl WholeBody {
 }
 
 pub fn too_large(subject: &str, bytes_max: usize) -> Problem {
-    let hint = if bytes_max > BODY_BYTES_MAX { ", the limit for this node's memory.budget" } else { "" };
+    let hint = if bytes_max > SCHEMA_BODY_BYTES_MAX { ", the limit for this node's memory.budget" } else { "" };
     Problem::new(StatusCode::PAYLOAD_TOO_LARGE, format!("{subject} is larger than {bytes_max} bytes{hint}"))
 }
 

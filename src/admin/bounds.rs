@@ -11,6 +11,7 @@
 //! | time in which a client takes nothing of an answer | the connection is closed |
 
 use super::Problem;
+use super::connections::BUFFER_BYTES;
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -42,6 +43,13 @@ impl Default for Bounds {
 }
 
 impl Bounds {
+    /// The bounds of `schema.registry.listener`, whose read buffers take at most `memory_bytes`.
+    pub fn of_registry(shares: ListenerShares, memory_bytes: usize) -> Self {
+        let http = Self::default().within(shares);
+        let total = shares.schema_registry().min(memory_bytes / BUFFER_BYTES);
+        Self { connections: total.saturating_sub(http.connections_for_probes).max(1), ..http }
+    }
+
     pub fn connections_per_address(self) -> usize {
         self.connections - self.connections / 8
     }

@@ -125,6 +125,13 @@ impl Caller {
             && self.access.as_ref().is_none_or(|access| access.allows_silently(&self.image().acls, action))
     }
 
+    /// Like [`may`](Self::may), but as if the ACLs were enforced. If no alternative is granted, a
+    /// route goes on to [`authorize`](Self::authorize), so the log-only mode records the denial.
+    pub fn is_granted(&self, action: Action<'_>) -> bool {
+        self.identity.is_admitted
+            && self.access.as_ref().is_none_or(|access| access.is_granted(&self.image().acls, action))
+    }
+
     /// Like [`may`](Self::may), for at least one resource of a type, which need not exist.
     pub fn may_on_any(&self, operation: AclOperation, resource_type: ResourceType) -> bool {
         let access = self.access.as_ref().filter(|access| access.authorizer().is_enforcing());
@@ -192,6 +199,11 @@ impl Caller {
     /// Acts on mirrors, without checking an ACL.
     pub fn mirrors(&self) -> Result<&Arc<MirrorService>, Problem> {
         Ok(&self.services()?.mirrors)
+    }
+
+    /// Reads and changes schemas, without checking an ACL.
+    pub fn schemas(&self) -> Result<&Arc<rookery_registry::Registry>, Problem> {
+        Ok(&self.services()?.schemas)
     }
 
     /// Reads the groups of any coordinator, without checking an ACL.

@@ -7,6 +7,7 @@
 use super::access::ClientConnection;
 use super::bounds::{Bounds, only_probes};
 use super::fairness::Slots;
+use super::registry::dialect;
 use axum::Router;
 use axum::middleware::from_fn;
 use axum::serve::Listener;
@@ -37,7 +38,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 /// A probe asks as soon as it is connected; whoever does not is in the way of the next one.
 const PROBE_HEAD_TIME: Duration = Duration::from_secs(1);
 /// What a connection reads at once, and so the longest head of a request.
-const BUFFER_BYTES: usize = 32 << 10;
+pub(super) const BUFFER_BYTES: usize = 32 << 10;
 pub(super) const LOGIN_TIME: Duration = Duration::from_secs(10);
 
 /// Serve until told to stop; requests that are under way then get a moment.
@@ -50,8 +51,7 @@ pub async fn serve(
 ) {
     let places = Arc::new(Semaphore::new(bounds.connections + bounds.connections_for_probes));
     let slots = Slots::new(bounds.connections, bounds.connections_per_address());
-    let _tunnel = security.as_deref().map(|security| super::access::tunnel::open(security, app.clone()));
-    let probes = app.clone().layer(from_fn(only_probes));
+    let probes = app.clone().layer(from_fn(only_probes)).layer(from_fn(dialect::translate));
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(bounds.head_time).max_buf_size(BUFFER_BYTES);
     let mut once = http.clone();
@@ -147,6 +147,7 @@ impl Server {
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(client.clone());
             super::segment::restore_dots(request.uri_mut());
+            dialect::normalize_path(&mut request);
             app.call(request)
         });
         if let Err(error) = self.watcher.watch(self.http.serve_connection(TokioIo::new(stream), service)).await {

@@ -9,6 +9,7 @@
 //! | `/v3` | `v3` | topics, configs, groups and records, as in Confluent's REST API |
 //! | `/v3/…/share-groups` | `v3`, `queues` | receive, acknowledge, inspect and redrive |
 //! | `/topics` | `v3::v2` | produce and topic listing, as in the REST Proxy's API v2 |
+//! | `/subjects`, `/schemas`, …, `/admin/v1/schemas` | `registry` | the schema registry |
 //! | `/health`, `/metrics` | `probes` | this node's readiness and metrics |
 //! | `/admin/v1/{scrub,log/level}` | `node` | operations on this node |
 //! | `/admin/v1/{cluster,brokers}` | `cluster` | nodes, controller and unhealthy partitions |
@@ -83,6 +84,7 @@ mod queues;
 mod quorum;
 mod record_reader;
 pub mod recovery;
+mod registry;
 pub mod security;
 mod segment;
 pub mod stalls;
@@ -107,7 +109,7 @@ use axum::{Router, middleware};
 use bounds::Bounds;
 use caller::{Caller, Callers};
 use fairness::{ClientKey, Slots};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use memory::Memory;
 use rookery_balancer::Balancer;
 use rookery_broker::{ControllerChannel, VoterChange};
@@ -218,6 +220,7 @@ pub struct NodeServices {
     pub share_router: Arc<ShareRouter>,
     pub balancer: Balancer,
     pub mirrors: Arc<MirrorService>,
+    pub schemas: Arc<rookery_registry::Registry>,
     pub controller: ControllerChannel,
     pub topic_configs: Arc<TopicConfigs>,
     pub history: history::History,
@@ -257,12 +260,13 @@ pub async fn serve(
     actions: Arc<dyn NodeActions>,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
-    serve_in_node(listener, config, view, actions, None, stop).await
+    serve_in_node(listener, None, config, view, actions, None, stop).await
 }
 
 /// [`serve`], with the node's security and the services that some routes need.
 pub async fn serve_in_node(
     listener: TcpListener,
+    registry_listener: Option<TcpListener>,
     config: AdminConfig,
     view: Arc<dyn NodeView>,
     actions: Arc<dyn NodeActions>,
@@ -272,7 +276,14 @@ pub async fn serve_in_node(
     let shares = ListenerShares::current();
     let bounds = Bounds::default().within(shares);
     let security = services.as_ref().map(|services| services.security.clone());
-    connections::serve(listener, router(config, bounds, view, actions, services), bounds, security, stop).await;
+    let registry_bounds = Bounds::of_registry(shares, config.memory_bytes);
+    let app = router(config, bounds, view, actions, services);
+    let _tunnel = security.as_deref().map(|security| access::tunnel::open(security, app.clone()));
+    let registry_port = registry_listener.map(|listener| {
+        let app = app.clone().layer(middleware::from_fn(registry::dialect::only_registry));
+        connections::serve(listener, app, registry_bounds, security.clone(), stop.clone())
+    });
+    tokio::join!(connections::serve(listener, app, bounds, security, stop), OptionFuture::from(registry_port));
     Ok(())
 }
 
@@ -309,6 +320,7 @@ fn router(
         .layer(middleware::from_fn_with_state(callers.clone(), access::control));
     console::add_routes(routes)
         .layer(middleware::from_fn_with_state((config.names, callers), guard::check))
+        .layer(middleware::from_fn(registry::dialect::translate))
         .layer(middleware::from_fn(problem::as_accepted))
         .with_state(api)
 }

@@ -95,6 +95,11 @@ impl Memory {
         (self.bodies.total() / BODY_COST).max(PRODUCE_BYTES_MIN)
     }
 
+    /// The largest response to a list that has no page size.
+    pub fn list_bytes_max(&self) -> usize {
+        self.bodies.total().max(PRODUCE_BYTES_MIN)
+    }
+
     /// More than there is counts as all of it.
     pub fn take(&self, bytes: usize) -> Result<Held, Problem> {
         let mut held = self.hold();
@@ -136,7 +141,13 @@ impl Held {
         self.keep(0);
     }
 
-    fn keep(&mut self, bytes: usize) {
+    /// Zero for a body that is too small to count.
+    pub fn bytes(&self) -> usize {
+        self.bytes.bytes()
+    }
+
+    /// Gives back all but `bytes`.
+    pub fn keep(&mut self, bytes: usize) {
         self.bytes.keep(bytes);
         if let Some((share, _)) = &mut self.share {
             share.keep(bytes);

@@ -2,9 +2,11 @@
 //!
 //! What is the same for all operations is put in here, so that none repeats it: parameters in paths, errors, tags.
 
+use super::registry::dialect::is_registry_path;
 use super::{Api, Problem, access, moves, security, v3};
 use axum::http::header;
 use axum::response::IntoResponse;
+use rookery_api::RegistryErrorBody;
 use std::sync::LazyLock;
 use utoipa::ToSchema;
 use utoipa::openapi::path::{Operation, Parameter, ParameterBuilder, ParameterIn, PathItem};
@@ -23,7 +25,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .description(Some(
             "The HTTP API of Rookery. Any node can serve any request. Routes under /v3 follow Confluent's \
              REST API v3; routes under /admin/v1 are specific to Rookery. Errors are problem documents (RFC \
-             9457).",
+             9457), except on the routes with the tag `schemas`, which follow Confluent's Schema Registry.",
         ))
         .license(Some(LicenseBuilder::new().name(env!("CARGO_PKG_LICENSE")).build()))
         .version(env!("CARGO_PKG_VERSION"));
@@ -46,6 +48,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(super::broker_replicas::routes())
         .merge(super::groups::routes())
         .merge(super::mirrors::routes())
+        .merge(super::registry::routes())
         .merge(moves::routes())
         .merge(access::session::routes())
         .merge(access::oidc::routes())
@@ -61,6 +64,7 @@ pub fn document() -> OpenApi {
     let mut document = routes().into_openapi();
     let mut schemas = vec![(Problem::name().into_owned(), <Problem as utoipa::PartialSchema>::schema())];
     Problem::schemas(&mut schemas);
+    schemas.push((RegistryErrorBody::name().into_owned(), <RegistryErrorBody as utoipa::PartialSchema>::schema()));
     let components = document.components.get_or_insert_default();
     components.schemas.extend(schemas);
     components.add_security_scheme("basic", SecurityScheme::Http(Http::new(HttpAuthScheme::Basic)));
@@ -75,7 +79,7 @@ pub fn document() -> OpenApi {
                 operation.description.take().into_iter().chain(access::describe(method, path)).collect();
             operation.description = (!description.is_empty()).then(|| description.join("\n\n"));
             operation.tags = Some(vec![tag(path).to_owned()]);
-            operation.responses.responses.insert("default".to_owned(), RefOr::T(problem()));
+            operation.responses.responses.insert("default".to_owned(), RefOr::T(error_response(path)));
             for response in operation.responses.responses.values_mut() {
                 if let RefOr::T(response) = response
                     && response.description.is_empty()
@@ -96,9 +100,13 @@ async fn openapi_json() -> impl IntoResponse {
     ([(header::CONTENT_TYPE, "application/json")], TEXT.as_str())
 }
 
-fn problem() -> utoipa::openapi::Response {
-    let content = ContentBuilder::new().schema(Some(Ref::from_schema_name(Problem::name()))).build();
-    ResponseBuilder::new().description("Error").content("application/problem+json", content).build()
+fn error_response(path: &str) -> utoipa::openapi::Response {
+    let (name, media_type) = match is_registry_path(path) {
+        true => (RegistryErrorBody::name(), "application/json"),
+        false => (Problem::name(), "application/problem+json"),
+    };
+    let content = ContentBuilder::new().schema(Some(Ref::from_schema_name(name))).build();
+    ResponseBuilder::new().description("Error").content(media_type, content).build()
 }
 
 fn parameters(path: &str) -> impl Iterator<Item = Parameter> {
@@ -120,6 +128,9 @@ pub fn operations(item: &mut PathItem) -> impl Iterator<Item = (&'static str, &m
 
 /// `topics` for all that is below topics, and so on.
 fn tag(path: &str) -> &str {
+    if is_registry_path(path) {
+        return "schemas";
+    }
     let below = ["/v3/clusters/{cluster_id}/", "/v3/"].into_iter().find_map(|above| path.strip_prefix(above));
     let below = below.unwrap_or(path);
     below.split(['/', ':']).find(|segment| !segment.is_empty()).unwrap_or(below)

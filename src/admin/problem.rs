@@ -16,8 +16,8 @@ use rookery_share::rpc::RpcError;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-const PROBLEM_JSON: &str = "application/problem+json";
-const JSON: &str = "application/json";
+pub(super) const PROBLEM_JSON: &str = "application/problem+json";
+pub(super) const JSON: &str = "application/json";
 /// An error may quote a large request, and no memory pool covers its response.
 const DETAIL_CHARS_MAX: usize = 64 << 10;
 

@@ -42,8 +42,8 @@ pub enum HealthStatus {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct HealthCheck {
     /// `node`, `voters`, `brokers`, `partitions`, `quorum size`, `internal topics`, `replication`,
-    /// `min ISR`, `transactions`, `stalls`, `divergence`, `queues`, `recovery`, `balancer` or
-    /// `mirrors`.
+    /// `min ISR`, `transactions`, `stalls`, `divergence`, `queues`, `recovery`, `balancer`,
+    /// `mirrors` or `schemas`.
     pub name: String,
     /// The result.
     pub status: HealthStatus,

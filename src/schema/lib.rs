@@ -17,5 +17,6 @@ pub mod wire;
 
 pub use diff::unified_diff;
 pub use error::{Incompatibility, PayloadError, SchemaError};
+pub use json_text::check_depth;
 pub use protobuf::is_bundled_import;
 pub use schema::{Format, Policy, Reference, Schema, Strictness};

@@ -2,6 +2,7 @@
 //! The limit on open files caps those settings.
 
 use crate::net::{Admission, ConnectionBounds};
+use rookery_base::config::ServerConfig;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::broker_configs::BrokerConfigs;
@@ -20,8 +21,12 @@ pub struct FollowedBounds {
 }
 
 impl FollowedBounds {
-    pub fn new(configs: Arc<BrokerConfigs>, admission: Arc<Admission>) -> Self {
-        Self { configs, admission, shares: ListenerShares::current(), configured: AtomicUsize::new(0) }
+    pub fn new(config: &ServerConfig, admission: Arc<Admission>) -> Self {
+        let mut shares = ListenerShares::current();
+        if config.schema_registry_listener().is_some() {
+            shares.kafka -= shares.schema_registry();
+        }
+        Self { configs: config.broker_configs.clone(), admission, shares, configured: AtomicUsize::new(0) }
     }
 
     fn connections_max(&self, configured: usize) -> usize {

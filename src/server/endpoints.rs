@@ -5,7 +5,7 @@ use super::context::NodeContext;
 use super::error::StartError;
 use super::metadata_role::MetadataRole;
 use super::peer_services::peer_services;
-use super::sockets::GossipSocket;
+use super::sockets::{EarlyPorts, GossipSocket};
 use super::view::View;
 use crate::net::{Backlog, BoundListener, ListenerError, NetConfig};
 use rookery_admin::live::LiveState;
@@ -21,7 +21,6 @@ use rookery_storage::open_files::ListenerShares;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -75,9 +74,9 @@ pub struct HttpApi {
 
 impl HttpApi {
     /// `None` if the API is switched off.
-    pub fn serve(node: &NodeContext, listener: Option<TcpListener>, view: &Arc<View>) -> Option<Self> {
+    pub fn serve(node: &NodeContext, ports: EarlyPorts, view: &Arc<View>) -> Option<Self> {
         let config = &node.config;
-        let (address, listener) = config.http.as_ref().zip(listener)?;
+        let (address, listener) = config.http.as_ref().zip(ports.http)?;
         tracing::info!(%address, "HTTP admin API");
         let admin = AdminConfig {
             node_id: config.node_id,
@@ -98,14 +97,22 @@ impl HttpApi {
             share_router: node.share_router.clone(),
             balancer: node.balancer.clone(),
             mirrors: node.mirrors.clone(),
+            schemas: node.schemas.clone(),
             controller: node.controller_channel(),
             topic_configs: config.topic_configs.clone(),
             recovery: node.recovery_service(),
             history: node.history.clone(),
             live: LiveState::new(config.node_id, gossip),
         };
-        let serving =
-            rookery_admin::serve_in_node(listener, admin, view.clone(), view.clone(), Some(services), stop.clone());
+        let serving = rookery_admin::serve_in_node(
+            listener,
+            ports.schema_registry,
+            admin,
+            view.clone(),
+            view.clone(),
+            Some(services),
+            stop.clone(),
+        );
         let task = tokio::spawn(node.tasks.vital.task("the HTTP admin API", async move {
             if let Err(error) = serving.await {
                 tracing::error!(%error, "the HTTP admin API failed");
@@ -122,8 +129,9 @@ impl HttpApi {
 
 /// The host names that the HTTP API accepts: those of all listeners, and `http.allowed.hosts`.
 fn host_names(config: &ServerConfig) -> HostNames {
+    let registry = config.schema_registry_listener();
     let listeners = config.listeners.iter().flat_map(|l| [&l.bind, &l.advertised]);
-    let places = listeners.chain([&config.peer_bind, &config.peer_advertised]).chain(&config.http);
+    let places = listeners.chain([&config.peer_bind, &config.peer_advertised]).chain(&config.http).chain(&registry);
     places.map(|place| &place.host).chain(&config.http_names).collect()
 }
 

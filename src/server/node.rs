@@ -127,7 +127,7 @@ impl Node {
         security_tasks::start_audit(&context)?;
         let view = Arc::new(View::new(&context, &disk, directory, prometheus));
         view.peer_overload.get_or_init(|| peers.overload());
-        let http = HttpApi::serve(&context, ports.http, &view);
+        let http = HttpApi::serve(&context, ports, &view);
         on_bound();
         let metadata = MetadataRole::start(&mut context, &disk, directory, connections).await?;
         context.tasks.spawn(exchange.run());

@@ -38,6 +38,7 @@ pub struct GossipSocket {
 pub struct EarlyPorts {
     pub peer: SocketAddr,
     pub http: Option<TcpListener>,
+    pub schema_registry: Option<TcpListener>,
 }
 
 /// Binds the ports, and records in `config` those that were chosen.
@@ -52,7 +53,8 @@ pub async fn bind(config: &mut ServerConfig) -> Result<(EarlyPorts, Sockets), St
         listeners.push(bound);
     }
     let (peer, gossip) = bind_peer(config).await?;
-    Ok((EarlyPorts { peer, http: bind_http(config).await? }, Sockets { listeners, gossip }))
+    let schema_registry = bind_schema_registry(config).await?;
+    Ok((EarlyPorts { peer, http: bind_http(config).await?, schema_registry }, Sockets { listeners, gossip }))
 }
 
 async fn bind_peer(config: &mut ServerConfig) -> Result<(SocketAddr, Option<GossipSocket>), StartError> {
@@ -121,6 +123,14 @@ async fn bind_http(config: &mut ServerConfig) -> Result<Option<TcpListener>, Sta
         }
     }
     Err(error.into())
+}
+
+async fn bind_schema_registry(config: &ServerConfig) -> Result<Option<TcpListener>, StartError> {
+    let Some(address) = config.schema_registry_listener() else { return Ok(None) };
+    resolve("schema.registry.listener", &address).await?;
+    let listener = listen(address.bind_address()).await?;
+    tracing::info!(%address, "schema registry listener");
+    Ok(Some(listener))
 }
 
 fn warn_if_moved(setting: &str, default: &HostPort, port: u16) {

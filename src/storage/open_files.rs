@@ -52,6 +52,11 @@ impl ListenerShares {
         Self::of(limit.unwrap_or(usize::MAX))
     }
 
+    /// The part of [`Self::kafka`] that goes to `schema.registry.listener`, if that is set.
+    pub fn schema_registry(self) -> usize {
+        (self.kafka / 4).min(8192)
+    }
+
     fn of(limit: usize) -> Self {
         let reserved = (64 + limit / 4).min(2048);
         // Below a limit of 128, the listeners keep the minimum that a node needs to work.

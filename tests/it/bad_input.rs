@@ -28,7 +28,8 @@ pub fn is_refused(cluster: &Cluster, i: usize, api: &Api) {
     let (port, document) = (cluster.nodes[i].http, cluster.get(i, "/openapi.json").unwrap());
     for (path, item) in document["paths"].as_object().unwrap() {
         for method in ["get", "put", "post", "patch", "delete"] {
-            if let Some(described) = item.get(method) {
+            // The registry is as lenient as Confluent's, and has its errors: see `schemas/api.rs`.
+            if let Some(described) = item.get(method).filter(|described| described["tags"][0] != "schemas") {
                 let method = method.to_uppercase();
                 let operation = Operation { port, cluster_id: api.cluster_id(), method, path, described };
                 operation.with_names_of_nothing();
@@ -149,7 +150,7 @@ impl Operation<'_> {
                 "partition" | "partition_id" => "0",
                 "broker" | "broker_id" => "1",
                 "group" | "group_id" | "consumer_group_id" | "share_group_id" => "g",
-                "consumer_id" | "transactional_id" | "user" | "mirror" => "nobody",
+                "consumer_id" | "transactional_id" | "user" | "mirror" | "subject" => "nobody",
                 "name" => "retention.ms",
                 other => panic!("{}: what is there for {other}?", self.path),
             };

@@ -168,6 +168,8 @@ mod scale;
 #[cfg(feature = "rocksdb")]
 mod scaling;
 #[cfg(feature = "rocksdb")]
+mod schemas;
+#[cfg(feature = "rocksdb")]
 mod scrub;
 #[cfg(feature = "rocksdb")]
 mod security;

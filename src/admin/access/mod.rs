@@ -94,7 +94,7 @@ async fn admit(callers: &Arc<Callers>, head: &mut Parts) -> Result<Caller, Probl
         ));
     }
     let parameters = head.extract::<RawPathParams>().await.map_err(|error| Problem::bad_request(error.to_string()))?;
-    for need in needs {
+    for need in needs.iter().filter(|need| !matches!(need, Need::Subject(_))) {
         caller.authorize(action(*need, &parameters).ok_or_else(no_rule)?)?;
     }
     if Freshness::of(route.as_str()).check(caller.view())? {
@@ -126,6 +126,7 @@ fn action(need: Need, parameters: &RawPathParams) -> Option<Action<'_>> {
             Action::group(operation, named(&["group", "group_id", "consumer_group_id", "share_group_id"])?)
         }
         Need::Transaction(operation) => Action::transactional_id(operation, named(&["transactional_id"])?),
+        Need::Subject(_) => return None,
     })
 }
 
@@ -162,6 +163,7 @@ pub fn describe(method: &str, route: &str) -> Option<String> {
         Need::Topic(operation) => format!("{operation:?} on the topic"),
         Need::Group(operation) => format!("{operation:?} on the group"),
         Need::Transaction(operation) => format!("{operation:?} on the transactional id"),
+        Need::Subject(operation) => format!("{operation:?} on the topic of the subject"),
     });
     Some(format!("Needs {}.", needs.collect::<Vec<_>>().join(" and ")))
 }

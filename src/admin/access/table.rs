@@ -1,6 +1,6 @@
 //! What each route needs. A route that is not listed here is denied to everyone.
 
-use Need::{Cluster, Group, Topic, Transaction};
+use Need::{Cluster, Group, Subject, Topic, Transaction};
 use Rule::{AsCaller, AsNode, Public, Session};
 use rookery_raft::record::AclOperation::{self, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
 
@@ -24,6 +24,8 @@ pub enum Need {
     Topic(AclOperation),
     Group(AclOperation),
     Transaction(AclOperation),
+    /// The route checks it, because aliases and references count (`registry/access.rs`).
+    Subject(AclOperation),
 }
 
 /// As in Kafka, Describe on the cluster reveals the names of all topics and groups.
@@ -49,6 +51,26 @@ pub fn rule(method: &str, route: &str) -> Option<Rule> {
         ("POST", "/topics/{topic_name}" | "/topics/{topic_name}/partitions/{partition_id}") => {
             AsCaller(&[Topic(Write)])
         }
+        _ => return registry(method, route),
+    })
+}
+
+fn registry(method: &str, route: &str) -> Option<Rule> {
+    Some(match (method, route) {
+        ("GET", "/subjects" | "/schemas" | "/schemas/types" | "/contexts" | "/config" | "/mode")
+        | ("GET", "/v1/metadata/id" | "/v1/metadata/version") => FILTERED,
+        ("GET", "/schemas/ids/{id}" | "/schemas/ids/{id}/schema")
+        | ("GET", "/schemas/ids/{id}/subjects" | "/schemas/ids/{id}/versions")
+        | ("GET", "/schemas/guids/{guid}" | "/schemas/guids/{guid}/ids" | "/config/{subject}" | "/mode/{subject}")
+        | ("GET", "/subjects/{subject}/versions" | "/subjects/{subject}/metadata")
+        | ("GET", "/subjects/{subject}/versions/{version}" | "/subjects/{subject}/versions/{version}/schema")
+        | ("GET", "/subjects/{subject}/versions/{version}/referencedby")
+        | ("POST", "/subjects/{subject}" | "/compatibility/subjects/{subject}/versions")
+        | ("POST", "/compatibility/subjects/{subject}/versions/{version}") => AsCaller(&[Subject(Describe)]),
+        ("POST", "/subjects/{subject}/versions") => AsCaller(&[Subject(Write)]),
+        ("DELETE", "/subjects/{subject}" | "/subjects/{subject}/versions/{version}") => AsCaller(&[Subject(Delete)]),
+        ("PUT" | "DELETE", "/config/{subject}" | "/mode/{subject}") => AsCaller(&[Subject(AlterConfigs)]),
+        ("PUT" | "DELETE", "/config" | "/mode") | ("DELETE", "/contexts/{context}") => AsCaller(&[Cluster(Alter)]),
         _ => return None,
     })
 }
@@ -78,6 +100,12 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         | ("POST", "mirrors" | "mirrors/{mirror}/pause" | "mirrors/{mirror}/resume" | "mirrors/{mirror}/resync")
         | ("POST", "mirrors/{mirror}/promote" | "mirrors/{mirror}/failover" | "mirrors/{mirror}/reverse")
         | ("PUT" | "DELETE", "mirrors/{mirror}") => AsNode(&[Cluster(Alter)]),
+        ("GET", "schemas") => DIAGNOSTIC,
+        ("GET", "schemas/subjects") => FILTERED,
+        ("GET", "schemas/subjects/{subject}/diff") => AsCaller(&[Subject(Describe)]),
+        ("POST", "schemas/adopt" | "schemas/release" | "schemas/skip-ids" | "schemas/import") => {
+            AsCaller(&[Cluster(Alter)])
+        }
         ("GET", "transactions") => FILTERED,
         ("GET", "groups") => FILTERED,
         ("GET", "groups/{group}") | ("POST", "groups/{group}/reset/preview") => AsCaller(&[Group(Describe)]),

@@ -44,6 +44,7 @@ async fn run(
         return TunnelResponse::error(400, "invalid method or path");
     };
     crate::segment::restore_dots(request.uri_mut());
+    crate::registry::dialect::normalize_path(&mut request);
     let Ok(response) = TowerToHyperService::new(app).call(request).await;
     let status = response.status().as_u16();
     let limit = if response.body().size_hint().exact().is_some() { RESPONSE_BYTES_MAX } else { STREAM_BYTES_MAX };

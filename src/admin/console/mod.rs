@@ -12,6 +12,7 @@ pub(super) use files::gzip;
 
 use super::access::ClientConnection;
 use super::connections::LOGIN_TIME;
+use super::registry::dialect::expects_registry_root;
 use super::{Api, Problem};
 use axum::Router;
 use axum::http::request::Parts;
@@ -56,6 +57,9 @@ async fn respond(request: &Parts) -> Result<Response, Problem> {
     if !matches!(request.method, Method::GET | Method::HEAD) {
         let problem = Problem::new(StatusCode::METHOD_NOT_ALLOWED, "the console's files are read-only");
         return Ok(([(header::ALLOW, "GET, HEAD")], problem).into_response());
+    }
+    if request.uri.path() == "/" && expects_registry_root(&request.headers) {
+        return Ok(([(header::CONTENT_TYPE, "application/json")], "{}").into_response());
     }
     let path = match request.uri.path().strip_prefix("/console/") {
         None => return Ok(Redirect::temporary("console/").into_response()),

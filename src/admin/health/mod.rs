@@ -12,6 +12,7 @@ mod divergence;
 mod memory;
 pub(super) mod queues;
 mod recovery;
+mod schemas;
 mod stalls;
 mod tolerance;
 mod transactions;
@@ -89,6 +90,7 @@ async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
             .chain(retention)
             .chain(balancer)
             .chain(mirrors)
+            .chain(caller.schemas().ok().and_then(|registry| schemas::check(&registry.status())))
             .fold(health, ClusterHealth::with),
     )
 }

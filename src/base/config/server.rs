@@ -186,6 +186,7 @@ impl ServerConfig {
             QuorumSettings::new(&mut settings, node_id, is_controller, &listeners)?;
         let s = &settings;
         super::mirror_sources::AllowedSources::new(s)?;
+        schema_registry_listener(s)?;
         let topic_defaults = topic_defaults(s)?;
         config_def::validate_together(|name| Some(s.text(name).to_owned()))
             .map_err(|refusal| ConfigError::Conflict(refusal.to_string()))?;
@@ -232,6 +233,12 @@ impl ServerConfig {
     /// `controller.quorum.bootstrap.servers`, unless the voters are known without it.
     pub fn bootstrap_servers(&self) -> Vec<HostPort> {
         quorum::bootstrap_servers(&self.settings).ok().filter(|_| self.voters.is_empty()).unwrap_or_default()
+    }
+
+    /// `schema.registry.listener`, if it is set.
+    #[doc(hidden)]
+    pub fn schema_registry_listener(&self) -> Option<HostPort> {
+        schema_registry_listener(&self.settings).ok().flatten()
     }
 
     /// Whether the node may choose another port for one of Rookery's own addresses: that address
@@ -284,6 +291,17 @@ fn dynamic_settings(s: &Settings) -> Result<Vec<(&'static str, String)>, ConfigE
         set.push((name, value.to_owned()));
     }
     Ok(set)
+}
+
+fn schema_registry_listener(s: &Settings) -> Result<Option<HostPort>, ConfigError> {
+    const NAME: &str = "schema.registry.listener";
+    if s.text(NAME).trim().is_empty() {
+        return Ok(None);
+    }
+    if s.text("http.listener").trim().is_empty() {
+        return Err(ConfigError::Conflict(format!("{NAME} needs http.listener, which can be a loopback address")));
+    }
+    s.address(NAME).map(Some)
 }
 
 fn roles(s: &Settings) -> Result<(bool, bool), ConfigError> {

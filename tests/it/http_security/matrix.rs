@@ -31,8 +31,9 @@ impl Row {
             "topic" | "topic_name" => "t",
             "group" | "group_id" | "consumer_group_id" | "share_group_id" => "g",
             "partition" | "partition_id" => "0",
-            "broker" | "broker_id" => "1",
-            "consumer_id" | "transactional_id" | "user" | "mirror" => "x",
+            "broker" | "broker_id" | "id" | "version" => "1",
+            "subject" => "t-value",
+            "consumer_id" | "transactional_id" | "user" | "mirror" | "guid" | "context" => "x",
             "name" => config,
             fixed => fixed,
         });
@@ -92,7 +93,9 @@ fn every_successful_change_is_audited_under_its_caller() {
     for row in MATRIX.lines().filter(|line| line.starts_with('2')).map(Row::parse).filter(|row| row.method != "GET") {
         let before = changes();
         admin.ok(row.method, &row.path(), row.body);
-        if row.route.starts_with("/topics/") || NO_CHANGE.contains(&row.route.rsplit('/').next().unwrap()) {
+        let is_lookup = row.route.starts_with("/compatibility/") || row.route == "/subjects/{subject}";
+        if is_lookup || row.route.starts_with("/topics/") || NO_CHANGE.contains(&row.route.rsplit('/').next().unwrap())
+        {
             assert_eq!(changes(), before, "{row:?}");
         } else {
             cluster.until(&format!("{row:?} is audited"), || (changes() > before).then_some(()));

@@ -23,7 +23,7 @@ const PASSWORD: &str = "planted-password-7f3a";
 
 /// A client of one node. In paths, `~` stands for `/v3/clusters/ID`.
 #[derive(Clone)]
-struct Client {
+pub(crate) struct Client {
     agent: ureq::Agent,
     url: String,
     cluster_path: String,
@@ -31,37 +31,45 @@ struct Client {
 }
 
 #[derive(Debug)]
-struct Response {
-    status: u16,
-    headers: HeaderMap,
-    text: String,
+pub(crate) struct Response {
+    pub(crate) status: u16,
+    pub(crate) headers: HeaderMap,
+    pub(crate) text: String,
 }
 
 impl Client {
-    fn admin(cluster: &Cluster, i: usize) -> Self {
-        let clusters = cluster.until("the admin can log in", || cluster.get(i, "/v3/clusters"));
-        let cluster_path = format!("/v3/clusters/{}", clusters["data"][0]["cluster_id"].as_str().unwrap());
-        Self { agent: cluster.anonymous_agent(), url: cluster.url(i, ""), cluster_path, header: None }
-            .basic("admin", &cluster.admin_password())
+    pub(crate) fn admin(cluster: &Cluster, i: usize) -> Self {
+        Self::plain(cluster, i).basic("admin", &cluster.admin_password())
     }
 
-    fn with(&self, name: &'static str, value: &str) -> Self {
+    /// For a cluster without security.
+    pub(crate) fn plain(cluster: &Cluster, i: usize) -> Self {
+        let clusters = cluster.until("the HTTP API serves", || cluster.get(i, "/v3/clusters"));
+        let cluster_path = format!("/v3/clusters/{}", clusters["data"][0]["cluster_id"].as_str().unwrap());
+        Self { agent: cluster.anonymous_agent(), url: cluster.url(i, ""), cluster_path, header: None }
+    }
+
+    pub(crate) fn on_port(&self, port: u16) -> Self {
+        Self { url: format!("{}:{port}", self.url.rsplit_once(':').unwrap().0), ..self.clone() }
+    }
+
+    pub(crate) fn with(&self, name: &'static str, value: &str) -> Self {
         Self { header: Some((name, value.to_owned())), ..self.clone() }
     }
 
-    fn basic(&self, user: &str, password: &str) -> Self {
+    pub(crate) fn basic(&self, user: &str, password: &str) -> Self {
         self.with("authorization", &format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))))
     }
 
-    fn anonymous(&self) -> Self {
+    pub(crate) fn anonymous(&self) -> Self {
         Self { header: None, ..self.clone() }
     }
 
-    fn send(&self, method: &str, path: &str, body: impl ToString) -> Response {
+    pub(crate) fn send(&self, method: &str, path: &str, body: impl ToString) -> Response {
         let url = self.url.clone() + &path.replacen('~', &self.cluster_path, 1);
         let mut request = Request::builder().method(method).uri(url).header("content-type", "application/json");
         if let Some((name, value)) = &self.header {
-            request = request.header(*name, value);
+            request.headers_mut().unwrap().insert(*name, value.parse().unwrap());
         }
         let request =
             self.agent.configure_request(request.body(body.to_string()).unwrap()).http_status_as_error(false).build();
@@ -71,25 +79,25 @@ impl Client {
     }
 
     #[track_caller]
-    fn ok(&self, method: &str, path: &str, body: impl ToString) -> Value {
+    pub(crate) fn ok(&self, method: &str, path: &str, body: impl ToString) -> Value {
         let response = self.send(method, path, body);
         assert!(response.status < 300, "{method} {path}: {response:?}");
         serde_json::from_str(&response.text).unwrap_or_default()
     }
 
     #[track_caller]
-    fn get(&self, path: &str) -> Value {
+    pub(crate) fn get(&self, path: &str) -> Value {
         self.ok("GET", path, "")
     }
 
     /// Creates the user `alice`, and returns her client.
-    fn create_alice(&self) -> Self {
+    pub(crate) fn create_alice(&self) -> Self {
         self.ok("PUT", "/admin/v1/users/alice", json!({ "password": PASSWORD }));
         self.basic("alice", PASSWORD)
     }
 
     /// Replaces alice's ACLs. Each is `OPERATION:TYPE:NAME`, or `OPERATION:CLUSTER`; `!` denies.
-    fn grant(&self, acls: &[&str]) {
+    pub(crate) fn grant(&self, acls: &[&str]) {
         self.ok(
             "DELETE",
             "~/acls?principal=User:alice&resource_type=ANY&pattern_type=ANY&operation=ANY&permission=ANY",
@@ -106,7 +114,7 @@ impl Client {
     }
 }
 
-fn secured_node(settings: &[&str]) -> Cluster {
+pub(crate) fn secured_node(settings: &[&str]) -> Cluster {
     let mut cluster = Cluster::planned(&[Role::Both]);
     cluster.secure();
     cluster.launch_with(0, &settings.iter().flat_map(|setting| ["--set", setting]).collect::<Vec<_>>());

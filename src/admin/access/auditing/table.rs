@@ -1,6 +1,7 @@
 //! What the audit log records for each route. A route other than a GET that is not listed here is
 //! denied to everyone.
 
+use crate::registry::dialect::is_registry_path;
 use Recording::{ByBroker, InHandler, Logout, NoChange};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,7 @@ pub fn recording(method: &str, route: &str) -> Option<Recording> {
     }
     match route.strip_prefix("/admin/v1/") {
         Some(route) => admin(method, route),
+        None if is_registry_path(route) => registry(method, route),
         None => resources(method, route.strip_prefix("/v3/clusters/{cluster_id}/")?),
     }
 }
@@ -78,6 +80,8 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
         ("POST", "brokers/{broker}/restore") | ("DELETE", "brokers/{broker}" | "brokers/{broker}/maintenance") => {
             change(&["broker"])
         }
+        ("POST", "schemas/adopt" | "schemas/release" | "schemas/skip-ids") => change(&[]),
+        ("POST", "schemas/import") => InHandler,
         ("POST", "balancer/mode") => change(&["mode"]),
         ("POST", "balancer/apply") => change(&["moves"]),
         ("POST", "mirrors") => change(&["name", "dry_run", "settings", "adopt"]),
@@ -97,6 +101,17 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
         ("POST", "mirrors/{mirror}/pause" | "mirrors/{mirror}/resume" | "mirrors/{mirror}/resync")
         | ("POST", "mirrors/{mirror}/promote" | "mirrors/{mirror}/failover" | "mirrors/{mirror}/reverse")
         | ("POST", "mirrors/{mirror}/verification") => change(&["mirror", "fence", "finish", "topics"]),
+        _ => return None,
+    })
+}
+
+fn registry(method: &str, route: &str) -> Option<Recording> {
+    Some(match (method, route) {
+        ("POST", "/subjects/{subject}" | "/compatibility/subjects/{subject}/versions")
+        | ("POST", "/compatibility/subjects/{subject}/versions/{version}") => NoChange,
+        ("POST", "/subjects/{subject}/versions")
+        | ("DELETE", "/subjects/{subject}" | "/subjects/{subject}/versions/{version}" | "/contexts/{context}")
+        | ("PUT" | "DELETE", "/config" | "/config/{subject}" | "/mode" | "/mode/{subject}") => InHandler,
         _ => return None,
     })
 }

@@ -1,0 +1,138 @@
+//! `/admin/v1/schemas`: the registry's status and ownership, imports, and summaries of subjects.
+
+use super::access::may_list;
+use super::call::{RegistryCall, respond};
+use crate::extract::{NoQuery, ShallowJson};
+use crate::pages::{Listing, SortKey, SummaryQuery};
+use crate::{Api, Caller, Problem};
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::Response;
+use rookery_api::{ImportSchemas, ImportedSchemas, RegistryStatus, SubjectList};
+use rookery_registry::{Change, Deleted, Subject};
+use rookery_schema::Format;
+use serde::Deserialize;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// The number of subjects that the audit entry of an import names.
+const AUDITED_SUBJECTS_MAX: usize = 20;
+
+pub(super) fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default()
+        .routes(routes!(registry_status))
+        .routes(routes!(adopt_schemas))
+        .routes(routes!(release_schemas))
+        .routes(routes!(skip_schema_ids))
+        .routes(routes!(import_schemas))
+        .routes(routes!(list_subject_summaries))
+}
+
+/// Get the schema registry's owner, size and problems
+#[utoipa::path(get, path = "/admin/v1/schemas", responses((status = 200, body = RegistryStatus)))]
+async fn registry_status(caller: Caller) -> Result<Json<RegistryStatus>, Problem> {
+    let registry = caller.schemas()?;
+    let failure = registry.current().await.err().map(|error| error.message);
+    let mut status = registry.status();
+    status.error = status.error.or(failure);
+    Ok(Json(status))
+}
+
+/// Take over a `_schemas` topic that another registry or a mirror has written
+#[utoipa::path(post, path = "/admin/v1/schemas/adopt", responses((status = 204)))]
+async fn adopt_schemas(caller: Caller, _: NoQuery) -> Result<StatusCode, Problem> {
+    caller.schemas()?.adopt().await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Leave `_schemas` to another registry, and serve it read-only
+#[utoipa::path(post, path = "/admin/v1/schemas/release", responses((status = 204)))]
+async fn release_schemas(caller: Caller, _: NoQuery) -> Result<StatusCode, Problem> {
+    caller.schemas()?.release().await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Skip the ids that lost registrations may have used
+#[utoipa::path(post, path = "/admin/v1/schemas/skip-ids", responses((status = 204)))]
+async fn skip_schema_ids(caller: Caller, _: NoQuery) -> Result<StatusCode, Problem> {
+    caller.schemas()?.skip_ids().await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Store versions with their ids; repeating the request changes nothing
+#[utoipa::path(
+    post,
+    path = "/admin/v1/schemas/import",
+    request_body = ImportSchemas,
+    responses((status = 200, body = ImportedSchemas))
+)]
+async fn import_schemas(
+    call: RegistryCall,
+    _: NoQuery,
+    ShallowJson(ImportSchemas { schemas }): ShallowJson<ImportSchemas>,
+) -> Result<Response, Problem> {
+    let mut subjects: Vec<_> = schemas.iter().filter_map(|schema| schema.subject.as_deref()).collect();
+    subjects.dedup();
+    subjects.truncate(AUDITED_SUBJECTS_MAX);
+    let detail = format!("versions={} first_subjects={subjects:?}", schemas.len());
+    call.change(&Subject::global(), &detail, Change::Import { schemas }).await.map(respond)
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default, deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct SubjectFilter {
+    /// `subject` (default), `type`, `versions` or `id`.
+    #[param(value_type = Option<String>)]
+    sort: SubjectSort,
+    /// Only `AVRO`, `PROTOBUF` or `JSON`.
+    #[serde(rename = "type")]
+    schema_type: Option<String>,
+    /// Include soft-deleted subjects.
+    deleted: bool,
+}
+
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum SubjectSort {
+    #[default]
+    Subject,
+    Type,
+    Versions,
+    Id,
+}
+
+/// List the subjects of all contexts, with their latest versions
+#[utoipa::path(
+    get,
+    path = "/admin/v1/schemas/subjects",
+    params(SummaryQuery, SubjectFilter),
+    responses((status = 200, body = SubjectList))
+)]
+async fn list_subject_summaries(
+    call: RegistryCall,
+    Listing { query, filter }: Listing<SubjectFilter>,
+) -> Result<Json<SubjectList>, Problem> {
+    let invalid = || Problem::bad_request("type: expected AVRO, PROTOBUF or JSON");
+    let format = filter.schema_type.as_deref().map(|name| Format::from_name(name).ok_or_else(invalid)).transpose()?;
+    let catalog = call.current().await?;
+    call.compute(&catalog, move |call, catalog| {
+        let subjects: Vec<_> = catalog.read().subjects(":*:", Deleted::new(filter.deleted, false)).cloned().collect();
+        let rows: Vec<_> = subjects
+            .iter()
+            .filter(|subject| query.matches(&subject.to_string()) && may_list(&call.caller, subject))
+            .filter_map(|subject| catalog.read().summary(subject))
+            .filter(|row| format.is_none_or(|format| row.schema_type == format.name()))
+            .collect();
+        let total = rows.len();
+        let subjects = query.page(rows, |row| match filter.sort {
+            SubjectSort::Subject => Some(SortKey::Text(&row.subject)),
+            SubjectSort::Type => Some(SortKey::Text(&row.schema_type)),
+            SubjectSort::Versions => i64::try_from(row.versions).ok().map(SortKey::Number),
+            SubjectSort::Id => Some(SortKey::Number(row.latest_id.into())),
+        });
+        Ok(Json(SubjectList { subjects, total }))
+    })
+    .await
+}

@@ -1,0 +1,292 @@
+//! `/subjects` and `/compatibility`: register, look up, test and delete versions.
+
+use super::access::{authorize_references, may_list};
+use super::call::{RegistryCall, respond};
+use super::parameters::{Normalization, Page, Permanence, Rendering, SubjectPrefix, Verbosity, Visibility};
+use crate::extract::{Query, ShallowJson};
+use crate::{Api, Problem};
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use rookery_api::{SchemaBody, SchemaCompatibility};
+use rookery_raft::record::AclOperation::{Alter, Delete, Describe, Write};
+use rookery_registry::{Catalog, Change, Deleted, Outcome, StoredVersion, Version};
+use rookery_security::acl::Action;
+use std::sync::Arc;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default()
+        .routes(routes!(list_subjects))
+        .routes(routes!(look_up_schema, delete_subject))
+        .routes(routes!(list_subject_versions, register_schema))
+        .routes(routes!(get_subject_version, delete_subject_version))
+        .routes(routes!(get_subject_version_text))
+        .routes(routes!(list_referencing_ids))
+        .routes(routes!(get_version_with_metadata))
+        .routes(routes!(test_against_subject))
+        .routes(routes!(test_against_version))
+}
+
+async fn render(
+    call: &RegistryCall,
+    catalog: &Arc<Catalog>,
+    version: StoredVersion,
+    rendering: Rendering,
+) -> Result<Json<SchemaBody>, Problem> {
+    let body = version.body();
+    Ok(Json(call.render(catalog, version.schema, body, rendering).await?))
+}
+
+/// List the subjects
+#[utoipa::path(
+    get,
+    path = "/subjects",
+    params(SubjectPrefix, Visibility, Page),
+    responses((status = 200, body = Vec<String>))
+)]
+async fn list_subjects(
+    call: RegistryCall,
+    Query(prefix): Query<SubjectPrefix>,
+    Query(visibility): Query<Visibility>,
+    Query(page): Query<Page>,
+) -> Result<Response, Problem> {
+    let catalog = call.current().await?;
+    call.compute(&catalog, move |call, catalog| {
+        let subjects: Vec<_> = catalog.read().subjects(&call.prefix(&prefix), visibility.deleted()).cloned().collect();
+        let listed = subjects.iter().filter(|subject| may_list(&call.caller, subject));
+        call.list(page.of(listed).map(ToString::to_string))
+    })
+    .await
+}
+
+/// Find the version of a subject that has a schema
+#[utoipa::path(
+    post,
+    path = "/subjects/{subject}",
+    params(Normalization, Visibility, Rendering),
+    request_body = SchemaBody,
+    responses((status = 200, body = SchemaBody))
+)]
+async fn look_up_schema(
+    call: RegistryCall,
+    Query(Normalization { normalize }): Query<Normalization>,
+    Query(visibility): Query<Visibility>,
+    Query(rendering): Query<Rendering>,
+    ShallowJson(schema): ShallowJson<SchemaBody>,
+) -> Result<Json<SchemaBody>, Problem> {
+    let (catalog, subject) = call.open(Describe).await?;
+    let version = call.compute(&catalog, move |call, catalog| {
+        authorize_references(&call.caller, &catalog.read(), &subject, &schema)?;
+        Ok(catalog.lookup(&subject, &schema, normalize, visibility.deleted())?)
+    });
+    render(&call, &catalog, version.await?, rendering).await
+}
+
+/// Delete all versions of a subject
+#[utoipa::path(delete, path = "/subjects/{subject}", params(Permanence), responses((status = 200, body = Vec<i32>)))]
+async fn delete_subject(
+    call: RegistryCall,
+    Query(Permanence { permanent }): Query<Permanence>,
+) -> Result<Response, Problem> {
+    let (_, subject) = call.open(Delete).await?;
+    let change = Change::DeleteSubject { subject: subject.clone(), permanent };
+    call.change(&subject, &format!("permanent={permanent}"), change).await.map(respond)
+}
+
+/// List the versions of a subject
+#[utoipa::path(
+    get,
+    path = "/subjects/{subject}/versions",
+    params(Visibility, Page),
+    responses((status = 200, body = Vec<i32>))
+)]
+async fn list_subject_versions(
+    call: RegistryCall,
+    Query(visibility): Query<Visibility>,
+    Query(page): Query<Page>,
+) -> Result<Json<Vec<i32>>, Problem> {
+    let (catalog, subject) = call.open(Describe).await?;
+    let state = catalog.read();
+    Ok(Json(page.of(state.versions(&subject, visibility.deleted())?).map(|found| found.version).collect()))
+}
+
+/// Register a schema, or get the version that already has it
+#[utoipa::path(
+    post,
+    path = "/subjects/{subject}/versions",
+    params(Normalization, Rendering),
+    request_body = SchemaBody,
+    responses((status = 200, body = SchemaBody))
+)]
+async fn register_schema(
+    call: RegistryCall,
+    Query(Normalization { normalize }): Query<Normalization>,
+    Query(rendering): Query<Rendering>,
+    ShallowJson(schema): ShallowJson<SchemaBody>,
+) -> Result<Response, Problem> {
+    let (catalog, subject) = call.open(Write).await?;
+    let target = subject.clone();
+    let checked = call.compute(&catalog, move |call, catalog| {
+        authorize_references(&call.caller, &catalog.read(), &target, &schema)?;
+        Ok((catalog.registered(&target, &schema, normalize), schema))
+    });
+    let (existing, schema) = checked.await?;
+    // Every producer registers at its start. That is neither forwarded nor audited.
+    if let Some(version) = existing {
+        return Ok(render(&call, &catalog, version, rendering).await?.into_response());
+    }
+    // Ids and GUIDs belong to all subjects.
+    if schema.id.is_some_and(|id| id > 0) {
+        call.caller.authorize(Action::cluster(Alter))?;
+    }
+    let change = Change::Register { subject: subject.clone(), schema: Box::new(schema), normalize };
+    match call.change(&subject, "", change).await? {
+        Outcome::Registered(body) if !rendering.format.is_empty() => {
+            let catalog = call.current().await?;
+            let number = body.version.map_or(Version::Latest, Version::Number);
+            let version = catalog.read().version(&subject, number, Deleted::Include)?.clone();
+            Ok(render(&call, &catalog, version, rendering).await?.into_response())
+        }
+        outcome => Ok(respond(outcome)),
+    }
+}
+
+/// Get a version of a subject: a number, or `latest`
+#[utoipa::path(
+    get,
+    path = "/subjects/{subject}/versions/{version}",
+    params(Visibility, Rendering),
+    responses((status = 200, body = SchemaBody))
+)]
+async fn get_subject_version(
+    call: RegistryCall,
+    Query(visibility): Query<Visibility>,
+    Query(rendering): Query<Rendering>,
+) -> Result<Json<SchemaBody>, Problem> {
+    let (catalog, subject) = call.open(Describe).await?;
+    let version = catalog.read().version(&subject, call.version()?, visibility.deleted())?.clone();
+    render(&call, &catalog, version, rendering).await
+}
+
+/// Get only the text of a version
+#[utoipa::path(
+    get,
+    path = "/subjects/{subject}/versions/{version}/schema",
+    params(Visibility, Rendering),
+    responses((status = 200, body = String))
+)]
+async fn get_subject_version_text(
+    call: RegistryCall,
+    visibility: Query<Visibility>,
+    rendering: Query<Rendering>,
+) -> Result<String, Problem> {
+    Ok(get_subject_version(call, visibility, rendering).await?.0.schema)
+}
+
+/// Delete a version of a subject
+#[utoipa::path(
+    delete,
+    path = "/subjects/{subject}/versions/{version}",
+    params(Permanence),
+    responses((status = 200, body = i32))
+)]
+async fn delete_subject_version(
+    call: RegistryCall,
+    Query(Permanence { permanent }): Query<Permanence>,
+) -> Result<Response, Problem> {
+    let (_, subject) = call.open(Delete).await?;
+    let change = Change::DeleteVersion { subject: subject.clone(), version: call.version()?, permanent };
+    call.change(&subject, &format!("version={} permanent={permanent}", call.path.version.trim()), change)
+        .await
+        .map(respond)
+}
+
+/// List the ids of the schemas that reference a version
+#[utoipa::path(
+    get,
+    path = "/subjects/{subject}/versions/{version}/referencedby",
+    params(Page),
+    responses((status = 200, body = Vec<i32>))
+)]
+async fn list_referencing_ids(call: RegistryCall, Query(page): Query<Page>) -> Result<Response, Problem> {
+    let (catalog, subject) = call.open(Describe).await?;
+    call.compute(&catalog, move |call, catalog| {
+        let mut schemas: Vec<_> =
+            catalog.read().referenced_by(&subject, call.version()?)?.into_iter().cloned().collect();
+        schemas.retain(|schema| {
+            catalog.read().uses(schema, Deleted::Include).any(|version| may_list(&call.caller, &version.subject))
+        });
+        call.list(page.of(schemas).map(|schema| schema.id))
+    })
+    .await
+}
+
+/// Get the latest version whose metadata has these properties
+///
+/// Repeat the parameters `key` and `value` for each property.
+#[utoipa::path(
+    get,
+    path = "/subjects/{subject}/metadata",
+    params(Visibility, Rendering),
+    responses((status = 200, body = SchemaBody))
+)]
+async fn get_version_with_metadata(
+    call: RegistryCall,
+    Query(query): Query<Vec<(String, String)>>,
+    Query(visibility): Query<Visibility>,
+    Query(rendering): Query<Rendering>,
+) -> Result<Json<SchemaBody>, Problem> {
+    let (catalog, subject) = call.open(Describe).await?;
+    let version = call.compute(&catalog, move |_, catalog| {
+        let all =
+            |wanted: &'static str| query.iter().filter(move |(name, _)| name == wanted).map(|(_, text)| text.clone());
+        if all("key").count() != all("value").count() {
+            return Err(Problem::bad_request("each `key` needs one `value`"));
+        }
+        let properties: Vec<_> = all("key").zip(all("value")).collect();
+        Ok(catalog.read().latest_with_metadata(&subject, &properties, visibility.deleted())?.clone())
+    });
+    render(&call, &catalog, version.await?, rendering).await
+}
+
+/// Test whether a subject's compatibility level admits a schema
+#[utoipa::path(
+    post,
+    path = "/compatibility/subjects/{subject}/versions",
+    params(Normalization, Verbosity),
+    request_body = SchemaBody,
+    responses((status = 200, body = SchemaCompatibility))
+)]
+async fn test_against_subject(
+    call: RegistryCall,
+    normalization: Query<Normalization>,
+    verbosity: Query<Verbosity>,
+    schema: ShallowJson<SchemaBody>,
+) -> Result<Json<SchemaCompatibility>, Problem> {
+    test_against_version(call, normalization, verbosity, schema).await
+}
+
+/// Test whether a schema is compatible with one version
+#[utoipa::path(
+    post,
+    path = "/compatibility/subjects/{subject}/versions/{version}",
+    params(Normalization, Verbosity),
+    request_body = SchemaBody,
+    responses((status = 200, body = SchemaCompatibility))
+)]
+async fn test_against_version(
+    call: RegistryCall,
+    Query(Normalization { normalize }): Query<Normalization>,
+    Query(Verbosity { verbose }): Query<Verbosity>,
+    ShallowJson(schema): ShallowJson<SchemaBody>,
+) -> Result<Json<SchemaCompatibility>, Problem> {
+    let (catalog, subject) = call.open(Describe).await?;
+    call.compute(&catalog, move |call, catalog| {
+        authorize_references(&call.caller, &catalog.read(), &subject, &schema)?;
+        let version = if call.path.version.is_empty() { None } else { Some(call.version()?) };
+        let messages = catalog.check(&subject, version, &schema, normalize)?;
+        Ok(Json(SchemaCompatibility { is_compatible: messages.is_empty(), messages: verbose.then_some(messages) }))
+    })
+    .await
+}

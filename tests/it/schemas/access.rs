@@ -1,0 +1,115 @@
+//! Logins, ACLs and audit of the registry. `http_security/matrix.txt` has each route's own grant.
+
+use super::{Client, avro, referencing, refused, register, secured_node};
+use crate::harness::free_ports;
+use serde_json::json;
+
+const FORBIDDEN: u32 = 40301;
+const OWNER: [&str; 1] = ["ALL:TOPIC:mine"];
+
+#[test]
+fn no_indirection_reaches_a_denied_subject() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    register(&admin, "secret-value", "AVRO", &avro(&["salary"]));
+    register(&admin, ":.c:secret-value", "AVRO", &avro(&["salary"]));
+    admin.ok("PUT", "/config/mine-key", json!({ "alias": "secret-value" }));
+    admin.ok("PUT", "/mode/mine", json!({ "mode": "IMPORT" }));
+    let guid = format!("GET /schemas/guids/{}", admin.get("/schemas/ids/1")["guid"].as_str().unwrap());
+    let ids_of_guid = format!("{guid}/ids");
+    for acls in [&OWNER[..], &["ALL:TOPIC:*", "!ALL:TOPIC:secret"][..]] {
+        admin.grant(acls);
+        assert_eq!(register(&alice, "mine-value", "AVRO", &avro(&["n"])), 2);
+        for request in [
+            "GET /schemas/ids/1?subject=mine-value",
+            "GET /schemas/ids/1/subjects",
+            "GET /contexts/.c/schemas/ids/1/schema",
+            guid.as_str(),
+            ids_of_guid.as_str(),
+        ] {
+            assert!(!refused(&alice, request, "", FORBIDDEN).contains("secret"), "{request}");
+        }
+        for subject in ["secret-key", "%73ecret%2Dvalue", ":.:secret-value", "%3A.c%3Asecret-value", "mine-key"] {
+            refused(&alice, &format!("GET /subjects/{subject}/versions/1/"), "", FORBIDDEN);
+            refused(&alice, &format!("DELETE /subjects/{subject}"), "", FORBIDDEN);
+        }
+        for (request, body) in [
+            ("POST /subjects/mine-value/versions", referencing("Outer", "Order", "secret-value")),
+            ("POST /subjects/mine-value", referencing("Outer", "Order", ":.c:secret-value")),
+            ("POST /compatibility/subjects/mine-value/versions", referencing("Outer", "Order", "secret-value")),
+            ("POST /subjects/mine-key/versions", json!({ "schema": avro(&[]) })),
+            ("POST /subjects/mine/versions", json!({ "schema": avro(&[]), "id": 1 })),
+            ("PUT /config/mine-value", json!({ "alias": "secret-value" })),
+            ("PUT /config/:.:", json!({ "compatibility": "NONE" })),
+            ("PUT /mode/:.c:", json!({ "mode": "READONLY" })),
+            ("PUT /mode/mine-value?force=true", json!({ "mode": "IMPORT" })),
+        ] {
+            refused(&alice, request, body, FORBIDDEN);
+        }
+        for list in ["/subjects", "/schemas", "/admin/v1/schemas/subjects"] {
+            let listed = alice.get(list).to_string();
+            assert!(listed.contains("mine-value") && !listed.contains("secret"), "{listed}");
+        }
+        assert_eq!(alice.get("/contexts"), json!(["."]));
+    }
+}
+
+#[test]
+fn a_consumer_reads_all_that_its_topics_schema_references() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    admin.grant(&["READ:TOPIC:mine"]);
+    register(&admin, "base", "AVRO", &avro(&["n"]));
+    admin.ok("POST", "/subjects/middle/versions", referencing("Middle", "Order", "base"));
+    refused(&alice, "GET /subjects/base/versions/1", "", FORBIDDEN);
+    for subject in ["another-value", "mine-value"] {
+        admin.ok("POST", &format!("/subjects/{subject}/versions"), referencing("Outer", "Middle", "middle"));
+    }
+    assert_eq!(alice.get("/schemas/ids/3/subjects"), json!(["mine-value"]));
+    // Old records still need the references of a soft-deleted version.
+    admin.ok("DELETE", "/subjects/mine-value", "");
+    for path in ["/schemas/ids/3", "/subjects/middle/versions/1", "/subjects/base/versions/1", "/schemas/ids/1"] {
+        assert!(!alice.get(path).to_string().contains("another"), "{path}");
+    }
+    refused(&alice, "DELETE /subjects/base", "", FORBIDDEN);
+}
+
+#[test]
+fn the_audit_log_has_changes_but_no_repeated_registration_and_no_content() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    admin.grant(&OWNER);
+    for _ in 0..3 {
+        register(&alice, "mine-value", "AVRO", &avro(&["hidden"]));
+    }
+    let config = json!({ "compatibility": "NONE", "defaultMetadata": { "properties": { "k": "hidden" } } });
+    alice.ok("PUT", "/config/mine-value", config);
+    let page = cluster.until("the config change is audited", || {
+        Some(admin.get("/admin/v1/audit?principal=User:alice&kind=change"))
+            .filter(|page| page.to_string().contains("NONE"))
+    });
+    let text = page.to_string();
+    assert_eq!(page["entries"].as_array().unwrap().len(), 2, "{text}");
+    assert!(
+        text.contains("Subject:mine-value") && text.contains("version=1 id=1") && !text.contains("hidden"),
+        "{text}"
+    );
+}
+
+#[test]
+fn the_registrys_listener_has_the_same_logins_and_no_other_routes() {
+    let [port] = free_ports();
+    let cluster = secured_node(&[&format!("schema.registry.listener=127.0.0.1:{port}")]);
+    let admin = Client::admin(&cluster, 0).on_port(port);
+    assert_eq!(register(&admin, "s", "AVRO", &avro(&[])), 1);
+    refused(&admin.anonymous(), "GET /schemas/ids/1", "", 40101);
+    refused(&admin.basic("admin", "wrong"), "GET /subjects", "", 40101);
+    refused(&admin.anonymous(), "GET /associations/resources/-/orders", "", 404);
+    assert_eq!(admin.anonymous().get("/"), json!({}));
+    for path in ["/admin/v1/schemas", "/v3/clusters", "/metrics", "/console/", "/contexts/.c/metrics"] {
+        assert_eq!(admin.send("GET", path, "").status, 404, "{path}");
+    }
+}
