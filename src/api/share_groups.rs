@@ -1,6 +1,6 @@
 //! Share groups as queues: `/v3/clusters/ID/share-groups`.
 
-use crate::{Data, Link, Metadata, RecordHeaderData};
+use crate::{Data, DecodedRecord, Link, Metadata, RecordHeaderData};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -49,6 +49,9 @@ pub struct ReceivedRecord {
     pub headers: Vec<RecordHeaderData>,
     pub key: Option<Data>,
     pub value: Option<Data>,
+    /// With `decode=true`, if the key or the value has a schema id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decoded: Option<Box<DecodedRecord>>,
 }
 
 /// One result for each acknowledgement, in the order of the request.
@@ -137,6 +140,9 @@ pub struct UnfinishedRecord {
     pub key: Option<Data>,
     /// The first 1024 bytes of the value.
     pub value: Option<Data>,
+    /// With `decode=true`, if the key or the value has a schema id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decoded: Option<Box<DecodedRecord>>,
     /// The whole record.
     pub record: Link,
 }
@@ -158,6 +164,9 @@ pub struct DeadLetterData {
     pub headers: Vec<RecordHeaderData>,
     pub key: Option<Data>,
     pub value: Option<Data>,
+    /// With `decode=true`, if the key or the value has a schema id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decoded: Option<Box<DecodedRecord>>,
 }
 
 /// The position of the record that was dead-lettered.

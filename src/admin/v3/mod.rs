@@ -10,7 +10,8 @@
 //! | `acls` ([`acls`]) | brokers |
 //!
 //! Changes are asked of brokers as well, which pass them on to the controller. Other than in Confluent's API, lists have pages
-//! ([`resource::Page`]). Not there: schemas. [`v2`] adapts the older produce API to this one.
+//! ([`resource::Page`]). [`v2`] adapts the older produce API to this one, and [`schemas`] converts
+//! records to and from JSON.
 
 mod acls;
 mod clusters;
@@ -25,6 +26,7 @@ mod produce_batch;
 mod reassignments;
 mod records;
 mod resource;
+mod schemas;
 mod scope;
 mod share_groups;
 #[cfg(test)]

@@ -7,7 +7,7 @@ use super::super::memory::{BODY_COST, Held};
 use super::super::{Api, Problem};
 use super::objects::Objects;
 use super::scope::Scope;
-use super::writer::{ProduceRequest, Writer, WrittenRecord, fits_round};
+use super::writer::{ProduceRequest, Writer, WrittenRecord, check_formats, fits_round};
 use crate::body::{WholeBody, is_gzip, refuse};
 use crate::fairness::Slot;
 use axum::Json;
@@ -152,7 +152,7 @@ impl Writing {
         if self.objects.is_at_end() {
             self.objects.clear();
         }
-        let mut results = self.writer.write(records).await;
+        let mut results = self.writer.write(records, &mut self.memory).await;
         results.extend(problem.map(Err));
         let mut out = Vec::new();
         for result in results {
@@ -203,5 +203,7 @@ impl Writing {
 
 fn read(json: &[u8]) -> Result<ProduceRequest, Problem> {
     let read = Json::from_bytes(json).map_err(|error| Problem::bad_request(error.body_text()));
-    read.map(|Json(record)| record)
+    let Json(record): Json<ProduceRequest> = read?;
+    check_formats(record.key.as_ref(), record.value.as_ref()).map_err(Problem::bad_request)?;
+    Ok(record)
 }

@@ -2,7 +2,9 @@
 
 use super::super::{Api, Problem};
 use super::scope::Scope;
-use super::writer::{Headers, ProduceRequest, ProduceRequestData, ProduceRequestHeader, Writer, WrittenRecord};
+use super::writer::{
+    Headers, ProduceRequest, ProduceRequestData, ProduceRequestHeader, Writer, WrittenRecord, check_formats,
+};
 use crate::body::WholeBody;
 use crate::extract::Prefix;
 use axum::Json;
@@ -85,7 +87,7 @@ async fn produce_records_batch(
     body: WholeBody,
 ) -> Result<(StatusCode, Json<ProduceBatchResponse>), Problem> {
     scope.topic()?;
-    let WholeBody { bytes, memory: _memory } = body;
+    let WholeBody { bytes, mut memory } = body;
     let entries = Json::<ProduceBatchRequest>::from_bytes(&bytes)?.0.entries;
     drop(bytes);
     check(&entries).map_err(|detail| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail))?;
@@ -95,7 +97,7 @@ async fn produce_records_batch(
     };
     let (ids, records): (Vec<_>, Vec<_>) = entries.items.into_iter().map(split).unzip();
     let mut response = ProduceBatchResponse::default();
-    for (id, result) in ids.into_iter().zip(Writer::new(scope).write(records).await) {
+    for (id, result) in ids.into_iter().zip(Writer::new(scope).write(records, &mut memory).await) {
         match result {
             Ok(written) => response.successes.push(ProduceBatchResponseSuccessEntry { id, written }),
             Err(Problem { error_code, message, .. }) => {
@@ -114,7 +116,8 @@ fn check(entries: &Entries) -> Result<(), String> {
         ));
     }
     let mut ids = BTreeSet::new();
-    for ProduceBatchRequestEntry { id, .. } in &entries.items {
+    for ProduceBatchRequestEntry { id, key, value, .. } in &entries.items {
+        check_formats(key.as_ref(), value.as_ref()).map_err(|detail| format!("entries: {detail}"))?;
         if !(1..=ID_LENGTH_MAX).contains(&id.chars().count()) {
             return Err(format!("entries: id `{id}` must have 1 to {ID_LENGTH_MAX} characters"));
         }

@@ -10,13 +10,15 @@ use super::super::record_reader::{
 };
 use super::super::{Api, Problem};
 use super::resource::{List, ListMetadata, Metadata};
+use super::schemas::{Decoder, Encoded, decoded_bytes};
 use super::scope::Scope;
+use crate::blocking::off_runtime;
 use crate::extract::Query;
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use rookery_api::{Data, RecordHeaderData, rfc3339};
-use rookery_client::{IsolationLevel, Unpacked, unpack_fetched};
+use rookery_api::{Data, DecodedRecord, RecordHeaderData, rfc3339};
+use rookery_client::{IsolationLevel, Unpacked, size_in_memory, unpack_fetched};
 use rookery_protocol::batch::{BatchError, Record};
 use rookery_protocol::codec::Records;
 use rookery_raft::ids::TopicPartition;
@@ -46,6 +48,8 @@ struct Range {
     offset: Option<i64>,
     /// The maximum number of records, from 1 to 1000 (default 100).
     limit: Option<usize>,
+    /// Adds `decoded` to records that have a schema id (default false).
+    decode: Option<bool>,
 }
 
 /// A record.
@@ -64,6 +68,9 @@ struct RecordData {
     key: Option<Data>,
     /// The value; null for a tombstone.
     value: Option<Data>,
+    /// With `decode=true`, if the key or the value has a schema id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded: Option<Box<DecodedRecord>>,
 }
 
 /// Read records from a partition (not part of Confluent's API)
@@ -79,7 +86,7 @@ struct RecordData {
 async fn list_records(
     State(api): State<Api>,
     scope: Scope,
-    Query(Range { offset, limit }): Query<Range>,
+    Query(Range { offset, limit, decode }): Query<Range>,
 ) -> Result<Response, Problem> {
     let limit = limit.unwrap_or(LIMIT);
     if !(1..=LIMIT_MAX).contains(&limit) {
@@ -98,24 +105,49 @@ async fn list_records(
     let end = fetched.last_stable_offset;
     let memory = Arc::new(memory);
     let responses = api.memory.clone();
-    let show = move |plain_bytes: usize| {
+    let decoder = Decoder::new(&scope.caller, decode);
+    let unpack = move |plain_bytes: usize| {
         // The work goes on if the client leaves.
-        let _memory = memory;
-        let Unpacked { records, next_offset } =
-            unpack_fetched(fetched, offset, limit, RECORD_BYTES_MAX.min(plain_bytes / SHOWN_COST))?;
-        let _escapes = match responses.take(record_escape_bytes(&records)) {
-            Ok(held) => held,
-            Err(problem) => return Ok(problem.into_response()),
-        };
+        let page = unpack_fetched(fetched, offset, limit, RECORD_BYTES_MAX.min(plain_bytes / SHOWN_COST));
+        page.map(|page| (page, memory))
+    };
+    let respond = move |Unpacked { records, next_offset }: Unpacked, json: Vec<Option<Box<DecodedRecord>>>| {
         let path = format!("topics/{topic}/partitions/{number}/records");
         let this = scope.url(&path);
         let is_more = next_offset > offset && next_offset < end;
-        let next = is_more.then(|| format!("{this}?offset={next_offset}&limit={limit}"));
-        let data = records.into_iter().map(|record| shown(&scope, &topic, number, &path, record));
+        let decode = if decode == Some(true) { "&decode=true" } else { "" };
+        let next = is_more.then(|| format!("{this}?offset={next_offset}&limit={limit}{decode}"));
+        let mut json = json.into_iter();
+        let data = records.into_iter().map(|record| RecordData {
+            decoded: json.next().flatten(),
+            ..shown(&scope, &topic, number, &path, record)
+        });
         let metadata = ListMetadata { this, next };
-        Ok(Json(List { kind: "RookeryRecordList".to_owned(), metadata, data: data.collect() }).into_response())
+        Json(List { kind: "RookeryRecordList".to_owned(), metadata, data: data.collect() }).into_response()
     };
-    decoded(api.unpackers.run(show, BatchError::is_beyond_limit).await, offset)
+    let Some(decoder) = decoder else {
+        let show = move |plain_bytes: usize| -> Result<Result<Response, Problem>, BatchError> {
+            let (page, _memory) = unpack(plain_bytes)?;
+            Ok(responses.take(record_escape_bytes(&page.records)).map(|_escapes| respond(page, Vec::new())))
+        };
+        return decoded(api.unpackers.run(show, BatchError::is_beyond_limit).await, offset)?;
+    };
+    // Decoding may wait for the registry, so it holds no unpacker and no memory for fetches.
+    let (mut page, fetch_memory) = decoded(api.unpackers.run(unpack, BatchError::is_beyond_limit).await, offset)?;
+    let record_bytes: usize = page.records.iter().map(size_in_memory).sum();
+    let bytes = fetch_memory.bytes() + record_bytes * SHOWN_COST + record_escape_bytes(&page.records);
+    let mut held = responses.take(bytes)?;
+    drop(fetch_memory);
+    let encoded = page.records.iter().map(|record| Encoded::of(&id.topic, record)).collect();
+    let json = decoder.page(encoded, usize::MAX).await?;
+    held.grow_to(bytes + json.iter().map(decoded_bytes).sum::<usize>() * SHOWN_COST)?;
+    page.next_offset = page.records.get(json.len()).map_or(page.next_offset, |record| record.offset);
+    page.records.truncate(json.len());
+    off_runtime(move || {
+        let _held = held;
+        respond(page, json)
+    })
+    .await
 }
 
 fn shown(scope: &Scope, topic: &str, partition: i32, path: &str, record: Record) -> RecordData {
@@ -132,5 +164,6 @@ fn shown(scope: &Scope, topic: &str, partition: i32, path: &str, record: Record)
         headers: record.headers.iter().map(RecordHeaderData::of).collect(),
         key: record.key.as_deref().map(Data::of),
         value: record.value.as_deref().map(Data::of),
+        decoded: None,
     }
 }

@@ -105,8 +105,8 @@ async fn list_topics_v2(scope: Scope, headers: HeaderMap) -> Response {
 async fn produce_to_topic_v2(scope: Scope, headers: HeaderMap, body: WholeBody) -> Result<Response, Problem> {
     let format = format_of(&headers)?;
     let target = scope.clone();
-    let (records, memory) = off_runtime(move || parse(&target, format, body)).await??;
-    let mut offsets = write(Writer::new(scope), format, records).await?;
+    let (records, mut memory) = off_runtime(move || parse(&target, format, body)).await??;
+    let mut offsets = write(Writer::new(scope), format, records, &mut memory).await?;
     if headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Fluent-Bit")) {
         offsets.sort_by_key(|offset| offset.error.is_none());
         offsets.truncate(FLUENT_BIT_OFFSETS_MAX);
@@ -134,7 +134,7 @@ fn format_of(headers: &HeaderMap) -> Result<EmbeddedFormat, Problem> {
         _ => Err(Problem::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "content-type must be application/vnd.kafka.json.v2+json or application/vnd.kafka.binary.v2+json; \
-             formats with a schema are not supported",
+             to produce with a schema, use API v3",
         )),
     }
 }
@@ -198,13 +198,19 @@ impl V2Record {
     }
 
     fn into_v3(self, format: EmbeddedFormat) -> ProduceRequest {
-        let [key, value] = [self.key, self.value].map(|data| Some(ProduceRequestData { r#type: format, data }));
+        let [key, value] = [self.key, self.value]
+            .map(|data| Some(ProduceRequestData { r#type: Some(format), data, ..Default::default() }));
         ProduceRequest { partition_id: self.partition, headers: None, key, value, timestamp: None }
     }
 }
 
 /// Stops after the first round with a failure that is not the fault of a record.
-async fn write(mut writer: Writer, format: EmbeddedFormat, records: Vec<V2Record>) -> Result<Vec<V2Offset>, Problem> {
+async fn write(
+    mut writer: Writer,
+    format: EmbeddedFormat,
+    records: Vec<V2Record>,
+    memory: &mut Held,
+) -> Result<Vec<V2Offset>, Problem> {
     let total = records.len();
     let mut offsets = Vec::with_capacity(total);
     let mut refused = 0;
@@ -217,7 +223,7 @@ async fn write(mut writer: Writer, format: EmbeddedFormat, records: Vec<V2Record
             round.push(Ok(record.into_v3(format)));
         }
         let mut failure = None;
-        for result in writer.write(round).await {
+        for result in writer.write(round, memory).await {
             let mut entry = V2Offset::default();
             match result {
                 Ok(written) => {

@@ -2,13 +2,16 @@
 
 use super::super::Problem;
 use super::super::producers::{NewRecord, ProducerLease, Written};
+use super::schemas::{self, SubjectNameStrategy};
 use super::scope::Scope;
 use crate::extract::Prefix;
+use crate::memory::{BODY_COST, Held};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use rookery_api::{parse_rfc3339, rfc3339};
+use rookery_api::{parse_rfc3339, rfc3339, variant_name};
 use rookery_client::{now_ms, partition_of_key};
 use rookery_raft::image::TopicImage;
+use rookery_schema::wire::Part;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::fmt;
@@ -51,24 +54,83 @@ pub struct ProduceRequestHeader {
     value: Option<String>,
 }
 
-/// A key or a value.
-#[derive(Deserialize, ToSchema)]
+/// A key or a value. It has a `type`, or names the registered schema that encodes it.
+#[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProduceRequestData {
-    /// The format of `data`. Required, because there is no schema registry.
-    pub r#type: EmbeddedFormat,
-    /// Text for `STRING`, base64 for `BINARY`, or any JSON value for `JSON` (stored verbatim).
+    /// The format of `data`. Optional with a schema.
+    pub r#type: Option<EmbeddedFormat>,
+    /// Text for `STRING`, base64 for `BINARY`, or any JSON value for `JSON` (stored verbatim) and
+    /// with a schema.
     #[schema(value_type = serde_json::Value)]
     pub data: Option<Box<RawValue>>,
+    pub schema_id: Option<i32>,
+    /// Default: by `subject_name_strategy`.
+    pub subject: Option<String>,
+    /// Default: `TOPIC_NAME`.
+    pub subject_name_strategy: Option<SubjectNameStrategy>,
+    /// The version of the subject (default: the latest).
+    pub schema_version: Option<i32>,
+    /// The full name of the Protobuf message (default: the first), and the record name for
+    /// `subject_name_strategy`. A Rookery extension.
+    pub message: Option<String>,
+    /// Replaces `data` once its schema has encoded it.
+    #[serde(skip)]
+    pub encoded: Option<(Vec<u8>, ProduceResponseData)>,
+}
+
+impl ProduceRequestData {
+    pub fn names_subject(&self) -> bool {
+        self.subject.is_some() || self.subject_name_strategy.is_some() || self.schema_version.is_some()
+    }
+
+    fn names_schema(&self) -> bool {
+        self.schema_id.is_some() || self.names_subject()
+    }
+
+    /// A null stays a null, so that it can be a tombstone.
+    pub fn needs_encoding(&self) -> bool {
+        self.names_schema() && self.data.is_some()
+    }
+
+    fn check(&self, field: &str) -> Result<(), String> {
+        let is_plain =
+            matches!(self.r#type, Some(EmbeddedFormat::Binary | EmbeddedFormat::Json | EmbeddedFormat::String));
+        let problem = match self.r#type {
+            Some(format) if is_plain && (self.names_schema() || self.message.is_some()) => {
+                format!("type {} takes no schema: omit the type", variant_name(format))
+            }
+            _ if is_plain => return Ok(()),
+            Some(format) if !self.names_schema() => format!("type {} needs schema_id or subject", variant_name(format)),
+            None if !self.names_schema() => "expected type, schema_id or subject".to_owned(),
+            _ if self.schema_id.is_some() && self.schema_version.is_some() => {
+                "schema_id and schema_version cannot be used together".to_owned()
+            }
+            _ if self.subject.is_some() && self.subject_name_strategy.is_some() => {
+                "subject and subject_name_strategy cannot be used together".to_owned()
+            }
+            _ => return Ok(()),
+        };
+        Err(format!("{field}: {problem}"))
+    }
+}
+
+/// Refuses fields of a key or value that are missing or contradict each other.
+pub fn check_formats(key: Option<&ProduceRequestData>, value: Option<&ProduceRequestData>) -> Result<(), String> {
+    key.map_or(Ok(()), |key| key.check("key"))?;
+    value.map_or(Ok(()), |value| value.check("value"))
 }
 
 /// The format of a key or value.
-#[derive(Debug, Clone, Copy, Deserialize, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum EmbeddedFormat {
     Binary,
     Json,
     String,
+    Avro,
+    JsonSchema,
+    Protobuf,
 }
 
 /// The position and size of a produced record.
@@ -86,10 +148,16 @@ pub struct WrittenRecord {
 }
 
 /// The format of a key or value, and its size in bytes.
-#[derive(Clone, Copy, Serialize, ToSchema)]
-struct ProduceResponseData {
-    r#type: EmbeddedFormat,
-    size: usize,
+#[derive(Serialize, ToSchema)]
+pub struct ProduceResponseData {
+    pub r#type: EmbeddedFormat,
+    pub size: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema_id: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema_version: Option<i32>,
 }
 
 /// Writes records for one HTTP request.
@@ -105,15 +173,26 @@ impl Writer {
     }
 
     /// Write records, and say of each what became of it, in this order. Those that could not even be read stay what they are.
+    /// `memory` covers the request, and grows if encoding enlarges the records.
     pub async fn write(
         &mut self,
         records: Vec<Result<ProduceRequest, Problem>>,
+        memory: &mut Held,
     ) -> Vec<Result<WrittenRecord, Problem>> {
         // A stream may outlive its credentials, and the topic as it was.
         self.scope.refresh();
         let topic = match self.scope.caller.check_login().and_then(|()| self.scope.topic()) {
             Ok(topic) => topic.clone(),
             Err(gone) => return records.iter().map(|_| Err(gone.clone())).collect(),
+        };
+        let held_before = memory.bytes();
+        let count = records.len();
+        let encoded = schemas::encode(&self.scope.caller, &topic.name, records).await;
+        let records = match encoded
+            .and_then(|(records, growth)| memory.grow_to(held_before + growth * BODY_COST).map(|()| records))
+        {
+            Ok(records) => records,
+            Err(problem) => return (0..count).map(|_| Err(problem.clone())).collect(),
         };
         // Records without partition and key stay together: one batch instead of many.
         let any = any_partition(&topic);
@@ -129,6 +208,7 @@ impl Writer {
             }
         }
         let mut written = self.producer.write(&topic, &new).await.into_iter().zip(new.iter().zip(sizes));
+        memory.keep(held_before);
         let answer = |problem: Option<Problem>| {
             let (result, ((partition, _), (key, value))) = match problem {
                 Some(problem) => return Err(problem),
@@ -157,9 +237,15 @@ struct Read {
     value: Option<ProduceResponseData>,
 }
 
-fn read(asked: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Read, Problem> {
-    let key = bytes("key", asked.key.as_ref())?;
-    let value = bytes("value", asked.value.as_ref())?;
+fn read(mut asked: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Read, Problem> {
+    // Readers would prefer an id in a header to the prefix that encoding has added.
+    for (part, data) in [(Part::Key, &asked.key), (Part::Value, &asked.value)] {
+        if let (Some(headers), Some(ProduceRequestData { encoded: Some(_), .. })) = (&mut asked.headers, data) {
+            headers.items.retain(|header| header.name != part.header());
+        }
+    }
+    let Content { bytes: key, summary: key_summary } = content("key", asked.key)?;
+    let Content { bytes: value, summary: value_summary } = content("value", asked.value)?;
     let count = u32::try_from(topic.partitions.len()).expect("partition numbers are i32");
     let partition = match (asked.partition_id, &key) {
         (Some(number), _) if topic.partition(number).is_none() => {
@@ -187,16 +273,29 @@ fn read(asked: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Read, Pro
         return Err(Problem::bad_request(format!("headers: a record may have at most {HEADERS_MAX}")));
     }
     let headers = asked.headers.into_iter().flat_map(|headers| headers.items).map(header).collect::<Result<_, _>>()?;
-    let told = |data: &Option<ProduceRequestData>, bytes: &Option<Vec<u8>>| {
-        data.as_ref().map(|data| ProduceResponseData { r#type: data.r#type, size: bytes.as_ref().map_or(0, Vec::len) })
-    };
-    let (told_key, told_value) = (told(&asked.key, &key), told(&asked.value, &value));
-    Ok(Read { partition, record: NewRecord { timestamp, key, value, headers }, key: told_key, value: told_value })
+    Ok(Read { partition, record: NewRecord { timestamp, key, value, headers }, key: key_summary, value: value_summary })
 }
 
-fn bytes(field: &str, data: Option<&ProduceRequestData>) -> Result<Option<Vec<u8>>, Problem> {
-    let Some(ProduceRequestData { r#type: format, data: Some(data) }) = data else { return Ok(None) };
-    format.decode(format_args!("{field}.data"), data).map(Some)
+/// A key or value as it is stored, and as the response describes it.
+#[derive(Default)]
+struct Content {
+    bytes: Option<Vec<u8>>,
+    summary: Option<ProduceResponseData>,
+}
+
+fn content(field: &str, data: Option<ProduceRequestData>) -> Result<Content, Problem> {
+    Ok(match data {
+        Some(ProduceRequestData { encoded: Some((bytes, summary)), .. }) => {
+            Content { bytes: Some(bytes), summary: Some(summary) }
+        }
+        Some(ProduceRequestData { r#type: Some(r#type), data, .. }) => {
+            let bytes = data.map(|data| r#type.decode(format_args!("{field}.data"), &data)).transpose()?;
+            let size = bytes.as_ref().map_or(0, Vec::len);
+            let summary = ProduceResponseData { r#type, size, subject: None, schema_id: None, schema_version: None };
+            Content { bytes, summary: Some(summary) }
+        }
+        _ => Content::default(),
+    })
 }
 
 impl EmbeddedFormat {
@@ -209,6 +308,9 @@ impl EmbeddedFormat {
         match self {
             Self::Json => Ok(data.get().as_bytes().to_vec()),
             Self::String => text().map(String::into_bytes),
+            Self::Avro | Self::JsonSchema | Self::Protobuf => {
+                Err(Problem::bad_request(format!("{field} needs a schema")))
+            }
             Self::Binary => BASE64
                 .decode(text()?)
                 .map_err(|error| Problem::bad_request(format!("{field} is not valid base64: {error}"))),

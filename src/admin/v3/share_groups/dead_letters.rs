@@ -6,15 +6,18 @@
 //! them, so callers need no ACL for that group.
 
 use super::{List, Page, RECORDS_MAX, Scope, authorize_read, existing_group, group_path};
+use crate::blocking::off_runtime;
+use crate::extract::Query;
 use crate::positions::list_offsets;
 use crate::queues::dead_letter_topic;
-use crate::record_reader::RecordReader;
+use crate::record_reader::{RecordReader, SHOWN_COST};
+use crate::v3::schemas::{Decode, Decoder, Encoded, decoded_bytes};
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use rookery_api::{Data, DeadLetterData, DeadLetterSource, RecordHeaderData, rfc3339};
+use rookery_api::{Data, DeadLetterData, DeadLetterSource, DecodedRecord, RecordHeaderData, rfc3339};
 use rookery_client::share_groups::{self, CURSOR_PREFIX, WITHOUT_LAG};
 use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST};
 use rookery_protocol::batch::Record;
@@ -110,10 +113,15 @@ impl FromStr for PageStart {
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/dead-letters",
-    params(Page),
+    params(Page, Decode),
     responses((status = 200, body = List<DeadLetterData>))
 )]
-pub async fn list_dead_letters(State(api): State<Api>, scope: Scope, page: Page) -> Result<Response, Problem> {
+pub async fn list_dead_letters(
+    State(api): State<Api>,
+    scope: Scope,
+    page: Page,
+    Query(Decode { decode }): Query<Decode>,
+) -> Result<Response, Problem> {
     let from: PageStart = page.after()?.unwrap_or_default();
     let group = existing_group(&scope).await?;
     let kafka = scope.caller.kafka();
@@ -137,9 +145,19 @@ pub async fn list_dead_letters(State(api): State<Api>, scope: Scope, page: Page)
         // Releases the previous page, which had no dead letter of this group.
         reader = RecordReader::new(&api, kafka);
         let read = reader.page(id, offsets.start).await?;
-        let letters = read.records.into_iter().filter_map(|record| Letter::parse(record, group.id()));
-        data.extend(letters.take(size).map(|letter| shown(id, letter)));
-        offsets.start = data.get(size - 1).map_or(read.offsets.end, |last| last.offset + 1);
+        let mut letters: Vec<_> =
+            read.records.into_iter().filter_map(|record| Letter::parse(record, group.id())).take(size).collect();
+        offsets.start = letters.get(size - 1).map_or(read.offsets.end, |last| last.record.offset + 1);
+        let mut decoded = Vec::new();
+        if let Some(decoder) = Decoder::new(&scope.caller, decode) {
+            let encoded = letters.iter().map(|letter| Encoded::of(&letter.origin.topic, &letter.record)).collect();
+            decoded = decoder.page(encoded, usize::MAX).await?;
+            reader.reserve(decoded.iter().map(decoded_bytes).sum::<usize>() * SHOWN_COST)?;
+            offsets.start = letters.get(decoded.len()).map_or(offsets.start, |letter| letter.record.offset);
+            letters.truncate(decoded.len());
+        }
+        let mut decoded = decoded.into_iter();
+        data.extend(letters.into_iter().map(|letter| shown(id, letter, decoded.next().flatten())));
         if !data.is_empty() {
             break;
         }
@@ -147,12 +165,20 @@ pub async fn list_dead_letters(State(api): State<Api>, scope: Scope, page: Page)
     let next = partitions.iter().find(|pending| !pending.offsets.is_empty());
     let next = next.map(|pending| PageStart { partition: pending.id.partition, offset: pending.offsets.start });
     let path = format!("{}/dead-letters", group_path(group.id()));
-    let response = Json(page.with_token(&scope, ("RookeryDeadLetter", &path), data, next)).into_response();
+    let mut list = page.with_token(&scope, ("RookeryDeadLetter", &path), data, next);
+    if let (Some(url), Some(true)) = (&mut list.metadata.next, decode) {
+        url.push_str("&decode=true");
+    }
+    let response = off_runtime(move || Json(list).into_response()).await?;
     drop(reader);
     Ok(response)
 }
 
-fn shown(id: &TopicPartition, Letter { record, origin }: Letter) -> DeadLetterData {
+fn shown(
+    id: &TopicPartition,
+    Letter { record, origin }: Letter,
+    decoded: Option<Box<DecodedRecord>>,
+) -> DeadLetterData {
     DeadLetterData {
         topic_name: id.topic.to_string(),
         partition_id: id.partition,
@@ -165,5 +191,6 @@ fn shown(id: &TopicPartition, Letter { record, origin }: Letter) -> DeadLetterDa
         headers: record.headers.iter().map(RecordHeaderData::of).collect(),
         key: record.key.as_deref().map(Data::of),
         value: record.value.as_deref().map(Data::of),
+        decoded,
     }
 }

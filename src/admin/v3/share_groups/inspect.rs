@@ -5,6 +5,7 @@ use crate::extract::Query;
 use crate::pages::PartitionKey;
 use crate::queues::{self, Report, describe_stall, holder_name, unread};
 use crate::record_reader::{RecordReader, SHOWN_COST};
+use crate::v3::schemas::{Decode, Decoder, Encoded};
 use crate::{Api, Problem};
 use axum::Json;
 use axum::extract::State;
@@ -17,6 +18,7 @@ use rookery_raft::ids::TopicPartition;
 use rookery_share::manager::{PartitionReport, RecordQuery};
 use rookery_share::partition::{Counts, RecordState, RecordSummary};
 use serde::Deserialize;
+use std::sync::Arc;
 use utoipa::IntoParams;
 
 /// Bytes of a key or value in a list.
@@ -97,7 +99,7 @@ fn counts(report: &PartitionReport) -> UnfinishedCounts {
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/topics/{topic_name}/partitions/{partition_id}/records",
-    params(Page, StateFilter),
+    params(Page, StateFilter, Decode),
     responses((status = 200, body = List<UnfinishedRecord>))
 )]
 pub async fn list_unfinished_records(
@@ -105,6 +107,7 @@ pub async fn list_unfinished_records(
     scope: Scope,
     page: Page,
     Query(StateFilter { state }): Query<StateFilter>,
+    Query(Decode { decode }): Query<Decode>,
 ) -> Result<Json<List<UnfinishedRecord>>, Problem> {
     let from = page.after::<i64>()?.unwrap_or(0).max(0);
     let (topic, partition, _) = scope.partition()?;
@@ -121,17 +124,23 @@ pub async fn list_unfinished_records(
     let report = report.ok_or_else(|| Problem::not_found(format!("group `{}` has not started in {id}", group.id())))?;
 
     let mut reader = RecordReader::new(&api, scope.caller.kafka());
-    reader.reserve(size * PREVIEW_BYTES * SHOWN_COST)?;
+    let decoder = Decoder::new(&scope.caller, decode);
+    let previews = if decoder.is_some() { 2 * size } else { size };
+    reader.reserve(previews * PREVIEW_BYTES * SHOWN_COST)?;
     let mut data = Vec::new();
     for summary in &report.records {
         let record = reader.record(&id, summary.offset).await?;
-        data.push(shown_record(&scope, &id, summary.offset, Some(summary), record));
+        let shown = shown_record(&scope, &id, summary.offset, Some(summary), record);
+        data.push(with_decoded(shown, decoder.as_ref(), record).await?);
     }
     let mut next = if with_unread { from.max(report.inspection.end_offset) } else { report.log_end };
     if data.len() < size && next < report.log_end {
         let unread = reader.page(&id, next).await?;
-        let records = unread.records.iter().take(size - data.len()).filter(|record| record.offset < report.log_end);
-        data.extend(records.map(|record| shown_record(&scope, &id, record.offset, None, Some(record))));
+        let wanted = unread.records.partition_point(|record| record.offset < report.log_end).min(size - data.len());
+        for record in &unread.records[..wanted] {
+            let shown = shown_record(&scope, &id, record.offset, None, Some(record));
+            data.push(with_decoded(shown, decoder.as_ref(), Some(record)).await?);
+        }
         next = unread.offsets.end;
     }
     let next = data.get(size - 1).map_or(next, |last| last.offset + 1);
@@ -140,7 +149,23 @@ pub async fn list_unfinished_records(
     if let (Some(url), Some(state)) = (&mut list.metadata.next, serde_json::json!(state).as_str()) {
         url.extend(["&state=", state]);
     }
+    if let (Some(url), Some(true)) = (&mut list.metadata.next, decode) {
+        url.push_str("&decode=true");
+    }
     Ok(Json(list))
+}
+
+/// Decodes one record at a time, because each keeps its whole batch in memory.
+async fn with_decoded(
+    mut shown: UnfinishedRecord,
+    decoder: Option<&Arc<Decoder>>,
+    record: Option<&Record>,
+) -> Result<UnfinishedRecord, Problem> {
+    if let Some((decoder, record)) = decoder.zip(record) {
+        let encoded: Arc<[Encoded]> = Arc::new([Encoded::of(&shown.topic_name, record)]);
+        shown.decoded = decoder.page(encoded, PREVIEW_BYTES).await?.pop().flatten();
+    }
+    Ok(shown)
 }
 
 /// An unread record has no `summary`, and a deleted one no `record`.
@@ -165,6 +190,7 @@ fn shown_record(
         timestamp: record.filter(|record| record.timestamp >= 0).map(|record| rfc3339(record.timestamp)),
         key: record.and_then(|record| record.key.as_deref()).map(preview),
         value: record.and_then(|record| record.value.as_deref()).map(preview),
+        decoded: None,
         record: scope
             .link(format_args!("topics/{}/partitions/{}/records?offset={offset}&limit=1", id.topic, id.partition)),
     }

@@ -6,13 +6,16 @@
 use super::{
     LOCK_MS, RECORDS_MAX, Scope, authorize_read, authorize_topic_id, duration, existing_group, group_id, in_range,
 };
+use crate::blocking::off_runtime;
 use crate::extract::JsonBody;
+use crate::memory::Held;
 use crate::record_reader::{SHOWN_COST, batch_bytes_max, escape_bytes};
+use crate::v3::schemas::{Decoder, Encoded, decoded_bytes, temporary_failure};
 use crate::{Api, Problem, named, queues};
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use rookery_api::{Data, ReceiveResponse, ReceivedRecord, RecordHeaderData, rfc3339};
+use rookery_api::{Data, DecodedRecord, ReceiveResponse, ReceivedRecord, RecordHeaderData, rfc3339};
 use rookery_client::share_groups::{self, CURSOR_PREFIX, WITHOUT_LAG};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicId;
@@ -20,6 +23,7 @@ use rookery_raft::record::AclOperation;
 use rookery_security::acl::Action;
 use rookery_share::rpc::{OwnedRecord, Receive, Received};
 use serde::Deserialize;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use utoipa::ToSchema;
@@ -29,6 +33,8 @@ const TOPICS_MAX: usize = 100;
 const CONSUMER_BYTES_MAX: usize = 128;
 /// Bytes of records in one response, unless the first record is larger.
 const BYTES_MAX: usize = 1 << 20;
+/// With `decode`, so that the JSON nearly always fits the response.
+const ENCODED_BYTES_MAX: usize = 256 << 10;
 /// Bytes of JSON for a record and for a header, besides their content.
 const RECORD_OVERHEAD: usize = 300;
 const HEADER_OVERHEAD: usize = 24;
@@ -48,6 +54,8 @@ pub struct ReceiveRequest {
     lock_ms: Option<u32>,
     /// The name that operators see as the holder of the locks; up to 128 bytes.
     consumer: Option<String>,
+    /// Adds `decoded` to records that have a schema id (default false).
+    decode: Option<bool>,
 }
 
 /// Receive and lock records
@@ -66,7 +74,9 @@ pub async fn receive(
     scope: Scope,
     body: Result<JsonBody<ReceiveRequest>, Problem>,
 ) -> Result<Response, Problem> {
-    let mut request = validate(&api, &scope, body?.0).await?;
+    let body = body?.0;
+    let decode = body.decode;
+    let mut request = validate(&api, &scope, body).await?;
     scope.caller.await_quota().await?;
     // Refuse while nothing is locked, if slow clients hold the memory for responses.
     api.memory.take(BYTES_MAX / SHOWN_COST)?;
@@ -93,7 +103,7 @@ pub async fn receive(
         return Ok((headers, Problem::new(StatusCode::TOO_MANY_REQUESTS, detail)).into_response());
     }
     let close = is_crowded.then_some([(header::CONNECTION, "close")]);
-    Ok((close, respond(&api, &scope, received).await?).into_response())
+    Ok((close, respond(&api, &scope, received, decode).await?).into_response())
 }
 
 /// Access may have been revoked during the wait. The records then return when their locks expire.
@@ -104,7 +114,7 @@ fn authorize_delivery(scope: &Scope, received: &[Received]) -> Result<(), Proble
 }
 
 async fn validate(api: &Api, scope: &Scope, request: ReceiveRequest) -> Result<Receive, Problem> {
-    let ReceiveRequest { topics, max_records, wait_ms, lock_ms, consumer } = request;
+    let ReceiveRequest { topics, max_records, wait_ms, lock_ms, consumer, decode } = request;
     let group = group_id(scope)?;
     if group.starts_with(CURSOR_PREFIX) {
         let detail = format!("group ids that start with `{CURSOR_PREFIX}` are reserved");
@@ -117,7 +127,7 @@ async fn validate(api: &Api, scope: &Scope, request: ReceiveRequest) -> Result<R
         group: group.into(),
         consumer: consumer.into(),
         max_records: in_range("max_records", max_records.unwrap_or(1), 1..=RECORDS_MAX)?,
-        max_bytes: BYTES_MAX,
+        max_bytes: if decode == Some(true) { ENCODED_BYTES_MAX } else { BYTES_MAX },
         wait: duration("wait_ms", wait_ms, 0..=WAIT_MAX_MS)?.unwrap_or(Duration::from_secs(5)),
         lock: duration("lock_ms", lock_ms, LOCK_MS)?,
         topics: topic_ids(api, scope, group, topics).await?,
@@ -160,18 +170,51 @@ async fn default_topics(scope: &Scope, group: &str) -> Result<Vec<String>, Probl
 }
 
 /// Waits for memory, because a refusal would cost each record a delivery.
-async fn respond(api: &Api, scope: &Scope, received: Vec<Received>) -> Result<Response, Problem> {
+async fn respond(api: &Api, scope: &Scope, received: Vec<Received>, decode: Option<bool>) -> Result<Response, Problem> {
     let bytes: usize = received.iter().map(|received| size(&received.record)).sum();
     scope.caller.charge_consumed(bytes - RECORD_OVERHEAD * received.len());
     let escapes = escape_bytes(received.iter().flat_map(|one| one.record.key.iter().chain(&one.record.value)));
-    let memory = timeout(MEMORY_TIMEOUT, api.memory.wait_for(bytes * SHOWN_COST + escapes)).await.map_err(|_| {
-        Problem::unavailable(
-            "this node's HTTP memory is used up (memory.budget); the records return when their locks expire",
-        )
-    })?;
-    let records = received.iter().map(|received| shown(scope, received)).collect();
-    let json = serde_json::to_vec(&ReceiveResponse { records }).expect("the response holds only text and numbers");
+    let mut memory =
+        timeout(MEMORY_TIMEOUT, api.memory.wait_for(bytes * SHOWN_COST + escapes)).await.map_err(|_| {
+            Problem::unavailable(
+                "this node's HTTP memory is used up (memory.budget); the records return when their locks expire",
+            )
+        })?;
+    let mut records: Vec<_> = received.iter().map(|received| shown(scope, received)).collect();
+    let serialize =
+        |records| serde_json::to_vec(&ReceiveResponse { records }).expect("the response holds only text and numbers");
+    let json = match Decoder::new(&scope.caller, decode) {
+        Some(decoder) => {
+            let pairs = records.iter().zip(&received);
+            let encoded = pairs.map(|(shown, one)| Encoded::of_received(&shown.topic_name, &one.record)).collect();
+            let decoded = decode_all(&decoder, encoded, &mut memory).await;
+            for (record, decoded) in records.iter_mut().zip(decoded) {
+                record.decoded = decoded;
+            }
+            off_runtime(move || serialize(records)).await?
+        }
+        None => serialize(records),
+    };
     Ok(([(header::CONTENT_TYPE, "application/json")], memory.into_body(json)).into_response())
+}
+
+/// The records are locked, so one that cannot be decoded now is returned with the reason.
+async fn decode_all(
+    decoder: &Arc<Decoder>,
+    records: Arc<[Encoded]>,
+    memory: &mut Held,
+) -> Vec<Option<Box<DecodedRecord>>> {
+    let page = decoder.page(records.clone(), usize::MAX).await.and_then(|page| {
+        let bytes: usize = page.iter().map(decoded_bytes).sum();
+        memory.grow_to(memory.bytes() + bytes * SHOWN_COST).map(|()| page)
+    });
+    let (mut decoded, reason) = match page {
+        Ok(page) => (page, "the response has reached its limit for decoding: lower max_records".to_owned()),
+        Err(problem) => (Vec::new(), problem.detail),
+    };
+    let rest = &records[decoded.len()..];
+    decoded.extend(rest.iter().map(|record| temporary_failure(record, &reason)));
+    decoded
 }
 
 fn size(record: &OwnedRecord) -> usize {
@@ -198,5 +241,6 @@ fn shown(scope: &Scope, received: &Received) -> ReceivedRecord {
         headers: headers.collect(),
         key: record.key.as_deref().map(Data::of),
         value: record.value.as_deref().map(Data::of),
+        decoded: None,
     }
 }

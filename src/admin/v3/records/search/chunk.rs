@@ -3,6 +3,8 @@
 use super::filter::Matcher;
 use super::found::{FoundRecord, length};
 use crate::record_reader::PlainBatches;
+use crate::v3::schemas::truncate;
+use rookery_api::{DecodedData, DecodedRecord};
 use rookery_protocol::batch::{BatchError, RecordRef, RecordRefs};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -35,24 +37,27 @@ pub struct Chunk {
     pub match_bytes: usize,
     pub scanned_records: usize,
     pub scanned_bytes: usize,
+    /// Why the filter could not see the JSON of a record, if a retry may help.
+    pub undecided: Option<String>,
 }
 
 impl Chunk {
     /// `plain` must cover `offsets`. Scans at least one record, if there is any.
     pub fn scan(
-        plain: PlainBatches,
+        plain: &PlainBatches,
         partition: i32,
         offsets: Range<i64>,
         query: &PageQuery,
+        mut decode: impl FnMut(RecordRef<'_>) -> Option<Box<DecodedRecord>>,
     ) -> Result<Self, BatchError> {
-        let mut batches = plain.visible;
+        let mut batches: Vec<_> = plain.visible.iter().collect();
         if query.is_backward {
             batches.reverse();
         }
         let mut chunk =
             Self { boundary: if query.is_backward { offsets.start } else { offsets.end }, ..Self::default() };
         let mut clock_checked_at = 0;
-        for (batch, bytes) in &batches {
+        for (batch, bytes) in batches {
             let header = batch.header();
             for record in in_order(batch.walk(bytes), query.is_backward) {
                 let record = record?;
@@ -64,13 +69,22 @@ impl Chunk {
                 chunk.scanned_bytes += length(record.key) + length(record.value) + header_bytes;
                 chunk.scanned_records += 1;
                 chunk.last_timestamp = Some(record.timestamp(header));
-                if query.matcher.as_ref().is_none_or(|matcher| matcher.matches(record)) {
-                    let found = FoundRecord::new(partition, header, record, query.truncate_bytes);
+                let mut decoded = decode(record);
+                let temporary = decoded.as_ref().and_then(|decoded| decoded.parts().find(|data| data.is_retriable));
+                if let Some(data) = temporary.filter(|_| query.matcher.is_some()) {
+                    return Ok(Self { undecided: data.error.clone(), ..chunk });
+                }
+                // The stored size does not bound the time that decoding takes.
+                let is_decoded = decoded.is_some();
+                if query.matcher.as_ref().is_none_or(|matcher| matcher.matches(readable(record, decoded.as_deref()))) {
+                    let mut found = FoundRecord::new(partition, header, record, query.truncate_bytes);
+                    truncate(&mut decoded, query.truncate_bytes);
+                    found.decoded = decoded;
                     chunk.match_bytes += found.size_in_memory();
                     chunk.matches.push_back(found);
                 }
                 let mut is_done = chunk.matches.len() >= query.limit || chunk.match_bytes >= MATCH_BYTES_MAX;
-                if chunk.scanned_bytes - clock_checked_at >= BYTES_BETWEEN_CLOCK_CHECKS {
+                if is_decoded || chunk.scanned_bytes - clock_checked_at >= BYTES_BETWEEN_CLOCK_CHECKS {
                     clock_checked_at = chunk.scanned_bytes;
                     is_done |= Instant::now() >= query.deadline;
                 }
@@ -82,6 +96,13 @@ impl Chunk {
         }
         Ok(chunk)
     }
+}
+
+/// The record with JSON in place of each part that was decoded.
+fn readable<'a>(record: RecordRef<'a>, decoded: Option<&'a DecodedRecord>) -> RecordRef<'a> {
+    let Some(DecodedRecord { key, value }) = decoded else { return record };
+    let json = |data: &'a Option<DecodedData>| data.as_ref()?.json.as_deref().map(str::as_bytes);
+    RecordRef { key: json(key).or(record.key), value: json(value).or(record.value), ..record }
 }
 
 /// Records can only be parsed forwards, and a batch may hold millions, so they reverse in blocks.

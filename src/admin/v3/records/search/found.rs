@@ -2,6 +2,8 @@
 
 use super::super::Data;
 use crate::record_reader::escape_bytes;
+use crate::v3::schemas::decoded_bytes;
+use rookery_api::DecodedRecord;
 use rookery_protocol::batch::{RecordBatchHeader, RecordRef};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -25,6 +27,9 @@ pub struct FoundRecord {
     header_count: usize,
     /// Whether any byte of the key, the value or the headers is left out.
     is_truncated: bool,
+    /// With `decode=true`, if the key or the value has a schema id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decoded: Option<Box<DecodedRecord>>,
 }
 
 /// A key or a value, or its first bytes.
@@ -67,6 +72,7 @@ impl FoundRecord {
             is_truncated: headers.len() < header_count || length(record.key).max(length(record.value)) > truncate_bytes,
             headers,
             header_count,
+            decoded: None,
         }
     }
 
@@ -78,7 +84,7 @@ impl FoundRecord {
     pub fn size_in_memory(&self) -> usize {
         let size = |data: &Option<FoundData>| data.as_ref().map_or(0, |data| data.data.len());
         let headers = self.headers.iter().map(|h| size_of::<FoundHeader>() + h.name.len() + size(&h.value));
-        size_of::<Self>() + size(&self.key) + size(&self.value) + headers.sum::<usize>()
+        size_of::<Self>() + size(&self.key) + size(&self.value) + headers.sum::<usize>() + decoded_bytes(&self.decoded)
     }
 }
 

@@ -20,12 +20,15 @@ use super::found::FoundRecord;
 use crate::Problem;
 use crate::memory::Held;
 use crate::record_reader::{PlainBatches, decoded};
+use crate::v3::schemas::{Decoder, DecodingPass};
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
+use rookery_protocol::batch::BatchError;
 use rookery_protocol::messages::fetch::PartitionData;
 use rookery_replica::Unpackers;
 use rookery_storage::blocking;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -101,6 +104,8 @@ pub struct Merger<'a> {
     /// Filters have threads of their own, because produce requests wait for the unpackers.
     pub filter_threads: &'a Arc<Semaphore>,
     pub query: Arc<PageQuery>,
+    pub topic: &'a str,
+    pub decoder: Option<Arc<Decoder>>,
 }
 
 impl Merger<'_> {
@@ -191,16 +196,35 @@ impl Merger<'_> {
             let one_batch = covered / plain.batch_count.max(1) as f64;
             scan.unread.window = ((covered * growth - one_batch) as u32).max(1);
         }
-        let query = self.query.clone();
-        let thread = if query.matcher.is_some() { Some(self.filter_thread().await?) } else { None };
-        let chunk = blocking(move || {
-            let _thread = thread;
-            Chunk::scan(plain, partition, offsets, &query)
-        });
-        let chunk = decoded(chunk.await, from)?;
+        let plain = Arc::new(plain);
+        let chunk = match &self.decoder {
+            Some(decoder) => decoder.run(|pass| self.scan(plain.clone(), partition, offsets.clone(), Some(pass))).await,
+            None => self.scan(plain, partition, offsets, None).await,
+        };
+        let chunk = decoded(chunk?, from)?;
+        if let Some(reason) = chunk.undecided {
+            return Err(Problem::unavailable(reason));
+        }
         memory.add(chunk.match_bytes)?;
         scan.buffer = Some(chunk);
         Ok(read_bytes)
+    }
+
+    async fn scan(
+        &self,
+        plain: Arc<PlainBatches>,
+        partition: i32,
+        offsets: Range<i64>,
+        mut pass: Option<DecodingPass>,
+    ) -> Result<Option<Result<Chunk, BatchError>>, Problem> {
+        let query = self.query.clone();
+        let topic = self.topic.to_owned();
+        let thread = if query.matcher.is_some() || pass.is_some() { Some(self.filter_thread().await?) } else { None };
+        let chunk = blocking(move || {
+            let _thread = thread;
+            Chunk::scan(&plain, partition, offsets, &query, |record| pass.as_mut()?.record(&topic, record))
+        });
+        Ok(chunk.await)
     }
 
     async fn filter_thread(&self) -> Result<OwnedSemaphorePermit, Problem> {

@@ -14,6 +14,7 @@ mod merge;
 mod tests;
 mod topic;
 
+use super::super::schemas::Decoder;
 use super::super::scope::Scope;
 use super::partitions::{self, RecordsError};
 use crate::blocking::off_runtime;
@@ -64,6 +65,9 @@ struct RecordSearch {
     filter: Option<RecordFilter>,
     /// Includes the records of open and aborted transactions (default false).
     read_uncommitted: Option<bool>,
+    /// Adds `decoded` to records that have a schema id, and applies the filter to that JSON instead
+    /// of their bytes (default false).
+    decode: Option<bool>,
     /// From the previous page. The fields above must be the same as for that page.
     cursor: Option<String>,
     /// The maximum number of records, from 1 to 1000 (default 100).
@@ -222,7 +226,14 @@ async fn read_page(
             }
         }
     }
-    let merger = Merger { source: &reader, unpackers: &api.unpackers, filter_threads: &api.filter_threads, query };
+    let merger = Merger {
+        source: &reader,
+        unpackers: &api.unpackers,
+        filter_threads: &api.filter_threads,
+        query,
+        topic: &topic.name,
+        decoder: Decoder::new(&scope.caller, request.decode),
+    };
     let page = merger.page(&mut cursor.partitions, errors, memory).await;
     let escapes: usize = page.records.iter().map(FoundRecord::escape_bytes).sum();
     memory.grow_to(page.record_bytes * SHOWN_COST + escapes)?;

@@ -97,7 +97,14 @@ impl Logs {
     async fn page(&self, unread: &mut BTreeMap<i32, Unread>, query: &PageQuery) -> merge::MergedPage {
         let unpackers = &Unpackers::default();
         let filter_threads = &Arc::new(Semaphore::new(self.logs.len()));
-        let merger = Merger { source: self, unpackers, filter_threads, query: Arc::new(query.clone()) };
+        let merger = Merger {
+            source: self,
+            unpackers,
+            filter_threads,
+            query: Arc::new(query.clone()),
+            topic: "t",
+            decoder: None,
+        };
         merger.page(unread, BTreeMap::new(), &mut Memory::new(64 << 20).hold()).await
     }
 
