@@ -104,7 +104,9 @@ async function send(method, route, options) {
   const problem = await response.json().catch(() => null);
   if (response.status === 401) apiEvents.dispatchEvent(new Event("unauthenticated"));
   else if (!problem) apiEvents.dispatchEvent(new Event("suspect"));
-  throw new ApiError(response.status, problem?.detail ?? `HTTP status ${response.status}`, problem?.kafka_error);
+  // The schema registry's errors have only `message`.
+  const message = problem?.detail ?? problem?.message ?? `HTTP status ${response.status}`;
+  throw new ApiError(response.status, message, problem?.kafka_error);
 }
 
 /**

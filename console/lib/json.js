@@ -5,6 +5,13 @@ const TOKEN = /\\["\\]|"|-?\d[\d.eE+-]*/g;
 /** Marks an integer that passes through the native functions as a string. No record can guess it. */
 const MARK = `${crypto.getRandomValues(new Uint32Array(4)).join("-")}:`;
 
+class RawJson {
+  /** @param {string} text */
+  constructor(text) {
+    this.text = text;
+  }
+}
+
 /**
  * @param {string} text
  * @returns {unknown}
@@ -27,6 +34,23 @@ export function parseJson(text) {
  * @param {number} [indent]
  */
 export function toJson(data, indent) {
-  const marked = JSON.stringify(data ?? null, (_, value) => (typeof value === "bigint" ? MARK + value : value), indent);
-  return marked.replace(new RegExp(`"${MARK}(-?\\d+)"`, "g"), "$1");
+  /** @type {string[]} */
+  const texts = [];
+  /** @type {(name: string, value: unknown) => unknown} */
+  const mark = (_, value) => {
+    const text = value instanceof RawJson ? value.text : typeof value === "bigint" && String(value);
+    return text ? MARK + (texts.push(text) - 1) : value;
+  };
+  const marked = JSON.stringify(data ?? null, mark, indent);
+  return marked.replace(new RegExp(`"${MARK}(\\d+)"`, "g"), (_, index) => texts[index] ?? "");
+}
+
+/**
+ * A value that `toJson` writes as `text`, with every digit. Throws unless `text` is JSON.
+ * @param {string} text
+ * @returns {unknown}
+ */
+export function rawJson(text) {
+  JSON.parse(text);
+  return new RawJson(text);
 }

@@ -53,6 +53,15 @@ const AREAS = {
       return name;
     },
   },
+  schema: {
+    links: ["/schemas?search=NAME", "/schemas/NAME", "/schemas/NAME?compare=1"],
+    async prepare(cluster, name) {
+      for (const doc of [LONG, MARKUP]) {
+        await cluster.registerSchema(MARKUP + name, { type: "record", name: "Order", doc, fields: [] });
+      }
+      return MARKUP + name;
+    },
+  },
   mirror: {
     clusterKind: "private",
     clusterSettings: MIRROR_TARGET,

@@ -13,6 +13,9 @@ import { redrive } from "./redrive.js";
 /** Dead letters arrive whole, so a page of large ones ends early. */
 const PAGE_CHARACTERS = 2 ** 21;
 
+/** @param {DeadLetter} letter */
+const characters = ({ value, decoded }) => (value?.data.length ?? 0) + (decoded?.value?.json?.length ?? 0);
+
 /** @type {import("../../lib/ui.js").Column<DeadLetter>[]} */
 const COLUMNS = [
   { label: "Cause", wide: true, cell: (letter) => clipped(letter.cause) },
@@ -57,13 +60,13 @@ export async function loadDeadLetters(share_group_id, from, signal) {
   for (let requests = 0; requests < REQUESTS_MAX && rows.length < PAGE_SIZE; requests++) {
     const options = {
       path: { share_group_id },
-      query: { page_size: PAGE_SIZE - rows.length, page_token: next },
+      query: { page_size: PAGE_SIZE - rows.length, page_token: next, decode: true },
       signal,
     };
     const found = await api.get("/v3/clusters/{cluster_id}/share-groups/{share_group_id}/dead-letters", options);
     rows.push(...found.data);
     next = nextToken(found.metadata);
-    if (!next || rows.reduce((total, row) => total + (row.value?.data.length ?? 0), 0) > PAGE_CHARACTERS) break;
+    if (!next || rows.reduce((total, row) => total + characters(row), 0) > PAGE_CHARACTERS) break;
   }
   return { rows, next };
 }

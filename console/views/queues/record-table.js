@@ -17,7 +17,7 @@ const idOf = ({ topic_name, partition_id, offset }) => `${topic_name}@${partitio
 
 /**
  * Returns the function that draws the table.
- * @template {Position & Pick<Schema<"UnfinishedRecord">, "key" | "value"> & { is_copy?: boolean }} Row
+ * @template {Position & Pick<Schema<"UnfinishedRecord">, "key" | "value" | "decoded"> & { is_copy?: boolean }} Row
  * @param {import("../../lib/page.js").Page} page
  * @param {object} options
  * @param {string} options.label
@@ -47,20 +47,29 @@ export function recordTable(page, { label, columns, source = (row) => row }) {
   function detail(row) {
     if (idOf(row) !== opened()) return undefined;
     const { topic_name, partition_id, offset } = source(row);
+    // Only the list decodes a dead letter in the schema context of its source topic.
+    const decoded = row.is_copy && { decoded: row.decoded };
     return html`<div class="queue-record stack">
-      ${show(whole, (found) => (found?.id === opened() ? recordViewer(found.record) : ""))}
+      ${show(whole, (found) => (found?.id === opened() ? recordViewer({ ...found.record, ...decoded }) : ""))}
       <div><a class="button small" href=${recordLink(topic_name, partition_id, offset)}>Open in its topic</a></div>
     </div>`;
   }
+
+  /** @param {Row} row */
+  const value = (row) => (row.is_copy === false ? "Not copied" : preview(row.value, row.decoded?.value));
 
   /** @type {Column<Row>[]} */
   const all = [
     { label: "Record", cell: toggle },
     ...columns,
-    { label: "Key", wide: true, cell: (row) => html`<div class="queue-key">${preview(row.key)}</div>` },
+    {
+      label: "Key",
+      wide: true,
+      cell: (row) => html`<div class="queue-key">${preview(row.key, row.decoded?.key)}</div>`,
+    },
     {
       label: "Value",
-      cell: (row) => html`<div class="queue-value">${row.is_copy === false ? "Not copied" : preview(row.value)}</div>`,
+      cell: (row) => html`<div class="queue-value">${value(row)}</div>`,
     },
   ];
   return (/** @type {Row[]} */ rows, /** @type {Content} */ empty) =>

@@ -80,7 +80,7 @@ async function loadPage(page, signal) {
   for (let requests = 0; pending[0] && rows.length < PAGE_SIZE && requests < REQUESTS_MAX; requests++) {
     const current = pending[0];
     const path = { share_group_id, topic_name: current.topic, partition_id: current.partition };
-    const query = { state, page_size: PAGE_SIZE - rows.length, page_token: current.token };
+    const query = { state, page_size: PAGE_SIZE - rows.length, page_token: current.token, decode: true };
     try {
       const { data, metadata } = await api.get(ROUTE, { path, query, signal });
       rows.push(...data);

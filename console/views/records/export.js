@@ -4,6 +4,7 @@
 import { toJson } from "../../lib/api.js";
 import * as format from "../../lib/format.js";
 import { html, nothing, redraw } from "../../lib/html.js";
+import { rawJson } from "../../lib/json.js";
 import { sleep, whenVisible } from "../../lib/resource.js";
 import { messageOf } from "../../lib/ui/toast.js";
 import { button, dialog, field, notice, toast } from "../../lib/ui.js";
@@ -14,7 +15,11 @@ import { describeErrors, idOf, isBlocked, RETRY_MS, search } from "./search.js";
 
 const FILE_BYTES_MAX = 256 * 1024 * 1024;
 const PAGE_RECORDS = 1000;
-const FORMATS = Object.entries({ jsonl: "JSON lines (exact)", csv: "CSV (for spreadsheets)" });
+const FORMATS = Object.entries({
+  jsonl: "JSON lines (exact)",
+  "decoded.jsonl": "JSON lines, also decoded by schema",
+  csv: "CSV (for spreadsheets)",
+});
 const CSV_HEADING = "\ufeffpartition,offset,timestamp,key,key_encoding,value,value_encoding,headers\r\n";
 /** Where a formula could start, also for a spreadsheet that splits cells at semicolons or tabs. */
 const FORMULA_START = /(^|[;\t\r\n])(?=[["\s\p{Cc}]--[\t\r\n]]*[=+\-@＝＋－＠])/gv;
@@ -27,28 +32,40 @@ function jsonField(name, data) {
   return { [data?.type === "BINARY" ? `${name}_base64` : name]: data?.data ?? null };
 }
 
+/**
+ * @param {"key" | "value"} name
+ * @param {FoundRecord} record
+ */
+function decodedFields(name, record) {
+  const part = record.decoded?.[name];
+  const content = part?.json ? { [`${name}_decoded`]: rawJson(part.json) } : { [`${name}_error`]: part?.error };
+  return { [`${name}_schema_id`]: part?.schema_id, ...content };
+}
+
 /** @param {FoundRecord} record */
 function jsonHeaders(record) {
   return record.headers.map(({ name, value }) => ({ name, ...jsonField("value", value) }));
 }
 
 /**
- * The format that `rookery produce --input json` reads.
+ * Without `decoded`, the format that `rookery produce --input json` reads.
  * @param {FoundRecord} record
  */
 function jsonLine(record) {
   const position = { partition: record.partition_id, offset: record.offset, timestamp: record.timestamp_ms };
   const content = { ...jsonField("key", record.key), ...jsonField("value", record.value) };
-  return `${toJson({ ...position, ...content, headers: jsonHeaders(record) })}\n`;
+  const decoded = { ...decodedFields("key", record), ...decodedFields("value", record) };
+  return `${toJson({ ...position, ...content, ...decoded, headers: jsonHeaders(record) })}\n`;
 }
 
 /** @param {FoundRecord} record */
 function csvLine(record) {
-  const { partition_id, offset, timestamp_ms, key, value } = record;
+  const { partition_id, offset, timestamp_ms, key, value, decoded } = record;
   const time = timestamp_ms < 0 ? "" : (new Date(Number(timestamp_ms)).toJSON() ?? timestamp_ms);
-  const content = [key, value].flatMap((part) =>
-    part ? [part.data, part.type === "BINARY" ? "base64" : "text"] : ["", "null"],
-  );
+  /** @type {(part?: Data | null, json?: string | null) => string[]} */
+  const pair = (part, json) =>
+    json ? [json, "decoded"] : part ? [part.data, part.type === "BINARY" ? "base64" : "text"] : ["", "null"];
+  const content = [...pair(key, decoded?.key?.json), ...pair(value, decoded?.value?.json)];
   const cells = [partition_id, offset, time, ...content, toJson(jsonHeaders(record))];
   const quoted = cells.map((cell) => `"${String(cell).replace(FORMULA_START, "$1'").replaceAll('"', '""')}"`);
   return `${quoted.join(",")}\r\n`;
@@ -86,10 +103,11 @@ class ExportFile {
         );
         const cut = page.records.find((record) => record.is_truncated);
         if (cut) throw new Error(`Record ${idOf(cut)} has too many headers to export.`);
-        this.content = new Blob([
-          this.content,
-          page.records.map(this.extension === "csv" ? csvLine : jsonLine).join(""),
-        ]);
+        const records = page.records.map((one) => (this.extension === "jsonl" ? { ...one, decoded: null } : one));
+        if (records.some(({ decoded }) => decoded?.key?.is_retriable || decoded?.value?.is_retriable)) {
+          this.gaps.add("Some records were not decoded, because the schema registry was unavailable.");
+        }
+        this.content = new Blob([this.content, records.map(this.extension === "csv" ? csvLine : jsonLine).join("")]);
         this.records += page.records.length;
         this.scannedBytes += Number(page.scanned_bytes);
         this.errors = describeErrors(page.errors);
@@ -125,6 +143,7 @@ class ExportFile {
  */
 export function exportRecords(topic, request, signal) {
   const order = request.order === "OLDEST" ? "OLDEST" : "NEWEST";
+  const options = FORMATS.filter(([extension]) => request.decode || !extension.startsWith("decoded"));
   const reading = new AbortController();
   const stop = () => reading.abort();
   /** @type {ExportFile | undefined} */
@@ -138,7 +157,7 @@ export function exportRecords(topic, request, signal) {
           partition, position and search: in full, ${order.toLowerCase()} first,
           up to ${format.bytes(FILE_BYTES_MAX)}.</p>
         <div class="fields">
-          ${field({ label: "Format", name: "format", value: "jsonl", options: FORMATS })}
+          ${field({ label: "Format", name: "format", value: "jsonl", options })}
           ${field({ label: "Maximum records", name: "limit", type: "number", min: 1, placeholder: "All" })}
         </div>`;
     }

@@ -55,3 +55,12 @@ export function indentJson(source, isPrefix) {
   if (closers.length === 0) return /[^ \t\r\n]/.test(rest) ? undefined : tokens;
   return isPrefix ? [...tokens, { kind: "plain", text: rest }] : undefined;
 }
+
+/**
+ * Returns anything but an object or array unchanged.
+ * @param {string} source
+ */
+export function prettyJson(source) {
+  const tokens = indentJson(source);
+  return tokens ? tokens.map((token) => token.text).join("") : source;
+}

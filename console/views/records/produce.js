@@ -2,9 +2,10 @@
 
 import { api } from "../../lib/api.js";
 import { html, nothing, repeat } from "../../lib/html.js";
-import { button, dialog, field, notice, select, toast } from "../../lib/ui.js";
+import { rawJson } from "../../lib/json.js";
+import { button, checkbox, dialog, field, notice, select, toast } from "../../lib/ui.js";
 import { base64, bytesOf, hex, utf8 } from "./bytes.js";
-import { indentJson } from "./json.js";
+import { indentJson, prettyJson } from "./json.js";
 import { partitionChoices } from "./query.js";
 import { SHOWN_BYTES } from "./viewer.js";
 
@@ -91,6 +92,77 @@ class BytesEditor {
   }
 }
 
+/** Edits a key or value as bytes, or as JSON that the node encodes with a registered schema. */
+class PartEditor {
+  /**
+   * @param {"key" | "value"} name
+   * @param {string} topic
+   * @param {BytesEditor} bytes
+   * @param {import("./viewer.js").Decoded | null} [decoded]
+   */
+  constructor(name, topic, bytes, decoded) {
+    const json = decoded?.json && utf8.read(decoded.json).length === decoded.size ? decoded.json : "";
+    this.name = name;
+    this.bytes = bytes;
+    this.decoded = decoded;
+    this.hasSchema = Boolean(json);
+    this.draft = {
+      json: prettyJson(json),
+      subject: decoded?.subject ?? `${topic}-${name}`,
+      version: String(decoded?.schema_version ?? ""),
+      message: decoded?.message ?? "",
+    };
+    this.original = json && JSON.stringify(this.draft);
+    this.originalData = bytes.toData();
+  }
+
+  get isEncoded() {
+    return this.hasSchema && JSON.stringify(this.draft) !== this.original;
+  }
+
+  get isNull() {
+    return this.hasSchema ? this.isEncoded && this.draft.json.trim() === "null" : this.bytes.notation === "Null";
+  }
+
+  toData() {
+    if (!this.isEncoded) return this.hasSchema ? this.originalData : this.bytes.toData();
+    const { json, subject, version, message } = this.draft;
+    // The id also finds a version that is soft-deleted.
+    const schema =
+      subject === this.decoded?.subject && Number(version) === this.decoded.schema_version
+        ? { subject, schema_id: this.decoded.schema_id }
+        : { subject: subject.trim(), schema_version: Number(version) || null };
+    try {
+      return { ...schema, message: message.trim() || null, data: rawJson(json) };
+    } catch {
+      throw new Error(`${this.bytes.label} is not valid JSON.`);
+    }
+  }
+
+  draw(rows = 1) {
+    const { label } = this.bytes;
+    const bind = (/** @type {keyof PartEditor["draft"]} */ name) => ({
+      name,
+      mono: true,
+      value: this.draft[name],
+      onInput: (/** @type {string} */ text) => Object.assign(this.draft, { [name]: text }),
+    });
+    const onChange = (/** @type {boolean} */ isOn) => {
+      this.hasSchema = isOn;
+      if (this.bytes.notation === "Text") this.draft.json ||= this.bytes.text;
+    };
+    const editor = this.hasSchema
+      ? html`${field({ label, type: "textarea", rows, required: true, placeholder: "JSON", ...bind("json") })}
+        <div class="fields">
+          ${field({ label: `${label} subject`, required: true, ...bind("subject") })}
+          ${field({ label: `${label} version`, type: "number", min: 1, placeholder: "Latest", ...bind("version") })}
+          ${field({ label: `${label} message (Protobuf)`, placeholder: "The first", ...bind("message") })}
+        </div>`
+      : this.bytes.draw(rows);
+    return [editor, checkbox({ label: `Encode the ${this.name} with a schema`, checked: this.hasSchema, onChange })];
+  }
+}
+
 /**
  * @param {string} topic
  * @param {number} partitions
@@ -103,8 +175,9 @@ export function produce(topic, partitions, signal, original) {
     name: from?.name ?? "",
     value: new BytesEditor("Header value", from ? from.value : EMPTY),
   });
-  const key = new BytesEditor("Key", original?.key);
-  const value = new BytesEditor("Value", original ? original.value : EMPTY);
+  const key = new PartEditor("key", topic, new BytesEditor("Key", original?.key), original?.decoded?.key);
+  const valueBytes = new BytesEditor("Value", original ? original.value : EMPTY);
+  const value = new PartEditor("value", topic, valueBytes, original?.decoded?.value);
   const headers = original?.headers.map(newHeader) ?? [];
   if (headers.length > HEADERS_MAX) throw new Error("This record has too many headers to edit. Use the command line.");
   const options = partitionChoices(partitions, "By key, or any without a key");
@@ -130,7 +203,7 @@ export function produce(topic, partitions, signal, original) {
       ${original && html`<p class="muted">This appends a new record with the current time.</p>`}
       ${key.draw()}
       ${value.draw(9)}
-      ${value.notation === "Null" ? notice("warn", "In a compacted topic, a null value deletes its key.") : nothing}
+      ${value.isNull ? notice("warn", "In a compacted topic, a null value deletes its key.") : nothing}
       ${repeat(headers, (header) => header, drawHeader)}
       <div>${button({ label: "Add header", icon: "plus", small: true, onClick: () => headers.push(newHeader()) })}</div>
       ${field({ label: "Partition", name: "partition", value: original?.partition_id, options, hint })}`,

@@ -31,6 +31,7 @@ export function searchOf(page) {
   return {
     order,
     filter,
+    decode: !page.query("raw"),
     partitions: partition === undefined ? null : [Number(partition)],
     read_uncommitted: Boolean(page.query("uncommitted")),
     ...(order !== "TAIL" && { offset: integer(page, "offset"), timestamp_ms: integer(page, "time") }),
@@ -84,6 +85,7 @@ export function queryControls(page, partitions, actions) {
       ${select(choice("Partition", "partition", partitionChoices(partitions, "All partitions")))}
       ${page.query("order") === "live" ? nothing : seekControl(page)}
       ${flag("Include uncommitted", "uncommitted")}
+      ${flag("Ignore schemas", "raw")}
       <div class="row records-actions">${actions}</div>
     </div>
     <div class="toolbar">

@@ -84,8 +84,8 @@ function columnsFor({ filter }) {
     { label: "Timestamp", cell: (record) => muted(timestamp(record.timestamp_ms)) },
     { label: "Partition", numeric: true, cell: (record) => record.partition_id },
     { label: "Offset", numeric: true, cell: link },
-    { label: "Key", cell: (record) => preview(record.key, inKey) },
-    { label: "Value", cell: (record) => preview(record.value, inValue) },
+    { label: "Key", cell: (record) => preview(record.key, record.decoded?.key, inKey) },
+    { label: "Value", cell: (record) => preview(record.value, record.decoded?.value, inValue) },
     { label: "Size", numeric: true, wide: true, cell: (record) => muted(format.bytes(record.value?.size)) },
   ];
 }

@@ -44,7 +44,7 @@ export async function readRecord(topic, id, truncate_bytes, signal) {
   if (!offset) throw new ApiError(404, "A link to a record has the form partition:offset.");
   const position = { partitions: [Number(partition)], offset: BigInt(offset), limit: 1, max_bytes: 1, truncate_bytes };
   for (const read_uncommitted of [false, true]) {
-    const read = () => search(topic, { ...position, order: "OLDEST", read_uncommitted }, signal);
+    const read = () => search(topic, { ...position, order: "OLDEST", read_uncommitted, decode: true }, signal);
     const first = await read();
     const { records, errors } = first.errors.length > 0 ? await sleep(RETRY_MS, signal).then(read) : first;
     if (errors.length > 0) throw new Error(describeErrors(errors));

@@ -5,6 +5,7 @@ import * as format from "../../lib/format.js";
 import { html, nothing, stylesheet } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
 import { copyButton, facts, icon, notice, segmented } from "../../lib/ui.js";
+import { typeName } from "../schemas/parts.js";
 import { bytesOf, dataOfBase64, hex, hexDump } from "./bytes.js";
 import { indentJson } from "./json.js";
 
@@ -13,6 +14,7 @@ await stylesheet(new URL("./records.css", import.meta.url));
 /** @import { Int64 } from "../../lib/api.js" */
 /** @import { Content } from "../../lib/ui.js" */
 /** @import { Data } from "./bytes.js" */
+/** @typedef {import("../../lib/api.js").Schema<"DecodedData">} Decoded */
 
 export const SHOWN_BYTES = 64 * 1024;
 const PREVIEW_CHARACTERS = 240;
@@ -26,7 +28,7 @@ const FIELD_NAME = /([{,]?"[\w.-]+":)/;
 
 /** @type {Map<string, string>} The user's choice of format, which carries over to similar records. */
 const chosenFormats = new Map();
-/** @type {WeakMap<Data, ReturnType<typeof formatsOf>>} */
+/** @type {WeakMap<Data | Decoded, ReturnType<typeof formatsOf>>} */
 const formatted = new WeakMap();
 
 /**
@@ -39,7 +41,7 @@ export function recordLink(topic, partition, offset) {
 }
 
 /** @param {string} text */
-function visible(text) {
+export function visible(text) {
   const spell = (/** @type {string} */ character) => {
     const code = character.codePointAt(0)?.toString(16) ?? "";
     return code === "d" ? "\\r" : code.length > 2 ? `\\u{${code}}` : `\\x${code.padStart(2, "0")}`;
@@ -65,11 +67,15 @@ function absent(data) {
 /**
  * One line for a table cell.
  * @param {Data | null} [data]
+ * @param {Decoded | null} [decoded]
  * @param {RegExp} [highlight] Its first match is marked and brought into view.
+ * @returns {Content}
  */
-export function preview(data, highlight) {
+export function preview(data, decoded, highlight) {
+  if (decoded?.json) return preview({ type: "STRING", data: decoded.json }, null, highlight);
   if (!data?.data) return absent(data);
-  const line = (/** @type {Content} */ content) => html`<span class="record-preview mono">${content}</span>`;
+  const tag = decoded?.error ? html`<span class="record-tag" title=${decoded.error}>not decoded</span> ` : nothing;
+  const line = (/** @type {Content} */ content) => html`<span class="record-preview mono">${tag}${content}</span>`;
   const start = (/** @type {string} */ text) =>
     (text.length > PREVIEW_CHARACTERS ? `${text.slice(0, PREVIEW_CHARACTERS)}…` : text)
       .split(FIELD_NAME)
@@ -107,33 +113,60 @@ function formatsOf(data) {
 }
 
 /** @param {import("./json.js").Token[]} tokens */
-function coloured(tokens) {
+export function coloured(tokens) {
   if (tokens.length > SPANS_MAX) return visible(tokens.map((token) => token.text).join(""));
   return tokens.map(({ kind, text }) => html`<span class="json-${kind}">${visible(text)}</span>`);
 }
 
 /**
+ * @param {Data | Decoded} owner
+ * @param {Data} data
+ */
+function cachedFormats(owner, data) {
+  const known = formatted.get(owner) ?? formatsOf(data);
+  formatted.set(owner, known);
+  return known;
+}
+
+/** @param {Decoded} decoded */
+function schemaLine({ subject, schema_version: version, schema_id, schema_type, message, error }) {
+  return [
+    subject &&
+      html`<small class="record-schema">${typeName(schema_type)} ${message} ·
+        <a href=${href(["schemas", subject], { version })}>${subject}, version ${version}</a> · id ${schema_id}</small>`,
+    error && notice("warn", `Not decoded: ${error}`),
+  ];
+}
+
+/**
  * @param {"Key" | "Value"} label
  * @param {Data | null} [data]
- * @param {string} [url] Where to download it.
+ * @param {Decoded | null} [decoded]
+ * @param {string} [url] Where to download its bytes.
  */
-function part(label, data, url) {
-  if (!data?.data) {
+function part(label, data, decoded, url) {
+  // With its schema id in a header, an empty payload can be a message.
+  if (!data || !(data.data || decoded)) {
     const remark = !data && label === "Value" ? html`<small>A tombstone, if the topic is compacted</small>` : nothing;
     return html`<div class="row" role="group" aria-label=${label}><b>${label}</b> ${absent(data)} ${remark}</div>`;
   }
-  const known = formatted.get(data) ?? formatsOf(data);
-  formatted.set(data, known);
-  const { formats, best, size, shownSize, isWhole } = known;
-  const chosen = chosenFormats.get(label + best) ?? best;
+  const stored = cachedFormats(data, data);
+  const json = decoded?.json && cachedFormats(decoded, { type: "STRING", data: decoded.json, size: decoded.size ?? 0 });
+  /** @type {Record<string, Content>} */
+  const formats = { ...(json && { Decoded: json.formats[json.best] }), ...stored.formats };
+  const kind = `${label} ${stored.best} ${Boolean(json)}`;
+  const chosen = chosenFormats.get(kind) ?? (json ? "Decoded" : stored.best);
+  const isDecoded = chosen === "Decoded";
+  const { size, shownSize, isWhole } = (isDecoded && json) || stored;
+  const copied = (isDecoded && decoded?.json) || data.data;
   const name = label.toLowerCase();
   const truncation = html`Showing the first ${format.bytes(shownSize)} of ${format.bytes(size)}.
-    ${url && html`<a href=${url} download>Download all of it</a>`}`;
+    ${isDecoded ? "Export the record for more." : url && html`<a href=${url} download>Download all of it</a>`}`;
   return html`<div class="record-part" role="group" aria-label=${label}>
     <div class="row">
       <b>${label}</b>
-      <small class="spacer">${format.bytes(size)}</small>
-      ${isWhole ? copyButton(data.data, `Copy ${name}${data.type === "STRING" ? "" : " as base64"}`) : nothing}
+      <small class="spacer">${format.bytes(stored.size)}</small>
+      ${isWhole ? copyButton(copied, `Copy ${name}${isDecoded || data.type === "STRING" ? "" : " as base64"}`) : nothing}
       ${
         url &&
         html`<a class="button quiet small square" href=${url} download title="Download ${name}">${icon("download")}</a>`
@@ -142,9 +175,10 @@ function part(label, data, url) {
         label: "Format",
         value: chosen,
         options: Object.keys(formats),
-        onChange: (choice) => chosenFormats.set(label + best, choice),
+        onChange: (choice) => chosenFormats.set(kind, choice),
       })}
     </div>
+    ${decoded && schemaLine(decoded)}
     ${shownSize < size ? notice("info", truncation) : nothing}
     <pre class="code" data-format=${chosen} tabindex="0">${formats[chosen]}</pre>
   </div>`;
@@ -156,9 +190,10 @@ function part(label, data, url) {
  * @param {Data | null} [record.value]
  * @param {{ name: string, value?: Data | string | null }[]} record.headers A string is base64.
  * @param {Int64} [record.header_count]
+ * @param {{ key?: Decoded | null, value?: Decoded | null } | null} [record.decoded]
  * @param {{ key?: string, value?: string }} [downloads]
  */
-export function recordViewer({ key, value, headers, header_count = headers.length }, downloads = {}) {
+export function recordViewer({ key, value, decoded, headers, header_count = headers.length }, downloads = {}) {
   const rows = headers
     .slice(0, HEADERS_SHOWN)
     .map(({ name, value }) => [
@@ -167,8 +202,8 @@ export function recordViewer({ key, value, headers, header_count = headers.lengt
     ]);
   const truncation = `Showing ${rows.length} of ${format.plural(header_count, "header")}. Export the record for more.`;
   return html`<div class="stack">
-    ${part("Key", key, downloads.key)}
-    ${part("Value", value, downloads.value)}
+    ${part("Key", key, decoded?.key, downloads.key)}
+    ${part("Value", value, decoded?.value, downloads.value)}
     <div class="record-part" role="group" aria-label="Headers">
       <div class="row"><b>Headers</b> <small>${header_count || "None"}</small></div>
       ${rows.length < header_count ? notice("info", truncation) : nothing}

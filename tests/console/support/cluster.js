@@ -162,6 +162,14 @@ export class Cluster {
     await this.#onEveryNode((node) => this.api("GET", `${this.v3}/topics/${name}`, undefined, { node }));
   }
 
+  /** Registers an Avro schema, and returns its id. */
+  async registerSchema(subject, schema) {
+    const path = `/subjects/${encodeURIComponent(subject)}/versions`;
+    const { id } = await this.api("POST", path, { schema: JSON.stringify(schema) });
+    await this.#onEveryNode((node) => this.api("GET", path, undefined, { node }));
+    return id;
+  }
+
   /** Mirrors one topic of the cluster `source`, and no group. */
   async createMirror(name, source, topic) {
     const settings = { source: source.bootstrap.split(","), topics: [topic] };

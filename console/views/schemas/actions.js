@@ -1,0 +1,59 @@
+// Changes a subject's compatibility level, and deletes versions.
+
+import { api } from "../../lib/api.js";
+import * as format from "../../lib/format.js";
+import { href, navigate } from "../../lib/router.js";
+import { confirmDestructive, dialog, field, toast } from "../../lib/ui.js";
+
+/** @type {Record<string, string>} */
+const LEVELS = {
+  BACKWARD: "A new version reads the records of the previous one. Upgrade consumers first.",
+  BACKWARD_TRANSITIVE: "A new version reads the records of all earlier ones. Upgrade consumers first.",
+  FORWARD: "The previous version reads the records of a new one. Upgrade producers first.",
+  FORWARD_TRANSITIVE: "All earlier versions read the records of a new one. Upgrade producers first.",
+  FULL: "A new version and the previous one read each other's records.",
+  FULL_TRANSITIVE: "A new version and all earlier ones read each other's records.",
+  NONE: "Nothing is checked, so a new version can break consumers.",
+};
+
+/**
+ * @param {string} subject
+ * @param {string} current
+ */
+export function setLevel(subject, current) {
+  let compatibility = current;
+  const options = Object.keys(LEVELS).map((level) => [level, format.words(level)]);
+  const onInput = (/** @type {string} */ level) => {
+    compatibility = level;
+  };
+  return dialog({
+    title: "Set compatibility",
+    body: () => field({ label: "Level", name: "level", value: current, options, hint: LEVELS[compatibility], onInput }),
+    submit: "Save",
+    onSubmit: () => api.put("/config/{subject}", { path: { subject }, body: { compatibility } }),
+  });
+}
+
+/**
+ * Deletes one version, or all. Only what is soft-deleted can be deleted permanently.
+ * @param {{ subject: string, version?: number, permanent: boolean }} target
+ */
+export function deleteVersions({ subject, version, permanent }) {
+  const name = version === undefined ? `all versions of ${subject}` : `version ${version} of ${subject}`;
+  return confirmDestructive({
+    title: version === undefined ? "Delete subject" : "Delete version",
+    loses: permanent
+      ? `This erases ${name}. Records with an id that no other version has can no longer be decoded.`
+      : `Producers and compatibility checks will no longer find ${name}. Existing records stay readable.`,
+    action: permanent ? "Delete permanently" : "Delete",
+    typeName: permanent ? subject : "",
+    async onConfirm() {
+      const query = { permanent };
+      if (version === undefined) await api.delete("/subjects/{subject}", { path: { subject }, query });
+      else
+        await api.delete("/subjects/{subject}/versions/{version}", { path: { subject, version: `${version}` }, query });
+      toast(`Deleted ${name}`);
+      navigate(href(version === undefined ? ["schemas"] : ["schemas", subject]));
+    },
+  });
+}

@@ -1,0 +1,136 @@
+// One version of a subject, alone or compared with another. The link names both.
+
+import { ApiError, api, toJson } from "../../lib/api.js";
+import * as format from "../../lib/format.js";
+import { html, nothing } from "../../lib/html.js";
+import { href } from "../../lib/router.js";
+import { badge, button, copyButton, facts, menu, pageHeader, panel, select, show, table } from "../../lib/ui.js";
+import { deleteVersions, setLevel } from "./actions.js";
+import { registryState, typeName } from "./parts.js";
+import { registerSchema } from "./register.js";
+import { differences, schemaText } from "./text.js";
+
+/** @typedef {Awaited<ReturnType<typeof loadVersion>>} Loaded */
+
+/** @type {import("../../lib/page.js").View} */
+export default function subjectView(page) {
+  const subject = page.param("subject");
+  const registry = registryState(page);
+  const chosen = () => ({ to: Number(page.query("version")), from: Number(page.query("compare")) });
+  const found = page.load((signal) => loadVersion(subject, chosen(), signal), { key: chosen });
+
+  /** @param {Loaded} loaded */
+  function actions({ body, level, version, versions, active }) {
+    /** @type {(noun: string, target: Parameters<typeof deleteVersions>[0]) => Parameters<typeof menu>[1][0]} */
+    const deletion = (noun, target) => ({
+      label: `Delete ${noun}${target.permanent ? " permanently" : ""}`,
+      icon: "trash",
+      danger: true,
+      onClick: () => deleteVersions(target),
+    });
+    const deletions = [deletion("subject", { subject, permanent: active.size === 0 })];
+    if (versions.length > 1) {
+      deletions.unshift(deletion(`version ${version}`, { subject, version, permanent: !active.has(version) }));
+    }
+    const edit = () => registerSchema(page.signal, registry.denied, body);
+    return [
+      button({ label: "Set compatibility", denied: registry.denied(), onClick: () => setLevel(subject, level) }),
+      registry.denied() ? nothing : menu("More subject actions", deletions),
+      button({ label: "Test or register", icon: "edit", kind: "primary", onClick: edit }),
+    ];
+  }
+
+  /** @param {Loaded} loaded */
+  function draw({ body, level, version, versions, active, content }) {
+    /** @type {(verb: string, numbers: number[]) => string[][]} */
+    const choices = (verb, numbers) =>
+      numbers.toReversed().map((n) => [`${n}`, `${verb} ${n}${active.has(n) ? "" : " (deleted)"}`]);
+    const others = versions.filter((other) => other !== version);
+    const controls = html`<div class="toolbar">
+      ${select({
+        label: "Version",
+        value: `${chosen().to || version}`,
+        options: choices("Version", versions),
+        onChange: (version) => page.setQuery({ version, compare: null }),
+      })}
+      ${select({
+        label: "Compare with",
+        value: page.query("compare"),
+        options: [["", "No comparison"], ...choices("Changes from version", others)],
+        onChange: (compare) => page.setQuery({ compare }),
+      })}
+    </div>`;
+    const summary = facts([
+      ["Type", typeName(body.schemaType)],
+      ["Id", body.id],
+      ["GUID", html`<span class="mono">${body.guid}</span>`],
+      ["Compatibility", format.words(level)],
+    ]);
+    return [
+      controls,
+      panel({ title: `Version ${version}`, actions: copyButton(body.schema ?? "", "Copy schema") }, [summary, content]),
+      body.references?.length
+        ? panel({ title: "References", flush: true }, references(subject, body.references))
+        : nothing,
+      body.metadata ? panel({ title: "Metadata" }, schemaText(toJson(body.metadata))) : nothing,
+      body.ruleSet ? panel({ title: "Rules" }, schemaText(toJson(body.ruleSet))) : nothing,
+    ];
+  }
+
+  return () => [
+    pageHeader({
+      title: subject,
+      crumbs: [{ label: "Schemas", href: href(["schemas"]) }],
+      badges: found.data?.active.size === 0 ? badge("Deleted") : nothing,
+      actions: found.data && actions(found.data),
+    }),
+    registry.notices(),
+    show(found, draw),
+  ];
+}
+
+/**
+ * @param {string} subject
+ * @param {{ to: number, from: number }} chosen 0 means the latest version, and no comparison.
+ * @param {AbortSignal} signal
+ */
+async function loadVersion(subject, { to, from }, signal) {
+  const path = { subject };
+  const query = { deleted: true };
+  const [versions, active, config] = await Promise.all([
+    api.get("/subjects/{subject}/versions", { path, query, signal }),
+    api.get("/subjects/{subject}/versions", { path, signal }).catch((error) => {
+      if (error instanceof ApiError && error.status === 404) return [];
+      throw error;
+    }),
+    api.get("/config/{subject}", { path, query: { defaultToGlobal: true }, signal }),
+  ]);
+  const version = to || (active.at(-1) ?? versions.at(-1) ?? 1);
+  const [body, diff] = await Promise.all([
+    api.get("/subjects/{subject}/versions/{version}", { path: { subject, version: `${version}` }, query, signal }),
+    from ? api.get("/admin/v1/schemas/subjects/{subject}/diff", { path, query: { from, to: version }, signal }) : null,
+  ]);
+  // A text of 1 MiB is too slow to format in every redraw.
+  const content = diff ? differences(diff.lines) : schemaText(body.schema ?? "");
+  return { body, version, versions, active: new Set(active), level: config.compatibilityLevel ?? "", content };
+}
+
+/**
+ * @param {string} referrer An unqualified reference is in its context.
+ * @param {import("../../lib/api.js").Schema<"SchemaReference">[]} rows
+ */
+function references(referrer, rows) {
+  const context = /^:\.[^:]*:/.exec(referrer)?.[0] ?? "";
+  const link = (/** @type {(typeof rows)[number]} */ { subject, version }) =>
+    html`<a href=${href(["schemas", subject.startsWith(":.") ? subject : context + subject], { version })}>${subject}</a>`;
+  return table({
+    label: "References",
+    rows,
+    key: (_, index) => index,
+    columns: [
+      { label: "Name", cell: (row) => row.name },
+      { label: "Subject", cell: link },
+      { label: "Version", numeric: true, cell: (row) => row.version },
+    ],
+  });
+}
