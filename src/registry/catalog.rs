@@ -1,0 +1,148 @@
+//! [`Catalog`]: the shared state, and the parsing of its schemas.
+//!
+//! No lock is held while a schema is parsed, and the two locks are never held together. The state's
+//! lock is not reentrant: drop its guard before calling another method of the catalog.
+
+use crate::cache::{Cache, Entry};
+use crate::error::{Code, RegistryError, Result, quoted};
+use crate::state::{Digest, State, StoredSchema, digest};
+use crate::subject::Subject;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use rookery_api::SchemaReference;
+use rookery_schema::limits::REFERENCES;
+use rookery_schema::{Reference, Schema, SchemaError, Strictness};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The references that resolving one schema visits, counting repeated ones.
+const REFERENCE_STEPS: usize = 50 * REFERENCES;
+
+pub struct Catalog {
+    state: RwLock<State>,
+    cache: Mutex<Cache>,
+    cache_bytes_max: usize,
+}
+
+impl Catalog {
+    pub fn new(cache_bytes_max: usize) -> Self {
+        Self { state: RwLock::default(), cache: Mutex::default(), cache_bytes_max }
+    }
+
+    pub fn read(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read()
+    }
+
+    pub fn write(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write()
+    }
+
+    pub fn cache_bytes(&self) -> usize {
+        self.cache.lock().bytes
+    }
+
+    fn generation(&self, schema: &StoredSchema) -> u64 {
+        if schema.references.is_empty() { 0 } else { self.read().generation }
+    }
+
+    /// The result of [`Self::parsed`], if that needs no parsing.
+    pub fn cached(&self, schema: &StoredSchema) -> Option<Result<Arc<Schema>>> {
+        let generation = self.generation(schema);
+        self.cache.lock().get((schema.digest, schema.id), generation)
+    }
+
+    /// Blocks while it parses.
+    pub fn parsed(&self, schema: &StoredSchema) -> Result<Arc<Schema>> {
+        self.cached(schema).unwrap_or_else(|| {
+            let generation = self.generation(schema);
+            let parsed = self.parse(schema, Strictness::Stored).map(Arc::new);
+            let entry = Entry::new(parsed.clone(), generation);
+            let _evicted = self.cache.lock().insert((schema.digest, schema.id), entry, self.cache_bytes_max);
+            parsed
+        })
+    }
+
+    pub(crate) fn parse(&self, schema: &StoredSchema, strictness: Strictness) -> Result<Schema> {
+        Ok(self.dependencies(schema)?.parse(schema, strictness)?)
+    }
+
+    pub(crate) fn dependencies(&self, schema: &StoredSchema) -> Result<Dependencies> {
+        Dependencies::collect(schema, |target| self.read().resolve(target).map(|version| version.schema.clone()))
+    }
+
+    /// The digest of the canonical or normalized text, which is computed once. It bypasses the
+    /// cache, so that old versions do not evict those in use.
+    pub(crate) fn form(&self, schema: &StoredSchema, normalize: bool) -> Option<Digest> {
+        let cell = &schema.forms[usize::from(normalize)];
+        if let Some(form) = cell.get() {
+            return *form;
+        }
+        // A missing reference may still arrive, so that failure is not remembered.
+        let dependencies = self.dependencies(schema).ok()?;
+        *cell.get_or_init(|| {
+            let parsed = dependencies.parse(schema, Strictness::Stored).ok()?;
+            Some(digest(text_to_store(&parsed, normalize).as_bytes()))
+        })
+    }
+}
+
+pub(crate) fn text_to_store(schema: &Schema, normalize: bool) -> String {
+    if normalize { schema.normalized() } else { schema.canonical().to_owned() }
+}
+
+pub(crate) fn invalid_reference(reference: &SchemaReference, problem: &str) -> RegistryError {
+    Code::InvalidSchema.error(format!(
+        "Invalid schema: the reference {} to version {} of subject {} {problem}",
+        quoted(&reference.name),
+        reference.version,
+        quoted(&reference.subject)
+    ))
+}
+
+/// The direct and indirect references of a schema by name, each after those that it uses.
+pub(crate) struct Dependencies(Vec<(String, Arc<StoredSchema>)>);
+
+impl Dependencies {
+    pub fn collect(root: &StoredSchema, find: impl Fn(&(Subject, i32)) -> Option<Arc<StoredSchema>>) -> Result<Self> {
+        struct Visit {
+            name: String,
+            schema: Arc<StoredSchema>,
+            next: usize,
+        }
+        let mut ordered = Vec::new();
+        let mut finished = BTreeSet::new();
+        let mut path: Vec<Visit> = Vec::new();
+        let mut root_next = 0;
+        for _ in 0..REFERENCE_STEPS {
+            let (parent, next) = match path.last_mut() {
+                Some(visit) => (&*visit.schema, &mut visit.next),
+                None => (root, &mut root_next),
+            };
+            let Some(reference) = parent.references.get(*next).cloned() else {
+                let Some(Visit { name, schema, .. }) = path.pop() else { return Ok(Self(ordered)) };
+                finished.insert((schema.digest, name.clone()));
+                ordered.push((name, schema));
+                continue;
+            };
+            *next += 1;
+            let schema =
+                find(&parent.target(&reference)).ok_or_else(|| invalid_reference(&reference, "is not found"))?;
+            if finished.contains(&(schema.digest, reference.name.clone())) {
+                continue;
+            }
+            if path.iter().any(|visit| visit.schema.digest == schema.digest) {
+                return Err(invalid_reference(&reference, "is part of a cycle"));
+            }
+            if ordered.len() + path.len() == REFERENCES {
+                break;
+            }
+            path.push(Visit { name: reference.name, schema, next: 0 });
+        }
+        let limits = format!("{REFERENCES} direct and indirect references, or {REFERENCE_STEPS} with repeated ones");
+        Err(Code::InvalidSchema.error(format!("Invalid schema: it exceeds {limits}")))
+    }
+
+    pub fn parse(&self, schema: &StoredSchema, strictness: Strictness) -> Result<Schema, SchemaError> {
+        let references: Vec<_> = self.0.iter().map(|(name, used)| Reference { name, text: &used.text }).collect();
+        Schema::parse(schema.format, &schema.text, &references, strictness)
+    }
+}

@@ -1,0 +1,107 @@
+//! Stores versions with given ids and numbers: verbatim, and without compatibility checks.
+
+use super::Decision;
+use super::lookup::prepare;
+use crate::catalog::Dependencies;
+use crate::error::{Code, Result};
+use crate::state::{Deleted, StoredSchema, StoredVersion};
+use crate::subject::Subject;
+use rookery_api::{ImportedSchemas, SchemaBody};
+use rookery_schema::{SchemaError, Strictness};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use uuid::Uuid;
+
+impl Decision<'_> {
+    /// Imports all versions or none.
+    pub(super) fn import_all(&mut self, bodies: &[SchemaBody]) -> Result<ImportedSchemas> {
+        let mut imported = 0;
+        let mut flags = BTreeMap::new();
+        for (index, body) in bodies.iter().enumerate() {
+            let (Some(subject), Some(version @ 1..), Some(0..)) = (&body.subject, body.version, body.id) else {
+                let message = format!("Entry {index} of the import needs a subject, a positive version and an id");
+                return Err(Code::InvalidSchema.error(message));
+            };
+            let subject = Subject::parse(subject);
+            let before = self.records.len();
+            let result = match flags.insert((subject.clone(), version), body.deleted) {
+                Some(deleted) if deleted != body.deleted => {
+                    Err(Code::InvalidSchema.error("It is both live and deleted"))
+                }
+                _ => self.import(&subject, version, body.clone()),
+            };
+            result.map_err(|error| {
+                error.code.error(format!("Cannot import version {version} of subject {}. {error}", subject.quoted()))
+            })?;
+            imported += usize::from(self.records.len() > before);
+        }
+        Ok(ImportedSchemas { imported, unchanged: bodies.len() - imported })
+    }
+
+    /// `body` has an id. An existing version only takes over its `deleted` flag.
+    pub(super) fn import(&mut self, subject: &Subject, version: i32, body: SchemaBody) -> Result<StoredVersion> {
+        subject.check()?;
+        if body.guid.as_deref().is_some_and(|guid| !guid.is_empty() && Uuid::parse_str(guid).is_err()) {
+            return Err(Code::InvalidSchema.error("Invalid schema: the GUID is not a UUID"));
+        }
+        let deleted = body.deleted;
+        let schema = prepare(subject.context(), body, |target| {
+            let stored = self.catalog.read().latest(target, Deleted::Exclude).map(|latest| latest.version);
+            stored.max(self.added.latest(target, Deleted::Exclude).map(|latest| latest.version))
+        })?;
+        let imported = StoredVersion { subject: subject.clone(), version, deleted, schema: self.claim_id(schema)? };
+        match self.find(|state| state.resolve(&imported.key()).cloned()) {
+            Some(old) if old.schema.id != imported.schema.id => {
+                let message = format!("Version {version} already exists, with id {}", old.schema.id);
+                return Err(Code::NotPermitted.error(message));
+            }
+            Some(old) if old.deleted == deleted => {}
+            Some(old) => {
+                self.check_writable(subject)?;
+                self.set_deleted(&old, deleted);
+            }
+            None => {
+                self.check_writable(subject)?;
+                self.check_importable(&imported)?;
+                self.add_version(&imported)?;
+            }
+        }
+        Ok(imported)
+    }
+
+    /// Fails if the id or the GUID stands for another schema, or if the id once did.
+    fn claim_id(&self, schema: StoredSchema) -> Result<Arc<StoredSchema>> {
+        let id = schema.id;
+        let refuse = |problem: String| Err(Code::NotPermitted.error(format!("{problem}; import into another context")));
+        if let Some(known) = self.find(|state| state.ids.get(schema.context(), id).cloned()) {
+            let is_same = known.contract() == schema.contract() && self.catalog.is_equivalent(&schema, &known, false);
+            return if is_same { Ok(known) } else { refuse(format!("Id {id} already has a different schema")) };
+        }
+        if let Some(pin) = self.find(|state| state.ids.pin(schema.context(), id).cloned())
+            && (pin.digest != schema.digest || (!pin.targets.is_empty() && pin.targets != self.target_ids(&schema)))
+        {
+            return refuse(format!("Id {id} had a different schema or different references before it was deleted"));
+        }
+        let holder = self.find(|state| state.schemas_by_guid(schema.guid).next().cloned());
+        if holder.is_some_and(|holder| holder.text != schema.text) {
+            return Err(Code::NotPermitted.error(format!("GUID {} already has a different schema", schema.guid)));
+        }
+        Ok(Arc::new(schema))
+    }
+
+    fn check_importable(&self, version: &StoredVersion) -> Result<()> {
+        let schema = &version.schema;
+        schema.contract().check()?;
+        let dependencies = Dependencies::collect(schema, |target| {
+            self.find(|state| state.resolve(target).map(|found| found.schema.clone()))
+        });
+        // Other registries let a soft-deleted version outlive its references.
+        if version.deleted && dependencies.is_err() {
+            return Ok(());
+        }
+        match dependencies?.parse(schema, Strictness::Stored) {
+            Ok(_) | Err(SchemaError::Unsupported(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}

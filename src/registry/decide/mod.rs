@@ -1,0 +1,163 @@
+//! Turns a [`Change`] into records. A decision reads the state and never changes it.
+//!
+//! # Invariants
+//!
+//! 1. **Each prefix of a decision is a valid state**, so a large one may span batches. The marker
+//!    comes first, a pin precedes its tombstone, and a version is written after its references and
+//!    deleted before them. If a prefix ends between the tombstones for the spellings of one key,
+//!    compaction may undo that unacknowledged deletion.
+//! 2. **A reference never changes its target.** Version -1 is stored as a number, and even a
+//!    soft-deleted referrer, whose id is still served, blocks a hard deletion.
+//! 3. **A change that is already in effect writes nothing**, not even a marker.
+//! 4. **Only growth is refused at the memory limit.**
+
+mod compatibility;
+mod delete;
+mod import;
+mod lookup;
+mod register;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use crate::catalog::Catalog;
+use crate::change::{Change, Conditions, Mode, Outcome, Record, Version};
+use crate::error::{Code, Result};
+use crate::state::{Deleted, State, StoredSchema, StoredVersion};
+use crate::subject::Subject;
+
+/// The limit for the value of a new record. JSON escapes make it larger than its schema.
+const RECORD_BYTES: usize = 5 << 19;
+
+struct Decision<'a> {
+    catalog: &'a Catalog,
+    conditions: &'a Conditions,
+    records: Vec<Record>,
+    /// The result of replaying only the records that add state.
+    added: State,
+}
+
+impl Catalog {
+    /// Blocks while it parses. The state must be at the log's end, and not change meanwhile.
+    pub fn decide(&self, change: &Change, conditions: &Conditions) -> Result<(Vec<Record>, Outcome)> {
+        let mut decision = Decision { catalog: self, conditions, records: Vec::new(), added: State::default() };
+        let outcome = match change {
+            Change::Register { subject, schema, normalize } => {
+                Outcome::Registered(Box::new(decision.register(subject, schema, *normalize)?.body()))
+            }
+            Change::Import { schemas } => Outcome::Imported(decision.import_all(schemas)?),
+            Change::DeleteVersion { subject, version, permanent } => {
+                Outcome::DeletedVersion(decision.delete_version(subject, *version, *permanent)?)
+            }
+            Change::DeleteSubject { subject, permanent } => {
+                Outcome::DeletedSubject(decision.delete_subject(subject, *permanent)?)
+            }
+            Change::DeleteContext { context } => decision.delete_context(context).map(|()| Outcome::DeletedContext)?,
+            Change::SetConfig { scope, config } => Outcome::Config(Box::new(decision.set_config(scope, config)?)),
+            Change::DeleteConfig { scope } => Outcome::Config(Box::new(decision.delete_config(scope)?)),
+            Change::SetMode { scope, mode, force } => Outcome::Mode(decision.set_mode(scope, *mode, *force)?),
+            Change::DeleteMode { scope } => Outcome::Mode(decision.delete_mode(scope)?),
+        };
+        let mut records = decision.records;
+        if !records.is_empty()
+            && let Some(marker) = self.read().ids.due_marker(conditions)
+        {
+            records.insert(0, Record::marker(&marker));
+        }
+        Ok((records, outcome))
+    }
+
+    fn copy_versions(&self, subject: &Subject, deleted: Deleted) -> Result<Vec<StoredVersion>> {
+        Ok(self.read().versions(subject, deleted)?.into_iter().cloned().collect())
+    }
+
+    fn copy_version(&self, subject: &Subject, version: Version, deleted: Deleted) -> Result<StoredVersion> {
+        self.read().version(subject, version, deleted).cloned()
+    }
+}
+
+impl Decision<'_> {
+    fn check_writable(&self, scope: &Subject) -> Result<()> {
+        let mode = self.catalog.read().mode(scope, true)?;
+        if matches!(mode, Mode::ReadOnly | Mode::ReadOnlyOverride) {
+            let name =
+                if scope.is_global() { "The registry".to_owned() } else { format!("Subject {}", scope.quoted()) };
+            return Err(Code::NotPermitted.error(format!("{name} is in read-only mode ({})", mode.name())));
+        }
+        Ok(())
+    }
+
+    /// Queries what this decision has added, and then the state.
+    fn find<T>(&self, query: impl Fn(&State) -> Option<T>) -> Option<T> {
+        query(&self.added).or_else(|| query(&self.catalog.read()))
+    }
+
+    fn next_version(&self, subject: &Subject) -> Result<i32> {
+        let latest = self.catalog.read().latest(subject, Deleted::Include).map_or(0, |latest| latest.version);
+        let exhausted = || Code::InvalidVersion.error(format!("Subject {} has no versions left", subject.quoted()));
+        latest.checked_add(1).ok_or_else(exhausted)
+    }
+
+    /// The ids that the references of `schema` resolve to; empty if one is missing.
+    fn target_ids(&self, schema: &StoredSchema) -> Box<[i32]> {
+        let targets = schema.references.iter().map(|reference| schema.target(reference));
+        let ids = targets.map(|target| self.find(|state| state.resolve(&target).map(|found| found.schema.id)));
+        ids.collect::<Option<Box<[i32]>>>().unwrap_or_default()
+    }
+
+    /// Binds the id of `schema` to what it serves now.
+    fn pin(&mut self, schema: &StoredSchema) {
+        if let Some(served) = self.find(|state| state.ids.get(schema.context(), schema.id).cloned()) {
+            self.records.push(Record::pin(&served, self.target_ids(&served)));
+        }
+    }
+
+    fn set_deleted(&mut self, version: &StoredVersion, deleted: bool) {
+        if self.catalog.read().ids.is_contested(&version.schema) {
+            self.pin(&version.schema);
+        }
+        self.records.push(Record::version(&StoredVersion { deleted, ..version.clone() }));
+    }
+
+    fn add_version(&mut self, version: &StoredVersion) -> Result<()> {
+        let context = version.subject.context();
+        if !self.added.is_declared(context) && !self.catalog.read().is_declared(context) {
+            self.add(Record::context(context))?;
+        }
+        self.add(Record::version(version))?;
+        self.check_memory(&version.subject)
+    }
+
+    /// Replays the record first, so that nothing is acknowledged that readers would skip.
+    fn add(&mut self, record: Record) -> Result<()> {
+        if record.value.as_ref().is_some_and(|value| value.len() > RECORD_BYTES) {
+            return Err(Code::SchemaTooLarge.error(format!("The schema's record exceeds {RECORD_BYTES} bytes")));
+        }
+        self.added.apply(Some(&record.key[..]), record.value.as_deref(), 0);
+        if let Some(reason) = self.added.status().last_skipped {
+            return Err(Code::InvalidSchema.error(format!("Cannot store the record with {reason}")));
+        }
+        self.records.push(record);
+        Ok(())
+    }
+
+    /// A subject with over half of the limit must leave the last eighth to the others.
+    fn check_memory(&self, subject: &Subject) -> Result<()> {
+        let state = self.catalog.read();
+        let limit = self.conditions.bytes_max;
+        let largest = state.largest_subject();
+        let is_dominant = largest.is_some_and(|(bytes, largest)| largest == subject && *bytes > limit / 2);
+        if state.bytes() + self.added.bytes() <= if is_dominant { limit - limit / 8 } else { limit } {
+            return Ok(());
+        }
+        let holder = largest.map(|(bytes, name)| format!(" The largest subject is {}, with {bytes}.", name.quoted()));
+        Err(Code::NotPermitted.error(format!(
+            "The schema registry is full: it uses {} of {limit} bytes{}, and this change needs {}.{} Delete versions \
+             permanently, or raise schema.registry.max.bytes.",
+            state.bytes(),
+            if is_dominant { " (an eighth is reserved for other subjects)" } else { "" },
+            self.added.bytes(),
+            holder.unwrap_or_default(),
+        )))
+    }
+}

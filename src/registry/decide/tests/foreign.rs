@@ -1,0 +1,91 @@
+//! Logs in the formats of other registries.
+
+use super::*;
+
+impl Fixture {
+    fn foreign(&mut self, key: Value, value: Value) {
+        self.append(Record { key: key.to_string().into(), value: Some(value.to_string().into()) });
+    }
+
+    /// `key` has the fields that are specific to the registry.
+    fn foreign_version(&mut self, mut key: Value, body: SchemaBody) {
+        key["keytype"] = json!("SCHEMA");
+        key["subject"] = json!(body.subject);
+        key["version"] = json!(body.version);
+        self.foreign(key, json!(body));
+    }
+}
+
+#[test]
+fn no_spelling_of_a_deleted_key_returns() {
+    let mut registry = Fixture::new();
+    registry.foreign_version(json!({ "magic": 1 }), entry("a", 1, 1, avro(1)));
+    registry.foreign_version(json!({ "seq": 1, "node": 0 }), entry("a", 1, 1, avro(1)));
+    registry.foreign_version(json!({ "seq": 1, "node": 2 }), entry("a", 1, 2, avro(2)));
+    registry.foreign(json!({ "keytype": "CONFIG", "subject": "a", "seq": 3 }), json!({ "compatibilityLevel": "FULL" }));
+    assert_eq!(registry.by_id(2, ""), None, "that write lost its race");
+    assert_eq!(registry.catalog.read().level(&Subject::parse("a")).name(), "FULL");
+    registry.purge("a");
+    registry.compact_and_restart();
+    assert!(registry.log.iter().all(|record| record.key.starts_with(br#"{"keytype":"NOOP""#)), "{:?}", registry.log);
+}
+
+#[test]
+fn subject_deletions_affect_only_earlier_records() {
+    let mut registry = Fixture::new();
+    for (subject, id) in [("a", 1), ("b", 2)] {
+        registry.foreign_version(json!({}), entry(subject, 1, id, avro(id)));
+        registry.foreign(json!({ "keytype": "DELETE_SUBJECT", "subject": subject }), json!({ "version": 1 }));
+    }
+    registry.foreign(json!({ "keytype": "CLEAR_SUBJECT", "subject": "b" }), json!({ "subject": "b" }));
+    assert_eq!(registry.register("b", avro(3)), Ok((3, 1)));
+    registry.compact_and_restart();
+    let state = registry.catalog.read();
+    for (deleted, name) in [(Deleted::Only, "a"), (Deleted::Exclude, "b")] {
+        assert_eq!(state.subjects("", deleted).map(Subject::name).collect::<Vec<_>>(), [name]);
+    }
+}
+
+#[test]
+fn a_second_schema_for_an_id_is_reported_and_not_served() {
+    let mut registry = Fixture::new();
+    registry.foreign_version(json!({}), entry("a", 1, 1, avro(1)));
+    registry.log[0].key = crate::records::Key::Schema(Subject::parse("a"), 1).encode();
+    registry.foreign_version(json!({}), entry("b", 1, 1, avro(2)));
+    assert_eq!(registry.catalog.read().status().id_conflicts, 1);
+    registry.delete("a", false).unwrap();
+    registry.compact_and_restart();
+    assert_eq!(registry.by_id(1, "").unwrap().schema, avro(1).schema);
+    assert_eq!(registry.register("b", avro(2)), Ok((2, 2)));
+}
+
+#[test]
+fn invalid_records_are_skipped_and_invalid_references_fail_when_used() {
+    let mut registry = Fixture::new();
+    registry.foreign(json!("text"), json!({}));
+    registry.foreign(json!({ "keytype": "FUTURE" }), json!({}));
+    registry.foreign_version(json!({}), entry("a", 1, -1, avro(1)));
+    assert_eq!(registry.catalog.read().status().skipped_records, 3);
+    registry.foreign_version(json!({}), entry("loop", 1, 1000, referencing("loop", -1)));
+    for number in 1..=600 {
+        registry.foreign_version(json!({}), entry("chain", number, number, referencing("chain", number + 1)));
+    }
+    let error = |registry: &Fixture, id: i32| {
+        let schema = registry.catalog.read().find_schema(id, None).unwrap().clone();
+        registry.catalog.parsed(&schema).err()
+    };
+    for (id, problem) in [(1000, "cycle"), (1, "exceeds"), (600, "not found")] {
+        assert!(error(&registry, id).unwrap().message.contains(problem), "{id}");
+    }
+    registry.foreign_version(json!({}), entry("chain", 601, 601, avro(1)));
+    assert_eq!(error(&registry, 600), None);
+    registry.purge("loop");
+    registry.purge("chain");
+}
+
+#[test]
+fn stored_digests_never_change() {
+    let schema = crate::StoredSchema::new(".", text(r#""int""#)).unwrap();
+    assert_eq!(schema.guid().simple().to_string(), "ef524ea1b91e73173d938ade36c1db32");
+    assert_eq!(schema.digest.simple().to_string(), "0cb5a56120796316a9272e796fbb8639");
+}

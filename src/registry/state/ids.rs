@@ -1,0 +1,214 @@
+//! The schema of each id, and the next id of each context.
+//!
+//! - **An id is never forgotten.** A [`Pin`] precedes each hard deletion and stays in the log. So
+//!   the highest id survives, and an import can restore only the schema that the id had.
+//! - **Lost ids are skipped.** The first write in an `id_epoch` is a [`Marker`]. It raises every
+//!   context by [`SKIPPED_IDS`], plus one id per second since the previous marker. Unlike the time
+//!   of the last write, that is the same in all backups of an epoch, however they are compacted.
+//!   If a marker is itself lost, as when one backup is restored twice, only the seconds separate
+//!   the two ranges: the first must have used at most one id per second.
+//! - **If another registry gave an id several schemas**, each version keeps its own. The id serves
+//!   the pinned or else the first one, while a version has it. A rewritten version moves to the end
+//!   of the log, so a pin precedes it.
+
+use super::{Digest, Findings, StoredSchema};
+use crate::change::Conditions;
+use crate::error::{Code, Result, quoted};
+use crate::records::{Marker, Pin};
+use crate::subject::Subject;
+use rookery_base::planted::planted;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use uuid::Uuid;
+
+const SKIPPED_IDS: i32 = 100_000;
+/// About 16 years. It keeps a wrong clock from using up all ids.
+const SKIPPED_SECONDS_MAX: i64 = 500_000_000;
+/// 2026-01-01, from which an empty log counts seconds.
+const ORIGIN_MS: i64 = 1_767_225_600_000;
+/// A marker lists the contexts with the highest ids, and its floor covers the others.
+const MARKER_CONTEXTS: usize = 256;
+const SCHEMAS_PER_ID: usize = 16;
+const ID_BYTES: usize = 120;
+const CONTEXT_BYTES: usize = 1200;
+
+#[derive(Default)]
+pub(crate) struct Ids {
+    contexts: BTreeMap<Arc<str>, Context>,
+    by_guid: BTreeMap<GuidKey, Arc<StoredSchema>>,
+    pub(super) marker: Option<Marker>,
+    pub(super) last_write_ms: i64,
+    pub(super) conflicts: Findings,
+    bytes: usize,
+}
+
+type GuidKey = (Uuid, Arc<str>, i32, Digest);
+
+fn guid_key(schema: &StoredSchema) -> GuidKey {
+    (schema.guid, schema.context.clone(), schema.id, schema.digest)
+}
+
+/// The highest id that `marker` has skipped.
+fn skipped(context: &str, marker: Option<&Marker>) -> i32 {
+    marker.map_or(0, |marker| marker.highest.get(context).copied().unwrap_or(marker.floor))
+}
+
+#[derive(Default)]
+struct Context {
+    entries: BTreeMap<i32, Entry>,
+    by_digest: BTreeSet<(Digest, i32)>,
+}
+
+struct Entry {
+    /// From a record, or else from the first schema.
+    pin: Pin,
+    /// Each with the number of its versions. Empty after a hard deletion.
+    schemas: Vec<(Arc<StoredSchema>, usize)>,
+}
+
+impl Ids {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn schema_count(&self) -> usize {
+        self.by_guid.len()
+    }
+
+    pub(super) fn contexts(&self) -> impl Iterator<Item = &str> {
+        self.contexts.iter().filter(|(_, context)| !context.by_digest.is_empty()).map(|(name, _)| &**name)
+    }
+
+    fn entry(&self, context: &str, id: i32) -> Option<&Entry> {
+        self.contexts.get(context)?.entries.get(&id)
+    }
+
+    pub fn get(&self, context: &str, id: i32) -> Option<&Arc<StoredSchema>> {
+        let Entry { pin, schemas } = self.entry(context, id)?;
+        schemas.iter().find(|(schema, _)| schema.digest == pin.digest).or(schemas.first()).map(|(schema, _)| schema)
+    }
+
+    pub fn pin(&self, context: &str, id: i32) -> Option<&Pin> {
+        self.entry(context, id).map(|entry| &entry.pin)
+    }
+
+    pub fn is_contested(&self, schema: &StoredSchema) -> bool {
+        self.entry(schema.context(), schema.id).is_some_and(|entry| entry.schemas.len() > 1)
+    }
+
+    /// The stored schema with the same context and identity.
+    pub fn identical(&self, schema: &StoredSchema) -> Option<&Arc<StoredSchema>> {
+        let ids = self.contexts.get(schema.context())?.by_digest.range((schema.digest, 0)..=(schema.digest, i32::MAX));
+        ids.filter_map(|(_, id)| self.get(schema.context(), *id)).find(|stored| stored.digest == schema.digest)
+    }
+
+    pub(super) fn by_guid(&self, guid: Uuid) -> impl Iterator<Item = &Arc<StoredSchema>> {
+        let first: GuidKey = (guid, Arc::default(), 0, Uuid::nil());
+        self.by_guid.range(first..).map(|(_, schema)| schema).take_while(move |schema| schema.guid == guid)
+    }
+
+    /// The highest id in the log, or 0.
+    pub(super) fn highest(&self, context: &str) -> i32 {
+        let mut entries = self.contexts.get(context).into_iter().flat_map(|context| &context.entries);
+        let forgets = planted!(ForgetHighestSchemaId);
+        entries.rfind(|(_, entry)| !(forgets && entry.schemas.is_empty())).map_or(0, |(id, _)| *id)
+    }
+
+    /// The highest id that may have been assigned.
+    fn reserved(&self, context: &str, marker: Option<&Marker>) -> i32 {
+        self.highest(context).max(skipped(context, marker)).max(0)
+    }
+
+    pub fn next(&self, context: &str, conditions: &Conditions) -> Result<i32> {
+        let due = self.due_marker(conditions);
+        self.reserved(context, due.as_ref().or(self.marker.as_ref())).checked_add(1).ok_or_else(|| {
+            Code::NotPermitted.error(format!("Context {} has no schema ids left; use another context", quoted(context)))
+        })
+    }
+
+    /// The marker that must precede the next write.
+    pub fn due_marker(&self, conditions: &Conditions) -> Option<Marker> {
+        let Conditions { id_epoch, now_ms, .. } = *conditions;
+        let previous = self.marker.as_ref();
+        let since_ms = match previous {
+            Some(marker) if marker.id_epoch == id_epoch => return None,
+            Some(marker) => marker.time_ms,
+            None if id_epoch.is_nil() => return Some(Marker { time_ms: now_ms, ..Marker::default() }),
+            None if self.last_write_ms > 0 => self.last_write_ms,
+            None => ORIGIN_MS,
+        };
+        let seconds = (now_ms.saturating_sub(since_ms) / 1000).clamp(0, SKIPPED_SECONDS_MAX) as i32;
+        let skip = if planted!(ReuseLostSchemaIds) { 0 } else { SKIPPED_IDS + seconds };
+
+        let listed = previous.into_iter().flat_map(|marker| marker.highest.keys().map(String::as_str));
+        let names = self.contexts.keys().map(|name| &**name).chain(listed);
+        let reserved: BTreeSet<(i32, &str)> = names.map(|name| (self.reserved(name, previous), name)).collect();
+        let mut descending = reserved.into_iter().rev();
+        let top = descending.by_ref().take(MARKER_CONTEXTS);
+        let highest = top.map(|(id, name)| (name.to_owned(), id.saturating_add(skip))).collect();
+        let floor = descending.next().map_or(0, |(id, _)| id).max(previous.map_or(0, |marker| marker.floor));
+        Some(Marker { id_epoch, time_ms: now_ms, highest, floor: floor.saturating_add(skip) })
+    }
+
+    fn entry_or_insert(&mut self, context: &Arc<str>, id: i32, digest: Digest) -> &mut Entry {
+        let known = self.contexts.entry(context.clone()).or_insert_with(|| {
+            self.bytes += CONTEXT_BYTES + context.len();
+            Context::default()
+        });
+        known.entries.entry(id).or_insert_with(|| {
+            self.bytes += ID_BYTES;
+            Entry { pin: Pin { digest, targets: Box::default() }, schemas: Vec::new() }
+        })
+    }
+
+    pub(super) fn set_pin(&mut self, context: &str, id: i32, pin: Pin) {
+        self.bytes += size_of_val(&*pin.targets);
+        let entry = self.entry_or_insert(&Arc::from(context), id, pin.digest);
+        let previous = std::mem::replace(&mut entry.pin, pin);
+        self.bytes -= size_of_val(&*previous.targets);
+    }
+
+    /// Counts a version of `subject` that has `schema`, and returns the shared copy.
+    pub(super) fn acquire(&mut self, mut schema: StoredSchema, subject: &Subject) -> Result<Arc<StoredSchema>, String> {
+        if let Some((name, _)) = self.contexts.get_key_value(schema.context()) {
+            schema.context = name.clone();
+        }
+        let entry = self.entry_or_insert(&schema.context, schema.id, schema.digest);
+        let same = entry.schemas.iter_mut().find(|(old, _)| old.digest == schema.digest && old.guid == schema.guid);
+        if let Some((known, versions)) = same {
+            *versions += 1;
+            return Ok(known.clone());
+        }
+        if entry.schemas.len() == SCHEMAS_PER_ID {
+            return Err(format!("id {} already has {SCHEMAS_PER_ID} different schemas", schema.id));
+        }
+        let schema = Arc::new(schema);
+        entry.schemas.reserve_exact(1);
+        entry.schemas.push((schema.clone(), 1));
+        if entry.pin.digest != schema.digest || entry.schemas[0].0.digest != schema.digest {
+            self.conflicts.add(format!("subject {} gives id {} a second schema", subject.quoted(), schema.id));
+        }
+        self.contexts.entry(schema.context.clone()).or_default().by_digest.insert((schema.digest, schema.id));
+        self.by_guid.insert(guid_key(&schema), schema.clone());
+        self.bytes += schema.bytes();
+        Ok(schema)
+    }
+
+    /// Undoes one [`Self::acquire`].
+    pub(super) fn release(&mut self, schema: &Arc<StoredSchema>) {
+        let context = self.contexts.get_mut(schema.context()).expect("contexts are never removed");
+        let schemas = &mut context.entries.get_mut(&schema.id).expect("ids are never removed").schemas;
+        let index = schemas.iter().position(|(known, _)| Arc::ptr_eq(known, schema)).expect("the schema was acquired");
+        schemas[index].1 -= 1;
+        if schemas[index].1 > 0 {
+            return;
+        }
+        schemas.remove(index);
+        schemas.shrink_to_fit();
+        if schemas.iter().all(|(other, _)| other.digest != schema.digest) {
+            context.by_digest.remove(&(schema.digest, schema.id));
+        }
+        self.by_guid.remove(&guid_key(schema));
+        self.bytes -= schema.bytes();
+    }
+}
