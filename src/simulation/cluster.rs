@@ -14,6 +14,7 @@
 //! | `administration` | a run in which records, topics and groups are deleted under long-lived consumers |
 //! | `mirroring` | runs with two clusters, one of which mirrors the other |
 //! | `workload` | runs the applications of those four |
+//! | `schemas` | runs of the schema registry, with and without lost records |
 //! | `schedules` | runs in which a certain thing happens |
 //! | `directed` | short runs that lead straight to a rare state |
 //! | `balancing` | runs in which the balancer heals, and maintenance mode |
@@ -39,6 +40,7 @@ mod queues;
 pub(super) mod recovery;
 pub(super) mod rollback;
 pub(super) mod schedules;
+pub(super) mod schemas;
 #[cfg(test)]
 mod tests;
 mod transactions;

@@ -29,6 +29,8 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
     ("administration", |seed| cluster::schedules::administration(seed).map(drop)),
     ("queues", |seed| cluster::schedules::queues(seed).map(drop)),
     ("mirror_failover", |seed| cluster::mirroring::plain_failover(seed).map(drop)),
+    ("schema_failover", |seed| cluster::schemas::failover(seed).map(drop)),
+    ("schema_losses", |seed| cluster::schemas::losses(seed).map(drop)),
     ("voting", |seed| cluster::schedules::voting(seed).map(drop)),
     ("caching", |seed| cluster::schedules::caching(seed).map(drop)),
     ("quorum", |seed| cluster::schedules::without_quorum(seed).map(drop)),

@@ -205,13 +205,13 @@ impl Machine {
     }
 }
 
-/// Everything on a disk, as a start finds it.
+/// The logs on a disk, as a start finds them. Omits compacted ones, whose batches may be empty.
 pub(super) fn durable(store: &Arc<MemoryStore>) -> BTreeMap<TopicIdPartition, Vec<Record>> {
     if store.health() != StoreHealth::Online {
         return BTreeMap::new();
     }
     let store: Arc<dyn LogStore> = store.clone();
     let directory = LogDirectory::open(store, LogConfig::default(), 0).expect("opens");
-    let logs = directory.logs().into_iter();
+    let logs = directory.logs().into_iter().filter(|log| log.compaction_state().clean_offset <= 0);
     logs.map(|log| (log.topic_id_partition(), read(&log, 0, log.offsets().synced_end))).collect()
 }

@@ -148,7 +148,7 @@ impl World {
     }
 
     /// Returns the milliseconds until the fault ends. Clients still reach an isolated broker.
-    fn fail_broker(&mut self, at: usize) -> u64 {
+    pub(super) fn fail_broker(&mut self, at: usize) -> u64 {
         let kind = self.rng.random_range(0..5);
         let duration = self.rng.random_range(if kind < 2 { 10..400 } else { 1_000..2_500 });
         match kind {

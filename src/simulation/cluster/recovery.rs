@@ -123,7 +123,7 @@ impl World {
         Ok(seen)
     }
 
-    fn draw_machines(&mut self) -> [usize; 3] {
+    pub(super) fn draw_machines(&mut self) -> [usize; 3] {
         let first = self.rng.random_range(0..3);
         let step = self.rng.random_range(1..3);
         [0, 1, 2].map(|n| (first + n * step) % 3)
@@ -148,7 +148,7 @@ impl World {
     }
 
     /// Resets the invariants and the producers while all nodes are down.
-    fn end_history(&mut self) -> Owed {
+    pub(super) fn end_history(&mut self) -> Owed {
         self.history = Default::default();
         self.fenced = Default::default();
         self.events = 0;
