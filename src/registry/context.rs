@@ -83,11 +83,6 @@ impl Route {
             leader_epoch: state.leader_epoch,
         })
     }
-
-    /// Whether a catalog that was read on `earlier` can be continued.
-    pub fn continues(self, earlier: Self) -> bool {
-        self.partition == earlier.partition && self.id_epoch == earlier.id_epoch
-    }
 }
 
 pub(crate) fn unavailable(cause: impl Display) -> RegistryError {

@@ -15,8 +15,8 @@
 //!
 //! # Invariants
 //!
-//! 1. **A catalog holds only committed records**, and is served only after it has reached the end
-//!    of the log once. So a known id needs no other node.
+//! 1. **A catalog holds only committed records**, and is served only after it has reached the
+//!    leader's high watermark once. So a known id needs no other node.
 //! 2. **[`Registry::current`] includes every change that was acknowledged before the call.**
 //! 3. **A change is decided on the whole log, and acknowledged after its commit.**
 //! 4. **An unclaimed topic is never written**, and is not read before its first use.

@@ -54,7 +54,7 @@ pub(crate) struct Fetched {
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Progress {
-    /// `end` is the end of the committed records.
+    /// `end` is the end of the records that this leader knows to be committed.
     Continue { next: Cursor, end: i64 },
     /// The reader's catalog cannot be completed from this log.
     Reload { cause: String },
@@ -70,8 +70,9 @@ impl Call for ReadLog {
             let partition = on.parts.replica(self.route)?;
             let epoch = self.route.leader_epoch;
             let mut high_watermark = partition.watch_high_watermark(epoch).map_err(refusal)?;
-            let end = committed_end(&partition, epoch)?;
-            if self.may_wait && self.from.is_some_and(|from| from.offset == end) {
+            // Not `committed_end`: below `min.insync.replicas`, a restarted node could never load.
+            let end = partition.visible_offsets(epoch, IsolationLevel::ReadCommitted).map_err(refusal)?.upper_bound;
+            if self.may_wait && self.from.is_some_and(|from| from.offset >= end) {
                 let _ = tokio::time::timeout(LONG_POLL, high_watermark.changed()).await;
             }
             blocking(move || read(&partition, epoch, self.from)).await.ok_or_else(|| refusal(STOPPING))?

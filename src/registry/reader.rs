@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | idle | loading | the topic is claimed, or an unclaimed one is used |
 //! | loading | loaded | the reader reaches the committed end |
-//! | loading, loaded | loading | the topic id or the claim changes, or [`Progress::Reload`] |
+//! | loading, loaded | loading | the topic id changes, a leader responds under a new claim, or [`Progress::Reload`] |
 //! | loading, loaded | failed | a memory limit is exceeded |
 //! | failed | loading | the route changes, or after [`RELOAD_AFTER`] |
 //! | any | idle | the topic is deleted |
@@ -123,8 +123,10 @@ impl Reader {
         let mut retry = parts.retry();
         let mut from = None;
         let mut published = None;
-        while let Some(route) = Route::of(&retry.image()).filter(|route| route.continues(first)) {
+        while let Some(route) = Route::of(&retry.image()).filter(|route| route.partition == first.partition) {
             match registry.call_leader(route, ReadLog { route, from, may_wait: published == Some(route) }).await {
+                // Only after a response, so that known ids are served until a reload is possible.
+                Ok(_) if route.id_epoch != first.id_epoch => break,
                 Ok(Fetched { progress: Progress::Continue { next, end }, batches }) => {
                     replay(&parts.unpackers, catalog, batches, bytes_max).await?;
                     from = Some(next);

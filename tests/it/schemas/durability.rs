@@ -117,6 +117,17 @@ fn a_dedicated_controller_forwards_writes_and_reads_continue_without_it() {
 }
 
 #[test]
+fn a_known_id_is_served_when_the_claim_changes_without_a_leader() {
+    let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);
+    cluster.launch_all();
+    let controller = Client::plain(&cluster, 0);
+    assert_eq!(name_of(&controller, add(&controller, "first")), "first");
+    cluster.kill(1);
+    controller.ok("POST", "/admin/v1/schemas/skip-ids", "{}");
+    assert_eq!(name_of(&controller, 1), "first");
+}
+
+#[test]
 fn an_external_topic_is_written_only_between_adoption_and_release() {
     let mut cluster = Cluster::planned(&[Role::Both]);
     let client = start(&mut cluster, &[]);
