@@ -1,5 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- What tests/clients/setup fetches: profiles "client", "client-2.1" and "flink" for what is in java/, "tools" and "connect" for Kafka's own programs, "kafka" for its server. -->
+<!-- What tests/clients/setup fetches: profiles "client", "client-2.1" and "flink" for what is in java/, "tools" and "connect" for Kafka's own programs, "kafka" for its server,
+     "avro" for schemas/AvroOracle.java. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>rookery</groupId>
@@ -56,6 +57,16 @@
           <groupId>org.apache.flink</groupId>
           <artifactId>flink-connector-kafka</artifactId>
           <version>4.0.1-2.0</version>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <id>avro</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.avro</groupId>
+          <artifactId>avro</artifactId>
+          <version>1.12.2</version>
         </dependency>
       </dependencies>
     </profile>

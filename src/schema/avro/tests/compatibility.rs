@@ -1,0 +1,52 @@
+//! Rules, paths and bounds of the compatibility check.
+
+use super::*;
+
+fn broken(reader: &AvroSchema, writer: &AvroSchema) -> String {
+    let found = reader.check_reads(writer);
+    found.iter().map(|found| format!("{} {}", found.rule, found.field)).collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn incompatibilities_name_the_rule_and_the_field() {
+    let r = |fields: &[&str]| record("R", fields);
+    let list = |price: &str| r(&[&format!("items={{'type':'array','items':['null',{}]}}", record("I", &[price]))]);
+    let symbols = |rest: &str| format!("{{'type':'enum','name':'E','symbols':{rest}}}");
+    let fixed = |rest: &str| format!("{{'type':'fixed','name':{rest}}}");
+    for (reader, writer, expected) in [
+        (r(&["x='double'", "y='bytes'"]), r(&["y='string'", "z='int'", "x=['int','float']"]), ""),
+        (r(&["x='int'", "y='int'"]), r(&["x='long'", "y='long'"]), "TYPE_MISMATCH R.x, TYPE_MISMATCH R.y"),
+        (r(&["x='int'", "y='int','default':1"]), r(&[]), "READER_FIELD_MISSING_DEFAULT_VALUE R.x"),
+        (r(&["x='int','aliases':['y']"]), r(&["y='int'"]), ""),
+        (r(&["x='int','aliases':['y']"]), r(&["x='int'", "y='int'"]), "AMBIGUOUS_FIELD_ALIAS R.x"),
+        (r(&["x=['int']"]), r(&["x=['null','int']"]), "MISSING_UNION_BRANCH R.x"),
+        (list("p='int'"), list("p='long'"), "TYPE_MISMATCH R.items[].p, MISSING_UNION_BRANCH R.items[]"),
+        (r(&["n=['null','R']", "x='long'"]), r(&["n=['null','R']", "x='int'"]), ""),
+        (r(&["n=['null','R']", "x='int'"]), r(&["n=['null','R']", "x='long'"]), "TYPE_MISMATCH R.x"),
+        (format!("[{},{}]", r(&["x='int'"]), record("a.R", &[])), r(&[]), ""),
+        (symbols("['A']"), symbols("['B','A']"), "MISSING_ENUM_SYMBOLS E"),
+        (symbols("['A'],'default':'A'"), symbols("['B','A']"), ""),
+        (fixed("'F','size':1"), fixed("'G','size':2"), "NAME_MISMATCH F, FIXED_SIZE_MISMATCH F"),
+        (fixed("'a.F','size':1,'aliases':['G']"), fixed("'a.G','size':1"), ""),
+        (fixed("'a.F','size':1,'aliases':['G']"), fixed("'b.G','size':1"), "NAME_MISMATCH F"),
+    ] {
+        assert_eq!(broken(&schema(&reader), &schema(&writer)), expected, "{reader} reads {writer}");
+    }
+}
+
+#[test]
+fn a_change_is_found_at_the_end_of_a_long_referenced_chain() {
+    let narrow = chain(10_000, &["x='int'"]);
+    let wide = chain(10_000, &["x='long'"]);
+    assert_eq!(broken(&wide, &narrow), "");
+    assert_eq!(broken(&narrow, &wide), format!("TYPE_MISMATCH …{}.x", ".a".repeat(29)));
+}
+
+#[test]
+fn only_a_quadratic_comparison_is_too_complex() {
+    for (name, expected) in [("R#", ""), ("n#.R", "CHECK_TOO_COMPLEX union")] {
+        let branches: Vec<_> = (0..3000).map(|n| record(&name.replace('#', &n.to_string()), &[])).collect();
+        let union = schema(&format!("[{}]", branches.join(",")));
+        assert_eq!(broken(&union, &union), expected);
+    }
+}
