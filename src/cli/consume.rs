@@ -2,6 +2,7 @@
 
 use super::client_properties::OffsetReset;
 use super::consumer::{Consumer, Selection, Start};
+use super::dual_address::RecordAddress;
 use super::exit::WrongUsage;
 use super::group_offsets::Place;
 use super::member::Member;
@@ -9,6 +10,7 @@ use super::output::{OutputArgument, reader_gone, say};
 use super::record_encoding::Encodings;
 use super::record_json::parse_timestamp;
 use super::record_output::{Layout, Printer, Template};
+use super::schema::Decoder;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -36,6 +38,7 @@ Keys and values go to a pipe or a file unchanged. On a terminal, control charact
   rookery consume orders --from-beginning --max-messages 10 --details
   rookery consume orders --last 5 --format '%p@%o %k %h %v\\n'
   rookery consume orders --offset 2h --until 1h --output json
+  rookery consume orders --from-beginning --decode
   rookery consume orders refunds --group billing")]
 pub struct ConsumeArguments {
     /// Topics to read
@@ -77,12 +80,15 @@ pub struct ConsumeArguments {
     /// Print null keys and values as TEXT, except in JSON
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
+    /// Show keys and values that have a schema id as JSON
+    #[arg(long)]
+    decode: bool,
     #[command(flatten)]
     encodings: Encodings,
     #[command(flatten)]
     output: OutputArgument,
     #[command(flatten)]
-    cluster: super::ClusterAddress,
+    address: RecordAddress,
 }
 
 /// For the last commit and LeaveGroup together.
@@ -91,7 +97,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 impl ConsumeArguments {
     /// Inspecting a position with an application's properties file must not move its offsets.
     fn group(&self) -> Option<&str> {
-        let mut from_file = self.cluster.properties.group.as_deref();
+        let mut from_file = self.address.cluster.properties.group.as_deref();
         let inspects =
             !self.partition.is_empty() || self.offset.is_some() || self.last.is_some() || self.until.is_some();
         if inspects && self.group.is_none() && from_file.take().is_some() {
@@ -101,7 +107,7 @@ impl ConsumeArguments {
     }
 
     fn selection(&self, in_group: bool) -> Selection {
-        let default = match self.cluster.properties.offset_reset {
+        let default = match self.address.cluster.properties.offset_reset {
             _ if self.from_beginning => Start::At(Place::Time(EARLIEST)),
             Some(OffsetReset::Earliest) => Start::At(Place::Time(EARLIEST)),
             Some(OffsetReset::Fail) if in_group => Start::Committed,
@@ -114,7 +120,7 @@ impl ConsumeArguments {
             end: self.until.or(self.exit_at_end.then_some(Place::Time(LATEST))),
             isolation: self
                 .isolation_level
-                .or(self.cluster.properties.isolation_level)
+                .or(self.address.cluster.properties.isolation_level)
                 .unwrap_or(IsolationLevel::ReadCommitted),
             records_max: self.max_messages.unwrap_or(usize::MAX),
         }
@@ -129,7 +135,7 @@ impl ConsumeArguments {
             (None, false) => Layout::Value,
         };
         let is_terminal = std::io::stdout().is_terminal();
-        Ok(Printer { layout, encodings: self.encodings, null: self.null.clone(), is_terminal })
+        Ok(Printer { layout, encodings: self.encodings, null: self.null.clone(), is_terminal, decoder: None })
     }
 }
 
@@ -157,10 +163,14 @@ fn place(text: &str) -> Result<Place> {
 /// Prints records until the selection ends, standard output is closed or a signal arrives.
 pub async fn run(arguments: ConsumeArguments) -> Result<()> {
     let member =
-        arguments.group().map(|group| Member::new(&arguments.cluster, group, &arguments.topics)).transpose()?;
+        arguments.group().map(|group| Member::new(&arguments.address.cluster, group, &arguments.topics)).transpose()?;
     let selection = arguments.selection(member.is_some());
-    let printer = arguments.printer()?;
-    let starting = Consumer::start(arguments.cluster.client(), selection, printer);
+    let mut printer = arguments.printer()?;
+    let RecordAddress { http, cluster } = arguments.address;
+    if arguments.decode {
+        printer.decoder = Some(Decoder::new(&arguments.topics, &cluster, http).await.into());
+    }
+    let starting = Consumer::start(cluster.client(), selection, printer);
     if let Some(member) = member {
         return run_in_group(starting.await?, member).await;
     }

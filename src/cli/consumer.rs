@@ -3,7 +3,8 @@
 //! Records pass three stages: fetched, written to standard output, committed. An offset enters a
 //! stage only when the previous one is complete, so a group never commits an unprinted record. A
 //! rebalance or a signal may cancel the loop anywhere; [`Consumer::settle`] then completes the
-//! stages. Another thread does the writing, so a slow reader delays neither heartbeats nor signals.
+//! stages. Another thread decodes and writes, so a slow reader or schema registry delays neither
+//! heartbeats nor signals.
 
 use super::client::{KafkaClient, check};
 use super::group_offsets::Place;
@@ -21,8 +22,9 @@ use rookery_protocol::messages::{FetchRequest, FetchResponse};
 use rookery_raft::ids::TopicPartition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
@@ -100,7 +102,7 @@ struct PendingWrite {
 pub struct Consumer {
     client: KafkaClient,
     selection: Selection,
-    printer: Printer,
+    printer: Arc<Printer>,
     cursors: BTreeMap<TopicPartition, Cursor>,
     records_left: usize,
     writing: Option<PendingWrite>,
@@ -117,7 +119,7 @@ impl Consumer {
         Ok(Self {
             client,
             selection,
-            printer,
+            printer: Arc::new(printer),
             cursors,
             records_left,
             writing: None,
@@ -246,7 +248,7 @@ impl Consumer {
             response => response?,
         };
         check(response.error_code, None)?;
-        let mut text = Vec::new();
+        let mut selected = Vec::new();
         let mut offsets = BTreeMap::new();
         let mut out_of_range = Vec::new();
         let mut failure = None;
@@ -274,12 +276,12 @@ impl Consumer {
                 let batches = RecordBatches::new(data.records.clone().unwrap_or_default().into_bytes());
                 let checked = check(data.error_code, None).map_err(anyhow::Error::from);
                 match checked.and_then(|()| Ok(unpack_fetched(data, cursor.offset, usize::MAX, RECORD_BYTES_MAX)?)) {
-                    Ok(fetched) => {
+                    Ok(mut fetched) => {
                         let count = fetched.records.partition_point(|r| r.offset < cursor.end).min(self.records_left);
-                        let records = &fetched.records[..count];
-                        records.iter().for_each(|record| self.printer.print(&mut text, &id, record));
                         // Commit past markers and aborted records, so that the lag reaches zero.
                         let next = fetched.records.get(count).map_or(fetched.next_offset, |r| r.offset).min(cursor.end);
+                        fetched.records.truncate(count);
+                        selected.push((id.clone(), std::mem::take(&mut fetched.records)));
                         offsets.extend((next > cursor.offset).then_some((id, next)));
                         self.records_left -= count;
                         cursor.offset = fetched.next_offset;
@@ -294,8 +296,9 @@ impl Consumer {
             }
         }
         if !offsets.is_empty() {
+            let printer = self.printer.clone();
             // A descriptor of its own: a blocked write must not hold the lock on standard output.
-            let write = move || File::from(io::stdout().as_fd().try_clone_to_owned()?).write_all(&text);
+            let write = move || printer.write(File::from(io::stdout().as_fd().try_clone_to_owned()?), &selected);
             self.writing = Some(PendingWrite { task: spawn_blocking(write), offsets });
         }
         for (id, old) in out_of_range {

@@ -62,3 +62,27 @@ impl DualAddress {
         Ok(format!("{}/share-groups/{}", self.http.cluster()?, segment(queue)))
     }
 }
+
+#[derive(Args)]
+struct RecordAddressFlags {
+    /// HTTP API of any node, used only to fetch schemas [default: found through --bootstrap]
+    #[arg(long, env = HTTP_VARIABLE, value_name = "URL", value_parser = checked_url)]
+    http: Option<String>,
+    #[command(flatten)]
+    cluster: ClusterAddress,
+}
+
+/// For `produce` and `consume`, whose brokers never follow the HTTP address.
+pub struct RecordAddress {
+    pub http: HttpAddress,
+    pub cluster: ClusterAddress,
+}
+
+args_from_flags!(RecordAddress, RecordAddressFlags);
+
+impl RecordAddress {
+    fn resolve(RecordAddressFlags { http, cluster }: RecordAddressFlags, matches: &ArgMatches) -> Self {
+        let DualAddress { http, cluster, .. } = DualAddress::resolve(DualFlags { http, cluster }, matches);
+        Self { http, cluster }
+    }
+}

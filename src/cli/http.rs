@@ -6,7 +6,6 @@ mod typed;
 
 use super::address::{ClusterAddress, DiscoveryFlags, args_from_flags, is_flag};
 use super::discovery;
-use agent::agent;
 use anyhow::{Context, Result};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
@@ -22,7 +21,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use ureq::http::{StatusCode, Uri};
 
-pub use agent::is_loopback;
+pub use agent::{agent, is_loopback};
 pub use rookery_api::segment;
 pub use typed::Typed;
 
@@ -337,7 +336,9 @@ fn succeeded(status: StatusCode, body: &Value) -> Result<(), Refusal> {
     } else {
         ""
     };
-    Err(Refusal { status, detail: format!("{}{hint}", body["detail"].as_str().unwrap_or("no details")) })
+    // The schema registry's errors have only `message`.
+    let detail = body["detail"].as_str().or(body["message"].as_str()).unwrap_or("no details");
+    Err(Refusal { status, detail: format!("{detail}{hint}") })
 }
 
 /// What a clock is ahead at least that said a whole second between two times of this machine, all in milliseconds.

@@ -46,8 +46,10 @@ mod record_json;
 mod record_output;
 mod retention;
 mod saved_tails;
+mod schema;
 mod security;
 mod server;
+mod text_file;
 mod topic;
 mod topic_delete;
 mod topic_search;
@@ -91,9 +93,10 @@ enum Command {
     /// Run a node; without arguments, a single-node cluster on the default ports
     Server(server::ServerArguments),
     Topic(topic::TopicArguments),
-    Produce(produce::ProduceArguments),
-    Consume(consume::ConsumeArguments),
+    Produce(Box<produce::ProduceArguments>),
+    Consume(Box<consume::ConsumeArguments>),
     Queue(Box<queue::QueueArguments>),
+    Schema(Box<schema::SchemaArguments>),
     #[command(after_help = "\
 Needs only --bootstrap. A run fails if records are missing, duplicated or corrupt.
 
@@ -158,9 +161,10 @@ pub fn execute(node: &dyn NodeRunner) -> u8 {
     let result = match arguments.command {
         Command::Server(arguments) => server::run(arguments, node),
         Command::Topic(arguments) => block_on(topic::run(arguments)),
-        Command::Produce(arguments) => block_on(produce::run(arguments)),
-        Command::Consume(arguments) => block_on(consume::run(arguments)),
+        Command::Produce(arguments) => block_on(produce::run(*arguments)),
+        Command::Consume(arguments) => block_on(consume::run(*arguments)),
         Command::Queue(arguments) => queue::run(*arguments),
+        Command::Schema(arguments) => schema::run(&arguments),
         Command::Bench(arguments) => bench::run(*arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Broker(arguments) => broker::run(&arguments),

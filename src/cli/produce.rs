@@ -1,11 +1,13 @@
 //! `rookery produce`: each line of standard input becomes a record.
 
 use super::client_properties::{acks, codec};
+use super::dual_address::RecordAddress;
 use super::exit::WrongUsage;
 use super::lines::{Lines, Separator, resembles_utf16};
 use super::output::{OutputArgument, counted, say};
 use super::producer::{Delivery, Producer};
 use super::record_input::{RecordFlags, RecordParser};
+use super::schema::Encoder;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use memchr::memmem;
@@ -28,6 +30,7 @@ Keys map to partitions as in Kafka's Java producer. Batches of records without a
   rookery produce orders < lines.txt
   echo 'customer-7=two apples' | rookery produce orders --key-separator =
   rookery produce orders --key-separator '\\t' < orders.tsv
+  rookery produce orders --schema orders-value < orders.jsonl
   echo | rookery produce orders --key customer-7 --header reason=closed --tombstone
   rookery consume orders --from-beginning -e --output json | rookery produce copy --input json")]
 pub struct ProduceArguments {
@@ -47,13 +50,13 @@ pub struct ProduceArguments {
     #[command(flatten)]
     output: OutputArgument,
     #[command(flatten)]
-    cluster: super::ClusterAddress,
+    address: RecordAddress,
 }
 
 impl ProduceArguments {
     /// The arguments of a command that has no flags for the delivery.
-    pub fn new(topic: String, records: RecordFlags, output: OutputArgument, cluster: super::ClusterAddress) -> Self {
-        Self { topic, records, line_separator: None, acks: None, compression: None, output, cluster }
+    pub fn new(topic: String, records: RecordFlags, output: OutputArgument, address: RecordAddress) -> Self {
+        Self { topic, records, line_separator: None, acks: None, compression: None, output, address }
     }
 }
 
@@ -79,9 +82,10 @@ pub async fn values(arguments: ProduceArguments, values: &[String]) -> Result<()
 async fn send(arguments: ProduceArguments, input: impl AsyncRead + Unpin, is_terminal: bool) -> Result<()> {
     check_separators(&arguments)?;
     let delivery = delivery(&arguments)?;
-    let ProduceArguments { topic, records, line_separator, output, cluster, .. } = arguments;
-    let mut parser = RecordParser::new(records)?;
-    let mut producer = Producer::start(cluster.client(), topic.clone(), delivery).await?;
+    let ProduceArguments { topic, records, line_separator, output, address, .. } = arguments;
+    let encoder = Encoder::load(records.schemas.clone(), &topic, &address.cluster, address.http).await?;
+    let mut parser = RecordParser::new(records, encoder)?;
+    let mut producer = Producer::start(address.cluster.client(), topic.clone(), delivery).await?;
     if let Some(partition) = parser.partition() {
         producer.check_partition(partition)?;
     }
@@ -106,7 +110,7 @@ async fn send(arguments: ProduceArguments, input: impl AsyncRead + Unpin, is_ter
 }
 
 fn delivery(arguments: &ProduceArguments) -> Result<Delivery> {
-    let properties = &arguments.cluster.properties;
+    let properties = &arguments.address.cluster.properties;
     let mut acks = arguments.acks.or(properties.acks).unwrap_or(-1);
     if acks != -1 && properties.idempotence == Some(true) {
         bail!(WrongUsage("enable.idempotence=true requires acks=all".to_owned()));

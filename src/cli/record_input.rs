@@ -6,6 +6,7 @@ use super::output::say;
 use super::producer::NewRecord;
 use super::record_encoding::{Encoding, Encodings};
 use super::record_json::{self, parse_timestamp};
+use super::schema::{Encoder, SchemaFlags};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
@@ -51,6 +52,8 @@ pub struct RecordFlags {
     repartition: bool,
     #[command(flatten)]
     encodings: Encodings,
+    #[command(flatten)]
+    pub schemas: SchemaFlags,
 }
 
 impl RecordFlags {
@@ -64,6 +67,7 @@ impl RecordFlags {
 /// Parses lines as the flags describe them.
 pub struct RecordParser {
     flags: RecordFlags,
+    encoder: Encoder,
     /// The key, headers and timestamp that the flags give.
     defaults: NewRecord,
     lines_without_key: u64,
@@ -72,7 +76,7 @@ pub struct RecordParser {
 
 impl RecordParser {
     /// Fails with [`WrongUsage`] on invalid or conflicting flags.
-    pub fn new(flags: RecordFlags) -> Result<Self> {
+    pub fn new(flags: RecordFlags, encoder: Encoder) -> Result<Self> {
         let has_text_flags = flags.key_separator.is_some() || flags.encodings != Encodings::default();
         let conflict = "--input json takes no key separator or encoding; use fields such as key and value_hex";
         ensure!(flags.input == Input::Text || !has_text_flags, WrongUsage(conflict.to_owned()));
@@ -95,7 +99,7 @@ impl RecordParser {
             timestamp: flags.timestamp,
             ..NewRecord::default()
         };
-        Ok(Self { flags, defaults, lines_without_key: 0, warned_of_seconds: false })
+        Ok(Self { flags, encoder, defaults, lines_without_key: 0, warned_of_seconds: false })
     }
 
     /// The value of `--partition`.
@@ -105,6 +109,9 @@ impl RecordParser {
 
     /// The record of a line; `None` for a blank line in JSON input.
     pub fn parse(&mut self, number: u64, line: Bytes) -> Result<Option<NewRecord>> {
+        if self.encoder.encodes_values() && !self.flags.tombstone && line.trim_ascii().is_empty() {
+            return Ok(None);
+        }
         let mut record = match self.flags.input {
             Input::Text => self.parse_text(number, line)?,
             // Concatenated files keep their byte-order marks.
@@ -115,6 +122,7 @@ impl RecordParser {
         };
         record.partition = self.flags.partition.or(record.partition.filter(|_| !self.flags.repartition));
         record.value.take_if(|value| self.flags.tombstone && value.is_empty());
+        self.encoder.encode(&mut record)?;
         if !self.warned_of_seconds && record.timestamp.is_some_and(|time| LIKELY_SECONDS.contains(&time)) {
             self.warned_of_seconds = true;
             say(format_args!(

@@ -71,6 +71,7 @@ pub fn parse(line: &[u8], mut record: NewRecord) -> Result<NewRecord> {
             "partition" => partition(json).map(|partition| record.partition = partition),
             "timestamp" => timestamp(json).map(|timestamp| record.timestamp = Some(timestamp)),
             "topic" | "offset" | "tstype" | "broker" => Ok(()),
+            "key_decoded" | "value_decoded" | "key_decode_error" | "value_decode_error" => Ok(()),
             _ => bail!("unknown field `{name}`: expected key, value, headers, timestamp or partition"),
         };
         parsed.with_context(|| format!("invalid `{name}`"))?;

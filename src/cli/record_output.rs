@@ -1,13 +1,21 @@
 //! Formats the records that `rookery consume` prints.
 
 use super::lines::Separator;
+use super::output::say;
 use super::record_encoding::{Encoding, Encodings};
 use super::record_json;
+use super::schema::Decoder;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rookery_base::text::{escape, escape_bytes};
 use rookery_protocol::batch::Record;
 use rookery_raft::ids::TopicPartition;
+use rookery_schema::wire::Part;
+use std::io::{self, Write};
 use std::str::FromStr;
+
+/// Decoded records can be much larger than the fetch response.
+const WRITE_BYTES: usize = 1 << 20;
 
 /// A parsed `--format`. The placeholders are kcat's, plus rpk's `%v`, `%V` and `%d`.
 #[derive(Clone)]
@@ -72,20 +80,34 @@ pub struct Printer {
     pub null: Option<String>,
     /// Whether to escape control characters in the data.
     pub is_terminal: bool,
+    /// With `--decode`.
+    pub decoder: Option<Mutex<Decoder>>,
 }
 
 impl Printer {
+    /// Blocks on `out` and on the schema registry.
+    pub fn write(&self, mut out: impl Write, partitions: &[(TopicPartition, Vec<Record>)]) -> io::Result<()> {
+        let mut text = Vec::new();
+        for (id, records) in partitions {
+            for record in records {
+                self.print(&mut text, id, record);
+                if text.len() >= WRITE_BYTES {
+                    out.write_all(&text)?;
+                    text.clear();
+                }
+            }
+        }
+        out.write_all(&text)
+    }
+
     /// Appends one record to `out`.
-    pub fn print(&self, out: &mut Vec<u8>, id: &TopicPartition, record: &Record) {
+    fn print(&self, out: &mut Vec<u8>, id: &TopicPartition, record: &Record) {
         match &self.layout {
             Layout::Template(Template(pieces)) => return pieces.iter().for_each(|p| self.piece(out, p, id, record)),
-            Layout::Json => {
-                let object = record_json::object(&id.topic, id.partition, record, self.encodings);
-                out.extend(escape(&object.to_string()).as_bytes());
-            }
+            Layout::Json => out.extend(escape(&self.json(id, record)).as_bytes()),
             Layout::Details => {
                 out.extend(format!("{}\t{}\t{}\t", id.partition, record.offset, record.timestamp).as_bytes());
-                self.field(out, record.key.as_ref(), self.encodings.key(), "null");
+                self.part(out, id, record, Part::Key, "null");
                 out.push(b'\t');
                 self.piece(out, &Piece::Value, id, record);
             }
@@ -102,9 +124,9 @@ impl Printer {
             Piece::Partition => out.extend(id.partition.to_string().as_bytes()),
             Piece::Offset => out.extend(record.offset.to_string().as_bytes()),
             Piece::Timestamp => out.extend(record.timestamp.to_string().as_bytes()),
-            Piece::Key => self.field(out, record.key.as_ref(), self.encodings.key(), ""),
+            Piece::Key => self.part(out, id, record, Part::Key, ""),
             Piece::KeyLength => out.extend(length(&record.key).as_bytes()),
-            Piece::Value => self.field(out, record.value.as_ref(), self.encodings.value(), ""),
+            Piece::Value => self.part(out, id, record, Part::Value, ""),
             Piece::ValueLength => out.extend(length(&record.value).as_bytes()),
             Piece::Headers => {
                 for (index, header) in record.headers.iter().enumerate() {
@@ -114,6 +136,38 @@ impl Printer {
                     self.field(out, header.value.as_ref(), self.encodings.header(), "");
                 }
             }
+        }
+    }
+
+    fn decode(&self, id: &TopicPartition, record: &Record, part: Part) -> Option<Result<String, String>> {
+        self.decoder.as_ref()?.lock().decode(&id.topic, record, part)
+    }
+
+    /// Decoded JSON is inserted as text, which keeps its field order and its numbers.
+    fn json(&self, id: &TopicPartition, record: &Record) -> String {
+        let mut line = record_json::object(&id.topic, id.partition, record, self.encodings).to_string();
+        for part in [Part::Key, Part::Value] {
+            let field = match self.decode(id, record, part) {
+                Some(Ok(json)) => format!(r#","{}_decoded":{json}"#, part.name()),
+                Some(Err(reason)) => format!(r#","{}_decode_error":{}"#, part.name(), serde_json::json!(reason)),
+                None => continue,
+            };
+            line.insert_str(line.len() - 1, &field);
+        }
+        line
+    }
+
+    fn part(&self, out: &mut Vec<u8>, id: &TopicPartition, record: &Record, part: Part, null: &str) {
+        match self.decode(id, record, part) {
+            Some(Ok(json)) => return self.data(out, json.as_bytes()),
+            Some(Err(reason)) => {
+                say(format_args!("warning: cannot decode the {} of {id}@{}: {reason}", part.name(), record.offset));
+            }
+            None => {}
+        }
+        match part {
+            Part::Key => self.field(out, record.key.as_ref(), self.encodings.key(), null),
+            Part::Value => self.field(out, record.value.as_ref(), self.encodings.value(), null),
         }
     }
 

@@ -241,6 +241,7 @@ fn read_settings(arguments: &ServerArguments, settings: &mut Settings) -> anyhow
     strange.retain(|variable| {
         ![super::BOOTSTRAP_VARIABLE, super::HTTP_VARIABLE, super::CONFIG_VARIABLE, super::DEFAULT_CONFIG_VARIABLE]
             .contains(&variable.as_str())
+            && ![super::schema::PASSWORD_VARIABLE, super::schema::TOKEN_VARIABLE].contains(&variable.as_str())
     });
     let named = |text: &String| if text.contains("://") { text.clone() } else { format!("PLAINTEXT://{text}") };
     for (flag, name, value) in [

@@ -2,10 +2,12 @@
 
 use crate::http::{CHANGE_MAX, HttpAddress, Refusal, segment};
 use crate::output::{OutputArgument, Results};
+use crate::schema::decoded_text;
 use anyhow::{Context, Result};
 use clap::Args;
-use rookery_api::EmbeddedProblem;
+use rookery_api::{DecodedRecord, EmbeddedProblem};
 use rookery_base::text::escape;
+use rookery_schema::wire::Part;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -34,6 +36,9 @@ pub struct SearchArguments {
     /// Ignore case in text, in a regular expression and after ~
     #[arg(short, long)]
     ignore_case: bool,
+    /// Search and show keys and values that have a schema id as JSON
+    #[arg(long)]
+    decode: bool,
     /// Stop after this many matches [default: all]
     #[arg(short = 'n', long, value_name = "COUNT")]
     max_records: Option<usize>,
@@ -57,17 +62,21 @@ struct FailedPartition {
 }
 
 pub fn run(arguments: &SearchArguments) -> Result<()> {
-    let SearchArguments { name, text, fields, regex, ignore_case, max_records, output, address } = arguments;
+    let SearchArguments { name, text, fields, regex, ignore_case, decode, max_records, output, address } = arguments;
     let path = format!("{}/topics/{}/records:search", address.cluster()?, segment(name));
     let mode = fields.then_some("JSON").or(regex.then_some("REGEX"));
     let filter = json!({ "text": text, "mode": mode, "ignore_case": ignore_case });
     let mut wanted = max_records.unwrap_or(usize::MAX);
     let mut cursor: Option<String> = None;
     while wanted > 0 {
-        let request = json!({ "filter": filter, "cursor": cursor, "limit": wanted.min(PAGE_RECORDS_MAX) });
+        let mut request = json!({ "filter": filter, "cursor": cursor, "limit": wanted.min(PAGE_RECORDS_MAX) });
+        // Older nodes refuse the field.
+        if *decode {
+            request["decode"] = true.into();
+        }
         let page: SearchPage = serde_json::from_value(address.post(&path, &request, CHANGE_MAX)?)?;
         for record in &page.records {
-            let line = if output.is_json() { escape(&record.to_string()).into_owned() } else { line(record) };
+            let line = if output.is_json() { escape(&record.to_string()).into_owned() } else { line(name, record) };
             writeln!(Results::new(), "{line}")?;
         }
         if let Some(FailedPartition { partition_id, error }) = page.errors.into_iter().next() {
@@ -80,7 +89,12 @@ pub fn run(arguments: &SearchArguments) -> Result<()> {
     Ok(())
 }
 
-fn line(record: &Value) -> String {
-    let [key, value] = ["key", "value"].map(|part| escape(record[part]["data"].as_str().unwrap_or("null")));
+fn line(topic: &str, record: &Value) -> String {
+    let decoded = DecodedRecord::deserialize(&record["decoded"]).ok();
+    let position = format!("{topic}-{}@{}", record["partition_id"], record["offset"]);
+    let [key, value] = [Part::Key, Part::Value].map(|part| {
+        let stored = || escape(record[part.name()]["data"].as_str().unwrap_or("null")).into_owned();
+        decoded_text(decoded.as_ref(), part, &position).unwrap_or_else(stored)
+    });
     format!("{}\t{}\t{}\t{key}\t{value}", record["partition_id"], record["offset"], record["timestamp_ms"])
 }

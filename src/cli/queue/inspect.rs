@@ -3,11 +3,13 @@
 use super::DualAddress;
 use crate::http::{Typed, segment};
 use crate::output::{OutputArgument, or_dash, row, table};
+use crate::schema::decoded_text;
 use anyhow::Result;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
-use rookery_api::{Data, DeadLetterData, ShareGroupData, SharePartitionData, UnfinishedRecord};
+use rookery_api::{Data, DeadLetterData, DecodedRecord, ShareGroupData, SharePartitionData, UnfinishedRecord};
 use rookery_base::text::escape;
+use rookery_schema::wire::Part;
 use serde_json::json;
 
 /// The states of unfinished records in the HTTP API.
@@ -27,6 +29,9 @@ pub struct InspectArguments {
     /// Maximum number of unfinished records, and of dead letters
     #[arg(short = 'n', long, default_value_t = 20, value_name = "N")]
     max_records: usize,
+    /// Show keys and values that have a schema id as JSON
+    #[arg(long)]
+    decode: bool,
 }
 
 pub fn list(address: &DualAddress, output: OutputArgument) -> Result<()> {
@@ -44,11 +49,11 @@ pub fn list(address: &DualAddress, output: OutputArgument) -> Result<()> {
 }
 
 pub fn run(arguments: &InspectArguments, address: &DualAddress, output: OutputArgument) -> Result<()> {
-    let InspectArguments { queue, state, max_records } = arguments;
+    let InspectArguments { queue, state, max_records, decode } = arguments;
     let path = format!("share-groups/{}", segment(queue));
     let mut found = address.http.resource::<ShareGroupData>(&path)?.json;
     let partitions = address.http.list::<SharePartitionData>(&format!("{path}/partitions"))?;
-    let page = format!("page_size={}", (*max_records).clamp(1, 100));
+    let page = format!("page_size={}{}", (*max_records).clamp(1, 100), if *decode { "&decode=true" } else { "" });
     let filter = state.as_ref().map(|state| format!("&state={state}")).unwrap_or_default();
     let is_wanted = |name: &str| state.as_ref().is_none_or(|state| state == name);
     let mut records = Vec::new();
@@ -104,7 +109,8 @@ fn unfinished(records: &[Typed<UnfinishedRecord>]) -> Option<String> {
             other => other.replace('_', "-"),
         };
         let name = position(&record.topic_name, record.partition_id, record.offset);
-        table.add_row(row(&[&name, &state, &record.delivery_count, &preview(&record.key), &preview(&record.value)]));
+        let [key, value] = contents(&record.key, &record.value, record.decoded.as_deref(), &name).map(preview);
+        table.add_row(row(&[&name, &state, &record.delivery_count, &key, &value]));
     }
     (!table.is_empty()).then(|| table.to_string())
 }
@@ -114,7 +120,8 @@ fn dead_letters(letters: &[Typed<DeadLetterData>], max_records: usize) -> Option
     for letter in letters {
         let DeadLetterData { source, cause, delivery_count, key, value, .. } = &letter.body;
         let name = position(&source.topic_name, source.partition_id, source.offset);
-        table.add_row(row(&[&name, cause, delivery_count, &preview(key), &preview(value)]));
+        let [key, value] = contents(key, value, letter.decoded.as_deref(), &name).map(preview);
+        table.add_row(row(&[&name, cause, delivery_count, &key, &value]));
     }
     let more = if table.row_count() == max_records { "\nthere may be more dead letters: raise -n" } else { "" };
     (!table.is_empty()).then(|| format!("{table}{more}"))
@@ -125,14 +132,23 @@ pub fn position(topic: &str, partition: i32, offset: i64) -> String {
     format!("{topic}-{partition}@{offset}")
 }
 
-/// A key or value, escaped.
-pub fn content(data: &Option<Data>) -> String {
+/// The key and the value, escaped, and as JSON if they are decoded.
+pub fn contents(
+    key: &Option<Data>,
+    value: &Option<Data>,
+    decoded: Option<&DecodedRecord>,
+    position: &str,
+) -> [String; 2] {
+    [(Part::Key, key), (Part::Value, value)]
+        .map(|(part, data)| decoded_text(decoded, part, position).unwrap_or_else(|| content(data)))
+}
+
+fn content(data: &Option<Data>) -> String {
     let Some(Data { r#type, data }) = data else { return "-".to_owned() };
     format!("{}{}", if *r#type == "BINARY" { "base64:" } else { "" }, escape(data))
 }
 
-fn preview(data: &Option<Data>) -> String {
-    let content = content(data);
+fn preview(content: String) -> String {
     match content.char_indices().nth(PREVIEW_CHARS) {
         Some((end, _)) => format!("{}…", &content[..end]),
         None => content,

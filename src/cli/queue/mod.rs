@@ -14,7 +14,7 @@ mod send;
 use super::block_on;
 use super::output::OutputArgument;
 use super::tries::NotThere;
-use crate::dual_address::DualAddress;
+use crate::dual_address::{DualAddress, RecordAddress};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use rookery_client::queue_setup::{DELAY_HEADER_ENABLE, Mode};
@@ -53,7 +53,7 @@ enum QueueCommand {
     Configure(create::CreateArguments),
     /// List all queues
     List,
-    Send(send::SendArguments),
+    Send(Box<send::SendArguments>),
     Receive(receive::ReceiveArguments),
     #[command(visible_alias = "ack")]
     Acknowledge(receive::AcknowledgeArguments),
@@ -72,7 +72,10 @@ pub fn run(QueueArguments { command, output, address }: QueueArguments) -> Resul
         QueueCommand::Purge(arguments) => delete::purge(&arguments, &address, output),
         QueueCommand::Delete(arguments) => delete::delete(&arguments, &address, output),
         QueueCommand::List => inspect::list(&address, output),
-        QueueCommand::Send(arguments) => block_on(send::run(arguments, address.kafka()?, output)),
+        QueueCommand::Send(arguments) => {
+            let address = RecordAddress { http: address.http.clone(), cluster: address.kafka()? };
+            block_on(send::run(*arguments, address, output))
+        }
         QueueCommand::Receive(arguments) => receive::receive(&arguments, &address, output),
         QueueCommand::Acknowledge(arguments) => receive::acknowledge(&arguments, &address, output),
         QueueCommand::Inspect(arguments) => inspect::run(&arguments, &address, output),

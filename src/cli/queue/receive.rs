@@ -1,6 +1,6 @@
 //! `rookery queue receive` and `acknowledge`.
 
-use super::inspect::{content, position};
+use super::inspect::{contents, position};
 use super::{DualAddress, milliseconds};
 use crate::client::CLIENT_ID;
 use crate::http::{CHANGE_MAX, Typed};
@@ -33,6 +33,9 @@ pub struct ReceiveArguments {
     /// Accept the records once they are printed
     #[arg(long)]
     accept: bool,
+    /// Show keys and values that have a schema id as JSON
+    #[arg(long)]
+    decode: bool,
     /// Name under which `inspect` and `why` show the locks
     #[arg(long, default_value = CLIENT_ID, value_name = "NAME")]
     consumer: String,
@@ -75,13 +78,17 @@ pub fn receive(arguments: &ReceiveArguments, address: &DualAddress, output: Outp
     let response = loop {
         let wait_ms = remaining_ms.min(POLL_MAX_MS);
         remaining_ms -= wait_ms;
-        let request = json!({
+        let mut request = json!({
             "topics": arguments.topics,
             "max_records": arguments.max_records,
             "wait_ms": wait_ms,
             "lock_ms": arguments.lock,
             "consumer": arguments.consumer,
         });
+        // Older nodes refuse the field.
+        if arguments.decode {
+            request["decode"] = true.into();
+        }
         let response = address.http.post(&format!("{path}/receive"), &request, CHANGE_MAX)?;
         let response = Typed::<ReceiveResponse>::parse(response)?;
         if !response.records.is_empty() || remaining_ms == 0 {
@@ -112,13 +119,14 @@ pub fn receive(arguments: &ReceiveArguments, address: &DualAddress, output: Outp
 
 fn block(record: &ReceivedRecord, with_receipt: bool) -> String {
     let position = position(&record.topic_name, record.partition_id, record.offset);
+    let [key, value] = contents(&record.key, &record.value, record.decoded.as_deref(), &position);
     let mut fields = vec![("record", format!("{position}, delivery {}", record.delivery_count))];
-    fields.extend(record.key.is_some().then(|| ("key", content(&record.key))));
+    fields.extend(record.key.is_some().then_some(("key", key)));
     fields.extend(record.headers.iter().map(|header| {
         let value = header.value.as_ref().and_then(|value| BASE64.decode(value).ok()).unwrap_or_default();
         ("header", format!("{}={}", escape(&header.name), escape_bytes(&value)))
     }));
-    fields.push(("value", content(&record.value)));
+    fields.push(("value", value));
     fields.extend(with_receipt.then(|| ("receipt", record.receipt.clone())));
     let lines: Vec<_> = fields.iter().map(|(name, value)| format!("{name:<8} {value}")).collect();
     lines.join("\n") + "\n\n"

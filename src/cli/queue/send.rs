@@ -1,8 +1,8 @@
 //! `rookery queue send`: `rookery produce` to the topic of a queue.
 
 use super::{DELAY_HEADER_ENABLE, milliseconds, no_such_queue};
-use crate::address::ClusterAddress;
 use crate::client::KafkaClient;
+use crate::dual_address::RecordAddress;
 use crate::exit::WrongUsage;
 use crate::group_offsets::share_snapshot;
 use crate::output::OutputArgument;
@@ -33,9 +33,9 @@ pub struct SendArguments {
     records: RecordFlags,
 }
 
-pub async fn run(arguments: SendArguments, cluster: ClusterAddress, output: OutputArgument) -> Result<()> {
+pub async fn run(arguments: SendArguments, address: RecordAddress, output: OutputArgument) -> Result<()> {
     let SendArguments { queue, values, delay, topic, mut records } = arguments;
-    let client = &mut cluster.clone().client();
+    let client = &mut address.cluster.clone().client();
     let topic = match topic {
         Some(topic) => topic,
         None => topic_of(client, &queue).await?,
@@ -44,7 +44,7 @@ pub async fn run(arguments: SendArguments, cluster: ClusterAddress, output: Outp
         check_delay(client, &queue, delay_ms).await?;
         records.add_header(DELIVER_AT_HEADER, &(now_ms() + i64::from(delay_ms)).to_string());
     }
-    let produce = ProduceArguments::new(topic, records, output, cluster);
+    let produce = ProduceArguments::new(topic, records, output, address);
     if values.is_empty() { produce::run(produce).await } else { produce::values(produce, &values).await }
 }
 

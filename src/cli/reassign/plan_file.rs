@@ -3,14 +3,13 @@
 //! The syntax is checked here, so that errors name a line of the file. The node checks the meaning.
 
 use crate::exit::WrongUsage;
+use crate::text_file;
 use anyhow::{Result, ensure};
 use rookery_api::PartitionToMove;
-use rookery_base::config::text::decode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::fs::File;
-use std::io::{Read, stdin};
+use std::io::Read;
 use std::path::Path;
 
 /// Far above the largest plan that a node accepts, even if that is indented and in UTF-16.
@@ -31,24 +30,16 @@ pub(super) fn read(path: &Path) -> Result<Value, WrongUsage> {
 
 /// Reads a plan in another JSON format.
 pub(crate) fn read_as<T: DeserializeOwned>(path: &Path) -> Result<T, WrongUsage> {
-    read_with(path, |input| Ok(serde_json::from_str(&decode(&bounded(input)?))?))
+    read_with(path, |input| Ok(serde_json::from_str(&text_file::read(input, FILE_BYTES_MAX)?)?))
 }
 
 fn read_with<T>(path: &Path, parse: fn(Box<dyn Read>) -> Result<T>) -> Result<T, WrongUsage> {
-    let load = || parse(if path == Path::new("-") { Box::new(stdin()) } else { Box::new(File::open(path)?) });
+    let load = || parse(text_file::open(path)?);
     load().map_err(|error| WrongUsage(format!("cannot read the plan {}: {error}", path.display())))
 }
 
-fn bounded(input: impl Read) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    input.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "it is larger than {} MiB", FILE_BYTES_MAX >> 20);
-    Ok(bytes)
-}
-
 fn parse(input: impl Read) -> Result<Value> {
-    let bytes = bounded(input)?;
-    let text = decode(&bytes);
+    let text = text_file::read(input, FILE_BYTES_MAX)?;
     ensure!(
         text.trim_start().starts_with('{'),
         r#"expected only a JSON object such as {{"partitions":[{{"topic":"t","partition":0,"replicas":[1,2]}}]}}"#

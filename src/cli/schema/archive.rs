@@ -1,0 +1,185 @@
+//! Reads a whole registry through the routes that every implementation has.
+//!
+//! No such route lists the configs of subjects without versions, so those are not found.
+
+use super::{if_present, qualify, qualify_beside, setting_path, status_of, version_path, versions_path};
+use crate::http::segment;
+use crate::output::{progress, say};
+use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
+use rookery_api::{SchemaBody, SchemaMode};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const PARALLEL_REQUESTS: usize = 4;
+/// The pauses before the retries of one request.
+const RETRY_PAUSES_MS: [u64; 4] = [100, 500, 2000, 5000];
+const LIST_ITEMS_MAX: usize = 10_000_000;
+
+/// The file that `export` writes. Settings are by scope: a subject, `:.CONTEXT:`, or `""` for all.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Archive {
+    pub schemas: Vec<SchemaBody>,
+    #[serde(default)]
+    pub configs: BTreeMap<String, Map<String, Value>>,
+    #[serde(default)]
+    pub modes: BTreeMap<String, String>,
+}
+
+/// Repeats an idempotent request after a rate limit, a failover or a broken connection.
+pub fn with_retries(request: &dyn Fn() -> Result<Value>) -> Result<Value> {
+    for pause_ms in RETRY_PAUSES_MS {
+        match request() {
+            Err(error) if is_transient(&error) => std::thread::sleep(Duration::from_millis(pause_ms)),
+            response => return response,
+        }
+    }
+    request()
+}
+
+fn is_transient(error: &anyhow::Error) -> bool {
+    matches!(status_of(error), Some(429 | 502..=504)) || matches!(error.downcast_ref(), Some(ureq::Error::Io(_)))
+}
+
+/// Holds the function that sends `GET` for a path.
+pub struct RegistryReader<'a>(pub &'a (dyn Fn(&str) -> Result<Value> + Sync));
+
+impl RegistryReader<'_> {
+    /// The versions are sorted by subject and number.
+    pub fn read(&self) -> Result<Archive> {
+        let mut subjects = self.list::<String>("/subjects?deleted=true")?;
+        let contexts = if_present(self.list::<String>("/contexts"))?.unwrap_or_default();
+        let archive = Mutex::new(Archive::default());
+        self.read_settings("", &archive)?;
+        for scope in contexts.iter().map(|context| qualify(context, "")).filter(|scope| !scope.is_empty()) {
+            subjects.extend(self.list::<String>(&format!("/subjects?deleted=true&subjectPrefix={}", segment(&scope)))?);
+            self.read_settings(&scope, &archive)?;
+        }
+        in_parallel(&subjects, &|subject| self.read_subject(subject, &archive))?;
+        let mut archive = archive.into_inner();
+        archive.schemas.sort_by(|a, b| (&a.subject, a.version).cmp(&(&b.subject, b.version)));
+        drop_inherited(&mut archive.modes, &subjects);
+        Ok(archive)
+    }
+
+    fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        let response = with_retries(&|| (self.0)(path)).with_context(|| format!("GET {path}"))?;
+        serde_json::from_value(response).with_context(|| format!("unexpected response to GET {path}"))
+    }
+
+    /// A server may cap a list at any length, or ignore `offset`. Either way, the list ends with
+    /// the first page that adds nothing.
+    fn list<T: DeserializeOwned + Ord>(&self, path: &str) -> Result<BTreeSet<T>> {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let mut items: BTreeSet<T> = self.get(path)?;
+        let mut offset = 0;
+        while offset < items.len() {
+            offset = items.len();
+            ensure!(offset <= LIST_ITEMS_MAX, "{path} has over {LIST_ITEMS_MAX} items");
+            let page = if_present(self.get::<Vec<T>>(&format!("{path}{separator}offset={offset}")))?;
+            items.extend(page.unwrap_or_default());
+        }
+        Ok(items)
+    }
+
+    fn read_settings(&self, scope: &str, archive: &Mutex<Archive>) -> Result<()> {
+        if let Some(mut config) = if_present(self.get::<Map<String, Value>>(&setting_path("config", scope)))? {
+            config.retain(|_, value| !value.is_null());
+            archive.lock().configs.insert(scope.to_owned(), config);
+        }
+        if let Some(found) = if_present(self.get::<SchemaMode>(&setting_path("mode", scope)))? {
+            archive.lock().modes.insert(scope.to_owned(), found.mode);
+        }
+        Ok(())
+    }
+
+    fn read_subject(&self, subject: &str, archive: &Mutex<Archive>) -> Result<()> {
+        self.read_settings(subject, archive)?;
+        let alias = archive.lock().configs.get(subject).and_then(|config| config.get("alias").cloned());
+        if alias.is_some_and(|alias| alias != "") {
+            say(format_args!("warning: the alias of subject {subject} hides its own versions; they are not copied"));
+            return Ok(());
+        }
+        let path = versions_path(subject);
+        // In this order, a version that is registered meanwhile does not count as deleted.
+        let Some(all) = if_present(self.list::<i32>(&format!("{path}?deleted=true")))? else {
+            say(format_args!("warning: subject {subject} is listed, but has no versions"));
+            return Ok(());
+        };
+        let live = if_present(self.list::<i32>(&path))?.unwrap_or_default();
+        for number in all {
+            let mut body: SchemaBody = self.get(&version_path(subject, &number.to_string()))?;
+            body.subject = Some(subject.to_owned());
+            body.version = Some(number);
+            body.deleted = !live.contains(&number);
+            archive.lock().schemas.push(body);
+        }
+        Ok(())
+    }
+}
+
+/// Some registries report the inherited mode for every subject.
+fn drop_inherited(modes: &mut BTreeMap<String, String>, subjects: &BTreeSet<String>) {
+    let inherited = |subject: &str| modes.get(&qualify_beside(subject, "")).or(modes.get(""));
+    if subjects.iter().all(|subject| modes.contains_key(subject)) {
+        let same: BTreeSet<_> = subjects.iter().filter(|name| modes.get(*name) == inherited(name)).collect();
+        modes.retain(|scope, _| !same.contains(scope));
+    }
+}
+
+/// Stops at the first failure.
+fn in_parallel(subjects: &BTreeSet<String>, read: &(dyn Fn(&str) -> Result<()> + Sync)) -> Result<()> {
+    let bar = progress(subjects.len() as u64, "subjects read".to_owned());
+    let queue = Mutex::new(subjects.iter());
+    let failure = Mutex::new(None::<anyhow::Error>);
+    std::thread::scope(|scope| {
+        for _ in 0..PARALLEL_REQUESTS {
+            scope.spawn(|| {
+                while failure.lock().is_none() {
+                    let Some(subject) = queue.lock().next() else { break };
+                    match read(subject) {
+                        Ok(()) => bar.inc(1),
+                        Err(error) => *failure.lock() = Some(error),
+                    }
+                }
+            });
+        }
+    });
+    bar.finish_and_clear();
+    failure.into_inner().map_or(Ok(()), Err)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::Refusal;
+    use serde_json::json;
+    use ureq::http::StatusCode;
+
+    #[test]
+    fn a_minimal_registry_is_read_whether_it_caps_lists_or_ignores_offsets() {
+        for is_capped in [true, false] {
+            let get = |path: &str| -> Result<Value> {
+                let offset: usize = path.split_once("offset=").map_or(0, |(_, number)| number.parse().unwrap());
+                let page = |all: Value| if is_capped { json!(Vec::from_iter(all.get(offset))) } else { all };
+                let route: Vec<_> = path.split('?').next().unwrap().split('/').skip(1).collect();
+                Ok(match route[..] {
+                    ["subjects"] => page(json!(["a", "b"])),
+                    ["subjects", _, "versions"] if path.contains("deleted=true") => page(json!([1, 2, 3])),
+                    ["subjects", "a", "versions"] => page(json!([2, 3])),
+                    ["subjects", _, "versions", _] => json!({ "id": 1, "schema": "\"int\"", "references": null }),
+                    ["mode", ..] => json!({ "mode": "READONLY" }),
+                    _ => return Err(Refusal { status: StatusCode::NOT_FOUND, detail: String::new() }.into()),
+                })
+            };
+            let archive = RegistryReader(&get).read().unwrap();
+            let deleted: Vec<_> = archive.schemas.iter().map(|body| body.deleted).collect();
+            assert_eq!(deleted, [true, false, false, true, true, true]);
+            assert_eq!(json!(archive.modes), json!({ "": "READONLY" }));
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! `rookery schema import` and `export`.
+//!
+//! An import reads all of its source first. It then writes versions, configs and modes, in that
+//! order and only where they differ, so it can be repeated.
+
+use super::archive::{Archive, RegistryReader, with_retries};
+use super::source::{SourceFlags, SourceRegistry};
+use super::{LATEST, if_present, parse_json, qualify, qualify_beside, read_text, setting_path, split_context};
+use crate::exit::WrongUsage;
+use crate::http::{CHANGE_MAX, HttpAddress, Typed};
+use crate::output::{OutputArgument, Results, counted, progress, say};
+use anyhow::{Context, Result};
+use clap::Args;
+use rookery_api::{ImportedSchemas, SchemaBody};
+use rookery_base::text::escape;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::io::{BufWriter, Write};
+use std::path::Path;
+
+const FILE_BYTES_MAX: u64 = 1 << 30;
+/// Well below the node's limit for a request. A larger version is sent alone.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// Copy another registry or an exported file, with the same ids and versions
+#[derive(Args)]
+#[command(after_help = "\
+Repeat the command to copy what was added since. An id or a version that has another schema here is an error.
+
+  rookery schema import http://registry:8081
+  rookery schema import https://registry:8081 --source-user KEY --source-password-file secret.txt
+  rookery schema import schemas.json")]
+pub struct ImportArguments {
+    /// A registry with Confluent's API, a file from `export`, or - for standard input
+    #[arg(value_name = "URL|FILE")]
+    source: String,
+    #[command(flatten)]
+    flags: SourceFlags,
+}
+
+pub fn export(http: &HttpAddress) -> Result<()> {
+    let archive = RegistryReader(&|path| Ok(http.get::<Value>(path)?.json)).read()?;
+    let mut out = BufWriter::new(Results::new());
+    serde_json::to_string_pretty(&archive)?.lines().try_for_each(|line| writeln!(out, "{}", escape(line)))?;
+    out.flush()?;
+    say(format_args!("exported {}", counted(archive.schemas.len(), "version")));
+    Ok(())
+}
+
+pub fn import(arguments: &ImportArguments, http: &HttpAddress, output: OutputArgument) -> Result<()> {
+    http.discover()?;
+    let archive = load(arguments)?;
+    let ImportedSchemas { imported, unchanged } = write_versions(http, &references_first(&archive.schemas)?)?;
+    let mut settings = 0;
+    for (scope, config) in archive.configs {
+        settings += usize::from(write_setting(http, "config", &scope, config)?);
+    }
+    for (scope, mode) in archive.modes {
+        let is_writable = mode == "READWRITE";
+        // These modes belong to the move, and would stop the producers here.
+        if mode == "IMPORT" || (!is_writable && split_context(&scope).1.is_empty()) {
+            say(format_args!("the mode {mode} of {} is not copied", scope_name(&scope)));
+        } else if !scope.is_empty() {
+            let fields = Map::from_iter([("mode".to_owned(), json!(mode))]);
+            settings += usize::from(write_setting(http, "mode", &scope, fields)?);
+            if !is_writable {
+                say(format_args!("subject {scope} is {mode}, as in the source"));
+            }
+        }
+    }
+    output.show(&json!({ "imported": imported, "unchanged": unchanged, "settings": settings }), || {
+        let written = format!("{} and {}", counted(imported, "version"), counted(settings, "setting"));
+        format!("imported {written}; {} unchanged", counted(unchanged, "version"))
+    })
+}
+
+fn scope_name(scope: &str) -> &str {
+    if scope.is_empty() { "the registry" } else { scope }
+}
+
+fn load(ImportArguments { source, flags }: &ImportArguments) -> Result<Archive> {
+    let path = Path::new(source);
+    // Also `user:password@host`, which must not be printed as the name of a missing file.
+    if source.contains(':') && !path.exists() {
+        let registry = SourceRegistry::new(source, flags)?;
+        return RegistryReader(&|path| registry.get(path)).read().with_context(|| format!("cannot read {source}"));
+    }
+    let archive = parse_json::<Archive>(&read_text(path, FILE_BYTES_MAX)?);
+    Ok(archive.map_err(|error| WrongUsage(format!("{source} is not from `rookery schema export`: {error}")))?)
+}
+
+/// A depth-first order. Missing and cyclic references are left for the node to judge.
+fn references_first(schemas: &[SchemaBody]) -> Result<Vec<&SchemaBody>> {
+    let mut unvisited = BTreeMap::<(String, i32), &SchemaBody>::new();
+    for (index, body) in schemas.iter().enumerate() {
+        let invalid = |problem: &str| WrongUsage(format!("schemas[{index}] {problem}"));
+        let (Some(subject), Some(version), Some(_)) = (&body.subject, body.version, body.id) else {
+            return Err(invalid("needs a subject, a version and an id").into());
+        };
+        if unvisited.insert((qualify("", subject), version), body).is_some() {
+            return Err(invalid("repeats a version").into());
+        }
+    }
+    let mut ordered = Vec::new();
+    while let Some((_, root)) = unvisited.pop_first() {
+        let mut stack = vec![(root, root.references.iter())];
+        while let Some((body, mut references)) = stack.pop() {
+            let subject = body.subject.as_deref().unwrap_or_default();
+            let next = references.find_map(|reference| {
+                let target = qualify_beside(subject, &reference.subject);
+                let mut version = reference.version;
+                if version == LATEST {
+                    let mut versions = unvisited.range((target.clone(), 1)..=(target.clone(), i32::MAX));
+                    version = versions.rfind(|(_, found)| !found.deleted)?.1.version?;
+                }
+                unvisited.remove(&(target, version))
+            });
+            match next {
+                Some(used) => stack.extend([(body, references), (used, used.references.iter())]),
+                None => ordered.push(body),
+            }
+        }
+    }
+    Ok(ordered)
+}
+
+fn write_versions(http: &HttpAddress, mut remaining: &[&SchemaBody]) -> Result<ImportedSchemas> {
+    let bar = progress(remaining.len() as u64, "versions written".to_owned());
+    let mut total = ImportedSchemas::default();
+    while !remaining.is_empty() {
+        let mut bytes = 0;
+        let fitting = remaining.iter().take_while(|body| {
+            bytes += json!(body).to_string().len();
+            bytes <= BATCH_BYTES
+        });
+        let (batch, rest) = remaining.split_at(fitting.count().max(1));
+        let request = json!({ "schemas": batch });
+        let response = with_retries(&|| http.post("/admin/v1/schemas/import", &request, CHANGE_MAX))
+            .with_context(|| format!("stopped with {} imported", counted(total.imported, "version")))?;
+        let done = Typed::<ImportedSchemas>::parse(response)?;
+        total.imported += done.imported;
+        total.unchanged += done.unchanged;
+        bar.inc(batch.len() as u64);
+        remaining = rest;
+    }
+    bar.finish_and_clear();
+    Ok(total)
+}
+
+/// Returns whether it differed.
+fn write_setting(http: &HttpAddress, setting: &str, scope: &str, mut fields: Map<String, Value>) -> Result<bool> {
+    let path = setting_path(setting, scope);
+    let failed = || format!("the versions are imported, but not the {setting} of {}", scope_name(scope));
+    let current = if_present(with_retries(&|| Ok(http.get::<Value>(&path)?.json))).with_context(failed)?;
+    let current = current.unwrap_or_default();
+    if fields.iter().all(|(name, value)| current.get(name) == Some(value)) {
+        return Ok(false);
+    }
+    if let Some(level) = fields.remove("compatibilityLevel") {
+        fields.insert("compatibility".to_owned(), level);
+    }
+    let update = Value::Object(fields);
+    with_retries(&|| http.put(&path, &update)).with_context(failed)?;
+    Ok(true)
+}
