@@ -35,7 +35,7 @@ pub fn parse(http: &HttpAddress, root: &SchemaBody) -> Result<Schema> {
 
 #[derive(Default)]
 struct FetchedReferences {
-    names: BTreeSet<String>,
+    seen: BTreeSet<SchemaReference>,
     /// Names and texts, each after those that it uses.
     texts: Vec<(String, String)>,
     bytes: usize,
@@ -44,13 +44,16 @@ struct FetchedReferences {
 impl FetchedReferences {
     /// [`REFERENCES`] also bounds the recursion.
     fn add(&mut self, http: &HttpAddress, references: &[SchemaReference]) -> Result<()> {
-        for SchemaReference { name, subject, version } in references {
-            if self.names.insert(name.clone()) {
-                let used = referenced(http, subject, *version)?;
+        for reference in references {
+            if self.seen.insert(reference.clone()) {
+                let used = referenced(http, &reference.subject, reference.version)?;
                 self.bytes += used.schema.len();
-                ensure!(self.names.len() <= REFERENCES && self.bytes <= RESOLVED_BYTES, "too many references");
+                ensure!(self.seen.len() <= REFERENCES && self.bytes <= RESOLVED_BYTES, "too many references");
                 self.add(http, &used.references)?;
-                self.texts.push((name.clone(), used.schema));
+                let entry = (reference.name.clone(), used.schema);
+                if !self.texts.contains(&entry) {
+                    self.texts.push(entry);
+                }
             }
         }
         Ok(())

@@ -26,7 +26,7 @@ pub struct RegisterArguments {
     /// avro, protobuf or json [default: from the extension .avsc, .proto or .json]
     #[arg(long = "type", value_name = "TYPE", value_parser = named_format)]
     format: Option<Format>,
-    /// A type, import or $ref that another subject defines, by default in its latest version. Repeatable
+    /// A type, import or $ref from another subject, by default its latest version. Repeatable
     #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
     references: Vec<SchemaReference>,
     /// Sort the parts of the schema whose order has no meaning

@@ -2,6 +2,7 @@
 
 mod access;
 mod api;
+mod commands;
 mod durability;
 mod records;
 mod validation;
