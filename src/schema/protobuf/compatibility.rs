@@ -1,0 +1,132 @@
+//! Whether a reader can read what a writer may have written.
+//!
+//! The schema's own messages are paired by name, fields by number, and the types of those fields by
+//! structure, also in imports. Beyond Protobuf's wire rules, a changed package, a removed message
+//! and a removed oneof field are incompatible.
+
+use super::model::{Field, Message, Model};
+use crate::Incompatibility;
+use crate::limits::{CHECK_STEPS, INCOMPATIBILITIES};
+use prost_types::field_descriptor_proto::Type;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+pub fn check(reader: &Model, writer: &Model) -> Vec<Incompatibility> {
+    let mut check = Check { reader, writer, seen: BTreeSet::new(), pending: VecDeque::new(), found: Vec::new() };
+    if reader.package != writer.package {
+        let problem = format!("the reader's package is '{}', and the writer's is '{}'", reader.package, writer.package);
+        check.report("PACKAGE_CHANGED", "package", &problem, "keep the package, or use a new subject");
+        return check.found;
+    }
+    for (written, message) in writer.messages.iter().enumerate().filter(|(_, message)| message.indexes.is_some()) {
+        match reader.position(&message.name) {
+            Some(read) => check.enqueue(read, written),
+            None => {
+                check.report("MESSAGE_REMOVED", &message.name, "only the writer has it", "declare it in both versions")
+            }
+        }
+    }
+    let mut steps = 0;
+    while let Some((read, written)) = check.pending.pop_front()
+        && check.found.len() < INCOMPATIBILITIES
+    {
+        steps += 1 + read.fields.len() + written.fields.len();
+        if steps > CHECK_STEPS {
+            let problem = format!("the check needs more than {CHECK_STEPS} comparisons");
+            check.report("CHECK_TOO_COMPLEX", &read.name, &problem, "change the types of fewer fields");
+            break;
+        }
+        check.messages(read, written);
+    }
+    check.found
+}
+
+struct Check<'a> {
+    reader: &'a Model,
+    writer: &'a Model,
+    seen: BTreeSet<(usize, usize)>,
+    pending: VecDeque<(&'a Message, &'a Message)>,
+    found: Vec<Incompatibility>,
+}
+
+impl Check<'_> {
+    fn enqueue(&mut self, read: usize, written: usize) {
+        if self.seen.insert((read, written)) {
+            self.pending.push_back((&self.reader.messages[read], &self.writer.messages[written]));
+        }
+    }
+
+    fn messages(&mut self, reader: &Message, writer: &Message) {
+        // For each oneof of the reader, the first of its fields that the writer has.
+        let mut oneofs = BTreeMap::new();
+        for read in &reader.fields {
+            let path = &format!("{}.{}", reader.name, read.name);
+            let written = writer.field(read.number).map(|(_, field)| field);
+            if read.required.is_some() && written.is_none_or(|field| field.required.is_none()) {
+                let problem = "the reader requires the field, and the writer can omit it";
+                self.report("REQUIRED_FIELD_ADDED", path, problem, "require the same fields in both versions");
+            }
+            let Some(written) = written else { continue };
+            self.fields(path, read, written);
+            let Some(oneof) = read.oneof else { continue };
+            let first = *oneofs.entry(oneof).or_insert(written);
+            if first.number != written.number && (first.oneof.is_none() || first.oneof != written.oneof) {
+                let problem = format!("the writer can also set {}, and the reader's oneof keeps only one", first.name);
+                self.report("MULTIPLE_FIELDS_MOVED_TO_ONEOF", path, &problem, "use new field numbers in the oneof");
+            }
+        }
+        for written in
+            writer.fields.iter().filter(|field| field.oneof.is_some() && reader.field(field.number).is_none())
+        {
+            let path = format!("{}.{}", writer.name, written.name);
+            let problem = "only the writer has the field, so the reader would see its oneof as unset";
+            self.report("ONEOF_FIELD_REMOVED", &path, problem, "declare it in both versions");
+        }
+    }
+
+    fn fields(&mut self, path: &str, read: &Field, written: &Field) {
+        let remedy = "keep the field as it was, and add a field with a new number";
+        let is_message = |field: &Field| matches!(field.kind, Type::Message | Type::Group);
+        if encoding(read.kind) != encoding(written.kind) && (read.kind, written.kind) != (Type::Bytes, Type::Message) {
+            let rule = if is_message(read) || is_message(written) {
+                "FIELD_KIND_CHANGED"
+            } else {
+                "FIELD_SCALAR_KIND_CHANGED"
+            };
+            let problem = format!(
+                "field {} is {} for the reader, and {} for the writer",
+                read.number,
+                self.reader.type_name(read),
+                self.writer.type_name(written)
+            );
+            self.report(rule, path, &problem, remedy);
+        } else if is_message(read) {
+            self.enqueue(read.target, written.target);
+        } else if written.is_numeric() && written.repeated && !read.repeated {
+            let problem = "the writer can pack several numbers, and the reader expects one";
+            self.report("FIELD_NUMERIC_LABEL_CHANGED", path, problem, remedy);
+        }
+    }
+
+    fn report(&mut self, rule: &'static str, field: &str, problem: &str, remedy: &str) {
+        if self.found.len() < INCOMPATIBILITIES {
+            self.found.push(Incompatibility {
+                rule,
+                field: field.into(),
+                problem: problem.into(),
+                remedy: remedy.into(),
+            });
+        }
+    }
+}
+
+/// One type for each set that Protobuf's language guide lists as interchangeable.
+fn encoding(kind: Type) -> Type {
+    match kind {
+        Type::Int32 | Type::Uint32 | Type::Uint64 | Type::Bool | Type::Enum => Type::Int64,
+        Type::Sint32 => Type::Sint64,
+        Type::Sfixed32 => Type::Fixed32,
+        Type::Sfixed64 => Type::Fixed64,
+        Type::String => Type::Bytes,
+        other => other,
+    }
+}

@@ -1,0 +1,26 @@
+//! Two schemas in canonical form, which cover the language, and the tests that use them.
+
+mod compatibility;
+mod parsing;
+mod payloads;
+
+use super::*;
+use crate::testing::{mutate, seeds};
+
+const ORDER: &str = include_str!("order.proto");
+const LEGACY: &str = include_str!("legacy.proto");
+
+fn schema(text: &str) -> ProtobufSchema {
+    ProtobufSchema::parse(text, &[]).unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+fn numbered(count: usize, item: impl Fn(usize) -> String) -> String {
+    (1..=count).map(item).collect()
+}
+
+/// `content` as a length-delimited field.
+fn wrap(number: u32, content: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    prost::encoding::bytes::encode(number, &content.to_vec(), &mut bytes);
+    bytes
+}
