@@ -1,0 +1,227 @@
+//! Builds the [`Graph`] of the subschemas that the root uses, without recursion.
+//!
+//! A keyword with an invalid value is an error in a new schema, and ignored in a stored one.
+
+use std::collections::{BTreeSet, HashMap};
+
+use jsonschema::Draft::{self, Draft4, Draft6, Draft7, Draft201909, Draft202012};
+use serde_json::Value;
+
+use super::graph::{Graph, Node, NodeId, types};
+use super::number::{Bound, Number};
+use super::pattern::Patterns;
+use super::payload::Payload;
+use super::resolve::{Place, Resolver};
+use crate::Strictness;
+use crate::error::excerpt;
+use crate::limits::RESOLVED_BYTES;
+
+const SUBSCHEMAS: usize = 50_000;
+
+pub fn graph(root: &Value, references: &[(&str, Value)], strictness: Strictness) -> Result<Graph, String> {
+    let resolver = Resolver::new(root, references)?;
+    let current = resolver.root();
+    let patterns = Patterns::default();
+    let mut parser = Parser { resolver, current, places: Vec::new(), ids: HashMap::new(), patterns, value_bytes: 0 };
+    parser.enqueue(current);
+    let mut nodes = Vec::new();
+    while let Some(&place) = parser.places.get(nodes.len()) {
+        parser.current = place;
+        nodes.push(parser.node(strictness).map_err(|problem| {
+            let mut documents =
+                std::iter::once(("", root)).chain(references.iter().map(|(name, value)| (*name, value)));
+            let at = documents.find_map(|(name, document)| Some(format!("{name}#{}", pointer(document, place.value)?)));
+            format!("at {}: {problem}", excerpt(&at.unwrap_or_default()))
+        })?);
+        if parser.places.len() > SUBSCHEMAS {
+            return Err(format!("the schema has more than {SUBSCHEMAS} subschemas"));
+        }
+        if parser.value_bytes > RESOLVED_BYTES {
+            return Err(format!("the values of enum and const exceed {RESOLVED_BYTES} bytes"));
+        }
+    }
+    Graph::new(nodes, parser.patterns.memory_bytes)
+}
+
+struct Parser<'a> {
+    resolver: Resolver<'a>,
+    current: Place<'a>,
+    /// By [`NodeId`].
+    places: Vec<Place<'a>>,
+    ids: HashMap<*const Value, NodeId>,
+    patterns: Patterns,
+    /// A `$ref` into a `const` makes the parser copy the same text again.
+    value_bytes: usize,
+}
+
+impl<'a> Parser<'a> {
+    fn enqueue(&mut self, place: Place<'a>) -> NodeId {
+        *self.ids.entry(place.value).or_insert_with(|| {
+            self.places.push(place);
+            self.places.len() - 1
+        })
+    }
+
+    fn schema(&mut self, value: &'a Value) -> Option<NodeId> {
+        is_schema(value).then(|| self.enqueue(self.resolver.child(self.current, value)))
+    }
+
+    fn schemas(&mut self, value: &'a Value) -> Option<Vec<NodeId>> {
+        value.as_array()?.iter().map(|item| self.schema(item)).collect()
+    }
+
+    fn node(&mut self, strictness: Strictness) -> Result<Node, String> {
+        let schema = self.current.value;
+        let draft = self.resolver.draft(self.current);
+        let mut node = Node { has_default: schema.get("default").is_some(), ..Node::default() };
+        node.asserts.refused_types = if *schema == false { types::ALL } else { 0 };
+        // Only a dependency is a list.
+        node.asserts.required = strings(schema).unwrap_or_default();
+        let only_ref = draft <= Draft7 && schema["$ref"].is_string();
+        for (keyword, value) in schema.as_object().into_iter().flatten() {
+            if draft < introduced(keyword) || (only_ref && keyword != "$ref") {
+                continue;
+            }
+            let valid = match (keyword.as_str(), value) {
+                ("$ref" | "$recursiveRef" | "$dynamicRef", Value::String(reference)) => {
+                    let target = self.resolver.resolve(self.current, keyword, reference)?;
+                    is_schema(target.value).then(|| node.all_of.push(self.enqueue(target)))
+                }
+                ("$ref", _) => None,
+                _ => self.assertion(&mut node, keyword, value).and(self.applicator(&mut node, keyword, value)),
+            };
+            if valid.is_none() && strictness == Strictness::New {
+                return Err(format!("{keyword} cannot be {}", excerpt(&value.to_string())));
+            }
+        }
+        // The compatibility check can analyse the older keywords, which here mean the same.
+        if node.in_place().is_empty() && node.contains.is_none() {
+            node.additional = node.additional.or(node.unevaluated_properties.take());
+            node.items = node.items.or(node.unevaluated_items.take());
+        }
+        Ok(node)
+    }
+
+    /// `None` if the value is invalid.
+    fn assertion(&mut self, node: &mut Node, keyword: &str, value: &Value) -> Option<()> {
+        let asserts = &mut node.asserts;
+        let count = || value.as_f64().filter(|count| *count >= 0.0 && count.fract() == 0.0).map(|count| count as usize);
+        let number = || value.as_number().map(Number::from);
+        let tighten = |bound: &mut Option<Bound>, limit, flag: &str| {
+            let new = Some(Bound { limit, exclusive: keyword == flag || self.current.value[flag] == true });
+            if new > *bound {
+                *bound = new;
+            }
+        };
+        let alone = std::slice::from_ref(value);
+        match keyword {
+            "type" => {
+                let add = |set, name: &Value| Some(set | types::NAMES.iter().find(|(known, _)| name == known)?.1);
+                asserts.refused_types =
+                    types::ALL ^ value.as_array().map_or(alone, Vec::as_slice).iter().try_fold(0, add)?;
+            }
+            "const" | "enum" => {
+                node.has_const |= keyword == "const";
+                let listed = if keyword == "const" { alone } else { value.as_array()? };
+                let mut values = BTreeSet::new();
+                for value in listed {
+                    let mut canonical = String::new();
+                    Payload::parse(&value.to_string()).ok()?.write_canonical(0, &mut canonical);
+                    self.value_bytes += canonical.len();
+                    values.insert(canonical);
+                }
+                values.retain(|value| asserts.values.as_ref().is_none_or(|others| others.contains(value)));
+                asserts.values = Some(values);
+            }
+            "exclusiveMinimum" | "exclusiveMaximum" if value.is_boolean() => {}
+            "minimum" | "exclusiveMinimum" => tighten(&mut asserts.minimum, number()?, "exclusiveMinimum"),
+            "maximum" | "exclusiveMaximum" => tighten(&mut asserts.maximum, number()?.negated(), "exclusiveMaximum"),
+            "multipleOf" => asserts.multiple_of = Some(number().filter(|number| *number > Number::integer(0))?),
+            "minLength" => asserts.length.min = count()?,
+            "maxLength" => asserts.length.max = count()?,
+            "pattern" => asserts.pattern = Some(self.patterns.compile(value.as_str()?)?),
+            "minItems" => asserts.items.min = count()?,
+            "maxItems" => asserts.items.max = count()?,
+            "uniqueItems" => asserts.unique = value.as_bool()?,
+            // Keywords arrive sorted, so `minContains` overrides this.
+            "contains" => asserts.contained.min = 1,
+            "minContains" => asserts.contained.min = count()?,
+            "maxContains" => asserts.contained.max = count()?,
+            "minProperties" => asserts.properties.min = count()?,
+            "maxProperties" => asserts.properties.max = count()?,
+            "required" => asserts.required = strings(value)?,
+            _ => {}
+        }
+        Some(())
+    }
+
+    /// `None` if the value is invalid.
+    fn applicator(&mut self, node: &mut Node, keyword: &str, value: &'a Value) -> Option<()> {
+        match keyword {
+            "properties" => {
+                let declared = value.as_object()?;
+                node.properties
+                    .extend(declared.iter().filter_map(|(name, value)| Some((name.clone(), self.schema(value)?))));
+                return (node.properties.len() == declared.len()).then_some(());
+            }
+            "patternProperties" => {
+                for (source, value) in value.as_object()? {
+                    node.patterns.push((self.patterns.compile(source)?, self.schema(value)?));
+                }
+            }
+            "dependencies" | "dependentRequired" | "dependentSchemas" => {
+                for (name, value) in value.as_object()? {
+                    let list = strings(value).map(|_| self.enqueue(self.resolver.child(self.current, value)));
+                    node.dependencies.push((name.clone(), list.or_else(|| self.schema(value))?));
+                }
+            }
+            "additionalProperties" => node.additional = Some(self.schema(value)?),
+            "propertyNames" => node.names = Some(self.schema(value)?),
+            "unevaluatedProperties" => node.unevaluated_properties = Some(self.schema(value)?),
+            "items" if !value.is_array() => node.items = Some(self.schema(value)?),
+            "items" | "prefixItems" => node.tuple = self.schemas(value)?,
+            "additionalItems" if self.current.value["items"].is_array() => node.items = Some(self.schema(value)?),
+            "contains" => node.contains = Some(self.schema(value)?),
+            "unevaluatedItems" => node.unevaluated_items = Some(self.schema(value)?),
+            "allOf" | "anyOf" | "oneOf" if value.as_array()?.is_empty() => return None,
+            "allOf" => node.all_of.extend(self.schemas(value)?),
+            "anyOf" => node.any_of = self.schemas(value)?,
+            "oneOf" => node.one_of = self.schemas(value)?,
+            "not" => node.not = Some(self.schema(value)?),
+            "if" => node.condition = Some(self.schema(value)?),
+            "then" => node.then = Some(self.schema(value)?),
+            "else" => node.otherwise = Some(self.schema(value)?),
+            _ => {}
+        }
+        Some(())
+    }
+}
+
+fn introduced(keyword: &str) -> Draft {
+    match keyword {
+        "const" | "contains" | "propertyNames" => Draft6,
+        "if" | "then" | "else" => Draft7,
+        "$recursiveRef" | "dependentRequired" | "dependentSchemas" | "maxContains" | "minContains" => Draft201909,
+        "unevaluatedItems" | "unevaluatedProperties" => Draft201909,
+        "$dynamicRef" | "prefixItems" => Draft202012,
+        _ => Draft4,
+    }
+}
+
+fn is_schema(value: &Value) -> bool {
+    value.is_object() || value.is_boolean()
+}
+
+fn strings(value: &Value) -> Option<BTreeSet<String>> {
+    value.as_array()?.iter().map(|name| name.as_str().map(str::to_owned)).collect()
+}
+
+/// The path from `value` to `target`, for a message.
+fn pointer(value: &Value, target: &Value) -> Option<String> {
+    match value {
+        _ if std::ptr::eq(value, target) => Some(String::new()),
+        Value::Object(map) => map.iter().find_map(|(key, value)| Some(format!("/{key}{}", pointer(value, target)?))),
+        Value::Array(list) => (0..list.len()).find_map(|at| Some(format!("/{at}{}", pointer(&list[at], target)?))),
+        _ => None,
+    }
+}

@@ -1,0 +1,97 @@
+//! Regular expressions that match in linear time.
+//!
+//! A pattern that needs backtracking or exceeds the limits is *unchecked*. The schema stays usable,
+//! and no payload is refused because of that pattern.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use jsonschema::{Draft, PatternOptions, Validator};
+use serde_json::{Value, json};
+
+const SOURCE_BYTES: usize = 4096;
+const GROUP_DEPTH: usize = 20;
+/// The library does not report the size of an automaton, so these limits are tried in turn.
+const SIZES: [usize; 3] = [8 << 10, 64 << 10, 512 << 10];
+/// The sizes of all attempts for one schema, which bounds both memory and time.
+const TOTAL_SIZE: usize = 16 << 20;
+
+pub struct Pattern {
+    pub source: String,
+    matcher: Option<Validator>,
+    size: usize,
+}
+
+impl PartialEq for Pattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.source == other.source
+    }
+}
+
+impl Pattern {
+    /// `None` if the pattern is unchecked.
+    pub fn matches(&self, text: &str) -> Option<bool> {
+        self.matcher.as_ref().map(|matcher| matcher.is_valid(&Value::from(text)))
+    }
+
+    /// At worst, a match takes time in proportion to both the text and the automaton.
+    pub fn steps(&self, text: &str) -> usize {
+        1 + text.len() * (self.size / SIZES[0])
+    }
+}
+
+/// The patterns of one schema.
+#[derive(Default)]
+pub struct Patterns {
+    known: HashMap<String, Arc<Pattern>>,
+    attempted: usize,
+    pub memory_bytes: usize,
+}
+
+impl Patterns {
+    /// `None` if brackets are unbalanced. Other errors may be valid syntax in Java or Python.
+    pub fn compile(&mut self, source: &str) -> Option<Arc<Pattern>> {
+        if let Some(pattern) = self.known.get(source) {
+            return Some(pattern.clone());
+        }
+        // The size limit does not bound the time that `(?i)` takes to fold large classes.
+        let flags = source.split("(?").skip(1).any(|rest| rest.starts_with(|c: char| c.is_alphabetic() && c != 'P'));
+        let eligible = group_depth(source)? <= GROUP_DEPTH && source.len() <= SOURCE_BYTES && !flags;
+        let mut pattern = Pattern { source: source.to_owned(), matcher: None, size: 0 };
+        // More space does not help a pattern that needs backtracking.
+        let lookaround = ["(?=", "(?!", "(?<=", "(?<!"].iter().any(|start| source.contains(start));
+        for &size in if lookaround { &SIZES[..2] } else { &SIZES[..] } {
+            let attempted = self.attempted + size.max(source.len() * 128);
+            if !eligible || attempted > TOTAL_SIZE {
+                break;
+            }
+            self.attempted = attempted;
+            let engine = PatternOptions::regex().size_limit(size).dfa_size_limit(2 * size);
+            let options = jsonschema::options().with_draft(Draft::Draft7).with_pattern_options(engine);
+            if let Ok(matcher) = options.build(&json!({ "pattern": source })) {
+                pattern = Pattern { matcher: Some(matcher), size, ..pattern };
+                break;
+            }
+        }
+        self.memory_bytes += size_of::<Pattern>() + 3 * pattern.size;
+        Some(self.known.entry(source.to_owned()).or_insert(Arc::new(pattern)).clone())
+    }
+}
+
+fn group_depth(source: &str) -> Option<usize> {
+    let mut bytes = source.bytes();
+    let mut in_class = false;
+    let mut depth = 0usize;
+    let mut deepest = 0;
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next()?,
+            b'[' | b']' => in_class = byte == b'[',
+            b'(' if !in_class => depth += 1,
+            b')' if !in_class => depth = depth.checked_sub(1)?,
+            _ => {}
+        }
+        deepest = deepest.max(depth);
+    }
+    (depth == 0 && !in_class).then_some(deepest)
+}

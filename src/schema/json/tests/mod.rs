@@ -1,0 +1,206 @@
+//! Parsing, references, payloads and limits.
+
+mod compatibility;
+mod fuzz;
+
+use serde_json::{Map, Value, json};
+
+use super::JsonSchema;
+use crate::{Policy, Reference, SchemaError, Strictness};
+
+const DRAFT_4: &str = "http://json-schema.org/draft-04/schema#";
+const DRAFT_2020: &str = "https://json-schema.org/draft/2020-12/schema";
+
+fn parse_with(schema: &Value, references: &[(&str, &str)]) -> Result<JsonSchema, SchemaError> {
+    let references: Vec<_> = references.iter().map(|&(name, text)| Reference { name, text }).collect();
+    JsonSchema::parse(&schema.to_string(), &references, Strictness::New)
+}
+
+fn parse(schema: &Value) -> JsonSchema {
+    parse_with(schema, &[]).unwrap_or_else(|error| panic!("{schema}: {error}"))
+}
+
+/// Empty if the payload is valid.
+fn refusal(schema: &Value, payload: &str) -> String {
+    parse(schema).validate(payload.as_bytes()).err().map(|error| error.to_string()).unwrap_or_default()
+}
+
+/// `length` definitions, each made by `link` from a `$ref` to the next, and then `last`.
+fn chain(length: usize, link: impl Fn(Value) -> Value, last: Value) -> Value {
+    let next = |index: usize| json!({"$ref": format!("#/$defs/{}", index + 1)});
+    let mut definitions: Map<_, _> = (0..length).map(|index| (index.to_string(), link(next(index)))).collect();
+    definitions.insert(length.to_string(), last);
+    json!({"$ref": "#/$defs/0", "$defs": definitions})
+}
+
+/// Leaves a quarter of a 2 MiB stack to the callers.
+fn on_small_stack(test: fn()) {
+    std::thread::Builder::new().stack_size(1536 << 10).spawn(test).unwrap().join().unwrap();
+}
+
+#[test]
+fn texts_keep_their_numbers() {
+    let text = r#"{ "title": "T", "enum": [{"b": 123456789012345678901234, "a": 1.0}] }"#;
+    let schema = JsonSchema::parse(text, &[], Strictness::New).unwrap();
+    assert_eq!(schema.canonical(), text.replace(' ', ""));
+    assert_eq!(schema.normalized(), r#"{"enum":[{"a":1.0,"b":123456789012345678901234}],"title":"T"}"#);
+    assert_eq!(schema.record_name().unwrap(), "T");
+    assert_eq!(schema.decode(text.as_bytes()).unwrap(), schema.canonical());
+    assert!(schema.encode(text).is_err());
+    assert_eq!(parse(&json!(true)).encode(text).unwrap(), schema.canonical().as_bytes());
+    for payload in [&b""[..], b"1 2", b"\"\xff\"", ("[".repeat(101) + &"]".repeat(101)).as_bytes()] {
+        assert!(schema.decode(payload).is_err() && parse(&json!(true)).validate(payload).is_err());
+    }
+}
+
+#[test]
+fn invalid_and_unbounded_schemas_are_refused() {
+    for (schema, expected) in [
+        (json!("string"), "object or a boolean"),
+        (json!({"properties": {"a": {"type": "int"}}}), "at #/properties/a: type cannot be \"int\""),
+        (json!({"multipleOf": 0}), "multipleOf cannot"),
+        (json!({"pattern": "(a"}), "pattern cannot"),
+        (json!({"$ref": "#/a"}), "is not in the schema"),
+        (json!({"$ref": "#"}), "cycle"),
+        (json!({"items": {"anyOf": [{"not": {"$ref": "#/items"}}]}}), "cycle"),
+        (chain(10_000, |next| next, json!({})), "longer than 64"),
+        (chain(25, |next| json!({"allOf": [next, next]}), json!({})), "to one value"),
+        (json!({"items": vec![true; 50_000]}), "50000 subschemas"),
+        ((0..100).fold(json!({}), |inner, _| json!({"items": inner})), "100 levels"),
+    ] {
+        let error = parse_with(&schema, &[]).err().expect(expected).to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    let stored = |text| JsonSchema::parse(text, &[], Strictness::Stored);
+    assert!(stored(r#"{"required": true, "type": "null"}"#).unwrap().validate(b"1").is_err());
+    assert!(matches!(stored(r#"{"$ref": "a.json"}"#), Err(SchemaError::Unsupported(_))));
+}
+
+#[test]
+fn references_resolve_by_name_and_id() {
+    let leaf = r#"{"$id": "urn:leaf", "type": "integer"}"#;
+    let middle = r##"{"$ref": "#/$defs/a<b>", "$defs": {"a<b>": {"$id": "#x", "allOf": [{"$ref": "leaf.json"}]}}}"##;
+    let references = [("d/leaf.json", leaf), ("d/m.json", middle), ("not a URI", leaf), ("app://h/l", leaf)];
+    for id in ["", "root.json", "app://host/schemas/root.json", "urn:root"] {
+        for target in ["./d/m.json", "d/m.json#x", "d/m.json#/$defs/a%3Cb>", "urn:leaf", "not a URI", "app://h/l#"] {
+            let schema = parse_with(&json!({"$id": id, "items": {"$ref": target}}), &references).expect(id);
+            assert!(schema.validate(b"[1]").is_ok() && schema.validate(b"[[]]").is_err(), "{id} {target}");
+        }
+    }
+    let tree = json!({"$schema": DRAFT_2020, "$dynamicAnchor": "n", "items": {"$dynamicRef": "#n"}}).to_string();
+    let thin = json!({"$schema": DRAFT_2020, "$dynamicAnchor": "n", "$ref": "tree", "maxItems": 1});
+    assert_eq!(parse_with(&thin, &[("tree", &tree)]).unwrap().validate(b"[[1,2]]").unwrap_err().field, "[0]");
+}
+
+#[test]
+fn no_file_or_url_is_read() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let address = listener.local_addr().unwrap();
+    let file = std::env::temp_dir().join(format!("rookery-schema-{}-{}.json", std::process::id(), address.port()));
+    std::fs::write(&file, "{}").unwrap();
+    for uri in [format!("http://{address}/a.json"), format!("file://{}", file.display()), file.display().to_string()] {
+        assert!(parse_with(&json!({"$ref": uri}), &[]).is_err());
+        parse(&json!({"$schema": uri, "$id": uri}));
+    }
+    std::fs::remove_file(file).unwrap();
+    assert_eq!(listener.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}
+
+#[test]
+fn errors_name_the_field_and_the_keyword() {
+    let line =
+        json!({"properties": {"price": {"type": "number"}}, "required": ["price"], "additionalProperties": false});
+    let order = json!({"properties": {"lines": {"items": {"anyOf": [{"type": "null"}, line]}}}});
+    for (line, expected) in [
+        (r#"{"price":"secret"}"#, r#"field lines[1].price: the value violates "type""#),
+        (r#"{"price":"secret","price":1}"#, r#"field lines[1].price: the value violates "type""#),
+        (r#"{"price":1,"x":"secret"}"#, r#"field lines[1].x: the value violates "additionalProperties""#),
+        ("{}", r#"field lines[1].price: is missing, which violates "required""#),
+        ("secret", "invalid JSON: expected value at line 1 column 16"),
+    ] {
+        assert_eq!(refusal(&order, &format!(r#"{{"lines":[null,{line}]}}"#)), expected);
+    }
+}
+
+#[test]
+fn keywords_follow_the_draft_and_numbers_are_exact() {
+    let many: Map<_, _> = (0..30).map(|index| (index.to_string(), json!(0))).collect();
+    for (schema, valid, invalid) in [
+        (json!({"$schema": DRAFT_4, "minimum": 1, "exclusiveMinimum": true, "const": 1}), "2", "1"),
+        (json!({"prefixItems": [false], "contains": {"format": "email"}}), r#"[""]"#, "[]"),
+        (json!({"multipleOf": 0.01}), "0.07", "0.075"),
+        (json!({"maximum": i64::MAX}), "9223372036854775807", "9223372036854775808"),
+        (json!({"uniqueItems": true}), "[9007199254740992,9007199254740993]", r#"[{"a":1,"b":0},{"b":-0,"a":1.0}]"#),
+        (json!({"pattern": "^(a+)+$"}), r#""a""#, &format!("\"{}!\"", "a".repeat(10_000))),
+        (json!({"pattern": "^\\p{L}+ .{1,200}$"}), r#""é 1""#, r#""1 1""#),
+        (json!({"required": many.keys().collect::<Vec<_>>()}), &json!(many).to_string(), r#"{"0":0}"#),
+    ] {
+        assert_eq!(refusal(&schema, valid), "", "{schema}");
+        assert!(refusal(&schema, invalid).contains("violates"), "{schema}");
+    }
+}
+
+#[test]
+fn unchecked_patterns_refuse_nothing() {
+    on_small_stack(|| {
+        let nested = "(".repeat(1000) + "x" + &")*".repeat(1000);
+        for pattern in ["x(?!y)z", "(?<=x)y", "(x)\\1", "(?i)x", "^((xy|z){999}w){999}$", &nested] {
+            let test = json!({"pattern": pattern});
+            let schema = json!({"pattern": pattern, "not": test, "oneOf": [test, test], "if": test, "then": false});
+            assert_eq!(refusal(&schema, r#""a""#), "", "{pattern}");
+            let schema = json!({"patternProperties": {pattern: false}, "additionalProperties": false});
+            assert_eq!(refusal(&schema, r#"{"a":1}"#), "");
+        }
+        for pattern in ["[".repeat(2000) + &"]".repeat(2000), format!("a{}", "{1,2}".repeat(240)), "a|".repeat(2000)] {
+            refusal(&json!({"pattern": pattern}), r#""a""#);
+        }
+    });
+}
+
+#[test]
+fn deep_payloads_take_bounded_time_and_stack() {
+    on_small_stack(|| {
+        let deep = |leaf| "[".repeat(100) + leaf + &"]".repeat(100);
+        let list = json!({"type": "array", "items": {"$ref": "#"}});
+        for (schema, keyword) in [
+            (json!({"anyOf": [list, list, list, {"type": "null"}]}), "anyOf"),
+            (json!({"anyOf": [{"allOf": [list, list]}, {"type": "null"}]}), "anyOf"),
+            (
+                json!({"$schema": DRAFT_2020, "anyOf": [list, list, {"type": "null"}], "unevaluatedItems": false}),
+                "anyOf",
+            ),
+        ] {
+            assert_eq!(refusal(&schema, &deep("null")), "", "{schema}");
+            assert!(refusal(&schema, &deep("1")).contains(keyword), "{schema}");
+        }
+        let tall = (0..45).fold(list, |inner, _| json!({"oneOf": [inner]}));
+        assert!(refusal(&tall, &deep("")).contains("limit"));
+        assert!(refusal(&json!({"not": {"not": tall}}), &deep("")).contains("limit"));
+        let wide = json!({"not": {"items": {"allOf": vec![json!({"minimum": 0}); 5000]}}});
+        assert!(refusal(&wide, &json!(vec![0; 1000]).to_string()).contains("limit"));
+    });
+}
+
+#[test]
+fn checks_take_bounded_time_and_stack() {
+    on_small_stack(|| {
+        let links: [fn(Value) -> Value; 4] = [
+            |next| json!({"properties": {"a": next, "b": next}}),
+            |next| json!({"additionalProperties": next}),
+            |next| json!({"oneOf": [{"items": next}, {"contains": next}]}),
+            |next| json!({"not": {"not": {"items": next}}}),
+        ];
+        for link in links {
+            let [reader, writer] = ["number", "integer"].map(|name| parse(&chain(2000, link, json!({"type": name}))));
+            assert_eq!(reader.check_reads(&reader, Policy::Strict), []);
+            assert_eq!(reader.check_reads(&writer, Policy::Strict)[0].rule, "CHECK_TOO_COMPLEX");
+        }
+        let [reader, writer] = ["number", "integer"].map(|name| parse(&chain(90, links[0], json!({"type": name}))));
+        assert_eq!(reader.check_reads(&writer, Policy::Strict), []);
+        assert_eq!(writer.check_reads(&reader, Policy::Strict).len(), crate::limits::INCOMPATIBILITIES);
+        let unions = parse(&json!({"allOf": vec![json!({"anyOf": [{"minimum": 1}, {"maximum": 0}]}); 50]}));
+        assert_eq!(parse(&json!({"minimum": 5})).check_reads(&unions, Policy::Strict)[0].rule, "CHECK_TOO_COMPLEX");
+        parse(&(0..99).fold(json!({}), |inner, _| json!({"items": inner}))).normalized();
+    });
+}

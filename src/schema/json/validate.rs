@@ -1,0 +1,355 @@
+//! Validates a payload in time that is linear in the sizes of payload and schema.
+//!
+//! All work is counted in steps. A payload that exceeds the steps or the depth is refused. The
+//! results of expensive subschemas are cached, so recursive unions stay far below the limit.
+//!
+//! A failure is certain. A success may be a guess, if it depends on an unchecked pattern; `not`,
+//! `oneOf` and `if` never turn a guess into a failure.
+
+use std::collections::{HashMap, HashSet};
+
+use super::graph::{Assertions, Count, Graph, Node, NodeId, ROOT, types};
+use super::number::Number;
+use super::pattern::Pattern;
+use super::payload::{Payload, Token};
+use crate::PayloadError;
+
+/// Subschemas that are being applied at once. A debug build takes 3.5 KiB of stack for each.
+pub const DEPTH: usize = 320;
+const STEPS_PER_BYTE: usize = 200;
+/// A result that took fewer steps is not cached.
+const CACHED_STEPS: usize = 256;
+const CACHED_RESULTS: usize = 50_000;
+/// Up to this many required names, scanning an object for each is faster than hashing its keys.
+const SCANNED_NAMES: usize = 24;
+
+pub fn validate(graph: &Graph, payload: &Payload<'_>, bytes: usize) -> Result<(), PayloadError> {
+    let mut validation = Validation::new(graph, payload, 8 * graph.weight + STEPS_PER_BYTE * (bytes + 100), 0);
+    let result = validation.apply(ROOT, 0, &mut []);
+    if validation.steps == 0 {
+        return Err(PayloadError::new("validation against this schema exceeds the limit on steps or depth"));
+    }
+    result.map_err(|Failure { at, keyword, missing }| {
+        let error = match missing {
+            Some(name) => PayloadError::new(format!("is missing, which violates \"{keyword}\"")).within(name),
+            None => PayloadError::new(format!("the value violates \"{keyword}\"")),
+        };
+        payload.locate(error, 0, at)
+    })
+}
+
+#[derive(Clone, Copy)]
+pub struct Failure<'a> {
+    at: usize,
+    pub keyword: &'static str,
+    missing: Option<&'a String>,
+}
+
+type Checked<'a, T = ()> = Result<T, Failure<'a>>;
+
+fn ensure<'a>(holds: bool, at: usize, keyword: &'static str) -> Checked<'a> {
+    if holds { Ok(()) } else { Err(Failure { at, keyword, missing: None }) }
+}
+
+fn within<'a>(count: usize, bounds: Count, at: usize, keywords: [&'static str; 2]) -> Checked<'a> {
+    ensure(count >= bounds.min, at, keywords[0]).and(ensure(count <= bounds.max, at, keywords[1]))
+}
+
+/// In the methods, `at` is a value, and `evaluated` has a flag for each of its children. It is
+/// empty unless an `unevaluated` keyword needs it.
+pub struct Validation<'a> {
+    graph: &'a Graph,
+    payload: &'a Payload<'a>,
+    /// What is left. At 0, results are meaningless.
+    pub steps: usize,
+    depth: usize,
+    guessed: bool,
+    cache: HashMap<(NodeId, usize), Checked<'a, bool>>,
+    canonical: String,
+}
+
+impl<'a> Validation<'a> {
+    pub fn new(graph: &'a Graph, payload: &'a Payload<'a>, steps: usize, depth: usize) -> Self {
+        Self { graph, payload, steps, depth, guessed: false, cache: HashMap::new(), canonical: String::new() }
+    }
+
+    fn spend(&mut self, steps: usize) -> Checked<'a> {
+        self.steps = if self.depth < DEPTH { self.steps.saturating_sub(steps) } else { 0 };
+        ensure(self.steps > 0, 0, "")
+    }
+
+    /// Applies a subschema that may fail. Returns whether the success is certain.
+    pub fn attempt(&mut self, id: NodeId, at: usize, evaluated: &mut [bool]) -> Checked<'a, bool> {
+        self.spend(1 + evaluated.len() / 16)?;
+        let mut marked = evaluated.to_vec();
+        let outer = std::mem::take(&mut self.guessed);
+        let result = self.apply(id, at, &mut marked);
+        let guessed = std::mem::replace(&mut self.guessed, outer);
+        result.map(|()| {
+            evaluated.copy_from_slice(&marked);
+            self.guessed |= guessed && !evaluated.is_empty();
+            !guessed
+        })
+    }
+
+    fn apply(&mut self, id: NodeId, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+        let id = self.graph.target(id);
+        let node = &self.graph[id];
+        let children = self.assertions(node, at)?;
+        if children == 0 && !node.combines && node.contains.is_none() {
+            return Ok(());
+        }
+        let cacheable = evaluated.is_empty();
+        if cacheable && let Some(known) = self.cache.get(&(id, at)) {
+            return known.map(|guessed| self.guessed |= guessed);
+        }
+        let steps = self.steps;
+        let outer = std::mem::take(&mut self.guessed);
+        self.depth += 1;
+        let result = self.subschemas(node, at, children, evaluated);
+        self.depth -= 1;
+        if cacheable && self.depth > 0 && steps - self.steps >= CACHED_STEPS {
+            if self.cache.len() == CACHED_RESULTS {
+                self.cache.clear();
+            }
+            self.cache.insert((id, at), result.map(|()| self.guessed));
+        }
+        self.guessed |= outer;
+        result
+    }
+
+    /// Applies a subschema to a child, and names `keyword` if that subschema is `false`.
+    fn descend(&mut self, id: NodeId, child: usize, keyword: &'static str) -> Checked<'a> {
+        ensure(!self.graph[id].allows_nothing(), child, keyword)?;
+        self.apply(id, child, &mut [])
+    }
+
+    /// Returns the number of children.
+    fn assertions(&mut self, node: &'a Node, at: usize) -> Checked<'a, usize> {
+        self.spend(1)?;
+        let asserts = &node.asserts;
+        let token = &self.payload.tokens[at];
+        let (kind, children) = match token {
+            Token::Null => (types::NULL, 0),
+            Token::Boolean(_) => (types::BOOLEAN, 0),
+            Token::Number(n) if n.is_f64() && n.as_f64().is_some_and(|n| n.fract() != 0.0) => (types::FRACTION, 0),
+            Token::Number(_) => (types::INTEGER, 0),
+            Token::String(_) => (types::STRING, 0),
+            Token::Array { len, .. } => (types::ARRAY, *len),
+            Token::Object { len, .. } => (types::OBJECT, *len),
+        };
+        ensure(asserts.refused_types & kind == 0, at, if node.allows_nothing() { "false" } else { "type" })?;
+        self.spend(children)?;
+        if let Some(values) = &asserts.values {
+            ensure(values.contains(self.canonical(at)?), at, if node.has_const { "const" } else { "enum" })?;
+        }
+        match token {
+            Token::Null | Token::Boolean(_) => {}
+            Token::Number(number) => self.number(asserts, number, at)?,
+            Token::String(text) => {
+                if asserts.length != Count::default() {
+                    self.spend(text.len() / 64)?;
+                    within(text.chars().count(), asserts.length, at, ["minLength", "maxLength"])?;
+                }
+                if let Some(pattern) = &asserts.pattern {
+                    ensure(self.matches(pattern, text)? != Some(false), at, "pattern")?;
+                }
+            }
+            Token::Array { .. } => {
+                within(children, asserts.items, at, ["minItems", "maxItems"])?;
+                if asserts.unique {
+                    let mut seen = HashSet::new();
+                    for child in self.payload.children(at) {
+                        self.spend(8)?;
+                        ensure(seen.insert(self.canonical(child)?.to_owned()), child, "uniqueItems")?;
+                    }
+                }
+            }
+            Token::Object { .. } => {
+                within(children, asserts.properties, at, ["minProperties", "maxProperties"])?;
+                self.required(asserts, at)?;
+            }
+        }
+        Ok(children)
+    }
+
+    fn number(&mut self, asserts: &Assertions, number: &serde_json::Number, at: usize) -> Checked<'a> {
+        if let Some(bound) = asserts.minimum {
+            ensure(bound.allows(number.into()), at, if bound.exclusive { "exclusiveMinimum" } else { "minimum" })?;
+        }
+        if let Some(bound) = asserts.maximum {
+            let keyword = if bound.exclusive { "exclusiveMaximum" } else { "maximum" };
+            ensure(bound.allows(Number::from(number).negated()), at, keyword)?;
+        }
+        let Some(divisor) = asserts.multiple_of else { return Ok(()) };
+        self.spend(32)?;
+        ensure(Number::from(number).is_multiple_of(divisor), at, "multipleOf")
+    }
+
+    fn required(&mut self, asserts: &'a Assertions, at: usize) -> Checked<'a> {
+        let payload = self.payload;
+        let mut keys = None;
+        if asserts.required.len() > SCANNED_NAMES {
+            let names = || payload.children(at).map(|child| payload.name(child));
+            self.spend(names().map(|name| 2 + name.len() / 16).sum())?;
+            keys = Some(names().collect::<HashSet<_>>());
+        }
+        for name in &asserts.required {
+            let present = match &keys {
+                Some(keys) => self.spend(name.len() / 16).map(|()| keys.contains(name.as_str()))?,
+                None => self.has(at, name)?,
+            };
+            if !present {
+                return Err(Failure { at, keyword: "required", missing: Some(name) });
+            }
+        }
+        Ok(())
+    }
+
+    fn has(&mut self, at: usize, name: &str) -> Checked<'a, bool> {
+        let Token::Object { len, .. } = self.payload.tokens[at] else { return self.spend(1).map(|()| false) };
+        self.spend((1 + len / 4) * (1 + name.len() / 64))?;
+        Ok(self.payload.children(at).any(|child| self.payload.name(child) == name))
+    }
+
+    fn canonical(&mut self, at: usize) -> Checked<'a, &str> {
+        self.canonical.clear();
+        self.payload.write_canonical(at, &mut self.canonical);
+        let text = self.canonical.starts_with('"');
+        self.spend(self.canonical.len() / if text { 16 } else { 1 })?;
+        Ok(&self.canonical)
+    }
+
+    fn matches(&mut self, pattern: &Pattern, text: &str) -> Checked<'a, Option<bool>> {
+        self.spend(pattern.steps(text))?;
+        let matches = pattern.matches(text);
+        self.guessed |= matches.is_none();
+        Ok(matches)
+    }
+
+    fn subschemas(&mut self, node: &'a Node, at: usize, children: usize, evaluated: &mut [bool]) -> Checked<'a> {
+        let token = &self.payload.tokens[at];
+        let (rest, keyword) = match token {
+            Token::Object { .. } => (node.unevaluated_properties, "unevaluatedProperties"),
+            _ => (node.unevaluated_items, "unevaluatedItems"),
+        };
+        let mut own = rest.map(|_| vec![false; children]);
+        let marks = own.as_deref_mut().unwrap_or(evaluated);
+        match token {
+            Token::Object { .. } => self.members(node, at, marks),
+            Token::Array { .. } => self.items(node, at, marks),
+            _ => Ok(()),
+        }?;
+        if node.combines {
+            self.in_place(node, at, marks)?;
+        }
+        let Some(rest) = rest else { return Ok(()) };
+        for (index, child) in self.payload.children(at).enumerate() {
+            if !marks[index] {
+                self.descend(rest, child, keyword)?;
+            }
+        }
+        evaluated.fill(true);
+        Ok(())
+    }
+
+    fn members(&mut self, node: &'a Node, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+        for (index, child) in self.payload.children(at).enumerate() {
+            let name = self.payload.name(child);
+            self.spend(name.len() / 64)?;
+            if let Some(names) = node.names {
+                ensure(self.apply(names, child - 1, &mut []).is_ok(), child, "propertyNames")?;
+            }
+            let mut declared = false;
+            if let Some(&id) = node.properties.get(name) {
+                declared = true;
+                self.descend(id, child, "properties")?;
+            }
+            for (pattern, id) in &node.patterns {
+                let matches = self.matches(pattern, name)?;
+                declared |= matches != Some(false);
+                if matches == Some(true) {
+                    self.descend(*id, child, "patternProperties")?;
+                }
+            }
+            if !declared && let Some(id) = node.additional {
+                self.descend(id, child, "additionalProperties")?;
+            }
+            if let Some(mark) = evaluated.get_mut(index) {
+                *mark |= declared || node.additional.is_some();
+            }
+        }
+        Ok(())
+    }
+
+    fn items(&mut self, node: &'a Node, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+        let mut found = Count { min: 0, max: 0 };
+        for (index, child) in self.payload.children(at).enumerate() {
+            if let Some(id) = node.item(index) {
+                self.descend(id, child, "items")?;
+            }
+            let contained = node.contains.and_then(|id| self.attempt(id, child, &mut []).ok());
+            found.min += usize::from(contained == Some(true));
+            found.max += usize::from(contained.is_some());
+            if let Some(mark) = evaluated.get_mut(index) {
+                *mark |= node.item(index).is_some() || contained.is_some();
+            }
+        }
+        self.guessed |= found.min != found.max;
+        ensure(node.contains.is_none() || found.max >= node.asserts.contained.min, at, "contains")?;
+        ensure(found.min <= node.asserts.contained.max, at, "maxContains")
+    }
+
+    fn in_place(&mut self, node: &'a Node, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+        for &id in &node.all_of {
+            self.apply(id, at, evaluated)?;
+        }
+        for (name, id) in &node.dependencies {
+            if self.has(at, name)? {
+                self.apply(*id, at, evaluated)?;
+            }
+        }
+        self.union(&node.any_of, false, at, evaluated)?;
+        self.union(&node.one_of, true, at, evaluated)?;
+        if let Some(id) = node.not
+            && let Ok(certain) = self.attempt(id, at, &mut [])
+        {
+            ensure(!certain, at, "not")?;
+            self.guessed = true;
+        }
+        let Some(condition) = node.condition else { return Ok(()) };
+        let branch = match self.attempt(condition, at, evaluated) {
+            Ok(true) => node.then,
+            Err(_) => node.otherwise,
+            Ok(false) => {
+                self.guessed = true;
+                evaluated.fill(true);
+                None
+            }
+        };
+        branch.map_or(Ok(()), |id| self.apply(id, at, evaluated))
+    }
+
+    /// If only one branch allows the value's type, its failure is the most precise to report.
+    fn union(&mut self, branches: &[NodeId], exclusive: bool, at: usize, evaluated: &mut [bool]) -> Checked<'a> {
+        if branches.is_empty() {
+            return Ok(());
+        }
+        let general = Failure { at, keyword: if exclusive { "oneOf" } else { "anyOf" }, missing: None };
+        let mut reported = None;
+        let mut matched = false;
+        let mut guessed = false;
+        for &id in branches {
+            match self.attempt(id, at, evaluated) {
+                Ok(true) if !exclusive && evaluated.is_empty() => return Ok(()),
+                Ok(true) if exclusive && matched => return Err(general),
+                Ok(true) => matched = true,
+                Ok(false) => guessed = true,
+                Err(failure) if failure.at == at && failure.keyword == "type" => {}
+                Err(failure) => reported = Some(if reported.is_none() { failure } else { general }),
+            }
+        }
+        self.guessed |= guessed;
+        if matched || guessed { Ok(()) } else { Err(reported.unwrap_or(general)) }
+    }
+}
