@@ -21,6 +21,7 @@ use tokio::time::Instant;
 /// Spaces large snapshots: about 5 s for 100,000 offsets of 5,000 groups in 10,000 partitions.
 const PAUSE_PER_ENTRY: Duration = Duration::from_micros(20);
 const CONFIG_INTERVAL: Duration = Duration::from_secs(5);
+const CONFLICT_AGE_MAX: Duration = Duration::from_secs(10);
 const RECORD_INTERVAL_MS: u64 = 60_000;
 const FINDINGS_MAX: usize = 100;
 
@@ -74,7 +75,9 @@ impl GroupSync {
     /// What the topic's promotion would wait for, as the last copy of offsets found.
     pub fn conflict(&self, topic: TopicId) -> Option<String> {
         let state = self.state.lock();
-        let finding = state.conflicts.get(&topic)?.first()?;
+        // Another topic can hold the periodic copy up while an operator resolves the conflict.
+        let is_recent = state.next_read?.elapsed() < CONFLICT_AGE_MAX;
+        let finding = state.conflicts.get(&topic)?.first().filter(|_| is_recent)?;
         Some(format!("group {}; {}", finding.subject, finding.message))
     }
 
