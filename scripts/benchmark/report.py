@@ -9,6 +9,7 @@ import console
 import exactly_once
 import mirroring
 import queues
+import schemas
 import security
 import small
 import storage
@@ -118,9 +119,9 @@ def goals(bulk_loads, on_tmpfs):
         yield figure, "peer", AT_LEAST, 1.5
         yield security.CPU[kind], "peer", AT_MOST, 0.4
     yield mirroring.SPEEDUP, None, AT_LEAST, 2.0
-    for figure, limit in (balancing.LIMITS | security.LIMITS | console.LIMITS | mirroring.LIMITS).items():
+    for figure, limit in (balancing.LIMITS | security.LIMITS | console.LIMITS | mirroring.LIMITS | schemas.LIMITS).items():
         yield figure, None, AT_MOST, limit
-    for figure in console.SEARCHES:
+    for figure in (*console.SEARCHES, *schemas.SPEEDS.values()):
         yield figure, None, AT_LEAST, 100.0
     for figure in console.KILLED.values():
         yield figure, None, ALWAYS_AT_MOST, 2.0

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"log"
+	"os"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -47,11 +48,16 @@ func bulkProduce() figures {
 	if !found {
 		log.Fatalf("unknown codec %q", *codec)
 	}
+	var fixed []byte
+	if *valueFile != "" {
+		fixed = must(os.ReadFile(*valueFile))
+	}
 	// Records are reused, because the client shares the processors with the brokers.
 	free := make(chan *kgo.Record, max(1, bulkInFlight / *valueBytes))
 	for range cap(free) {
 		value := make([]byte, *valueBytes)
 		must(rand.Read(value[:len(value)/2])) // compression removes the other half
+		copy(value, fixed)
 		free <- &kgo.Record{Value: value}
 	}
 	release := func(record *kgo.Record, err error) {
@@ -66,7 +72,9 @@ func bulkProduce() figures {
 		for number := range *records {
 			record := <-free
 			*record = kgo.Record{Value: record.Value}
-			binary.BigEndian.PutUint64(record.Value, uint64(number))
+			if fixed == nil {
+				binary.BigEndian.PutUint64(record.Value, uint64(number))
+			}
 			client.Produce(ctx, record, release)
 		}
 		check(client.Flush(ctx))

@@ -52,6 +52,7 @@ var (
 	inFlight   = flag.Int("in-flight", 1, "records that are sent and not yet received")
 	records    = flag.Int("records", 1, "number of records of a bulk load")
 	valueBytes = flag.Int("record-bytes", recordBytes, "size of their values, at least 8")
+	valueFile  = flag.String("value-file", "", "file with the value of every record, instead of random ones")
 	codec      = flag.String("codec", "none", "their compression")
 )
 
