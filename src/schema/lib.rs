@@ -4,7 +4,6 @@
 //! All input is untrusted: [`limits`] bounds the time, memory and stack of every function.
 
 mod avro;
-mod diff;
 mod error;
 mod json;
 mod json_text;
@@ -15,7 +14,6 @@ mod schema;
 mod testing;
 pub mod wire;
 
-pub use diff::unified_diff;
 pub use error::{Incompatibility, PayloadError, SchemaError};
 pub use json_text::check_depth;
 pub use protobuf::is_bundled_import;
