@@ -2,7 +2,7 @@
 //!
 //! [`parse`] turns a schema and its references into one [`Graph`], which [`validate`] and
 //! [`compatibility`] walk with limits on steps and depth. The validator of the `jsonschema` crate
-//! has no such limits, so it only matches patterns here, and the tests compare results with it.
+//! has no such limits, so only the tests use it, to compare results.
 //!
 //! `format`, the `content` keywords and keywords that the draft does not define are annotations.
 

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use jsonschema::Draft::{self, Draft4, Draft6, Draft7, Draft201909, Draft202012};
+use referencing::Draft::{self, Draft4, Draft6, Draft7, Draft201909, Draft202012};
 use serde_json::Value;
 
 use super::graph::{Graph, Node, NodeId, types};

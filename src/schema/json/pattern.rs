@@ -6,8 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use jsonschema::{Draft, PatternOptions, Validator};
-use serde_json::{Value, json};
+use regex::{Regex, RegexBuilder};
 
 const SOURCE_BYTES: usize = 4096;
 const GROUP_DEPTH: usize = 20;
@@ -18,7 +17,7 @@ const TOTAL_SIZE: usize = 16 << 20;
 
 pub struct Pattern {
     pub source: String,
-    matcher: Option<Validator>,
+    matcher: Option<Regex>,
     size: usize,
 }
 
@@ -31,7 +30,7 @@ impl PartialEq for Pattern {
 impl Pattern {
     /// `None` if the pattern is unchecked.
     pub fn matches(&self, text: &str) -> Option<bool> {
-        self.matcher.as_ref().map(|matcher| matcher.is_valid(&Value::from(text)))
+        self.matcher.as_ref().map(|matcher| matcher.is_match(text))
     }
 
     /// At worst, a match takes time in proportion to both the text and the automaton.
@@ -58,20 +57,19 @@ impl Patterns {
         let flags = source.split("(?").skip(1).any(|rest| rest.starts_with(|c: char| c.is_alphabetic() && c != 'P'));
         let eligible = group_depth(source)? <= GROUP_DEPTH && source.len() <= SOURCE_BYTES && !flags;
         let mut pattern = Pattern { source: source.to_owned(), matcher: None, size: 0 };
-        // More space does not help a pattern that needs backtracking.
-        let lookaround = ["(?=", "(?!", "(?<=", "(?<!"].iter().any(|start| source.contains(start));
-        for &size in if lookaround { &SIZES[..2] } else { &SIZES[..] } {
+        for size in SIZES {
             let attempted = self.attempted + size.max(source.len() * 128);
             if !eligible || attempted > TOTAL_SIZE {
                 break;
             }
             self.attempted = attempted;
-            let engine = PatternOptions::regex().size_limit(size).dfa_size_limit(2 * size);
-            let options = jsonschema::options().with_draft(Draft::Draft7).with_pattern_options(engine);
-            if let Ok(matcher) = options.build(&json!({ "pattern": source })) {
-                pattern = Pattern { matcher: Some(matcher), size, ..pattern };
-                break;
+            let Ok(translated) = jsonschema_regex::to_standard_regex(source) else { break };
+            match RegexBuilder::new(&translated).size_limit(size).dfa_size_limit(2 * size).build() {
+                Ok(matcher) => pattern = Pattern { matcher: Some(matcher), size, ..pattern },
+                Err(regex::Error::CompiledTooBig(_)) => continue,
+                Err(_) => {}
             }
+            break;
         }
         self.memory_bytes += size_of::<Pattern>() + 3 * pattern.size;
         Some(self.known.entry(source.to_owned()).or_insert(Arc::new(pattern)).clone())

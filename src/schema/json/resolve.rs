@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use jsonschema::{Draft, Uri, uri};
+use referencing::{Draft, Uri, uri};
 use serde_json::Value;
 
 use crate::error::excerpt;
