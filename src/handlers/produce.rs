@@ -358,9 +358,14 @@ async fn validate_schemas(
         return Err(Refusal::new(ErrorCode::PolicyViolation, "this broker has no schema registry"));
     };
     let header = *batch.header();
+    // Only the leader knows whether the batch is already stored.
+    if !partition.stands_in(LeaderEpoch::NONE) {
+        partition.note_unverified(&header, &ReplicaError::NotLeaderOrFollower);
+        return Err(ReplicaError::NotLeaderOrFollower.into());
+    }
     let image = handlers.broker.image();
     let context = image.schema_context(&topic.name);
-    let check = BatchCheck { validator, topic, context, rules, caught_up: &mut shared.caught_up };
+    let check = BatchCheck { validator, topic, partition, context, rules, caught_up: &mut shared.caught_up };
     check.run(&mut shared.validator, RecordRules::new(config), batch).await.map_err(|refusal| match refusal {
         SchemaRefusal::Batch(invalid) => invalid.into(),
         SchemaRefusal::Records(records) => {

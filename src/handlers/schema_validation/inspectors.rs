@@ -7,6 +7,7 @@ use rookery_schema::wire::{Framed, Part, SchemaId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The order of every array with two items.
 pub(super) const PARTS: [Part; 2] = [Part::Key, Part::Value];
@@ -81,6 +82,8 @@ pub(super) type Resolutions = [BTreeMap<SchemaId, Resolution>; 2];
 pub(super) struct RecordCheck {
     pub rules: SchemaRules,
     pub resolutions: Resolutions,
+    /// No payload is checked after it.
+    pub deadline: Instant,
     pub findings: Findings,
 }
 
@@ -91,6 +94,7 @@ pub(super) struct Findings {
     /// The invalid keys and values that the topic accepts.
     pub logged: u64,
     pub first_logged: Option<String>,
+    pub timed_out: bool,
 }
 
 impl Findings {
@@ -109,10 +113,16 @@ impl Findings {
 
 impl RecordInspector for RecordCheck {
     fn inspect(&mut self, index: usize, record: &RecordRef<'_>) {
-        let Self { rules, resolutions, findings } = self;
+        let Self { rules, resolutions, deadline, findings } = self;
         if findings.refused.len() == REFUSED_MAX {
             return;
         }
+        // Reading the clock costs as much as checking a small record.
+        let is_large = [record.key, record.value].iter().flatten().any(|part| part.len() > 1024);
+        if rules.mode != Mode::Ids && (is_large || index.is_multiple_of(16)) {
+            findings.timed_out = Instant::now() >= *deadline;
+        }
+        let timed_out = findings.timed_out;
         let refuses_ids = rules.mode != Mode::Trial;
         let refuses_payloads = rules.mode == Mode::Enforce;
         for_each_part(*rules, record, |part, framed| {
@@ -122,6 +132,7 @@ impl RecordInspector for RecordCheck {
             };
             match resolutions[part].get(&framed.id) {
                 Some(Resolution::Valid) => {}
+                Some(Resolution::Parsed(_)) if timed_out => {}
                 Some(Resolution::Parsed(Ok(schema))) => {
                     let body = framed.body(schema.format());
                     if let Err(error) = body.and_then(|body| schema.validate(&body.message, body.payload)) {
@@ -133,5 +144,30 @@ impl RecordInspector for RecordCheck {
                 None => fail(refuses_ids, &format_args!("the batch has over {IDS_MAX} schema ids; send smaller ones")),
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::rules::Strategy;
+    use super::*;
+    use rookery_protocol::batch::RecordBatchBuilder;
+    use rookery_protocol::compression::DecompressionLimits;
+
+    #[test]
+    fn after_the_deadline_only_ids_are_checked() {
+        let mut batch = RecordBatchBuilder::new();
+        batch.push(0, None, Some(&[0, 0, 0, 0, 1]), &[]);
+        batch.push(0, None, Some(b"text"), &[]);
+        let values = BTreeMap::from([(SchemaId::Number(1), Resolution::Parsed(Err(String::new())))]);
+        let mut check = RecordCheck {
+            rules: SchemaRules { strategies: [None, Some(Strategy::Topic)], mode: Mode::LogPayloads },
+            resolutions: [BTreeMap::new(), values],
+            deadline: Instant::now(),
+            findings: Findings::default(),
+        };
+        batch.build().unwrap().inspect_records(DecompressionLimits::of(1 << 20), &mut check).unwrap();
+        let Findings { timed_out, logged, refused, .. } = check.findings;
+        assert_eq!((timed_out, logged, refused.len()), (true, 0, 1));
     }
 }

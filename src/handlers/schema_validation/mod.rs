@@ -13,10 +13,13 @@
 //! 1. An id is refused only after the registry has caught up. If it cannot, the client retries.
 //! 2. A trial refuses no batch, even if the registry is unavailable.
 //! 3. At most one check of records uses the [`Unpackers`], which other topics need too.
+//! 4. One topic's checks leave a thread for the other topics.
+//! 5. A retry of a stored batch is not refused for its schemas, which may have changed since.
 
 mod inspectors;
 mod rules;
 mod subjects;
+mod topic_permits;
 
 pub use rules::SchemaRules;
 
@@ -28,7 +31,7 @@ use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::TopicImage;
 use rookery_registry::{Catalog, Registry, RegistryError};
-use rookery_replica::Unpackers;
+use rookery_replica::{Partition, Unpackers};
 use rookery_storage::blocking;
 use rules::Mode;
 use std::collections::BTreeMap;
@@ -37,12 +40,18 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
+use topic_permits::TopicPermits;
 
 /// The most that a batch may decompress to without the [`Unpackers`].
 const SMALL_PLAIN_BYTES: usize = 2 << 20;
+/// For one pass over the payloads of a batch.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a trial waits for the registry, and how long all trials pause if that fails.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const TRIAL_PAUSE: Duration = Duration::from_secs(30);
+/// How long a request waits for a registry that has failed within `OUTAGE_PERIOD`.
+const OUTAGE_TIMEOUT: Duration = Duration::from_millis(50);
+const OUTAGE_PERIOD: Duration = Duration::from_secs(30);
 /// Between two warnings about one topic.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -66,12 +75,15 @@ fn stopping() -> SchemaRefusal {
 pub struct SchemaValidator {
     registry: Arc<Registry>,
     unpackers: Unpackers,
+    topic_checks: TopicPermits,
     small_checks: Arc<Semaphore>,
     large_checks: Arc<Semaphore>,
     /// Holds only recent warnings.
     warned_at: Mutex<BTreeMap<TopicId, Instant>>,
     /// When a trial last failed to reach the registry.
     trial_failed_at: Mutex<Option<Instant>>,
+    /// The last failure to catch up, unless a success has followed it.
+    outage: Mutex<Option<(Instant, RegistryError)>>,
 }
 
 impl SchemaValidator {
@@ -80,22 +92,45 @@ impl SchemaValidator {
         Self {
             registry,
             unpackers,
-            small_checks: Arc::new(Semaphore::new(threads)),
+            topic_checks: TopicPermits::new(threads),
+            small_checks: Arc::new(Semaphore::new(threads + 1)),
             large_checks: Arc::new(Semaphore::new(1)),
             warned_at: Mutex::default(),
             trial_failed_at: Mutex::default(),
+            outage: Mutex::default(),
         }
     }
 
+    /// Fails quickly during an outage, because a waiting request holds its memory and delays the
+    /// other topics of its connection.
+    async fn catch_up(&self) -> Result<Arc<Catalog>, RegistryError> {
+        let outage = self.outage.lock().clone().filter(|(at, _)| at.elapsed() < OUTAGE_PERIOD);
+        let current = match outage {
+            Some((_, error)) => timeout(OUTAGE_TIMEOUT, self.registry.current()).await.map_err(|_| error)?,
+            None => self.registry.current().await,
+        };
+        *self.outage.lock() = current.as_ref().err().map(|error| (Instant::now(), error.clone()));
+        current
+    }
+
     /// `None` means that the process is ending.
-    async fn check_records(&self, batch: RecordBatch, check: RecordCheck) -> Option<Result<Findings, BatchError>> {
-        // The work owns its permit, because it continues if the connection closes.
+    async fn check_records(
+        &self,
+        topic: TopicId,
+        batch: RecordBatch,
+        rules: SchemaRules,
+        resolutions: Resolutions,
+    ) -> Option<Result<Findings, BatchError>> {
+        let topic_permit = Arc::new(self.topic_checks.of(topic).acquire_owned().await.ok()?);
+        // The work owns its permits, because it continues if the connection closes.
         let work = |permit: OwnedSemaphorePermit| {
-            let permit = Arc::new(permit);
+            let permits = (topic_permit.clone(), Arc::new(permit));
             let batch = batch.clone();
-            let mut check = check.clone();
+            let resolutions = resolutions.clone();
             move |limits: DecompressionLimits| {
-                let _permit = permit;
+                let _permits = permits;
+                let deadline = std::time::Instant::now() + CHECK_TIME_MAX;
+                let mut check = RecordCheck { rules, resolutions, deadline, findings: Findings::default() };
                 batch.inspect_records(limits, &mut check).map(|()| check.findings)
             }
         };
@@ -113,6 +148,7 @@ impl SchemaValidator {
 pub struct BatchCheck<'a> {
     pub validator: &'a SchemaValidator,
     pub topic: &'a TopicImage,
+    pub partition: &'a Partition,
     pub context: &'a str,
     pub rules: SchemaRules,
     pub caught_up: &'a mut CaughtUp,
@@ -140,26 +176,47 @@ impl BatchCheck<'_> {
             if is_trial { Box::pin(self.resolve_for_trial(&used)).await } else { self.resolve_all(&used).await };
         let resolutions = match resolved {
             Ok(resolutions) => resolutions,
-            Err(why) => {
-                self.report_unchecked(if is_trial { "skipped" } else { "retried" }, &batch, &why);
-                return if is_trial { Ok(stored) } else { Err(SchemaRefusal::Unavailable(why)) };
-            }
+            Err(why) => return self.unchecked(stored, is_trial, why),
         };
         if used.is_complete && resolutions.iter().flatten().all(|(_, it)| matches!(it, Resolution::Valid)) {
             return Ok(stored);
         }
         // The first pass has read `batch` within the same limits, but not a recompressed `stored`.
-        let check = RecordCheck { rules: self.rules, resolutions, findings: Findings::default() };
-        let checked = Box::pin(self.validator.check_records(batch, check)).await.ok_or_else(stopping)?;
+        let check = self.validator.check_records(self.topic.id, batch, self.rules, resolutions);
+        let checked = Box::pin(check).await.ok_or_else(stopping)?;
         let findings = checked.map_err(|error| SchemaRefusal::Batch(error.into()))?;
-        if let Some((_, first)) = findings.refused.first() {
+        if let Some((_, first)) = findings.refused.first().filter(|_| !self.is_retry(&stored)) {
             self.report("refused", findings.refused.len() as u64, first);
             return Err(SchemaRefusal::Records(findings.refused));
+        }
+        if findings.timed_out {
+            // Retriable, because the cause may be a stalled machine.
+            let why = format!("checking the payloads took over {CHECK_TIME_MAX:?}; send smaller batches");
+            return self.unchecked(stored, self.rules.mode != Mode::Enforce, why);
         }
         if let Some(first) = &findings.first_logged {
             self.report("logged", findings.logged, first);
         }
         Ok(stored)
+    }
+
+    fn unchecked(&self, batch: RecordBatch, may_skip: bool, why: String) -> Result<RecordBatch, SchemaRefusal> {
+        if self.is_retry(&batch) {
+            return Ok(batch);
+        }
+        self.report_unchecked(if may_skip { "skipped" } else { "retried" }, &batch, &why);
+        if may_skip { Ok(batch) } else { Err(SchemaRefusal::Unavailable(why)) }
+    }
+
+    /// Whether the append, which must follow at once, will find a duplicate or a stale sequence.
+    fn is_retry(&self, batch: &RecordBatch) -> bool {
+        let header = batch.header();
+        header.base_sequence >= 0
+            && self.partition.log().producer_has_reached(
+                header.producer_id,
+                header.producer_epoch,
+                header.base_sequence,
+            )
     }
 
     async fn resolve_all(&mut self, used: &UsedIds) -> Result<Resolutions, String> {

@@ -29,7 +29,7 @@ impl BatchCheck<'_> {
         }
         let caught_up = match self.caught_up.take() {
             Some(caught_up) => caught_up,
-            None => Box::new(validator.registry.current().await),
+            None => Box::new(Box::pin(validator.catch_up()).await),
         };
         let catalog = Result::clone(self.caught_up.insert(caught_up))?;
         self.resolve_in(catalog, part, strategy, id).await

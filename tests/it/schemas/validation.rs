@@ -9,6 +9,7 @@ use rookery_protocol::compression::Compression;
 use rookery_protocol::messages::ProduceRequest;
 use rookery_protocol::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
 use serde_json::json;
+use std::time::{Duration, Instant};
 
 const KEYS: &str = "confluent.key.schema.validation=true";
 const VALUES: &str = "confluent.value.schema.validation=true";
@@ -128,7 +129,27 @@ fn without_the_registrys_leader_only_an_unknown_id_is_retried_and_in_order() {
     for pipelined in [record(id + 1, 2), record(id, 3)] {
         assert_eq!(produce(&cluster, "t", pipelined).error_code, ErrorCode::NotEnoughReplicas.code());
     }
+    let began = Instant::now();
+    for _ in 0..4 {
+        assert_eq!(produce(&cluster, "t", record(id + 1, 2)).error_code, ErrorCode::NotEnoughReplicas.code());
+    }
+    assert!(began.elapsed() < Duration::from_secs(15), "each retry has blocked its connection");
     assert_refuses(&produce(&cluster, "trial", record(id + 1, 0)), &[]);
+}
+
+#[test]
+fn a_retry_of_a_stored_batch_succeeds_after_its_schema_is_deleted() {
+    let cluster = Cluster::start(1);
+    let client = Client::plain(&cluster, 0);
+    create(&client, "t", 1, &[VALUES]);
+    let id = register(&client, "t-value", "AVRO", &avro(&[]));
+    let record = |sequence: i32| batch(&[framed(id, b"")]).producer(7, 0, sequence);
+    assert_refuses(&produce(&cluster, "t", record(0)), &[]);
+    client.ok("DELETE", "/subjects/t-value", "");
+    client.ok("DELETE", "/subjects/t-value?permanent=true", "");
+    assert_refuses(&produce(&cluster, "t", record(1)), &[0]);
+    let retried = produce(&cluster, "t", record(0));
+    assert_eq!((retried.error_code, retried.base_offset), (0, 0));
 }
 
 #[test]
