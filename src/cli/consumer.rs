@@ -10,7 +10,7 @@ use super::client::{KafkaClient, check};
 use super::group_offsets::Place;
 use super::member::{Assignment, Member};
 use super::output::say;
-use super::record_output::Printer;
+use super::record_output::{Printer, Unwritten};
 use super::tries::{Hopeless, Tries, is_hopeless};
 use anyhow::{Context, Result, bail};
 use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST, NAMED_TOPICS_VERSION_MAX, unpack_fetched};
@@ -248,7 +248,7 @@ impl Consumer {
             response => response?,
         };
         check(response.error_code, None)?;
-        let mut selected = Vec::new();
+        let mut selected = Unwritten::default();
         let mut offsets = BTreeMap::new();
         let mut out_of_range = Vec::new();
         let mut failure = None;
@@ -281,7 +281,7 @@ impl Consumer {
                         // Commit past markers and aborted records, so that the lag reaches zero.
                         let next = fetched.records.get(count).map_or(fetched.next_offset, |r| r.offset).min(cursor.end);
                         fetched.records.truncate(count);
-                        selected.push((id.clone(), std::mem::take(&mut fetched.records)));
+                        self.printer.add(&mut selected, &id, std::mem::take(&mut fetched.records));
                         offsets.extend((next > cursor.offset).then_some((id, next)));
                         self.records_left -= count;
                         cursor.offset = fetched.next_offset;
@@ -298,7 +298,7 @@ impl Consumer {
         if !offsets.is_empty() {
             let printer = self.printer.clone();
             // A descriptor of its own: a blocked write must not hold the lock on standard output.
-            let write = move || printer.write(File::from(io::stdout().as_fd().try_clone_to_owned()?), &selected);
+            let write = move || printer.write(File::from(io::stdout().as_fd().try_clone_to_owned()?), selected);
             self.writing = Some(PendingWrite { task: spawn_blocking(write), offsets });
         }
         for (id, old) in out_of_range {

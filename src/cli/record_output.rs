@@ -84,11 +84,25 @@ pub struct Printer {
     pub decoder: Option<Mutex<Decoder>>,
 }
 
+/// The records of one fetch response, until they are written.
+#[derive(Default)]
+pub struct Unwritten {
+    text: Vec<u8>,
+    undecoded: Vec<(TopicPartition, Vec<Record>)>,
+}
+
 impl Printer {
+    /// Formats at once unless that can block, because records take more memory than their text.
+    pub fn add(&self, unwritten: &mut Unwritten, id: &TopicPartition, records: Vec<Record>) {
+        match self.decoder {
+            Some(_) => unwritten.undecoded.push((id.clone(), records)),
+            None => records.iter().for_each(|record| self.print(&mut unwritten.text, id, record)),
+        }
+    }
+
     /// Blocks on `out` and on the schema registry.
-    pub fn write(&self, mut out: impl Write, partitions: &[(TopicPartition, Vec<Record>)]) -> io::Result<()> {
-        let mut text = Vec::new();
-        for (id, records) in partitions {
+    pub fn write(&self, mut out: impl Write, Unwritten { mut text, undecoded }: Unwritten) -> io::Result<()> {
+        for (id, records) in &undecoded {
             for record in records {
                 self.print(&mut text, id, record);
                 if text.len() >= WRITE_BYTES {
