@@ -20,6 +20,7 @@ use axum::response::Response;
 use flate2::bufread::MultiGzDecoder;
 use futures_util::StreamExt;
 use rookery_base::encoding::bom_length;
+use rookery_base::untrusted_json::tree_bytes;
 use std::io::Read;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -27,6 +28,8 @@ use tokio::time::timeout;
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// A schema of 1 MiB grows when it is quoted in JSON.
 const SCHEMA_BODY_BYTES_MAX: usize = 2 << 20;
+/// About 6,000 objects, or 65,000 other values.
+const TREE_BYTES_MAX: usize = 4 << 20;
 /// Clients that have not logged in must not use up the memory for requests.
 const PUBLIC_BODY_BYTES_MAX: usize = 16 << 10;
 const GZIP_STEP_BYTES: u64 = 32 << 10;
@@ -43,7 +46,15 @@ pub async fn read_ahead(
         return Ok(next.run(request).await);
     }
     let (head, body) = request.into_parts();
-    let WholeBody { bytes, memory: _memory } = WholeBody::read(&api, &caller, &head.headers, body).await?;
+    let WholeBody { bytes, mut memory } = WholeBody::read(&api, &caller, &head.headers, body).await?;
+    // Metadata, rules and configs are free-form.
+    if is_registry_path(head.uri.path()) && !bytes.is_empty() {
+        let tree = tree_bytes(&bytes);
+        if tree > TREE_BYTES_MAX {
+            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "the request body has too many JSON values"));
+        }
+        memory.grow_to(bytes.len() * BODY_COST + tree)?;
+    }
     Ok(next.run(Request::from_parts(head, Body::from(bytes))).await)
 }
 

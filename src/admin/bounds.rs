@@ -5,6 +5,7 @@
 //! | connections | only probes are answered, and everybody else is told so; beyond those too, clients wait in the listener's backlog |
 //! | connections of one address: seven eighths | the same, for that address |
 //! | long polls: half of the connections | a receive does not wait, and its connection is closed |
+//! | schema registry clients: a quarter of the connections | the connection is closed after the response; beyond another half, 503 |
 //! | waiting tails of one client: an eighth of the connections | 429 |
 //! | time until the head of a request has come, from the last answer on | the connection is closed |
 //! | time until its body has come; in a stream of records, each of them | 408 |
@@ -25,6 +26,7 @@ pub struct Bounds {
     pub connections: usize,
     /// More of them, for probes: whoever restarts a node that does not answer should not do so because others ask much of it.
     pub connections_for_probes: usize,
+    pub is_registry_listener: bool,
     pub head_time: Duration,
     pub body_time: Duration,
     pub unread_time: Duration,
@@ -35,6 +37,7 @@ impl Default for Bounds {
         Self {
             connections: 256,
             connections_for_probes: 16,
+            is_registry_listener: false,
             head_time: Duration::from_secs(30),
             body_time: Duration::from_secs(30),
             unread_time: Duration::from_secs(30),
@@ -47,7 +50,16 @@ impl Bounds {
     pub fn of_registry(shares: ListenerShares, memory_bytes: usize) -> Self {
         let http = Self::default().within(shares);
         let total = shares.schema_registry().min(memory_bytes / BUFFER_BYTES);
-        Self { connections: total.saturating_sub(http.connections_for_probes).max(1), ..http }
+        Self {
+            connections: total.saturating_sub(http.connections_for_probes).max(1),
+            is_registry_listener: true,
+            ..http
+        }
+    }
+
+    /// The number of connections that stay open after a request to the schema registry.
+    pub fn registry_keep_alives(self) -> usize {
+        self.connections.div_ceil(if self.is_registry_listener { 2 } else { 4 })
     }
 
     pub fn connections_per_address(self) -> usize {

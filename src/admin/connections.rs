@@ -7,6 +7,7 @@
 use super::access::ClientConnection;
 use super::bounds::{Bounds, only_probes};
 use super::fairness::Slots;
+use super::registry::connections::RegistryShare;
 use super::registry::dialect;
 use axum::Router;
 use axum::middleware::from_fn;
@@ -51,6 +52,7 @@ pub async fn serve(
 ) {
     let places = Arc::new(Semaphore::new(bounds.connections + bounds.connections_for_probes));
     let slots = Slots::new(bounds.connections, bounds.connections_per_address());
+    let registry = RegistryShare::new(bounds.registry_keep_alives());
     let probes = app.clone().layer(from_fn(only_probes)).layer(from_fn(dialect::translate));
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(bounds.head_time).max_buf_size(BUFFER_BYTES);
@@ -69,8 +71,13 @@ pub async fn serve(
             tracing::debug!(%error, "cannot set the TCP timeout of a new HTTP connection; closing it");
             continue;
         }
-        let server =
-            Server { http: http.clone(), app: app.clone(), watcher: connections.watcher(), security: security.clone() };
+        let server = Server {
+            http: http.clone(),
+            app: app.clone(),
+            watcher: connections.watcher(),
+            security: security.clone(),
+            registry: registry.clone(),
+        };
         let pending = has_logins.then(|| logins.admit(address));
         let open = Open::begin(place);
         tokio::spawn(async move {
@@ -106,6 +113,7 @@ struct Server {
     http: http1::Builder,
     app: Router,
     watcher: Watcher,
+    registry: RegistryShare,
     security: Option<Arc<Security>>,
 }
 
@@ -143,9 +151,11 @@ impl Server {
             client.admitted.cancel();
         }
         let client = Arc::new(client);
+        let registry = self.registry.connection();
         let app = TowerToHyperService::new(self.app);
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(client.clone());
+            request.extensions_mut().insert(registry.clone());
             super::segment::restore_dots(request.uri_mut());
             dialect::normalize_path(&mut request);
             app.call(request)
@@ -254,6 +264,8 @@ mod tests {
         let other = TcpStream::connect(address).await.unwrap();
         let refused = ask(address, &get_of("/admin/v1/cluster").replace("close", "keep-alive")).await;
         assert!(refused.starts_with("HTTP/1.1 503") && refused.contains("HTTP connection limit"), "{refused}");
+        let refused = ask(address, &get_of("/subjects")).await;
+        assert!(refused.contains(r#"{"error_code":503,"message":"this node has reached"#), "{refused}");
         assert!(ask(address, &get_of("/health/live")).await.starts_with("HTTP/1.1 200"));
         drop(other);
         let served = async {

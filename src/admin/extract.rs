@@ -8,7 +8,6 @@ use axum::extract::{self, FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use serde::de::{DeserializeOwned, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
-use serde_json::value::RawValue;
 use std::fmt;
 
 /// The parameters in the path.
@@ -55,20 +54,6 @@ impl<T: DeserializeOwned> FromRequest<Api> for JsonBody<T> {
 
     async fn from_request(request: Request, api: &Api) -> Result<Self, Problem> {
         Ok(Self(axum::Json::<T>::from_request(request, api).await?.0))
-    }
-}
-
-/// A request body that holds a `serde_json::Value`, whose own limit on nesting can be bypassed.
-pub struct ShallowJson<T>(pub T);
-
-impl<T: DeserializeOwned> FromRequest<Api> for ShallowJson<T> {
-    type Rejection = Problem;
-
-    async fn from_request(request: Request, api: &Api) -> Result<Self, Problem> {
-        const DEPTH_MAX: usize = 32;
-        let JsonBody(text) = JsonBody::<Box<RawValue>>::from_request(request, api).await?;
-        rookery_schema::check_depth(text.get(), DEPTH_MAX).map_err(Problem::bad_request)?;
-        Ok(Self(axum::Json::<T>::from_bytes(text.get().as_bytes())?.0))
     }
 }
 

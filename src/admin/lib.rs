@@ -315,6 +315,7 @@ fn router(
     };
     let routes = Router::from(openapi::routes())
         .layer(middleware::from_fn(access::auditing::record))
+        .layer(middleware::from_fn(registry::connections::limit))
         .layer(middleware::from_fn_with_state(api.clone(), body::read_ahead))
         .layer(middleware::from_fn_with_state(memory, memory::count_answer))
         .layer(middleware::from_fn_with_state(callers.clone(), access::control));

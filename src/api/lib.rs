@@ -29,7 +29,6 @@ mod segment;
 mod share_groups;
 mod storage;
 mod transactions;
-mod untrusted_json;
 mod upgrade;
 mod v3;
 

@@ -1,5 +1,6 @@
 //! Mirrors (`/admin/v1/mirrors`).
 
+use rookery_base::untrusted_json;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ pub struct MirrorSettings {
 /// Unlike a request, a response may have the settings of a newer node.
 fn known_settings<'de, D: Deserializer<'de>>(deserializer: D) -> Result<MirrorSettings, D::Error> {
     let known = json!(MirrorSettings::default());
-    let mut fields = Map::<String, Value>::deserialize(deserializer)?;
+    let mut fields: Map<String, Value> = untrusted_json::fields(deserializer)?;
     fields.retain(|name, _| known.get(name).is_some());
     serde_json::from_value(Value::Object(fields)).map_err(serde::de::Error::custom)
 }

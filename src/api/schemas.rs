@@ -3,7 +3,7 @@
 //! Clients send unknown fields, and `null` for absent ones. Names such as levels are strings, so
 //! that an invalid one gets Confluent's error code.
 
-use crate::untrusted_json;
+use rookery_base::untrusted_json;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -12,6 +12,7 @@
 //! | [`secret`] | passwords and keys, which never print |
 //! | [`clock`] | the wall clock, which simulations can set |
 //! | [`text`], [`encoding`] | escapes text from clients for terminals and logs; byte-order marks |
+//! | [`untrusted_json`] | free-form JSON from the network, to a bounded depth |
 //! | [`varint`] | variable-length integers of stored formats |
 //! | [`mod@planted`] | mutations that the tests must catch |
 
@@ -29,6 +30,7 @@ pub mod stalls;
 pub mod state_budget;
 pub mod telemetry;
 pub mod text;
+pub mod untrusted_json;
 pub mod varint;
 
 /// The header that delays a queue's record until a time, in decimal Unix milliseconds.

@@ -34,7 +34,7 @@ pub struct Endpoint {
 struct TokenResponse {
     access_token: Secret,
     /// Seconds. Some providers send text, which disables the cache.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "rookery_base::untrusted_json::value")]
     expires_in: serde_json::Value,
 }
 

@@ -1,7 +1,7 @@
 //! Applies topic ACLs to subjects.
 //!
-//! `orders-key` and `orders-value` map to the topic `orders`, and any other subject to a topic of
-//! its own name. The context plays no part, so no spelling of a subject avoids a Deny.
+//! `orders-key`, `orders-value` and `orders-com.shop.Order` map to the topic `orders`, and any
+//! other subject to a topic of its name. The context plays no part, so no spelling avoids a Deny.
 //!
 //! A schema is useless without its references, so Describe on a subject also opens those that it
 //! references, at any depth. In turn, a request may reference only what its caller can read.
@@ -16,7 +16,14 @@ use std::collections::BTreeSet;
 
 pub(super) fn action(operation: AclOperation, subject: &Subject) -> Action<'_> {
     let name = subject.name();
-    Action::topic(operation, name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name))
+    let parts = name.rsplit_once('-').filter(|(_, end)| matches!(*end, "key" | "value") || is_record_name(end));
+    Action::topic(operation, parts.map_or(name, |(topic, _)| topic))
+}
+
+/// The capital letter distinguishes it from the end of `shared-types` or `shared-types.proto`.
+fn is_record_name(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.'))
+        && text.rsplit('.').next().is_some_and(|name| name.starts_with(|first: char| first.is_ascii_uppercase()))
 }
 
 /// Whether `allows` passes on one of `subjects`, or on a subject that references one.

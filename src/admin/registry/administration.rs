@@ -2,7 +2,7 @@
 
 use super::access::may_list;
 use super::call::{RegistryCall, respond};
-use crate::extract::{NoQuery, ShallowJson};
+use crate::extract::{JsonBody, NoQuery};
 use crate::pages::{Listing, SortKey, SummaryQuery};
 use crate::{Api, Caller, Problem};
 use axum::Json;
@@ -70,7 +70,7 @@ async fn skip_schema_ids(caller: Caller, _: NoQuery) -> Result<StatusCode, Probl
 async fn import_schemas(
     call: RegistryCall,
     _: NoQuery,
-    ShallowJson(ImportSchemas { schemas }): ShallowJson<ImportSchemas>,
+    JsonBody(ImportSchemas { schemas }): JsonBody<ImportSchemas>,
 ) -> Result<Response, Problem> {
     let mut subjects: Vec<_> = schemas.iter().filter_map(|schema| schema.subject.as_deref()).collect();
     subjects.dedup();

@@ -3,6 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `dialect` | Confluent's paths, media types and error bodies |
+//! | `connections` | the registry's share of a listener's connections |
 //! | `access` | maps subjects to topic ACLs |
 //! | `call` | the steps that routes share: authorize, catch up, list, change and audit |
 //! | `parameters` | query parameters |
@@ -20,6 +21,7 @@
 pub mod access;
 mod administration;
 mod call;
+pub mod connections;
 pub mod dialect;
 mod diff;
 mod ids;

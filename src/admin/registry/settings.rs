@@ -6,7 +6,7 @@
 use super::access::{action, authorize, may_list};
 use super::call::{RegistryCall, respond};
 use super::parameters::{Page, flag};
-use crate::extract::{Query, ShallowJson};
+use crate::extract::{JsonBody, Query};
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::response::Response;
@@ -95,10 +95,7 @@ async fn get_subject_config(
     request_body = SchemaConfig,
     responses((status = 200, body = SchemaConfig))
 )]
-async fn set_subject_config(
-    call: RegistryCall,
-    ShallowJson(config): ShallowJson<SchemaConfig>,
-) -> Result<Response, Problem> {
+async fn set_subject_config(call: RegistryCall, JsonBody(config): JsonBody<SchemaConfig>) -> Result<Response, Problem> {
     let scope = scope_to_change(&call)?;
     // Validation on produce follows the alias, and its errors name the target's fields.
     if let Some(alias) = config.alias.as_deref().filter(|alias| !alias.is_empty()) {
@@ -135,7 +132,7 @@ async fn get_subject_mode(call: RegistryCall, Query(query): Query<Inheritance>) 
 async fn set_subject_mode(
     call: RegistryCall,
     Query(Force { force }): Query<Force>,
-    ShallowJson(request): ShallowJson<SchemaMode>,
+    JsonBody(request): JsonBody<SchemaMode>,
 ) -> Result<Response, Problem> {
     let scope = scope_to_change(&call)?;
     let mode = Mode::parse(&request.mode)?;
@@ -161,7 +158,7 @@ async fn get_registry_config(call: RegistryCall) -> Result<Json<SchemaConfig>, P
 
 /// Update the registry's config
 #[utoipa::path(put, path = "/config", request_body = SchemaConfig, responses((status = 200, body = SchemaConfig)))]
-async fn set_registry_config(call: RegistryCall, config: ShallowJson<SchemaConfig>) -> Result<Response, Problem> {
+async fn set_registry_config(call: RegistryCall, config: JsonBody<SchemaConfig>) -> Result<Response, Problem> {
     set_subject_config(call, config).await
 }
 
@@ -188,7 +185,7 @@ async fn get_registry_mode(call: RegistryCall) -> Result<Json<SchemaMode>, Probl
 async fn set_registry_mode(
     call: RegistryCall,
     force: Query<Force>,
-    request: ShallowJson<SchemaMode>,
+    request: JsonBody<SchemaMode>,
 ) -> Result<Response, Problem> {
     set_subject_mode(call, force, request).await
 }

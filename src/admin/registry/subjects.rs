@@ -1,9 +1,9 @@
 //! `/subjects` and `/compatibility`: register, look up, test and delete versions.
 
-use super::access::{authorize_references, may_list};
+use super::access::{action, authorize_references, may_list};
 use super::call::{RegistryCall, respond};
 use super::parameters::{Normalization, Page, Permanence, Rendering, SubjectPrefix, Verbosity, Visibility};
-use crate::extract::{Query, ShallowJson};
+use crate::extract::{JsonBody, Query};
 use crate::{Api, Problem};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -73,7 +73,7 @@ async fn look_up_schema(
     Query(Normalization { normalize }): Query<Normalization>,
     Query(visibility): Query<Visibility>,
     Query(rendering): Query<Rendering>,
-    ShallowJson(schema): ShallowJson<SchemaBody>,
+    JsonBody(schema): JsonBody<SchemaBody>,
 ) -> Result<Json<SchemaBody>, Problem> {
     let (catalog, subject) = call.open(Describe).await?;
     let version = call.compute(&catalog, move |call, catalog| {
@@ -123,9 +123,12 @@ async fn register_schema(
     call: RegistryCall,
     Query(Normalization { normalize }): Query<Normalization>,
     Query(rendering): Query<Rendering>,
-    ShallowJson(schema): ShallowJson<SchemaBody>,
+    JsonBody(schema): JsonBody<SchemaBody>,
 ) -> Result<Response, Problem> {
-    let (catalog, subject) = call.open(Write).await?;
+    let catalog = call.current().await?;
+    // Protobuf serializers register each file that they import. If it exists, that is a lookup.
+    let is_referenced = catalog.read().referrers(&call.scope()).next().is_some();
+    let subject = call.resolve(&catalog, if is_referenced { Describe } else { Write })?;
     let target = subject.clone();
     let checked = call.compute(&catalog, move |call, catalog| {
         authorize_references(&call.caller, &catalog.read(), &target, &schema)?;
@@ -135,6 +138,10 @@ async fn register_schema(
     // Every producer registers at its start. That is neither forwarded nor audited.
     if let Some(version) = existing {
         return Ok(render(&call, &catalog, version, rendering).await?.into_response());
+    }
+    if is_referenced {
+        call.caller.authorize(action(Write, &call.scope()))?;
+        call.caller.authorize(action(Write, &subject))?;
     }
     // Ids and GUIDs belong to all subjects.
     if schema.id.is_some_and(|id| id > 0) {
@@ -262,7 +269,7 @@ async fn test_against_subject(
     call: RegistryCall,
     normalization: Query<Normalization>,
     verbosity: Query<Verbosity>,
-    schema: ShallowJson<SchemaBody>,
+    schema: JsonBody<SchemaBody>,
 ) -> Result<Json<SchemaCompatibility>, Problem> {
     test_against_version(call, normalization, verbosity, schema).await
 }
@@ -279,7 +286,7 @@ async fn test_against_version(
     call: RegistryCall,
     Query(Normalization { normalize }): Query<Normalization>,
     Query(Verbosity { verbose }): Query<Verbosity>,
-    ShallowJson(schema): ShallowJson<SchemaBody>,
+    JsonBody(schema): JsonBody<SchemaBody>,
 ) -> Result<Json<SchemaCompatibility>, Problem> {
     let (catalog, subject) = call.open(Describe).await?;
     call.compute(&catalog, move |call, catalog| {

@@ -2,6 +2,7 @@
 
 use crate::tls::ClientTls;
 use rookery_base::config::{ConfigError, Scope};
+use rookery_base::untrusted_json;
 use serde_json::Value;
 use std::io::Read;
 use std::time::Duration;
@@ -48,7 +49,7 @@ pub(super) fn get_json(agent: &Agent, uri: &Uri) -> Result<Value, String> {
 pub(super) fn read_json(reader: impl Read) -> Result<Value, String> {
     let mut text = String::new();
     reader.take(DOCUMENT_BYTES_MAX).read_to_string(&mut text).map_err(|error| error.to_string())?;
-    serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|_| "not JSON of at most 1 MiB".to_owned())
+    untrusted_json::parse(text.trim_start_matches('\u{feff}')).map_err(|_| "not JSON of at most 1 MiB".to_owned())
 }
 
 /// Uses a thread of its own, because a runtime waits for its blocking tasks when it shuts down.

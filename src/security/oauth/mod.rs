@@ -87,7 +87,7 @@ struct Claims {
     aud: Option<Audience>,
     sub: Option<String>,
     jti: Option<String>,
-    #[serde(flatten)]
+    #[serde(flatten, deserialize_with = "rookery_base::untrusted_json::fields")]
     others: Map<String, Value>,
 }
 

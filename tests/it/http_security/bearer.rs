@@ -4,7 +4,7 @@ use super::commands::expect;
 use super::{Client, PASSWORD, secured_node};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -14,8 +14,13 @@ pub fn key(seed: u8) -> Ed25519KeyPair {
 }
 
 pub fn token(seed: u8, lifetime_s: i64) -> String {
+    token_with(seed, lifetime_s, Value::Null)
+}
+
+fn token_with(seed: u8, lifetime_s: i64, profile: Value) -> String {
     let expiry = rookery::client::now_ms() / 1000 + lifetime_s;
-    let claims = json!({ "iss": "provider", "aud": "kafka", "sub": "admin", "iat": expiry - 600, "exp": expiry });
+    let mut claims = json!({ "iss": "provider", "aud": "kafka", "sub": "admin", "iat": expiry - 600, "exp": expiry });
+    claims["profile"] = profile;
     let message = [json!({ "alg": "EdDSA", "kid": "1" }), claims].map(|part| BASE64.encode(part.to_string())).join(".");
     format!("{message}.{}", BASE64.encode(key(seed).sign(message.as_bytes())))
 }
@@ -46,7 +51,12 @@ fn only_a_valid_token_logs_in() {
     let admin = Client::admin(&cluster, 0);
     let [valid, expired, forged] = [token(1, 600), token(1, -600), token(2, 600)]
         .map(|token| admin.with("authorization", &format!("Bearer {token}")));
-    assert_eq!([&valid, &expired, &forged].map(|client| client.send("GET", "/metrics", "").status), [200, 401, 401]);
+    let hidden = token_with(1, 600, json!({ "$serde_json::private::RawValue": "[]" }));
+    let hidden = admin.with("authorization", &format!("Bearer {hidden}"));
+    for path in ["/metrics", "/subjects"] {
+        let statuses = [&valid, &expired, &forged, &hidden].map(|client| client.send("GET", path, "").status);
+        assert_eq!(statuses, [200, 401, 401, 401], "{path}");
+    }
     assert_eq!(valid.ok("POST", "/admin/v1/login", "")["expires_at"], valid.get("/admin/v1/whoami")["expires_at"]);
 
     let run = |url: String, code, part| {

@@ -113,3 +113,20 @@ fn the_registrys_listener_has_the_same_logins_and_no_other_routes() {
         assert_eq!(admin.send("GET", path, "").status, 404, "{path}");
     }
 }
+
+#[test]
+fn a_producer_needs_only_write_on_its_topic() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    admin.grant(&["WRITE:TOPIC:mine"]);
+    let id = register(&admin, "base", "AVRO", &avro(&["n"]));
+    admin.ok("POST", "/subjects/mine-value/versions", referencing("Outer", "Order", "base"));
+    for subject in ["base", "mine-key", "mine-Order", "mine-com.shop.Order"] {
+        assert_eq!(register(&alice, subject, "AVRO", &avro(&["n"])), id);
+    }
+    for subject in ["base", "mine-too", "mine-too-Order", "mine-Order-value", "mine-Types.proto"] {
+        let changed = json!({ "schema": avro(&["n", "m?"]) });
+        refused(&alice, &format!("POST /subjects/{subject}/versions"), changed, FORBIDDEN);
+    }
+}

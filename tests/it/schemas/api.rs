@@ -1,8 +1,10 @@
 //! Confluent's REST API and `/admin/v1/schemas`, as clients use and misuse them.
 
 use super::{Client, avro, referencing, refused, register};
-use crate::harness::Cluster;
+use crate::harness::{Cluster, Role, free_ports};
 use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 fn node() -> (Cluster, Client) {
     let cluster = Cluster::start(1);
@@ -152,7 +154,9 @@ fn every_layer_refuses_bad_input_in_confluents_format() {
     for (request, body, code) in [
         (REGISTER, json!({ "schema": 7 }), 422),
         (REGISTER, json!({}), 42201),
-        (REGISTER, json!({ "metadata": { "$serde_json::private::RawValue": "[]" } }), 400),
+        (REGISTER, json!({ "metadata": { "$serde_json::private::RawValue": "[]" } }), 422),
+        ("PUT /config", json!({ "unknown": { "$serde_json::private::RawValue": "[]" } }), 422),
+        (REGISTER, json!({ "metadata": vec![json!({ "": 0 }); 100_000] }), 413),
         (REGISTER, json!({ "schema": "{}", "schemaType": "XML" }), 42201),
         (REGISTER, json!({ "schema": "[".repeat(100_000) }), 42201),
         (REGISTER, referencing("Outer", "Outer", "t"), 42201),
@@ -170,4 +174,25 @@ fn every_layer_refuses_bad_input_in_confluents_format() {
         refused(&client.with(name, value), REGISTER, order(&[]), code);
     }
     assert_eq!(client.get("/subjects"), json!(["s"]));
+}
+
+#[test]
+fn idle_applications_lock_nobody_out() {
+    let [port] = free_ports();
+    let listener = format!("127.0.0.1:{port}");
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.launch_with(0, &["--set", &format!("schema.registry.listener={listener}")]);
+    cluster.wait_ready(0);
+    for address in [cluster.url(0, "").replace("http://", ""), listener] {
+        let get = |path: &str| {
+            let mut stream = TcpStream::connect(&address).unwrap();
+            stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: {address}\r\n\r\n").as_bytes()).unwrap();
+            let mut status = String::new();
+            (&stream).take(12).read_to_string(&mut status).unwrap();
+            assert_eq!(status, "HTTP/1.1 200", "{address}{path}");
+            stream
+        };
+        let _idle: Vec<_> = (0..300).map(|_| get("/schemas/types")).collect();
+        Client::plain(&cluster, 0).get("/admin/v1/cluster");
+    }
 }

@@ -174,3 +174,17 @@ fn queues_decode_in_the_context_of_the_source_topic() {
         assert_eq!(decoded(&record)["json"], r#"{"total":5}"#, "{record}");
     }
 }
+
+#[test]
+fn a_guid_in_a_header_selects_the_schema() {
+    let (_cluster, admin) = node_with_topic(json!([]));
+    register(&admin, "orders-value", "AVRO", &avro(&["total"]));
+    let known: uuid::Uuid = admin.get("/schemas/ids/1")["guid"].as_str().unwrap().parse().unwrap();
+    for guid in [known.into_bytes(), [7; 16]] {
+        let id = BASE64_STANDARD.encode([&[1][..], &guid[..]].concat());
+        send(&admin, json!({ "headers": [{ "name": "__value_schema_id", "value": id }], "value": binary(b"\x02") }));
+    }
+    let records = admin.get(READ)["data"].take();
+    assert_eq!(decoded(&records[0])["json"], r#"{"total":1}"#);
+    assert!(decoded(&records[1])["error"].to_string().contains("is not registered"), "{records}");
+}

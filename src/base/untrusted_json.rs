@@ -1,24 +1,53 @@
 //! Deserializes free-form JSON to a bounded depth.
 //!
 //! `serde_json::Value` parses the string under one private key as JSON, with a new recursion limit,
-//! so crafted input can overflow the stack.
+//! so crafted input can overflow the stack. A `Value` from the network must come from here.
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
-use std::collections::BTreeMap;
 use std::fmt;
 
-const DEPTH: usize = 16;
+const DEPTH: usize = 32;
 
-pub(crate) fn optional<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Value>, D::Error> {
-    Depth(0).deserialize(deserializer).map(|value| (!value.is_null()).then_some(value))
+pub fn parse(text: &str) -> serde_json::Result<Value> {
+    let mut deserializer = serde_json::Deserializer::from_str(text);
+    let parsed = value(&mut deserializer)?;
+    deserializer.end().map(|()| parsed)
 }
 
-pub(crate) fn fields<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, Value>, D::Error> {
+pub fn value<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Value, D::Error> {
+    Depth(0).deserialize(deserializer)
+}
+
+pub fn optional<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Value>, D::Error> {
+    value(deserializer).map(|value| (!value.is_null()).then_some(value))
+}
+
+pub fn fields<'de, D: Deserializer<'de>, M: FromIterator<(String, Value)>>(deserializer: D) -> Result<M, D::Error> {
     match deserializer.deserialize_map(Depth(0))? {
         Value::Object(fields) => Ok(fields.into_iter().collect()),
         _ => Err(Error::custom("expected an object")),
     }
+}
+
+/// Estimates the memory of `json` as a `Value`, without its strings. It can be 100 times the text.
+pub fn tree_bytes(json: &[u8]) -> usize {
+    let mut bytes = json.iter();
+    let mut in_string = false;
+    let mut total = 0;
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => in_string = !in_string,
+            b'\\' => _ = bytes.next(),
+            _ if in_string => {}
+            // A B-tree node has room for 11 keys and values, and a new vector for 4 values.
+            b'{' => total += 20 * size_of::<Value>(),
+            b'[' => total += 4 * size_of::<Value>(),
+            b',' => total += 2 * size_of::<Value>(),
+            _ => {}
+        }
+    }
+    total
 }
 
 struct Depth(usize);
@@ -73,19 +102,20 @@ impl<'de> Visitor<'de> for Depth {
 
 #[cfg(test)]
 mod tests {
-    use crate::SchemaConfig;
+    use super::*;
 
     #[test]
     fn deep_and_hidden_nesting_is_refused() {
-        let deep = "[".repeat(20) + &"]".repeat(20);
-        let hidden = r#"{"$serde_json::private::RawValue":"[]"}"#;
-        for (value, is_valid) in [(r#"{"a":[1,null,"b"]}"#, true), (deep.as_str(), false), (hidden, false)] {
-            for field in ["defaultMetadata", "unknown"] {
-                assert_eq!(
-                    serde_json::from_str::<SchemaConfig>(&format!(r#"{{"{field}":{value}}}"#)).is_ok(),
-                    is_valid
-                );
-            }
+        let deep = "[".repeat(40) + &"]".repeat(40);
+        for text in [deep.as_str(), r#"{"\u0024serde_json::private::RawValue":"[]"}"#, "1 2"] {
+            assert!(parse(text).is_err(), "{text}");
         }
+        let valid = r#"{"a":[-1,0.5,null,true,"b"]}"#;
+        assert_eq!(parse(valid).unwrap().to_string(), valid);
+    }
+
+    #[test]
+    fn only_punctuation_outside_strings_counts() {
+        assert_eq!(tree_bytes(br#"["\"{[,\\",{}]"#), 26 * size_of::<Value>());
     }
 }
