@@ -1,31 +1,45 @@
 //! [`Catalog`]: the shared state, and the parsing of its schemas.
 //!
-//! No lock is held while a schema is parsed, and the two locks are never held together. The state's
+//! No lock of a catalog is held while a schema is parsed, and no two are held together. The state's
 //! lock is not reentrant: drop its guard before calling another method of the catalog.
 
 use crate::cache::{Cache, Entry};
 use crate::error::{Code, RegistryError, Result, quoted};
 use crate::state::{Digest, State, StoredSchema, digest};
 use crate::subject::Subject;
-use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, ReentrantMutex, ReentrantMutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rookery_api::SchemaReference;
 use rookery_schema::limits::REFERENCES;
 use rookery_schema::{Reference, Schema, SchemaError, Strictness};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The references that resolving one schema visits, counting repeated ones.
 const REFERENCE_STEPS: usize = 50 * REFERENCES;
+const TIME_SLICE: Duration = Duration::from_millis(200);
+/// Parsing can take a hundred times the memory of the texts. Above this size, one runs at a time.
+const LARGE_BYTES: usize = 64 << 10;
+static LARGE_PARSE: ReentrantMutex<()> = ReentrantMutex::new(());
 
 pub struct Catalog {
     state: RwLock<State>,
     cache: Mutex<Cache>,
     cache_bytes_max: usize,
+    pub(crate) time_slice: Duration,
+    /// The inputs of interrupted compatibility checks, and the number of versions that had passed.
+    pub(crate) interrupted: Mutex<VecDeque<(Digest, usize)>>,
 }
 
 impl Catalog {
     pub fn new(cache_bytes_max: usize) -> Self {
-        Self { state: RwLock::default(), cache: Mutex::default(), cache_bytes_max }
+        Self {
+            state: RwLock::default(),
+            cache: Mutex::default(),
+            cache_bytes_max,
+            time_slice: TIME_SLICE,
+            interrupted: Mutex::default(),
+        }
     }
 
     pub fn read(&self) -> RwLockReadGuard<'_, State> {
@@ -54,7 +68,12 @@ impl Catalog {
     pub fn parsed(&self, schema: &StoredSchema) -> Result<Arc<Schema>> {
         self.cached(schema).unwrap_or_else(|| {
             let generation = self.generation(schema);
-            let parsed = self.parse(schema, Strictness::Stored).map(Arc::new);
+            let dependencies = self.dependencies(schema);
+            let _turn = dependencies.as_ref().ok().and_then(|found| found.wait_for_turn(schema));
+            if let Some(parsed_meanwhile) = self.cached(schema) {
+                return parsed_meanwhile;
+            }
+            let parsed = dependencies.and_then(|found| Ok(Arc::new(found.parse(schema, Strictness::Stored)?)));
             let entry = Entry::new(parsed.clone(), generation);
             let _evicted = self.cache.lock().insert((schema.digest, schema.id), entry, self.cache_bytes_max);
             parsed
@@ -141,7 +160,13 @@ impl Dependencies {
         Err(Code::InvalidSchema.error(format!("Invalid schema: it exceeds {limits}")))
     }
 
+    fn wait_for_turn(&self, schema: &StoredSchema) -> Option<ReentrantMutexGuard<'static, ()>> {
+        let referenced: usize = self.0.iter().map(|(_, used)| used.text.len()).sum();
+        (schema.text.len() + referenced > LARGE_BYTES).then(|| LARGE_PARSE.lock())
+    }
+
     pub fn parse(&self, schema: &StoredSchema, strictness: Strictness) -> Result<Schema, SchemaError> {
+        let _turn = self.wait_for_turn(schema);
         let references: Vec<_> = self.0.iter().map(|(name, used)| Reference { name, text: &used.text }).collect();
         Schema::parse(schema.format, &schema.text, &references, strictness)
     }

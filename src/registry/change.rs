@@ -11,6 +11,8 @@ use uuid::Uuid;
 ///
 /// Repeating a change writes nothing, though a repeated deletion fails with a 404. The exception is
 /// the deletion of [`Version::Latest`]: resolve it to a number before the first attempt.
+///
+/// `WriteMarker` only stores a pending skip of ids. Its outcome is that of an empty import.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Change {
     Register { subject: Subject, schema: Box<SchemaBody>, normalize: bool },
@@ -22,6 +24,7 @@ pub enum Change {
     DeleteConfig { scope: Subject },
     SetMode { scope: Subject, mode: Mode, force: bool },
     DeleteMode { scope: Subject },
+    WriteMarker,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

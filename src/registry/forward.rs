@@ -95,7 +95,7 @@ impl Registry {
             }
             retry.pause().await;
         }
-        Err(unavailable(failure.as_deref().unwrap_or("the leader of _schemas has not responded")))
+        Err(unavailable(failure.as_deref().unwrap_or("the leader of _schemas has not finished the change")))
     }
 }
 
@@ -104,7 +104,7 @@ fn is_deletion(change: &Change) -> bool {
     match change {
         DeleteVersion { .. } | DeleteSubject { .. } | DeleteContext { .. } => true,
         DeleteConfig { .. } | DeleteMode { .. } => true,
-        Register { .. } | Import { .. } | SetConfig { .. } | SetMode { .. } => false,
+        Register { .. } | Import { .. } | SetConfig { .. } | SetMode { .. } | WriteMarker => false,
     }
 }
 

@@ -3,8 +3,9 @@
 //! Registries spell one [`Key`] in different ways: the order of fields varies, and Redpanda adds
 //! `seq` and `node`. The log cleaner treats each spelling as a key of its own.
 //!
-//! Rookery's additions are NOOP records with a value. Their keys have the field `rookery`, so the
-//! NOOPs of another registry never supersede them.
+//! Rookery's additions are NOOP records with a value. Their keys have special subjects, so the
+//! NOOPs of another registry do not supersede them. They have no extra field: after one such key,
+//! Karapace changes the spelling of its own keys, and its tombstones miss the earlier records.
 
 use crate::change::{Mode, Record};
 use crate::error::quoted;
@@ -20,6 +21,9 @@ use uuid::Uuid;
 
 const KEY_BYTES: usize = 4096;
 const VALUE_BYTES: usize = 8 << 20;
+const MARKER_SUBJECT: &str = "__rookery_marker";
+/// Followed by the id, a colon and the context.
+const PIN_PREFIX: &str = "__rookery_pin:";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
@@ -79,8 +83,6 @@ pub(crate) struct KeyFields {
     subject: Option<String>,
     version: Option<i32>,
     context: Option<String>,
-    rookery: Option<String>,
-    id: Option<i32>,
     pub seq: Option<i64>,
     pub node: Option<i64>,
 }
@@ -103,14 +105,16 @@ impl KeyFields {
 
     /// `None` for a key that Rookery never writes.
     pub fn key(&self) -> Option<Key> {
-        let context = || self.context.as_deref().map(|context| Subject::new(context, ""));
-        Some(match (self.keytype.as_str(), self.rookery.as_deref()) {
+        Some(match (self.keytype.as_str(), self.subject.as_deref()) {
             ("SCHEMA", _) => Key::Schema(self.subject(), self.version.filter(|version| *version >= 0)?),
             ("CONFIG", _) => Key::Config(self.subject()),
             ("MODE", _) => Key::Mode(self.subject()),
-            ("CONTEXT", _) => Key::Context(context()?),
-            ("NOOP", Some("marker")) => Key::Marker,
-            ("NOOP", Some("pin")) => Key::Pin(context()?, self.id?),
+            ("CONTEXT", _) => Key::Context(Subject::new(self.context.as_deref()?, "")),
+            ("NOOP", Some(MARKER_SUBJECT)) => Key::Marker,
+            ("NOOP", Some(subject)) => {
+                let (id, context) = subject.strip_prefix(PIN_PREFIX)?.split_once(':')?;
+                Key::Pin(Subject::new(context, ""), id.parse().ok()?)
+            }
             _ => return None,
         })
     }
@@ -147,10 +151,10 @@ impl Key {
             Self::Context(scope) => {
                 format!(r#"{{"keytype":"CONTEXT","tenant":"default","context":{},"magic":0}}"#, json!(scope.context()))
             }
-            Self::Marker => r#"{"keytype":"NOOP","magic":0,"rookery":"marker"}"#.to_owned(),
+            Self::Marker => format!(r#"{{"keytype":"NOOP","subject":"{MARKER_SUBJECT}","magic":0}}"#),
             Self::Pin(scope, id) => {
-                let context = json!(scope.context());
-                format!(r#"{{"keytype":"NOOP","magic":0,"rookery":"pin","context":{context},"id":{id}}}"#)
+                let subject = json!(format!("{PIN_PREFIX}{id}:{}", scope.context()));
+                format!(r#"{{"keytype":"NOOP","subject":{subject},"magic":0}}"#)
             }
         })
     }

@@ -2,6 +2,7 @@
 
 use crate::barrier::{self, Barrier};
 use crate::catalog::Catalog;
+use crate::change::Change;
 use crate::context::{RegistryParts, Route, isolated, unavailable};
 use crate::error::{Code, Result};
 use crate::reader::Reader;
@@ -104,8 +105,11 @@ impl Registry {
         self.change_claim(SchemasCommand::Release).await
     }
 
+    /// Id epochs without a marker between them skip only once, so this one has one on each side.
     pub async fn skip_ids(&self) -> Result<()> {
-        self.change_claim(SchemasCommand::SkipIds).await
+        self.change(Change::WriteMarker).await?;
+        self.change_claim(SchemasCommand::SkipIds).await?;
+        self.change(Change::WriteMarker).await.map(drop)
     }
 
     /// Also waits until a reachable leader has applied the change.

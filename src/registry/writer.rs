@@ -40,7 +40,7 @@ const WAIT_MAX: Duration = Duration::from_secs(4);
 /// Below Kafka's default `max.message.bytes`. Only a single record exceeds it.
 const BATCH_BYTES: usize = 1_000_000;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct WriteChange {
     pub route: Route,
     pub change: Arc<Change>,
@@ -65,9 +65,16 @@ impl Call for WriteChange {
 
     fn serve(self, on: &Registry) -> BoxFuture<'_, Result<Self::Response, PeerError>> {
         Box::pin(async move {
-            let (response, done) = oneshot::channel();
-            on.jobs.try_send(Job { request: self, response }).map_err(|_| refusal("too many changes are waiting"))?;
-            done.await.map_err(|_| refusal(STOPPING))?
+            loop {
+                let (response, done) = oneshot::channel();
+                let job = Job { request: self.clone(), response };
+                on.jobs.try_send(job).map_err(|_| refusal("too many changes are waiting"))?;
+                match done.await.map_err(|_| refusal(STOPPING))? {
+                    // The decision has used up its time slice, and continues after the others.
+                    Ok(Err(error)) if error.code == Code::Unavailable => {}
+                    written => return written,
+                }
+            }
         })
     }
 }

@@ -1,13 +1,20 @@
 //! Selects the versions that a schema must be compatible with, and explains the result.
 
+use super::check_deadline;
 use super::lookup::Candidate;
 use crate::catalog::Catalog;
 use crate::change::Version;
 use crate::error::Result;
-use crate::state::{Deleted, StoredVersion};
+use crate::state::{Deleted, Digest, Level, StoredSchema, StoredVersion, digest};
 use crate::subject::Subject;
 use rookery_api::SchemaBody;
 use rookery_schema::{Policy, Schema, Strictness};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Longer than a time slice, because a client has to repeat an interrupted test.
+const TEST_TIME_MAX: Duration = Duration::from_secs(5);
+const INTERRUPTED_MAX: usize = 2 * crate::writer::QUEUE;
 
 impl Catalog {
     /// Tests a schema against one version, or else against those that the subject's level selects.
@@ -26,7 +33,20 @@ impl Catalog {
         };
         let candidate = self.candidate(subject, body, normalize)?;
         let parsed = self.parse(&candidate.schema, Strictness::New)?;
-        Ok(self.incompatibilities(subject, &candidate, &parsed, &versions))
+        self.incompatibilities(subject, &candidate, &parsed, &versions, TEST_TIME_MAX)
+    }
+
+    /// Covers all that a check depends on. The id of a stored schema stands for its references.
+    fn inputs(&self, new: &StoredSchema, peers: &[&StoredVersion], level: Level, policy: Policy) -> Digest {
+        let state = self.read();
+        let targets = new.references.iter().filter_map(|reference| state.resolve(&new.target(reference)));
+        let mut bytes = format!("{} {} {policy:?}", new.digest, level.name()).into_bytes();
+        for version in targets.chain(peers.iter().copied()) {
+            bytes.extend(version.schema.digest.into_bytes());
+            bytes.extend(version.schema.id.to_be_bytes());
+        }
+        drop(state);
+        digest(&bytes)
     }
 
     /// The problems with the latest of `versions` that has any.
@@ -36,10 +56,11 @@ impl Catalog {
         candidate: &Candidate,
         new: &Schema,
         versions: &[StoredVersion],
-    ) -> Vec<String> {
+        time_max: Duration,
+    ) -> Result<Vec<String>> {
         let level = self.read().level(subject);
         if !level.is_backward() && !level.is_forward() {
-            return Vec::new();
+            return Ok(Vec::new());
         }
         let is_lenient = candidate.config.compatibility_policy.as_deref() == Some("LENIENT");
         let policy = if is_lenient { Policy::Lenient } else { Policy::Strict };
@@ -50,16 +71,27 @@ impl Catalog {
             .iter()
             .rev()
             .filter(|old| group.is_none_or(|(name, value)| old.schema.contract().property(name) == Some(value)));
+        let peers: Vec<_> = peers.take(if level.is_transitive() { usize::MAX } else { 1 }).collect();
+        let inputs = self.inputs(&candidate.schema, &peers, level, policy);
+        let passed = self.interrupted.lock().iter().filter(|it| it.0 == inputs).map(|it| it.1).max().unwrap_or(0);
 
+        let deadline = Instant::now() + time_max;
         let mut messages = Vec::new();
-        for version in peers.take(if level.is_transitive() { usize::MAX } else { 1 }) {
+        for (index, version) in peers.into_iter().enumerate().skip(passed) {
+            if index > passed {
+                check_deadline(deadline).inspect_err(|_| {
+                    let mut interrupted = self.interrupted.lock();
+                    interrupted.push_front((inputs, index));
+                    interrupted.truncate(INTERRUPTED_MAX);
+                })?;
+            }
             let old_name = format!("version {}", version.version);
             let old = match self.parsed(&version.schema) {
                 Ok(old) => old,
                 Err(error) => {
-                    return vec![format!(
+                    return Ok(vec![format!(
                         "Cannot compare with {old_name} ({error}); delete it, or set the level to NONE"
-                    )];
+                    )]);
                 }
             };
             let mut check = |reader: &Schema, writer: &Schema, roles: String| {
@@ -76,6 +108,6 @@ impl Catalog {
                 break;
             }
         }
-        messages
+        Ok(messages)
     }
 }

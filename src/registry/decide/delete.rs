@@ -86,8 +86,13 @@ impl Decision<'_> {
                 let state = self.catalog.read();
                 for referrer in state.dependents(version).into_iter().filter(|referrer| permanent || !referrer.deleted)
                 {
+                    let index = versions.binary_search_by_key(&referrer.key(), StoredVersion::key);
+                    // Another registry may have stored a cycle, in which no version could go first.
+                    if index.is_err() && referrer.deleted == permanent && state.depends_on(version, referrer) {
+                        continue;
+                    }
                     // The message has only the id, because the caller may not see the subject.
-                    let index = versions.binary_search_by_key(&referrer.key(), StoredVersion::key).map_err(|_| {
+                    let index = index.map_err(|_| {
                         Code::ReferenceExists.error(format!(
                             "Version {} of subject {} is referenced by the schema with id {}; delete that {}",
                             version.version,

@@ -10,6 +10,8 @@
 //!    soft-deleted referrer, whose id is still served, blocks a hard deletion.
 //! 3. **A change that is already in effect writes nothing**, not even a marker.
 //! 4. **Only growth is refused at the memory limit.**
+//! 5. **Work on many versions stops after a time slice**, with [`Code::Unavailable`]. The catalog
+//!    keeps the progress, so the next attempt continues.
 
 mod compatibility;
 mod delete;
@@ -25,9 +27,17 @@ use crate::change::{Change, Conditions, Mode, Outcome, Record, Version};
 use crate::error::{Code, Result};
 use crate::state::{Deleted, State, StoredSchema, StoredVersion};
 use crate::subject::Subject;
+use tokio::time::Instant;
 
 /// The limit for the value of a new record. JSON escapes make it larger than its schema.
 const RECORD_BYTES: usize = 5 << 19;
+
+fn check_deadline(deadline: Instant) -> Result<()> {
+    if Instant::now() >= deadline {
+        return Err(Code::Unavailable.error("The subject has many versions to compare; retry to continue"));
+    }
+    Ok(())
+}
 
 struct Decision<'a> {
     catalog: &'a Catalog,
@@ -57,11 +67,16 @@ impl Catalog {
             Change::DeleteConfig { scope } => Outcome::Config(Box::new(decision.delete_config(scope)?)),
             Change::SetMode { scope, mode, force } => Outcome::Mode(decision.set_mode(scope, *mode, *force)?),
             Change::DeleteMode { scope } => Outcome::Mode(decision.delete_mode(scope)?),
+            Change::WriteMarker => Outcome::Imported(Default::default()),
         };
         let mut records = decision.records;
-        if !records.is_empty()
-            && let Some(marker) = self.read().ids.due_marker(conditions)
-        {
+        let marker = match change {
+            Change::WriteMarker => self.read().ids.due_marker(conditions),
+            _ if records.is_empty() => None,
+            Change::Import { .. } => self.read().ids.import_marker(&decision.added.ids, conditions),
+            _ => self.read().ids.due_marker(conditions),
+        };
+        if let Some(marker) = marker {
             records.insert(0, Record::marker(&marker));
         }
         Ok((records, outcome))

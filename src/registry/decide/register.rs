@@ -10,8 +10,8 @@
 //! `confluent:version` 0, only the latest version counts as existing, so an old schema can become
 //! the latest again.
 
-use super::Decision;
 use super::lookup::{Candidate, Fit, prepare};
+use super::{Decision, check_deadline};
 use crate::catalog::{Catalog, invalid_reference, text_to_store};
 use crate::change::Mode;
 use crate::error::{Code, Result};
@@ -20,6 +20,7 @@ use crate::subject::Subject;
 use rookery_api::SchemaBody;
 use rookery_schema::{Schema, Strictness};
 use std::sync::Arc;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 /// Some clients send 0 or -1 for an absent id or version.
@@ -35,6 +36,19 @@ impl Catalog {
     /// The version that a registration would return without writing. Blocks while it parses.
     pub fn registered(&self, subject: &Subject, body: &SchemaBody, normalize: bool) -> Option<StoredVersion> {
         self.existing(subject, body, &self.candidate(subject, body, normalize).ok()?)
+    }
+
+    /// A new text is compared with every version, which parses each one once after a load.
+    fn compute_forms(&self, subject: &Subject, candidate: &Candidate) -> Result<()> {
+        let versions = self.copy_versions(subject, Deleted::Include).unwrap_or_default();
+        let deadline = Instant::now() + self.time_slice;
+        for old in versions.iter().filter(|old| old.schema.format == candidate.schema.format) {
+            let is_new = old.schema.forms[usize::from(candidate.normalize)].get().is_none();
+            if is_new && self.form(&old.schema, candidate.normalize).is_some() {
+                check_deadline(deadline)?;
+            }
+        }
+        Ok(())
     }
 
     fn existing(&self, subject: &Subject, body: &SchemaBody, candidate: &Candidate) -> Option<StoredVersion> {
@@ -53,6 +67,7 @@ impl Decision<'_> {
     pub(super) fn register(&mut self, subject: &Subject, body: &SchemaBody, normalize: bool) -> Result<StoredVersion> {
         let catalog = self.catalog;
         let candidate = catalog.candidate(subject, body, normalize)?;
+        catalog.compute_forms(subject, &candidate)?;
         if let Some(existing) = catalog.existing(subject, body, &candidate) {
             return Ok(existing);
         }
@@ -82,7 +97,7 @@ impl Decision<'_> {
 
         let parsed = catalog.parse(&candidate.schema, Strictness::New)?;
         let live = catalog.copy_versions(subject, Deleted::Exclude).unwrap_or_default();
-        let problems = catalog.incompatibilities(subject, &candidate, &parsed, &live);
+        let problems = catalog.incompatibilities(subject, &candidate, &parsed, &live, catalog.time_slice)?;
         if !problems.is_empty() {
             return Err(Code::Incompatible.error(format!(
                 "The schema is incompatible with an earlier schema for subject {}: {}",

@@ -7,6 +7,8 @@
 //!   of the last write, that is the same in all backups of an epoch, however they are compacted.
 //!   If a marker is itself lost, as when one backup is restored twice, only the seconds separate
 //!   the two ranges: the first must have used at most one id per second.
+//! - **An import leaves a gap** of [`IMPORT_GAP`] ids, which its source may have hard-deleted or
+//!   may still assign.
 //! - **If another registry gave an id several schemas**, each version keeps its own. The id serves
 //!   the pinned or else the first one, while a version has it. A rewritten version moves to the end
 //!   of the log, so a pin precedes it.
@@ -22,6 +24,8 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 const SKIPPED_IDS: i32 = 100_000;
+/// Well below [`SKIPPED_IDS`], so that a restore also skips the ids after a lost gap.
+const IMPORT_GAP: i32 = 10_000;
 /// About 16 years. It keeps a wrong clock from using up all ids.
 const SKIPPED_SECONDS_MAX: i64 = 500_000_000;
 /// 2026-01-01, from which an empty log counts seconds.
@@ -148,6 +152,20 @@ impl Ids {
         let highest = top.map(|(id, name)| (name.to_owned(), id.saturating_add(skip))).collect();
         let floor = descending.next().map_or(0, |(id, _)| id).max(previous.map_or(0, |marker| marker.floor));
         Some(Marker { id_epoch, time_ms: now_ms, highest, floor: floor.saturating_add(skip) })
+    }
+
+    /// Like [`Self::due_marker`], with a gap above the ids of `imported`.
+    pub fn import_marker(&self, imported: &Self, conditions: &Conditions) -> Option<Marker> {
+        let mut marker = self.due_marker(conditions).or_else(|| self.marker.clone())?;
+        for context in imported.contexts() {
+            let end = imported.highest(context).saturating_add(IMPORT_GAP).max(skipped(context, Some(&marker)));
+            if marker.highest.len() < MARKER_CONTEXTS || marker.highest.contains_key(context) {
+                marker.highest.insert(context.to_owned(), end);
+            } else {
+                marker.floor = end;
+            }
+        }
+        (self.marker.as_ref() != Some(&marker)).then_some(marker)
     }
 
     fn entry_or_insert(&mut self, context: &Arc<str>, id: i32, digest: Digest) -> &mut Entry {

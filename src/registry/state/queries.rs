@@ -7,6 +7,7 @@ use crate::change::Version;
 use crate::error::{Code, RegistryError, Result};
 use crate::subject::{DEFAULT_CONTEXT, Subject};
 use rookery_api::SubjectSummary;
+use rookery_schema::limits::REFERENCES;
 use rookery_schema::wire::SchemaId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -176,6 +177,17 @@ impl State {
     /// What a reference resolves to. Rookery stores numbers, but other registries also store -1.
     pub(crate) fn resolve(&self, target: &VersionKey) -> Option<&StoredVersion> {
         if target.1 == -1 { self.latest(&target.0, Deleted::Exclude) } else { self.versions.get(target) }
+    }
+
+    /// Whether `target` is among the first [`REFERENCES`] direct and indirect references of `root`.
+    pub(crate) fn depends_on(&self, root: &StoredVersion, target: &StoredVersion) -> bool {
+        let mut reached = BTreeSet::new();
+        let mut pending = vec![root];
+        while let Some(StoredVersion { schema, .. }) = pending.pop().filter(|_| reached.len() < REFERENCES) {
+            let used = schema.references.iter().filter_map(|reference| self.resolve(&schema.target(reference)));
+            pending.extend(used.filter(|version| reached.insert(version.key())));
+        }
+        reached.contains(&target.key())
     }
 
     /// The versions that reference `target` directly, also soft-deleted ones.

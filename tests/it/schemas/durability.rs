@@ -123,7 +123,7 @@ fn a_known_id_is_served_when_the_claim_changes_without_a_leader() {
     let controller = Client::plain(&cluster, 0);
     assert_eq!(name_of(&controller, add(&controller, "first")), "first");
     cluster.kill(1);
-    controller.ok("POST", "/admin/v1/schemas/skip-ids", "{}");
+    controller.ok("POST", "/admin/v1/schemas/release", "{}");
     assert_eq!(name_of(&controller, 1), "first");
 }
 
@@ -218,4 +218,27 @@ fn a_mirrored_topic_is_served_and_adopted_after_its_promotion() {
     target.post(0, "/admin/v1/schemas/adopt");
     assert_eq!([1, 2].map(|id| name_of(&new, id)), ["first", "second"]);
     assert!(add(&new, "third") > SKIPPED);
+}
+
+#[test]
+fn every_skip_adds_to_a_pending_one() {
+    let cluster = Cluster::start(1);
+    let client = Client::plain(&cluster, 0);
+    add(&client, "first");
+    for action in ["release", "adopt", "skip-ids", "skip-ids"] {
+        client.ok("POST", &format!("{STATUS}/{action}"), "{}");
+    }
+    assert_eq!(add(&client, "next") / SKIPPED, 3);
+}
+
+#[test]
+fn an_import_leaves_a_gap_for_the_other_ids_of_its_source() {
+    let cluster = Cluster::start(1);
+    let client = Client::plain(&cluster, 0);
+    for (id, name, next) in [(7, "early", 10_008), (8, "late", 10_009)] {
+        let version = json!({ "subject": name, "version": 1, "id": id, "schema": avro(&[name]) });
+        client.ok("POST", "/admin/v1/schemas/import", json!({ "schemas": [version] }));
+        assert_eq!(add(&client, &format!("after_{name}")), next);
+    }
+    assert_eq!(register(&client, ":.other:s", "AVRO", &avro(&[])), 1);
 }

@@ -170,3 +170,34 @@ fn a_full_registry_refuses_the_runaway_subject_first_and_allows_deletion() {
     registry.purge("runaway");
     assert!(registry.catalog.read().bytes() < 40_000);
 }
+
+#[test]
+fn an_interrupted_registration_continues_only_with_the_same_inputs() {
+    let mut registry = Fixture::new();
+    registry.configure("a", json!({ "compatibility": "BACKWARD_TRANSITIVE" }));
+    registry.import(&[1, 2, 3].map(|number| entry("a", number, number, avro(number)))).unwrap();
+    registry.catalog.time_slice = std::time::Duration::ZERO;
+    let finish = |registry: &mut Fixture, body: SchemaBody| {
+        let mut results = (0..20).map(|_| registry.register("a", body.clone()).map(|(_, version)| version)).enumerate();
+        results.find(|(_, result)| *result != Err(Code::Unavailable)).unwrap()
+    };
+    assert_eq!(finish(&mut registry, avro(4)), (5, Ok(4)), "after each form, and between the comparisons");
+    for _ in 0..3 {
+        assert_eq!(registry.register("a", avro(5)), Err(Code::Unavailable));
+    }
+    registry.import(&[entry("a", 5, 5, text(r#""int""#))]).unwrap();
+    assert_eq!(finish(&mut registry, avro(5)).1, Err(Code::Incompatible));
+}
+
+#[test]
+fn concurrent_requests_parse_a_large_schema_once() {
+    let fields: Vec<_> = (0..3000).map(|number| json!({ "name": format!("field{number}"), "type": "int" })).collect();
+    let body = text(&json!({ "type": "record", "name": "R", "fields": fields }).to_string());
+    let schema = crate::StoredSchema::new(".", body).unwrap();
+    let catalog = Catalog::new(0);
+    std::thread::scope(|scope| {
+        let threads = [(); 2].map(|()| scope.spawn(|| catalog.parsed(&schema).unwrap()));
+        let [first, second] = threads.map(|thread| thread.join().unwrap());
+        assert!(std::sync::Arc::ptr_eq(&first, &second));
+    });
+}

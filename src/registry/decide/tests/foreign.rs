@@ -89,3 +89,28 @@ fn stored_digests_never_change() {
     assert_eq!(schema.guid().simple().to_string(), "ef524ea1b91e73173d938ade36c1db32");
     assert_eq!(schema.digest.simple().to_string(), "0cb5a56120796316a9272e796fbb8639");
 }
+
+#[test]
+fn a_cycle_of_subjects_can_be_deleted_after_its_other_referrers() {
+    let mut registry = Fixture::new();
+    for (id, subject, target) in [(1, "a", "b"), (2, "b", "c"), (3, "c", "a"), (4, "outside", "a")] {
+        registry.foreign_version(json!({}), entry(subject, 1, id, referencing(target, 1)));
+    }
+    for permanent in [false, true] {
+        assert_eq!(registry.delete("a", permanent), Err(Code::ReferenceExists));
+        for subject in ["outside", "a", "b", "c"] {
+            registry.delete(subject, permanent).unwrap();
+        }
+    }
+}
+
+#[test]
+fn markers_and_pins_have_keys_that_karapace_treats_as_canonical() {
+    let mut registry = Fixture::new();
+    registry.register("a", avro(1)).unwrap();
+    registry.purge("a");
+    registry.compact_and_restart();
+    let keys: Vec<_> = registry.log.iter().map(|record| String::from_utf8_lossy(&record.key).into_owned()).collect();
+    let key = |subject: &str| format!(r#"{{"keytype":"NOOP","subject":"{subject}","magic":0}}"#);
+    assert_eq!(keys, ["__rookery_marker", "__rookery_pin:1:."].map(key));
+}

@@ -23,7 +23,8 @@ fn apply(catalog: &Catalog, record: &Record) {
 }
 
 fn replay(log: &[Record]) -> Catalog {
-    let catalog = Catalog::new(CACHE_BYTES);
+    let mut catalog = Catalog::new(CACHE_BYTES);
+    catalog.time_slice = std::time::Duration::from_secs(3600);
     log.iter().for_each(|record| apply(&catalog, record));
     catalog
 }
