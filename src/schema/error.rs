@@ -2,6 +2,9 @@
 
 use thiserror::Error;
 
+/// A longer path in a [`PayloadError`] loses its start, which keeps each error cheap.
+const PATH_BYTES: usize = 500;
+
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SchemaError {
     /// Also a schema beyond the limits.
@@ -41,6 +44,12 @@ impl PayloadError {
 
     /// Prepends a field name, or an index such as `[2]`, while the error unwinds.
     pub(crate) fn within(mut self, parent: &str) -> Self {
+        if self.field.len() > PATH_BYTES {
+            if !self.field.starts_with('…') {
+                self.field.insert(0, '…');
+            }
+            return self;
+        }
         let dot = if self.field.is_empty() || self.field.starts_with('[') { "" } else { "." };
         self.field = format!("{}{dot}{}", excerpt(parent), self.field);
         self

@@ -18,6 +18,8 @@ pub const PAYLOAD_DEPTH: usize = 100;
 pub const AVRO_VALUES: u64 = 1024;
 /// Further fields and items for each byte of an Avro payload.
 pub const AVRO_VALUES_PER_BYTE: u64 = 16;
+/// The keys and values in a JSON payload that is validated. Each takes memory.
+pub const JSON_VALUES: usize = 1_000_000;
 /// The JSON that a payload is decoded to, or encoded from.
 pub const DECODED_BYTES: usize = 8 << 20;
 /// Comparisons in one compatibility check. A check that needs more reports an incompatibility.

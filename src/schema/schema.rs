@@ -47,7 +47,7 @@ pub struct Reference<'a> {
 pub enum Strictness {
     /// For a schema that is being registered.
     New,
-    /// Tolerates what other registries have accepted, such as an invalid Avro default.
+    /// Tolerates what other registries have accepted, such as an invalid Avro name.
     Stored,
 }
 
@@ -151,7 +151,11 @@ impl Schema {
             _ => vec![Incompatibility {
                 rule: "SCHEMA_TYPE_CHANGED",
                 field: "schemaType".to_owned(),
-                problem: format!("the reader is {}, and the writer is {}", self.format().name(), writer.format().name()),
+                problem: format!(
+                    "the reader is {}, and the writer is {}",
+                    self.format().name(),
+                    writer.format().name()
+                ),
                 remedy: "use a new subject, or set the compatibility level to NONE".to_owned(),
             }],
         }

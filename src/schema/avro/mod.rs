@@ -9,7 +9,6 @@ mod branch;
 mod compatibility;
 mod decimal;
 mod decode;
-mod defaults;
 mod document;
 mod encode;
 mod parse;

@@ -2,15 +2,18 @@
 //!
 //! A name can be used before its definition in the same text, and can be defined again with the
 //! same structure. [`Strictness::Stored`], which also applies to references, accepts what older
-//! releases of Avro did: any characters in names, invalid defaults, and `{"type":"SomeName"}`.
+//! releases of Avro did: any characters in names, and `{"type":"SomeName"}`.
+//!
+//! As in Confluent's registry, a namespace can have any characters, and a field's default need not
+//! match its type. Connectors generate both. Encoding reports such a default if it needs it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::AvroSchema;
 use super::decimal::Decimal;
 use super::document::{Json, KeyOrder, Member, write_members};
 use super::types::{Enum, Field, Kind, Name, Node, NodeId, PRIMITIVES, Record, SortedIndex, Union, primitive};
-use super::{AvroSchema, defaults};
 use crate::error::excerpt;
 use crate::limits::{AVRO_NAME_BYTES, SCHEMA_DEPTH};
 use crate::{Reference, Strictness};
@@ -29,9 +32,6 @@ pub fn parse(text: &str, references: &[Reference<'_>], strictness: Strictness) -
     let first_own = parser.nodes.len();
     parser.strict = strictness == Strictness::New;
     let root = parser.document(text)?;
-    if parser.strict {
-        defaults::check(&parser.nodes, first_own)?;
-    }
     parser.nodes.shrink_to_fit();
     Ok(AvroSchema { nodes: parser.nodes, root, first_own, canonical: String::new() })
 }
@@ -126,9 +126,7 @@ impl Parser {
     fn definition(&mut self, json: &Json, keyword: &str, space: &Arc<str>) -> Result<NodeId, String> {
         let space = json.text("namespace").map_or_else(|| space.clone(), Arc::from);
         let name = self.name(required_text(json, "name")?, &space)?;
-        if !name.space.is_empty() {
-            name.space.split('.').try_for_each(|part| self.check_name(part))?;
-        } else if primitive(&name.simple).is_some() {
+        if name.space.is_empty() && primitive(&name.simple).is_some() {
             return Err(format!("{name} is the name of a primitive type"));
         }
         let first = self.defined.get(&name).copied();
@@ -188,7 +186,7 @@ impl Parser {
         let field = Field {
             name: name.into(),
             node,
-            default: json.get("default").map(|default| defaults::coerce(&self.nodes[node].kind, default)),
+            default: json.get("default").map(|default| self.default_value(node, default)).transpose()?,
             aliases: aliases(json, |alias| check_length(alias).map(|()| alias.to_owned()))?,
             doc: json.text("doc").map(Box::from),
             order: order.ok_or("\"order\" must be ascending, descending or ignore")?,
@@ -196,6 +194,16 @@ impl Parser {
         };
         self.path.pop();
         Ok(field)
+    }
+
+    /// A floating-point field can give its default as a string, which Java's parser must convert.
+    fn default_value(&self, node: NodeId, default: &Json) -> Result<Json, String> {
+        let is_float = matches!(self.nodes[node].kind, Kind::Float | Kind::Double);
+        match default.as_str().filter(|_| is_float).map(|text| text.trim().parse::<f64>()) {
+            Some(Ok(value)) if value.is_finite() => Ok(Json::Number(format!("{value:?}").into())),
+            Some(Err(_)) if self.strict => Err("the default is not a number".to_owned()),
+            _ => Ok(default.clone()),
+        }
     }
 
     fn name(&self, text: &str, space: &Arc<str>) -> Result<Name, String> {

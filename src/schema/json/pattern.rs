@@ -10,6 +10,8 @@ use regex::{Regex, RegexBuilder};
 
 const SOURCE_BYTES: usize = 4096;
 const GROUP_DEPTH: usize = 20;
+/// Groups, repetitions and sequences inside each other. The compiler recurses on them.
+const NESTING: u32 = 50;
 /// The library does not report the size of an automaton, so these limits are tried in turn.
 const SIZES: [usize; 3] = [8 << 10, 64 << 10, 512 << 10];
 /// The sizes of all attempts for one schema, which bounds both memory and time.
@@ -64,7 +66,7 @@ impl Patterns {
             }
             self.attempted = attempted;
             let Ok(translated) = jsonschema_regex::to_standard_regex(source) else { break };
-            match RegexBuilder::new(&translated).size_limit(size).dfa_size_limit(2 * size).build() {
+            match RegexBuilder::new(&translated).nest_limit(NESTING).size_limit(size).dfa_size_limit(2 * size).build() {
                 Ok(matcher) => pattern = Pattern { matcher: Some(matcher), size, ..pattern },
                 Err(regex::Error::CompiledTooBig(_)) => continue,
                 Err(_) => {}

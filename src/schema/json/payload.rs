@@ -13,7 +13,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visi
 
 use super::number::Number;
 use crate::PayloadError;
-use crate::limits::PAYLOAD_DEPTH;
+use crate::limits::{JSON_VALUES, PAYLOAD_DEPTH};
 
 /// `end` is the index after a container's contents. A member is a string followed by a value.
 pub enum Token<'a> {
@@ -130,6 +130,9 @@ impl<'a> DeserializeSeed<'a> for Append<'_, 'a> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'a>>(self, deserializer: D) -> Result<(), D::Error> {
+        if self.tokens.len() == JSON_VALUES {
+            return Err(D::Error::custom(format!("more than {JSON_VALUES} keys and values")));
+        }
         deserializer.deserialize_any(self)
     }
 }

@@ -1,4 +1,4 @@
-//! Validates a payload in time that is linear in the sizes of payload and schema.
+//! Validates a payload in time that is linear in its size.
 //!
 //! All work is counted in steps. A payload that exceeds the steps or the depth is refused. The
 //! results of expensive subschemas are cached, so recursive unions stay far below the limit.
@@ -17,6 +17,10 @@ use crate::PayloadError;
 /// Subschemas that are being applied at once. A debug build takes 3.5 KiB of stack for each.
 pub const DEPTH: usize = 320;
 const STEPS_PER_BYTE: usize = 200;
+/// A large schema gets further steps up to this, since a batch can have many tiny payloads.
+const STEPS_PER_BYTE_MAX: usize = 1000;
+/// For a payload of any size. Callers can check their deadlines only between payloads.
+const STEPS_MAX: usize = 100_000_000;
 /// A result that took fewer steps is not cached.
 const CACHED_STEPS: usize = 256;
 const CACHED_RESULTS: usize = 50_000;
@@ -24,7 +28,8 @@ const CACHED_RESULTS: usize = 50_000;
 const SCANNED_NAMES: usize = 24;
 
 pub fn validate(graph: &Graph, payload: &Payload<'_>, bytes: usize) -> Result<(), PayloadError> {
-    let mut validation = Validation::new(graph, payload, 8 * graph.weight + STEPS_PER_BYTE * (bytes + 100), 0);
+    let steps = (8 * graph.weight + STEPS_PER_BYTE * (bytes + 100)).min(STEPS_PER_BYTE_MAX * (bytes + 5));
+    let mut validation = Validation::new(graph, payload, steps.min(STEPS_MAX), 0);
     let result = validation.apply(ROOT, 0, &mut []);
     if validation.steps == 0 {
         return Err(PayloadError::new("validation against this schema exceeds the limit on steps or depth"));

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The file name of every schema, which is also the one that the Python client assigns.
 const ROOT: &str = "default";
+const META: &str = "confluent/meta.proto";
 
 /// Returns the linked file, and a header with its name, its syntax and its imports as declared.
 pub fn link(text: &str, references: &[Reference<'_>]) -> Result<(FileDescriptor, FileDescriptorProto), SchemaError> {
@@ -46,9 +47,21 @@ struct Linker {
 }
 
 impl Linker {
-    fn add(&mut self, name: &str, source: Source) -> Result<FileDescriptorProto, SchemaError> {
+    /// Kafka Connect's converter uses Confluent's options without importing them.
+    fn needs_meta(&self, source: &Source) -> bool {
+        let declared_elsewhere = source.file.package() == "confluent"
+            || !self.exports.contains_key(META) && self.pool.get_message_by_name("confluent.Meta").is_some();
+        let text = String::from_utf8_lossy(&source.encoded);
+        let is_used = |scope: &&str| text.contains(&format!("confluent.{scope}_meta"));
+        !declared_elsewhere && ["file", "message", "field", "enum", "enum_value"].iter().any(is_used)
+    }
+
+    fn add(&mut self, name: &str, mut source: Source) -> Result<FileDescriptorProto, SchemaError> {
         at_most(name.len(), NAME_BYTES, "bytes in an import path")?;
         self.guard.check(&source)?;
+        if self.needs_meta(&source) {
+            source.file.dependency.push(META.to_owned());
+        }
         let mut header = FileDescriptorProto {
             name: Some(name.to_owned()),
             syntax: source.file.syntax.filter(|syntax| syntax == "proto3"),

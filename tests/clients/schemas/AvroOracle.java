@@ -29,7 +29,7 @@ public class AvroOracle {
 
     private static Schema parse(String text) {
         try {
-            return new Schema.Parser().parse(text);
+            return new Schema.Parser().setValidateDefaults(false).parse(text);
         } catch (RuntimeException error) {
             // The library fails on a default that contains its own record, which can be valid.
             if ("Schema fields not set yet".equals(error.getMessage())) {

@@ -92,6 +92,8 @@ fn invalid_payloads_are_refused_with_their_field() {
 
 #[test]
 fn expansion_is_bounded() {
+    let endless = schema(&record("R", &[&format!("{}='R'", "x".repeat(200))]));
+    assert!(endless.validate(b"").unwrap_err().field.len() < 1000);
     assert_fails(chain(60, &[]).validate(b""), "too many values");
     assert_fails(chain(60, &[&format!("x='float','default':0.{}", "1".repeat(900))]).encode("{}"), "steps");
     assert_fails(schema(PRICE).decode(&[b"\x02\x80\x10", &[1; 1024][..]].concat()), "digits");

@@ -46,8 +46,8 @@ fn invalid_schemas_are_refused_with_a_reason() {
 #[test]
 fn stored_schemas_may_break_newer_rules() {
     for (text, problem) in [
-        (record("R", &["x='string','default':null"]), "field R.x: the default"),
-        (record("my-db.R", &[]), "my-db"),
+        (record("R", &["x='float','default':'a'"]), "field x: the default"),
+        (record("db.my-table", &[]), "my-table"),
         (record("R", &["x=['null',{'type':'R'}]"]), "only its name"),
     ] {
         assert_fails(parse(&text, &[], New), problem);
@@ -82,8 +82,9 @@ fn deep_schemas_fit_the_stack() {
 }
 
 #[test]
-fn ambiguous_defaults_take_bounded_time() {
-    let default = format!("y='A','default':{}0{}", "{'x':".repeat(60), "}".repeat(60));
-    let types = format!("[{},{}]", record("A", &["x=['A','B']"]), record("B", &["x=['A','B']"]));
-    assert_fails(parse(&record("R", &[&default]), &[&types], New), "steps");
+fn defaults_and_namespaces_of_connectors_are_accepted() {
+    let old = schema(&record("my-db.2024.Value", &[]));
+    let new = schema(&record("my-db.2024.Value", &["x='string','default':null", "y=['null','int'],'default':'0'"]));
+    assert_eq!(new.check_reads(&old), []);
+    assert_fails(new.encode("{}"), "field x: it is missing, and its default is invalid");
 }

@@ -86,19 +86,30 @@ impl<'a> Check<'a> {
             // The caller then splits the writer's union once, instead of once for each branch.
             return narrowed.into();
         }
+        let chosen = written.chosen.last();
+        let assumed_distinct = written.types == types::OBJECT || chosen.is_some_and(|(union, _)| union.exclusive);
+        let may_overlap = !exclusive || self.lenient || self.tolerant && assumed_distinct;
+        // An unchanged branch is the likely match, and much cheaper to find.
+        let unchanged = chosen.and_then(|(_, theirs)| branches.iter().find(|id| self.same(**id, *theirs)));
+        if may_overlap && unchanged.is_some() {
+            return Findings::default();
+        }
         let mut candidates = branches.to_vec();
         candidates.retain(|id| !self.disjoint(*id, written, DISJOINT_LEVELS));
         if let [only] = candidates[..] {
             return self.reads(only, written);
         }
-        // An unchanged branch is the likely match, and much cheaper to find.
-        let unchanged =
-            written.chosen.last().and_then(|(_, theirs)| candidates.iter().find(|id| self.same(**id, *theirs)));
         let Some(found) = unchanged.or_else(|| candidates.iter().find(|id| self.reads(**id, written).is_empty()))
         else {
-            return narrowed.into();
+            // If no branch was removed, the one at the same position can name the changed property.
+            let position = chosen.and_then(|(union, theirs)| {
+                let all = self.branches(*union);
+                (all.len() <= branches.len()).then(|| all.iter().position(|id| id == theirs))?
+            });
+            let counterpart = position.map(|at| branches[at]).filter(|id| candidates.contains(id));
+            return counterpart.map_or_else(|| narrowed.into(), |id| self.reads(id, written));
         };
-        if exclusive && !self.lenient && !candidates.iter().all(|id| id == found || self.excludes(*id, written)) {
+        if !may_overlap && !candidates.iter().all(|id| id == found || self.excludes(*id, written)) {
             return Rule::Overlap.into();
         }
         Findings::default()

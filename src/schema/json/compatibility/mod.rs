@@ -1,9 +1,11 @@
 //! Proves that a reader accepts every value that a writer allows, or reports an incompatibility.
 //!
 //! Each keyword of the reader must follow from the writer's keywords, so it is always safe to
-//! ignore one of the writer's. There are two exceptions to the guarantee:
+//! ignore one of the writer's. There are three exceptions to the guarantee:
 //!
 //! - The reader may require a property that has a default.
+//! - An object, or a value from the writer's `oneOf`, is assumed to match only one branch of the
+//!   reader's `oneOf`. Otherwise no event type could be added to a union of open objects.
 //! - [`Policy::Lenient`] assumes that an open writer sends no undeclared property, and reads
 //!   `oneOf` as `anyOf`.
 //!
@@ -26,9 +28,16 @@ use crate::{Incompatibility, Policy};
 const DEPTH: usize = 200;
 
 pub fn check(reader: &Graph, writer: &Graph, policy: Policy) -> Vec<Incompatibility> {
-    let mut check = Check { lenient: policy == Policy::Lenient, defaults: true, ..Check::exact(reader, writer) };
+    let mut check = Check { lenient: policy == Policy::Lenient, tolerant: true, ..Check::exact(reader, writer) };
     let findings = check.reads_all(ROOT, [ROOT]);
     if check.steps == 0 { Rule::TooComplex.into() } else { findings }.report()
+}
+
+/// Whether the check succeeds without its exceptions.
+#[cfg(test)]
+pub fn includes(reader: &Graph, writer: &Graph) -> bool {
+    let mut check = Check::exact(reader, writer);
+    check.reads_all(ROOT, [ROOT]).is_empty() && check.steps > 0
 }
 
 /// A set of the writer's values: those of `types` that match all `parts`.
@@ -60,7 +69,8 @@ struct Check<'a> {
     reader: &'a Graph,
     writer: &'a Graph,
     lenient: bool,
-    defaults: bool,
+    /// Whether the first two exceptions apply.
+    tolerant: bool,
     /// What is left. At 0, results are meaningless.
     steps: usize,
     depth: usize,
@@ -76,7 +86,7 @@ impl<'a> Check<'a> {
             reader,
             writer,
             lenient: false,
-            defaults: false,
+            tolerant: false,
             steps: CHECK_STEPS,
             depth: 0,
             results: HashMap::new(),

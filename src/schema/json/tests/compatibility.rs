@@ -97,8 +97,47 @@ fn a_union_of_events_can_grow() {
         json!({"oneOf": (0..count).map(event).collect::<Vec<_>>()})
     };
     assert_eq!(rules(&events(151, &["kind"]), &events(150, &["kind"]), Policy::Strict), [""; 0]);
-    assert_eq!(rules(&events(2, &[]), &events(1, &[]), Policy::Strict), ["ONE_OF_BRANCHES_OVERLAP"]);
-    assert!(rules(&events(2, &[]), &events(1, &[]), Policy::Lenient).is_empty());
+}
+
+#[test]
+fn events_need_no_discriminator() {
+    let event = |n: usize, kind: &str| {
+        let names: Vec<_> = (0..10).map(|field| format!("e{n}f{field}")).collect();
+        let properties: Value = names.iter().map(|name| (name, json!({"type": kind}))).collect();
+        json!({"type": "object", "properties": properties, "required": names})
+    };
+    let events = |count, kind| {
+        let branches: Value = (0..count).map(|n| json!({"$ref": format!("#/$defs/{n}")})).collect();
+        json!({"oneOf": branches, "$defs": (0..count).map(|n| (n.to_string(), event(n, kind))).collect::<Value>()})
+    };
+    let old = events(2, "integer");
+    for (reader, writer) in
+        [(&old, &event(0, "integer")), (&events(3, "number"), &old), (&events(151, "integer"), &events(150, "integer"))]
+    {
+        assert_eq!(rules(reader, writer, Policy::Strict), [""; 0]);
+        assert_ne!(rules(writer, reader, Policy::Strict), [""; 0]);
+    }
+    assert_eq!(parse(&old).check_reads(&parse(&events(2, "number")), Policy::Strict)[0].field, "$.e0f0");
+}
+
+#[test]
+fn nullable_fields_can_be_added_and_widened() {
+    for union in ["oneOf", "anyOf"] {
+        let nullable = |inner: &Value| json!({union: [{"type": "null", "title": "Not included"}, inner]});
+        let class = |properties| json!({"type": "object", "additionalProperties": false, "properties": properties});
+        let field = |a| class(json!({"a": a, "next": nullable(&json!({"$ref": "#"}))}));
+        for (old, new) in [
+            (json!({"type": "integer"}), json!({"type": "number"})),
+            (json!({"type": "string", "enum": ["A"]}), json!({"type": "string", "enum": ["A", "B"]})),
+            (class(json!({})), class(json!({"b": nullable(&json!({"type": "string"}))}))),
+        ] {
+            let new = field(nullable(&new));
+            for old in [nullable(&old), old].map(field) {
+                assert_eq!(rules(&new, &old, Policy::Strict), [""; 0], "{old}");
+                assert_ne!(rules(&old, &new, Policy::Strict), [""; 0], "{old}");
+            }
+        }
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 use super::{DRAFT_2020, JsonSchema, parse_with};
+use crate::json::compatibility::includes;
 use crate::testing::{mutate, seeds};
 use crate::{Policy, Strictness};
 
@@ -113,7 +114,10 @@ fn validation_is_correct_and_a_compatible_reader_accepts_all_that_the_writer_doe
         for (reader_text, reader, read) in &versions {
             for (writer_text, writer, written) in &versions {
                 let case = || format!("seed {seed}: reader {reader_text}, writer {writer_text}");
-                if reader.check_reads(writer, Policy::Strict).is_empty() {
+                let included = includes(&reader.graph, &writer.graph);
+                let accepted = reader.check_reads(writer, Policy::Strict).is_empty();
+                assert!(accepted == included || accepted && reader.canonical().contains("oneOf"), "{}", case());
+                if included {
                     let lost = (0..instances.len()).find(|index| written[*index] && !read[*index]);
                     assert_eq!(lost.map(|index| &instances[index]), None, "{}", case());
                     assert_eq!(reader.check_reads(writer, Policy::Lenient), [], "{}", case());

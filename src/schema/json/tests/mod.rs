@@ -183,6 +183,18 @@ fn deep_payloads_take_bounded_time_and_stack() {
 }
 
 #[test]
+fn a_large_schema_cannot_multiply_the_work_for_a_tiny_payload() {
+    assert!(refusal(&json!({"allOf": vec![json!({"minimum": 0}); 9000]}), "0").contains("limit"));
+    assert_eq!(refusal(&json!({"oneOf": (0..1000).map(|n| json!({"const": n})).collect::<Value>()}), "10"), "");
+}
+
+#[test]
+fn the_values_in_a_payload_are_limited() {
+    let payload = format!("[{}0]", "0,".repeat(crate::limits::JSON_VALUES));
+    assert!(refusal(&json!({}), &payload).contains("keys and values"));
+}
+
+#[test]
 fn checks_take_bounded_time_and_stack() {
     on_small_stack(|| {
         let links: [fn(Value) -> Value; 4] = [

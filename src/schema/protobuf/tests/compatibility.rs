@@ -12,6 +12,8 @@ fn changes_follow_the_rules() {
     for (writer, reader, expected) in [
         ("optional int32 a = 1; optional M b = 2;", "repeated E c = 1; optional M d = 3;", ""),
         ("repeated string a = 1;", "optional bytes a = 1;", ""),
+        ("optional bool a = 1; optional E b = 2;", "optional uint64 a = 1; optional int32 b = 2;", ""),
+        ("repeated M a = 1; map<bool, M> b = 2; enum F { Y = 0; }", "optional M a = 1; reserved 2;", ""),
         ("map<string, M> a = 1;", "map<string, M> b = 1;", ""),
         ("optional M a = 1;", "oneof o { M a = 1; M b = 2; }", ""),
         ("optional int32 a = 1;", "optional sint32 a = 1;", "FIELD_SCALAR_KIND_CHANGED M.a"),

@@ -132,3 +132,13 @@ fn mutated_schemas_are_refused_or_reach_a_fixpoint() {
         }
     }
 }
+
+#[test]
+fn confluents_options_need_no_import() {
+    let text = "syntax = 'proto3'; package db.shop; message Value {
+        int32 a = 1 [(confluent.field_meta) = { params: [{ value: 'int16', key: 'connect.type' }] }];
+        repeated BEntry b = 2; message BEntry { option map_entry = true; string key = 1; string value = 2; } }";
+    let parsed = schema(text);
+    assert!(parsed.canonical().contains("int16") && parsed.canonical().contains("confluent/meta.proto"));
+    assert_eq!(schema(&parsed.serialized()).canonical(), parsed.canonical());
+}
