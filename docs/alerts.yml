@@ -241,6 +241,13 @@ groups:
         annotations:
           summary: "Records on {{ $labels.instance }} were deleted before a share group finished them"
           what_to_do: "Add consumers, or keep the topic's retention above the group's lag and delays"
+      - alert: RookerySchemaRegistryNearlyFull
+        expr: max by (job) (rookery_schema_registry_bytes / rookery_schema_registry_limit_bytes) > 0.8
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Schemas take over 80% of schema.registry.max.bytes"
+          what_to_do: "`rookery schema status` names the largest subject; delete versions permanently, or raise the limit"
       - alert: RookeryMirrorStopped
         expr: max by (job, mirror) (rookery_mirror_topics{state="stopped"}) > 0
         for: 2m
