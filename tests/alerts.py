@@ -163,6 +163,9 @@ threshold("QueueStalled", NODE, "share_partitions_stalled", good=BLIP)
 threshold("QueueStateRefused", NODE, "share_state_writes_refused_total", *GROWS)
 threshold("QueueRecordsRemoved", NODE, "share_records_removed_total", *GROWS)
 
+limit = ["schema_registry_limit_bytes 100x40"]
+threshold("SchemaRegistryNearlyFull", CLUSTER, "schema_registry_bytes", bad="81x40", good="80x40", beside=limit)
+
 MIRROR = f"{CLUSTER},mirror=m"
 paused = ["mirror_topics{mirror=m,state=paused} 1x40"]
 threshold("MirrorStopped", MIRROR, "mirror_topics{mirror=m,state=stopped}", good=BLIP, beside=paused)

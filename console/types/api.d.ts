@@ -513,6 +513,66 @@ export interface paths {
       responses: { 200: { content: { "application/json": Schemas["Moves"] } } };
     };
   };
+  "/admin/v1/schemas": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["RegistryStatus"] } } };
+    };
+  };
+  "/admin/v1/schemas/adopt": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/schemas/import": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["ImportSchemas"] } };
+      responses: { 200: { content: { "application/json": Schemas["ImportedSchemas"] } } };
+    };
+  };
+  "/admin/v1/schemas/release": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/schemas/skip-ids": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/schemas/subjects": {
+    get: {
+      parameters: {
+        path?: never;
+        query?: {
+          search?: string;
+          order?: string;
+          offset?: number;
+          limit?: number;
+          sort?: string;
+          type?: string;
+          deleted?: boolean;
+        };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SubjectList"] } } };
+    };
+  };
+  "/admin/v1/schemas/subjects/{subject}/diff": {
+    get: {
+      parameters: { path: { subject: string }; query?: { from?: number; to?: number } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SchemaDiff"] } } };
+    };
+  };
   "/admin/v1/scrub": {
     get: {
       parameters: { path?: never; query?: never };
@@ -673,6 +733,71 @@ export interface paths {
       responses: { 200: { content: { "application/json": Schemas["Why"] } } };
     };
   };
+  "/compatibility/subjects/{subject}/versions": {
+    post: {
+      parameters: { path: { subject: string }; query?: { normalize?: boolean; verbose?: boolean } };
+      requestBody: { content: { "application/json": Schemas["SchemaBody"] } };
+      responses: { 200: { content: { "application/json": Schemas["SchemaCompatibility"] } } };
+    };
+  };
+  "/compatibility/subjects/{subject}/versions/{version}": {
+    post: {
+      parameters: {
+        path: { subject: string; version: string };
+        query?: { normalize?: boolean; verbose?: boolean };
+      };
+      requestBody: { content: { "application/json": Schemas["SchemaBody"] } };
+      responses: { 200: { content: { "application/json": Schemas["SchemaCompatibility"] } } };
+    };
+  };
+  "/config": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SchemaConfig"] } } };
+    };
+    put: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["SchemaConfig"] } };
+      responses: { 200: { content: { "application/json": Schemas["SchemaConfig"] } } };
+    };
+    delete: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SchemaConfig"] } } };
+    };
+  };
+  "/config/{subject}": {
+    get: {
+      parameters: { path: { subject: string }; query?: { defaultToGlobal?: boolean } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SchemaConfig"] } } };
+    };
+    put: {
+      parameters: { path: { subject: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["SchemaConfig"] } };
+      responses: { 200: { content: { "application/json": Schemas["SchemaConfig"] } } };
+    };
+    delete: {
+      parameters: { path: { subject: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SchemaConfig"] } } };
+    };
+  };
+  "/contexts": {
+    get: {
+      parameters: { path?: never; query?: { contextPrefix?: string; offset?: Int64; limit?: Int64 } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Array<string> } } };
+    };
+  };
+  "/contexts/{context}": {
+    delete: {
+      parameters: { path: { context: string }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
   "/health/in-sync": {
     get: {
       parameters: { path?: never; query?: never };
@@ -707,11 +832,232 @@ export interface paths {
       responses: { 200: { content: { "text/plain": string } } };
     };
   };
+  "/mode": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SchemaMode"] } } };
+    };
+    put: {
+      parameters: { path?: never; query?: { force?: boolean } };
+      requestBody: { content: { "application/json": Schemas["SchemaMode"] } };
+      responses: { 200: { content: { "application/json": Schemas["SchemaMode"] } } };
+    };
+    delete: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SchemaMode"] } } };
+    };
+  };
+  "/mode/{subject}": {
+    get: {
+      parameters: { path: { subject: string }; query?: { defaultToGlobal?: boolean } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SchemaMode"] } } };
+    };
+    put: {
+      parameters: { path: { subject: string }; query?: { force?: boolean } };
+      requestBody: { content: { "application/json": Schemas["SchemaMode"] } };
+      responses: { 200: { content: { "application/json": Schemas["SchemaMode"] } } };
+    };
+    delete: {
+      parameters: { path: { subject: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SchemaMode"] } } };
+    };
+  };
   "/openapi.json": {
     get: {
       parameters: { path?: never; query?: never };
       requestBody?: never;
       responses: { 200: { content: { "application/json": unknown } } };
+    };
+  };
+  "/schemas": {
+    get: {
+      parameters: {
+        path?: never;
+        query?: {
+          subjectPrefix?: string;
+          latestOnly?: boolean;
+          deleted?: boolean;
+          deletedOnly?: boolean;
+          offset?: Int64;
+          limit?: Int64;
+        };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Array<Schemas["SchemaBody"]> } } };
+    };
+  };
+  "/schemas/guids/{guid}": {
+    get: {
+      parameters: { path: { guid: string }; query?: { format?: string; referenceFormat?: string } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SchemaBody"] } } };
+    };
+  };
+  "/schemas/guids/{guid}/ids": {
+    get: {
+      parameters: { path: { guid: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Array<Schemas["ContextId"]> } } };
+    };
+  };
+  "/schemas/ids/{id}": {
+    get: {
+      parameters: {
+        path: { id: string };
+        query?: { subject?: string; format?: string; referenceFormat?: string; fetchMaxId?: boolean };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SchemaBody"] } } };
+    };
+  };
+  "/schemas/ids/{id}/schema": {
+    get: {
+      parameters: {
+        path: { id: string };
+        query?: { subject?: string; format?: string; referenceFormat?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "text/plain": string } } };
+    };
+  };
+  "/schemas/ids/{id}/subjects": {
+    get: {
+      parameters: {
+        path: { id: string };
+        query?: {
+          subject?: string;
+          deleted?: boolean;
+          deletedOnly?: boolean;
+          offset?: Int64;
+          limit?: Int64;
+        };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Array<string> } } };
+    };
+  };
+  "/schemas/ids/{id}/versions": {
+    get: {
+      parameters: {
+        path: { id: string };
+        query?: {
+          subject?: string;
+          deleted?: boolean;
+          deletedOnly?: boolean;
+          offset?: Int64;
+          limit?: Int64;
+        };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Array<Schemas["SubjectVersion"]> } } };
+    };
+  };
+  "/schemas/types": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Array<string> } } };
+    };
+  };
+  "/subjects": {
+    get: {
+      parameters: {
+        path?: never;
+        query?: {
+          subjectPrefix?: string;
+          deleted?: boolean;
+          deletedOnly?: boolean;
+          offset?: Int64;
+          limit?: Int64;
+        };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Array<string> } } };
+    };
+  };
+  "/subjects/{subject}": {
+    post: {
+      parameters: {
+        path: { subject: string };
+        query?: {
+          normalize?: boolean;
+          deleted?: boolean;
+          deletedOnly?: boolean;
+          format?: string;
+          referenceFormat?: string;
+        };
+      };
+      requestBody: { content: { "application/json": Schemas["SchemaBody"] } };
+      responses: { 200: { content: { "application/json": Schemas["SchemaBody"] } } };
+    };
+    delete: {
+      parameters: { path: { subject: string }; query?: { permanent?: boolean } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Array<number> } } };
+    };
+  };
+  "/subjects/{subject}/metadata": {
+    get: {
+      parameters: {
+        path: { subject: string };
+        query?: { deleted?: boolean; deletedOnly?: boolean; format?: string; referenceFormat?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SchemaBody"] } } };
+    };
+  };
+  "/subjects/{subject}/versions": {
+    get: {
+      parameters: {
+        path: { subject: string };
+        query?: { deleted?: boolean; deletedOnly?: boolean; offset?: Int64; limit?: Int64 };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Array<number> } } };
+    };
+    post: {
+      parameters: {
+        path: { subject: string };
+        query?: { normalize?: boolean; format?: string; referenceFormat?: string };
+      };
+      requestBody: { content: { "application/json": Schemas["SchemaBody"] } };
+      responses: { 200: { content: { "application/json": Schemas["SchemaBody"] } } };
+    };
+  };
+  "/subjects/{subject}/versions/{version}": {
+    get: {
+      parameters: {
+        path: { subject: string; version: string };
+        query?: { deleted?: boolean; deletedOnly?: boolean; format?: string; referenceFormat?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SchemaBody"] } } };
+    };
+    delete: {
+      parameters: { path: { subject: string; version: string }; query?: { permanent?: boolean } };
+      requestBody?: never;
+      responses: { 200: { content: { "text/plain": number } } };
+    };
+  };
+  "/subjects/{subject}/versions/{version}/referencedby": {
+    get: {
+      parameters: { path: { subject: string; version: string }; query?: { offset?: Int64; limit?: Int64 } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Array<number> } } };
+    };
+  };
+  "/subjects/{subject}/versions/{version}/schema": {
+    get: {
+      parameters: {
+        path: { subject: string; version: string };
+        query?: { deleted?: boolean; deletedOnly?: boolean; format?: string; referenceFormat?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "text/plain": string } } };
     };
   };
   "/topics": {
@@ -733,6 +1079,20 @@ export interface paths {
       parameters: { path: { topic_name: string; partition_id: number }; query?: never };
       requestBody: { content: { "application/json": Schemas["V2ProduceRequest"] } };
       responses: { 200: { content: { "application/json": Schemas["V2ProduceResponse"] } } };
+    };
+  };
+  "/v1/metadata/id": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": unknown } } };
+    };
+  };
+  "/v1/metadata/version": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": unknown } } };
     };
   };
   "/v3/clusters": {
@@ -1071,7 +1431,7 @@ export interface paths {
     get: {
       parameters: {
         path: { cluster_id: string; share_group_id: string };
-        query?: { page_size?: number; page_token?: string };
+        query?: { page_size?: number; page_token?: string; decode?: boolean };
       };
       requestBody?: never;
       responses: { 200: { content: { "application/json": Schemas["List_DeadLetterData"] } } };
@@ -1119,7 +1479,12 @@ export interface paths {
     get: {
       parameters: {
         path: { cluster_id: string; share_group_id: string; topic_name: string; partition_id: number };
-        query?: { page_size?: number; page_token?: string; state?: Schemas["UnfinishedState"] };
+        query?: {
+          page_size?: number;
+          page_token?: string;
+          state?: Schemas["UnfinishedState"];
+          decode?: boolean;
+        };
       };
       requestBody?: never;
       responses: { 200: { content: { "application/json": Schemas["List_UnfinishedRecord"] } } };
@@ -1253,7 +1618,7 @@ export interface paths {
     get: {
       parameters: {
         path: { cluster_id: string; topic_name: string; partition_id: number };
-        query?: { offset?: Int64; limit?: number };
+        query?: { offset?: Int64; limit?: number; decode?: boolean };
       };
       requestBody?: never;
       responses: { 200: { content: { "application/json": Schemas["List_RecordData"] } } };
@@ -1571,6 +1936,7 @@ interface Schemas {
     partition_id: number;
     topic_name: string;
   };
+  ContextId: { context: string; id: number };
   ControllerSummary: { node_id: number };
   CreateAclRequestDataList: { data: Array<Schemas["AclBinding"]> };
   CreateMirror: {
@@ -1599,6 +1965,7 @@ interface Schemas {
   };
   DeadLetterData: {
     cause: string;
+    decoded?: Schemas["DecodedRecord"] | null;
     delivery_count: number;
     headers: Array<Schemas["RecordHeaderData"]>;
     is_copy: boolean;
@@ -1611,6 +1978,18 @@ interface Schemas {
     value?: Schemas["Data"] | null;
   };
   DeadLetterSource: { offset: Int64; partition_id: number; topic_name: string };
+  DecodedData: {
+    error?: string | null;
+    is_retriable: boolean;
+    json?: string | null;
+    message?: string | null;
+    schema_id?: number | null;
+    schema_type?: string | null;
+    schema_version?: number | null;
+    size?: number | null;
+    subject?: string | null;
+  };
+  DecodedRecord: { key?: Schemas["DecodedData"] | null; value?: Schemas["DecodedData"] | null };
   DeleteQueueRequest: { dry_run?: boolean; keep_topics?: boolean };
   DeleteQueueResponse: { deleted_topics: Array<string>; kept_topics: Array<Schemas["KeptTopic"]> };
   DeletedAcls: { data: Array<Schemas["AclData"]> };
@@ -1631,7 +2010,7 @@ interface Schemas {
     elected: Array<Schemas["ElectedPartition"]>;
     refused: Array<Schemas["RefusedPartition"]>;
   };
-  EmbeddedFormat: "BINARY" | "JSON" | "STRING";
+  EmbeddedFormat: "BINARY" | "JSON" | "STRING" | "AVRO" | "JSONSCHEMA" | "PROTOBUF";
   EntityQuotas: { entity: Record<string, string | null>; limits: Record<string, number> };
   EventPage: { events: Array<Schemas["EventView"]>; next: Int64; oldest?: Int64 | null };
   EventView: {
@@ -1657,6 +2036,7 @@ interface Schemas {
   FoundData: { data: string; size: number; type: string };
   FoundHeader: { name: string; value?: Schemas["FoundData"] | null };
   FoundRecord: {
+    decoded?: Schemas["DecodedRecord"] | null;
     header_count: number;
     headers: Array<Schemas["FoundHeader"]>;
     is_truncated: boolean;
@@ -1739,6 +2119,8 @@ interface Schemas {
   };
   HostedReplicaPage: { replicas: Array<Schemas["HostedReplica"]>; total: number };
   HostedReplicaRole: "offline" | "out_of_sync" | "copying" | "leader" | "follower";
+  ImportSchemas: { schemas: Array<Schemas["SchemaBody"]> };
+  ImportedSchemas: { imported: number; unchanged: number };
   JsonOperator: "EQUALS" | "NOT_EQUALS" | "CONTAINS" | "GREATER" | "GREATER_OR_EQUAL" | "LESS" | "LESS_OR_EQUAL";
   KeptTopic: { reason: string; topic_name: string };
   LeadersToElect: {
@@ -1874,6 +2256,7 @@ interface Schemas {
   List_DeadLetterData: {
     data: Array<{
       cause: string;
+      decoded?: Schemas["DecodedRecord"] | null;
       delivery_count: number;
       headers: Array<Schemas["RecordHeaderData"]>;
       is_copy: boolean;
@@ -1919,6 +2302,7 @@ interface Schemas {
   List_RecordData: {
     data: Array<{
       cluster_id: string;
+      decoded?: Schemas["DecodedRecord"] | null;
       headers: Array<Schemas["RecordHeaderData"]>;
       key?: Schemas["Data"] | null;
       kind: string;
@@ -2005,6 +2389,7 @@ interface Schemas {
     data: Array<{
       blocked_by?: Int64 | null;
       consumer?: string | null;
+      decoded?: Schemas["DecodedRecord"] | null;
       delivery_count: number;
       key?: Schemas["Data"] | null;
       locked_for_ms?: Int64 | null;
@@ -2295,7 +2680,15 @@ interface Schemas {
     timestamp?: string | null;
     value?: Schemas["ProduceRequestData"] | null;
   };
-  ProduceRequestData: { data: unknown; type: Schemas["EmbeddedFormat"] };
+  ProduceRequestData: {
+    data: unknown;
+    message?: string | null;
+    schema_id?: number | null;
+    schema_version?: number | null;
+    subject?: string | null;
+    subject_name_strategy?: Schemas["SubjectNameStrategy"] | null;
+    type?: Schemas["EmbeddedFormat"] | null;
+  };
   ProduceRequestHeader: { name: string; value?: string | null };
   ProduceResponse: {
     cluster_id?: string;
@@ -2308,7 +2701,13 @@ interface Schemas {
     topic_name?: string;
     value?: Schemas["ProduceResponseData"] | null;
   };
-  ProduceResponseData: { size: number; type: Schemas["EmbeddedFormat"] };
+  ProduceResponseData: {
+    schema_id?: number | null;
+    schema_version?: number | null;
+    size: number;
+    subject?: string | null;
+    type: Schemas["EmbeddedFormat"];
+  };
   PurgeRequest: Record<string, never>;
   PurgeResponse: { purged: Int64 };
   QueueRequest: {
@@ -2363,6 +2762,7 @@ interface Schemas {
   };
   ReceiveRequest: {
     consumer?: string | null;
+    decode?: boolean | null;
     lock_ms?: number | null;
     max_records?: number | null;
     topics?: Array<string> | null;
@@ -2370,6 +2770,7 @@ interface Schemas {
   };
   ReceiveResponse: { records: Array<Schemas["ReceivedRecord"]> };
   ReceivedRecord: {
+    decoded?: Schemas["DecodedRecord"] | null;
     delivery_count: number;
     headers: Array<Schemas["RecordHeaderData"]>;
     key?: Schemas["Data"] | null;
@@ -2383,6 +2784,7 @@ interface Schemas {
   };
   RecordData: {
     cluster_id: string;
+    decoded?: Schemas["DecodedRecord"] | null;
     headers: Array<Schemas["RecordHeaderData"]>;
     key?: Schemas["Data"] | null;
     kind: string;
@@ -2409,6 +2811,7 @@ interface Schemas {
   RecordPart: "KEY" | "VALUE" | "HEADERS";
   RecordSearch: {
     cursor?: string | null;
+    decode?: boolean | null;
     filter?: Schemas["RecordFilter"] | null;
     limit?: number | null;
     max_bytes?: number | null;
@@ -2452,6 +2855,24 @@ interface Schemas {
     until: string;
   };
   RefusedPartition: { detail: string; kafka_error?: string | null; partition: number; topic: string };
+  RegistryErrorBody: { error_code: number; message: string };
+  RegistryOwnership: "unused" | "owned" | "external" | "mirrored" | "unknown";
+  RegistryStatus: {
+    bytes?: number;
+    bytes_max?: number;
+    error?: string | null;
+    id_conflicts?: Int64;
+    largest_subject?: string | null;
+    last_id_conflict?: string | null;
+    last_skipped?: string | null;
+    leader?: number | null;
+    loaded?: boolean;
+    ownership?: Schemas["RegistryOwnership"];
+    schemas?: number;
+    skipped_records?: Int64;
+    subjects?: number;
+    versions?: number;
+  };
   ReplicaData: {
     broker: Schemas["Link"];
     broker_id: number;
@@ -2494,6 +2915,35 @@ interface Schemas {
     resource_name: string;
     resource_type: string;
   };
+  SchemaBody: {
+    deleted?: boolean;
+    guid?: string | null;
+    id?: number | null;
+    metadata?: unknown;
+    references?: Array<Schemas["SchemaReference"]>;
+    ruleSet?: unknown;
+    schema?: string;
+    schemaType?: string | null;
+    subject?: string | null;
+    version?: number | null;
+  };
+  SchemaCompatibility: { is_compatible: boolean; messages?: Array<string> | null };
+  SchemaConfig: {
+    alias?: string | null;
+    compatibility?: string | null;
+    compatibilityGroup?: string | null;
+    compatibilityLevel?: string | null;
+    compatibilityPolicy?: string | null;
+    defaultMetadata?: unknown;
+    defaultRuleSet?: unknown;
+    normalize?: boolean | null;
+    overrideMetadata?: unknown;
+    overrideRuleSet?: unknown;
+  };
+  SchemaDiff: { from: number; lines: Array<Schemas["SchemaDiffLine"]>; subject: string; to: number };
+  SchemaDiffLine: { change: string; text: string };
+  SchemaMode: { mode?: string };
+  SchemaReference: { name: string; subject: string; version: number };
   SearchedPartition: { end_offset: Int64; partition_id: number; remaining_offsets: Int64; start_offset: Int64 };
   SecurityStatus: {
     nodes: Record<string, Schemas["NodeSecurity"]>;
@@ -2542,6 +2992,18 @@ interface Schemas {
     size_bytes: Int64;
     topic: string;
   };
+  SubjectList: { subjects: Array<Schemas["SubjectSummary"]>; total: number };
+  SubjectNameStrategy: "TOPIC_NAME" | "RECORD_NAME" | "TOPIC_RECORD_NAME";
+  SubjectSummary: {
+    compatibility: string;
+    deleted: boolean;
+    latest_id: number;
+    latest_version: number;
+    schema_type: string;
+    subject: string;
+    versions: number;
+  };
+  SubjectVersion: { subject: string; version: number };
   TopicConfig: { name: string; value?: string | null };
   TopicData: {
     authorized_operations?: Array<string> | null;
@@ -2640,6 +3102,7 @@ interface Schemas {
   UnfinishedRecord: {
     blocked_by?: Int64 | null;
     consumer?: string | null;
+    decoded?: Schemas["DecodedRecord"] | null;
     delivery_count: number;
     key?: Schemas["Data"] | null;
     locked_for_ms?: Int64 | null;

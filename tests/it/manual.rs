@@ -81,3 +81,8 @@ fn the_commands_of_getting_started_work() {
 fn the_commands_of_the_backup_page_work() {
     follow("docs/operate/backup.md", &["Verified backups/1", "restored: book", "drill: book"]);
 }
+
+#[test]
+fn the_commands_of_the_schemas_page_work() {
+    follow("docs/develop/schemas.md", &[r#"{"item":"book"}"#]);
+}

@@ -103,6 +103,15 @@ fn find(call: &RegistryCall, state: &State, hint: &Hint) -> Result<Arc<StoredSch
     Ok(schema.clone())
 }
 
+/// The local catalog, if it has the id and no other context. A deserializer names its topic's
+/// subject even if that lacks the id, as for a dead letter.
+fn during_outage(call: &RegistryCall, hint: &Hint) -> Option<Arc<Catalog>> {
+    call.caller.schemas().ok()?.local().filter(|catalog| {
+        let state = catalog.read();
+        state.contexts().len() == 1 && find(call, &state, hint).is_ok()
+    })
+}
+
 /// The local catalog if `suffices`, and otherwise the current one.
 async fn catalog_for(call: &RegistryCall, suffices: impl FnOnce(&State) -> bool) -> Result<Arc<Catalog>, Problem> {
     let local = call.caller.schemas()?.local().filter(|catalog| suffices(&catalog.read()));
@@ -142,7 +151,8 @@ async fn get_schema(
     Query(rendering): Query<Rendering>,
     Query(MaxId { fetch_max_id }): Query<MaxId>,
 ) -> Result<Json<SchemaById>, Problem> {
-    let catalog = catalog_for(&call, |state| !fetch_max_id && is_known(&call, state, &hint)).await?;
+    let catalog = catalog_for(&call, |state| !fetch_max_id && is_known(&call, state, &hint)).await;
+    let catalog = catalog.or_else(|error| during_outage(&call, &hint).filter(|_| !fetch_max_id).ok_or(error))?;
     let schema = find(&call, &catalog.read(), &hint)?;
     let max_id = fetch_max_id.then(|| catalog.read().highest_id(schema.context()));
     let body = schema.body();

@@ -100,7 +100,7 @@ impl SourceRegistry {
         let body = String::from_utf8(bytes).map_err(anyhow::Error::from).and_then(|text| parse_json::<Value>(&text));
         let detail = match status.as_u16() {
             200..300 => return body.context("the response is not JSON; is this a schema registry?"),
-            300..400 => "redirects are not followed: pass the final URL".to_owned(),
+            300..=399 => "redirects are not followed: pass the final URL".to_owned(),
             401 | 403 => "check --source-user or --source-token-file".to_owned(),
             // A gateway's message may quote the request's headers.
             _ if self.authorization.is_some() => {

@@ -11,6 +11,7 @@ use rookery_protocol::messages::describe_configs::DescribeConfigsResourceResult;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::config_def::{self, Effect};
 use rookery_raft::mirror::READ_ONLY;
+use rookery_raft::schemas::{KEY_VALIDATION, SCHEMAS_TOPIC, VALUE_VALIDATION};
 use std::collections::BTreeMap;
 
 /// Bounds the configs that are in memory at once.
@@ -41,6 +42,16 @@ impl WantedConfigs {
     pub fn changes(&self, image: &MetadataImage, topic: &str) -> BTreeMap<String, Option<String>> {
         let changed = self.values.iter().filter(|(name, value)| image.configs.topic(topic, name) != value.as_deref());
         changed.map(|(name, value)| ((*name).to_owned(), value.clone())).collect()
+    }
+
+    fn noting_missing_schemas(mut self, image: &MetadataImage) -> Self {
+        let is_on = |name| self.values.get(name).and_then(Option::as_deref) == Some("true");
+        if (is_on(KEY_VALIDATION) || is_on(VALUE_VALIDATION)) && image.topics.by_name(SCHEMAS_TOPIC).is_none() {
+            let message = "validates schema ids, so producers will need the schemas here; mirror _schemas too, or \
+                           run `rookery schema import`";
+            self.omitted.push(notice("config", "", message));
+        }
+        self
     }
 
     fn omit(&mut self, name: &str, value: &str, why: &str, is_error: bool) {
@@ -77,7 +88,8 @@ pub async fn read(
     let described = source.topic_configs(names).await;
     let image = ctx.image();
     let default = |name: &str| local_default(ctx, &image, name).to_owned();
-    described.into_iter().map(|(name, configs)| (name, configs.and_then(|all| translate(&all, &default)))).collect()
+    let wanted = |all: Vec<_>| Ok(translate(&all, &default)?.noting_missing_schemas(&image));
+    described.into_iter().map(|(name, configs)| (name, configs.and_then(wanted))).collect()
 }
 
 /// `name` must be a known topic config.

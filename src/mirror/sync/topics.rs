@@ -98,7 +98,12 @@ fn stop_for(presence: &Presence) -> Option<TopicChange> {
 
 /// Why the name is not free here.
 pub fn clash(image: &MetadataImage, name: &str) -> Option<String> {
-    let owner = image.mirrors().topic(image.topics.id_of(name)?);
+    let id = image.topics.id_of(name)?;
+    if image.schema_registry().is_some_and(|claim| claim.topic == id) {
+        let remedy = "leave it out with --exclude-topics, and copy the schemas with `rookery schema import`";
+        return Some(format!("this cluster's schema registry uses the topic; {remedy}"));
+    }
+    let owner = image.mirrors().topic(id);
     let owner = owner.map(|topic| format!(" in mirror {}", topic.mirror)).unwrap_or_default();
     Some(format!("a topic of this name already exists here{owner}; delete it, or leave it out with --exclude-topics"))
 }

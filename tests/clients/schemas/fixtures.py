@@ -7,7 +7,7 @@ DATA = Path(__file__).parent / "data"
 FORMATS = ["AVRO", "PROTOBUF", "JSON"]
 
 
-def record(name, **fields):
+def record(name, /, **fields):
     fields = [{"name": field, "type": kind} for field, kind in fields.items()]
     return json.dumps({"type": "record", "name": name, "namespace": "shop", "fields": fields})
 

@@ -125,6 +125,7 @@ fn a_known_id_is_served_when_the_claim_changes_without_a_leader() {
     cluster.kill(1);
     controller.ok("POST", "/admin/v1/schemas/release", "{}");
     assert_eq!(name_of(&controller, 1), "first");
+    assert_eq!(controller.get("/schemas/ids/1?subject=dead-letters-value"), controller.get("/schemas/ids/1"));
 }
 
 #[test]

@@ -12,10 +12,13 @@ use rookery_schema::wire::{Part, SchemaId, frame};
 use rookery_schema::{Format, PayloadError};
 use serde::Deserialize;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use utoipa::ToSchema;
 
 /// How much larger than its JSON a round may become. Defaults can make `{}` as large as a schema.
 const GROWTH_BYTES_MAX: usize = 8 << 20;
+/// A costly schema must not hold a thread that other topics need.
+const ROUND_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Derives the subject: `TOPIC-key` or `TOPIC-value`, `MESSAGE`, or `TOPIC-MESSAGE`.
 #[derive(Clone, Copy, Deserialize, ToSchema)]
@@ -54,8 +57,14 @@ pub async fn encode(caller: &Caller, topic: &str, mut records: Round) -> Result<
         None => catch_up(registry).await,
     };
     let work = move || {
+        let began = Instant::now();
         for entry in &mut records {
             let Ok(record) = entry else { continue };
+            if began.elapsed() > ROUND_TIME_MAX {
+                let detail = "the records take too long to encode: send fewer at a time";
+                *entry = Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
+                continue;
+            }
             let key = encoder.part(&catalog, Part::Key, record.key.as_mut());
             if let Err(problem) = key.and_then(|()| encoder.part(&catalog, Part::Value, record.value.as_mut())) {
                 *entry = Err(problem);
