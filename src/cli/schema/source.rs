@@ -58,10 +58,11 @@ impl SourceFlags {
 }
 
 fn secret(file: Option<&Path>, variable: &str) -> Result<Option<String>> {
-    Ok(match file {
-        Some(path) => Some(read_text(path, SECRET_BYTES_MAX)?.trim_end_matches('\n').to_owned()),
-        None => std::env::var(variable).ok().filter(|text| !text.is_empty()),
-    })
+    let Some(path) = file else { return Ok(std::env::var(variable).ok().filter(|text| !text.is_empty())) };
+    let text = read_text(path, SECRET_BYTES_MAX)?;
+    let lines: Vec<_> = text.lines().filter(|line| !line.trim().is_empty()).collect();
+    ensure!(lines.len() == 1, WrongUsage(format!("{} must have the password or token on one line", path.display())));
+    Ok(Some(lines[0].to_owned()))
 }
 
 pub struct SourceRegistry {

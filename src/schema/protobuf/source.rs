@@ -45,6 +45,13 @@ impl Source {
             return Err(editions());
         }
         let mut file = protox_parse::parse("", text).map_err(|error| match error.span() {
+            // The library gives an invalid import path this message too.
+            Some(span)
+                if error.to_string() == "invalid group name"
+                    && matches!(text.as_bytes().get(span.start), Some(b'"' | b'\'')) =>
+            {
+                error_at(text, span.start, "an import path must be relative, without ./, ../, // or backslashes")
+            }
             Some(span) => error_at(text, span.start, &error.to_string()),
             None => invalid(excerpt(&error.to_string())),
         })?;

@@ -122,7 +122,8 @@ fn an_import_copies_everything_except_the_freeze_and_can_be_repeated() {
     let target = Cluster::start(1);
     let import = format!("{anonymous} --source-user admin --source-password-file -");
     assert!(!exits(&target, &anonymous.replace("//", "//admin:hunter2@"), "", 2, "--source-user").contains("hunter2"));
-    let password = source.admin_password() + "\r\n";
+    exits(&target, &import, "\n", 2, "on one line");
+    let password = source.admin_password() + "\r\n  \r\n";
     assert_eq!(run_json(&target, &import, &password)["imported"], 5);
     let unchanged = json!({ "imported": 0, "unchanged": 5, "settings": 0 });
     assert_eq!(run_json(&target, &import, &password), unchanged);

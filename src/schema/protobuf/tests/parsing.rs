@@ -78,6 +78,7 @@ fn invalid_and_expensive_schemas_are_refused() {
         ("message M {\r optional X x = 1; }", "line 2: name 'X' is not defined"),
         ("message M {\n\n optional = }", "line 3"),
         ("import public 'default';", "needs a reference"),
+        ("import '../money.proto';", "line 1: an import path"),
         ("message M { reserved 'a'; optional M a = 1; }", "reserved name"),
         ("message M { reserved 1 to 5, 3; }", "overlapping"),
         ("message M { option map_entry = true; }", "map entry"),
