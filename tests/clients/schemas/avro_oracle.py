@@ -18,7 +18,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-PRIMITIVES = dict(null=None, boolean=True, int=1, long=2**40, float=1.5, double=2, bytes="ÿ", string="")
+PRIMITIVES = {"null": None, "boolean": True, "int": 1, "long": 2**40, "float": 1.5, "double": 2}
+PRIMITIVES |= {"bytes": "ÿ", "string": ""}
 ODD_VALUES = [None, True, -1, 2**31, 0.5, "", "NaN", "2.5", "A", "a-b", "int", "IGNORE", [], ["A", "A"], [[]], {}]
 ATTRIBUTES = ["type", "name", "doc", "aliases", "fields", "symbols", "size", "items", "default", "order", "custom"]
 UNION_RULE = "MISSING_UNION_BRANCH"

@@ -76,7 +76,11 @@ impl Chunk {
                 }
                 // The stored size does not bound the time that decoding takes.
                 let is_decoded = decoded.is_some();
-                if query.matcher.as_ref().is_none_or(|matcher| matcher.matches(readable(record, decoded.as_deref()))) {
+                if query
+                    .matcher
+                    .as_ref()
+                    .is_none_or(|matcher| matcher.matches(readable(record, decoded.as_deref()), is_decoded))
+                {
                     let mut found = FoundRecord::new(partition, header, record, query.truncate_bytes);
                     truncate(&mut decoded, query.truncate_bytes);
                     found.decoded = decoded;

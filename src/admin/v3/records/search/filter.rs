@@ -130,13 +130,16 @@ impl Matcher {
         Ok(Self { parts, condition })
     }
 
-    pub fn matches(&self, record: RecordRef<'_>) -> bool {
+    /// If `is_decoded`, numbers in strings compare by value: that is how Protobuf's 64-bit integers
+    /// and Avro's decimals appear.
+    pub fn matches(&self, record: RecordRef<'_>, is_decoded: bool) -> bool {
         match &self.condition {
             Condition::Bytes(pattern) => self.any_part(record, |bytes| pattern.is_match(bytes)),
             Condition::Text(pattern) => self.any_part(record, |bytes| contains_text(pattern, bytes)),
             Condition::Fields(expression) => expression.holds(&|comparison: &Comparison| {
                 self.any_part(record, |bytes| {
-                    std::str::from_utf8(bytes).is_ok_and(|json| comparison.holds_below(json, &comparison.path))
+                    std::str::from_utf8(bytes)
+                        .is_ok_and(|json| comparison.holds_below(json, &comparison.path, is_decoded))
                 })
             }),
         }
@@ -196,20 +199,23 @@ impl Comparison {
     }
 
     /// The children do not overlap, so each byte is parsed at most once for each field of the path.
-    fn holds_below(&self, json: &str, path: &str) -> bool {
+    fn holds_below(&self, json: &str, path: &str, is_decoded: bool) -> bool {
         let children = serde_json::Deserializer::from_str(json).deserialize_any(Children(path)).unwrap_or_default();
         children.into_iter().any(|(length, child)| match path.get(length + 1..) {
-            Some(rest) => self.holds_below(child.get(), rest),
-            None => self.holds_for(child.get()) == Some(true),
+            Some(rest) => self.holds_below(child.get(), rest, is_decoded),
+            None => self.holds_for(child.get(), is_decoded) == Some(true),
         })
     }
 
-    fn holds_for(&self, json: &str) -> Option<bool> {
+    fn holds_for(&self, json: &str, is_decoded: bool) -> Option<bool> {
         let is_string = json.starts_with('"');
         let content = if is_string { serde_json::from_str::<Text>(json).ok()?.0 } else { json.into() };
         let order = || {
             if json.starts_with(|first: char| first == '-' || first.is_ascii_digit()) {
                 return compare_numbers(json, &self.text);
+            }
+            if is_decoded && is_decimal(&content) && is_decimal(&self.text) {
+                return compare_numbers(&content, &self.text);
             }
             let order = str::cmp(&content, &self.text);
             (is_string || order.is_eq()).then_some(order)
@@ -224,6 +230,14 @@ impl Comparison {
             JsonOperator::Contains => contains_text(&self.pattern, content.as_bytes()),
         })
     }
+}
+
+/// Excludes codes such as `007` and `12e4`.
+fn is_decimal(text: &str) -> bool {
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, "0"));
+    let is_digits = |part: &str| (1..=38).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
+    is_digits(whole) && is_digits(fraction) && (whole == "0" || !whole.starts_with('0'))
 }
 
 /// Exact for integers, which `f64` would round beyond 2^53.

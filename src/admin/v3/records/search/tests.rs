@@ -245,7 +245,7 @@ fn filters_match_substrings_expressions_and_json_fields() {
         (field("no", "GREATER", "1"), false),
     ] {
         let matcher = Matcher::new(serde_json::from_value(filter.clone()).unwrap()).unwrap();
-        assert_eq!(matcher.matches(record), expected, "{filter}");
+        assert_eq!(matcher.matches(record, false), expected, "{filter}");
     }
 }
 
@@ -260,7 +260,7 @@ fn finds_order(filter: Value) -> Result<bool, Problem> {
     let batch = builder.build().unwrap();
     let bytes = batch.plain_records(usize::MAX).unwrap();
     let record = batch.walk(&bytes).next().unwrap().unwrap();
-    Ok(Matcher::new(serde_json::from_value(filter).unwrap())?.matches(record))
+    Ok(Matcher::new(serde_json::from_value(filter).unwrap())?.matches(record, false))
 }
 
 fn compares_order(text: &str) -> Result<bool, Problem> {
@@ -323,5 +323,18 @@ fn a_malformed_comparison_is_refused_with_what_was_expected() {
     ] {
         let problem = compares_order(text).expect_err(text);
         assert!(problem.status == 400 && problem.detail.contains(expected), "{text}: {problem:?}");
+    }
+}
+
+#[test]
+fn numbers_in_strings_compare_by_value_only_in_decoded_records() {
+    let mut builder = RecordBatchBuilder::new();
+    builder.push(0, None, Some(br#"{"cents":"1250","price":"12.50","code":"007"}"#), &[]);
+    let batch = builder.build().unwrap();
+    let bytes = batch.plain_records(usize::MAX).unwrap();
+    let record = batch.walk(&bytes).next().unwrap().unwrap();
+    for (text, expected) in [("cents > 200", true), ("price = 12.5", true), ("price > 9", true), ("code = 7", false)] {
+        let matcher = Matcher::new(serde_json::from_value(json!({"mode": "JSON", "text": text})).unwrap()).unwrap();
+        assert_eq!([matcher.matches(record, true), matcher.matches(record, false)], [expected, false], "{text}");
     }
 }
