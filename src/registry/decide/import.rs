@@ -7,10 +7,19 @@ use crate::error::{Code, Result};
 use crate::state::{Deleted, StoredSchema, StoredVersion};
 use crate::subject::Subject;
 use rookery_api::{ImportedSchemas, SchemaBody};
-use rookery_schema::{SchemaError, Strictness};
+use rookery_schema::{Format, SchemaError, Strictness};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// A registration in IMPORT mode.
+    Client,
+    /// A copy of a registry, which may have Protobuf that does not compile: Karapace accepts
+    /// undeclared options, for example. Its ids must still be served, as after an adoption.
+    Registry,
+}
 
 impl Decision<'_> {
     /// Imports all versions or none.
@@ -28,7 +37,7 @@ impl Decision<'_> {
                 Some(deleted) if deleted != body.deleted => {
                     Err(Code::InvalidSchema.error("It is both live and deleted"))
                 }
-                _ => self.import(&subject, version, body.clone()),
+                _ => self.import(&subject, version, body.clone(), Origin::Registry),
             };
             result.map_err(|error| {
                 error.code.error(format!("Cannot import version {version} of subject {}. {error}", subject.quoted()))
@@ -39,7 +48,13 @@ impl Decision<'_> {
     }
 
     /// `body` has an id. An existing version only takes over its `deleted` flag.
-    pub(super) fn import(&mut self, subject: &Subject, version: i32, body: SchemaBody) -> Result<StoredVersion> {
+    pub(super) fn import(
+        &mut self,
+        subject: &Subject,
+        version: i32,
+        body: SchemaBody,
+        origin: Origin,
+    ) -> Result<StoredVersion> {
         subject.check()?;
         if body.guid.as_deref().is_some_and(|guid| !guid.is_empty() && Uuid::parse_str(guid).is_err()) {
             return Err(Code::InvalidSchema.error("Invalid schema: the GUID is not a UUID"));
@@ -62,7 +77,7 @@ impl Decision<'_> {
             }
             None => {
                 self.check_writable(subject)?;
-                self.check_importable(&imported)?;
+                self.check_importable(&imported, origin)?;
                 self.add_version(&imported)?;
             }
         }
@@ -89,7 +104,7 @@ impl Decision<'_> {
         Ok(Arc::new(schema))
     }
 
-    fn check_importable(&self, version: &StoredVersion) -> Result<()> {
+    fn check_importable(&self, version: &StoredVersion, origin: Origin) -> Result<()> {
         let schema = &version.schema;
         schema.contract().check()?;
         let dependencies = Dependencies::collect(schema, |target| {
@@ -101,6 +116,7 @@ impl Decision<'_> {
         }
         match dependencies?.parse(schema, Strictness::Stored) {
             Ok(_) | Err(SchemaError::Unsupported(_)) => Ok(()),
+            Err(_) if origin == Origin::Registry && schema.format == Format::Protobuf => Ok(()),
             Err(error) => Err(error.into()),
         }
     }

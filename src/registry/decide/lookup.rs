@@ -1,7 +1,8 @@
 //! Finds the version of a subject that a client's schema stands for.
 //!
 //! Imported texts keep another registry's spelling, so texts match if their canonical forms do.
-//! A text that does not parse matches only itself.
+//! Karapace also reorders keys and fields, so without such a match, the versions that may come from
+//! another registry are compared in normalized form. An invalid text matches only itself.
 
 use crate::catalog::{Catalog, invalid_reference};
 use crate::change::Version;
@@ -148,8 +149,20 @@ impl Catalog {
         versions: &[StoredVersion],
         worst: Fit,
     ) -> Option<StoredVersion> {
-        let is_same = |stored: &StoredSchema| self.is_equivalent(&candidate.schema, stored, candidate.normalize);
-        let mut ordered: Vec<&StoredVersion> = versions.iter().collect();
+        self.best_match_in_form(candidate, versions.iter().collect(), worst, candidate.normalize).or_else(|| {
+            let foreign = versions.iter().filter(|old| self.read().ids.may_be_foreign(&old.schema)).collect();
+            self.best_match_in_form(candidate, foreign, worst, true)
+        })
+    }
+
+    fn best_match_in_form(
+        &self,
+        candidate: &Candidate,
+        mut ordered: Vec<&StoredVersion>,
+        worst: Fit,
+        normalize: bool,
+    ) -> Option<StoredVersion> {
+        let is_same = |stored: &StoredSchema| self.is_equivalent(&candidate.schema, stored, normalize);
         // An identical text comes first, and needs no parsing.
         ordered.sort_by_cached_key(|old| (old.deleted, old.schema.text != candidate.schema.text, Reverse(old.version)));
         let mut matches = Vec::new();

@@ -10,6 +10,7 @@
 //! `confluent:version` 0, only the latest version counts as existing, so an old schema can become
 //! the latest again.
 
+use super::import::Origin;
 use super::lookup::{Candidate, Fit, prepare};
 use super::{Decision, check_deadline};
 use crate::catalog::{Catalog, invalid_reference, text_to_store};
@@ -38,13 +39,18 @@ impl Catalog {
         self.existing(subject, body, &self.candidate(subject, body, normalize).ok()?)
     }
 
-    /// A new text is compared with every version, which parses each one once after a load.
+    /// A new text is compared with every version, which parses each one after a load.
     fn compute_forms(&self, subject: &Subject, candidate: &Candidate) -> Result<()> {
         let versions = self.copy_versions(subject, Deleted::Include).unwrap_or_default();
         let deadline = Instant::now() + self.time_slice;
         for old in versions.iter().filter(|old| old.schema.format == candidate.schema.format) {
-            let is_new = old.schema.forms[usize::from(candidate.normalize)].get().is_none();
-            if is_new && self.form(&old.schema, candidate.normalize).is_some() {
+            let may_be_foreign = self.read().ids.may_be_foreign(&old.schema);
+            let mut has_parsed = false;
+            for normalize in [candidate.normalize, candidate.normalize || may_be_foreign] {
+                let is_new = old.schema.forms[usize::from(normalize)].get().is_none();
+                has_parsed |= is_new && self.form(&old.schema, normalize).is_some();
+            }
+            if has_parsed {
                 check_deadline(deadline)?;
             }
         }
@@ -82,7 +88,7 @@ impl Decision<'_> {
         match (mode, given(body.id)) {
             (Mode::Import, Some(_)) => {
                 let version = number.map_or_else(|| self.next_version(subject), Ok)?;
-                return self.import(subject, version, SchemaBody { deleted: false, ..body.clone() });
+                return self.import(subject, version, SchemaBody { deleted: false, ..body.clone() }, Origin::Client);
             }
             (Mode::Import, None) => return refuse("is in IMPORT mode, so a schema needs an id"),
             (_, Some(_)) => return refuse("is not in IMPORT mode, so a schema cannot have an id"),

@@ -100,6 +100,11 @@ impl Ids {
         self.entry(schema.context(), schema.id).is_some_and(|entry| entry.schemas.len() > 1)
     }
 
+    /// Whether the id precedes the last skip, as all imported and adopted ones do.
+    pub fn may_be_foreign(&self, schema: &StoredSchema) -> bool {
+        self.marker.is_none() || schema.id <= skipped(schema.context(), self.marker.as_ref())
+    }
+
     /// The stored schema with the same context and identity.
     pub fn identical(&self, schema: &StoredSchema) -> Option<&Arc<StoredSchema>> {
         let ids = self.contexts.get(schema.context())?.by_digest.range((schema.digest, 0)..=(schema.digest, i32::MAX));

@@ -114,3 +114,45 @@ fn markers_and_pins_have_keys_that_karapace_treats_as_canonical() {
     let key = |subject: &str| format!(r#"{{"keytype":"NOOP","subject":"{subject}","magic":0}}"#);
     assert_eq!(keys, ["__rookery_marker", "__rookery_pin:1:."].map(key));
 }
+
+#[test]
+fn a_text_that_another_registry_has_reordered_keeps_its_id() {
+    for (format, sent, stored) in [
+        ("AVRO", r#"{"type":"int","unit":"s","owner":"a"}"#, r#"{"owner":"a","type":"int","unit":"s"}"#),
+        ("JSON", r#"{"type":"string","title":"T"}"#, r#"{"title":"T","type":"string"}"#),
+        (
+            "PROTOBUF",
+            r#"syntax = "proto3"; message M { oneof o { bool a = 1; } bool b = 2; }"#,
+            r#"syntax = "proto3"; message M { bool b = 2; oneof o { bool a = 1; } }"#,
+        ),
+    ] {
+        let [sent, stored] = [sent, stored].map(|it| SchemaBody { schema_type: Some(format.to_owned()), ..text(it) });
+        let mut adopted = Fixture::new();
+        adopted.foreign_version(json!({}), entry("a", 1, 7, stored.clone()));
+        adopted.conditions.id_epoch = Uuid::from_u128(1);
+        let mut imported = Fixture::new();
+        imported.import(&[entry("a", 1, 7, stored.clone())]).unwrap();
+        for mut registry in [adopted, imported] {
+            let found = registry.catalog.lookup(&Subject::parse("a"), &sent, false, Deleted::Exclude).unwrap();
+            assert_eq!(found.schema.id, 7, "{format}");
+            registry.register("b", avro(1)).unwrap();
+            assert_eq!(registry.register("a", sent.clone()), Ok((7, 1)), "{format}");
+        }
+        let mut own = Fixture::new();
+        own.register("a", stored).unwrap();
+        assert_eq!(own.register("a", sent), Ok((2, 2)), "{format}");
+    }
+}
+
+#[test]
+fn protobuf_that_does_not_compile_can_be_copied_but_not_registered() {
+    let source = r#"syntax = "proto3"; message M { bool a = 1 [(undeclared) = true]; }"#;
+    let body = SchemaBody { schema_type: Some("PROTOBUF".to_owned()), ..text(source) };
+    let mut registry = Fixture::new();
+    registry.import(&[entry("a", 1, 7, body.clone())]).unwrap();
+    assert_eq!(registry.by_id(7, "").unwrap().schema, source);
+    assert_eq!(registry.register("a", body.clone()), Ok((7, 1)));
+    assert_eq!(registry.register("b", body.clone()), Err(Code::InvalidSchema));
+    registry.set_mode("b", Mode::Import, true).unwrap();
+    assert_eq!(registry.register("b", entry("b", 1, 8, body)), Err(Code::InvalidSchema));
+}
