@@ -9,7 +9,7 @@ use crate::state::{Digest, State, StoredSchema, digest};
 use crate::subject::Subject;
 use parking_lot::{Mutex, ReentrantMutex, ReentrantMutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rookery_api::SchemaReference;
-use rookery_schema::limits::REFERENCES;
+use rookery_schema::limits::{REFERENCES, RESOLVED_BYTES};
 use rookery_schema::{Reference, Schema, SchemaError, Strictness};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -18,8 +18,12 @@ use std::time::Duration;
 /// The references that resolving one schema visits, counting repeated ones.
 const REFERENCE_STEPS: usize = 50 * REFERENCES;
 const TIME_SLICE: Duration = Duration::from_millis(200);
-/// Parsing can take a hundred times the memory of the texts. Above this size, one runs at a time.
-const LARGE_BYTES: usize = 64 << 10;
+/// One parse may take this many times the cache, which makes a quarter of the shared budget.
+const PARSE_CACHES: usize = 4;
+/// What one parse may take at any budget.
+const PARSE_BYTES_MIN: usize = 16 << 20;
+/// Parses that need more memory run one at a time.
+const LARGE_BYTES: usize = 1 << 20;
 static LARGE_PARSE: ReentrantMutex<()> = ReentrantMutex::new(());
 
 pub struct Catalog {
@@ -69,7 +73,7 @@ impl Catalog {
         self.cached(schema).unwrap_or_else(|| {
             let generation = self.generation(schema);
             let dependencies = self.dependencies(schema);
-            let _turn = dependencies.as_ref().ok().and_then(|found| found.wait_for_turn(schema));
+            let _turn = dependencies.as_ref().ok().and_then(Dependencies::wait_for_turn);
             if let Some(parsed_meanwhile) = self.cached(schema) {
                 return parsed_meanwhile;
             }
@@ -81,11 +85,21 @@ impl Catalog {
     }
 
     pub(crate) fn parse(&self, schema: &StoredSchema, strictness: Strictness) -> Result<Schema> {
-        Ok(self.dependencies(schema)?.parse(schema, strictness)?)
+        let dependencies = self.dependencies(schema)?;
+        let parsed = dependencies.parse(schema, strictness)?;
+        // The canonical text is the one that is stored and parsed again.
+        let [given, stored] = [&*schema.text, parsed.canonical()].map(|text| schema.format.parse_bytes(text));
+        dependencies.check_memory(dependencies.parse_bytes - given + stored)?;
+        Ok(parsed)
     }
 
+    /// Fails if parsing would take too much memory.
     pub(crate) fn dependencies(&self, schema: &StoredSchema) -> Result<Dependencies> {
-        Dependencies::collect(schema, |target| self.read().resolve(target).map(|version| version.schema.clone()))
+        let mut found =
+            Dependencies::collect(schema, |target| self.read().resolve(target).map(|version| version.schema.clone()))?;
+        found.bytes_max = self.cache_bytes_max.saturating_mul(PARSE_CACHES).max(PARSE_BYTES_MIN);
+        found.check_memory(found.parse_bytes)?;
+        Ok(found)
     }
 
     /// The digest of the canonical or normalized text, which is computed once. It bypasses the
@@ -118,7 +132,12 @@ pub(crate) fn invalid_reference(reference: &SchemaReference, problem: &str) -> R
 }
 
 /// The direct and indirect references of a schema by name, each after those that it uses.
-pub(crate) struct Dependencies(Vec<(String, Arc<StoredSchema>)>);
+pub(crate) struct Dependencies {
+    ordered: Vec<(String, Arc<StoredSchema>)>,
+    /// The estimated peak of parsing the schema with them.
+    parse_bytes: usize,
+    bytes_max: usize,
+}
 
 impl Dependencies {
     pub fn collect(root: &StoredSchema, find: impl Fn(&(Subject, i32)) -> Option<Arc<StoredSchema>>) -> Result<Self> {
@@ -137,7 +156,7 @@ impl Dependencies {
                 None => (root, &mut root_next),
             };
             let Some(reference) = parent.references.get(*next).cloned() else {
-                let Some(Visit { name, schema, .. }) = path.pop() else { return Ok(Self(ordered)) };
+                let Some(Visit { name, schema, .. }) = path.pop() else { return Ok(Self::new(root, ordered)) };
                 finished.insert((schema.digest, name.clone()));
                 ordered.push((name, schema));
                 continue;
@@ -160,14 +179,57 @@ impl Dependencies {
         Err(Code::InvalidSchema.error(format!("Invalid schema: it exceeds {limits}")))
     }
 
-    fn wait_for_turn(&self, schema: &StoredSchema) -> Option<ReentrantMutexGuard<'static, ()>> {
-        let referenced: usize = self.0.iter().map(|(_, used)| used.text.len()).sum();
-        (schema.text.len() + referenced > LARGE_BYTES).then(|| LARGE_PARSE.lock())
+    fn new(root: &StoredSchema, ordered: Vec<(String, Arc<StoredSchema>)>) -> Self {
+        // The parser refuses longer texts at once, so they need no scan.
+        let mut text_bytes = 0;
+        let referenced = ordered.iter().map(|(_, used)| &*used.text).take_while(|text| {
+            text_bytes += text.len();
+            text_bytes <= RESOLVED_BYTES
+        });
+        let parse_bytes = referenced.chain([&*root.text]).map(|text| root.format.parse_bytes(text)).sum();
+        Self { ordered, parse_bytes, bytes_max: PARSE_BYTES_MIN }
+    }
+
+    fn check_memory(&self, bytes: usize) -> Result<(), SchemaError> {
+        if bytes <= self.bytes_max {
+            return Ok(());
+        }
+        Err(SchemaError::Unsupported(format!(
+            "parsing it needs up to {} MiB, and the limit is {} MiB; raise memory.budget, or use a smaller schema",
+            bytes.div_ceil(1 << 20),
+            self.bytes_max >> 20
+        )))
+    }
+
+    fn wait_for_turn(&self) -> Option<ReentrantMutexGuard<'static, ()>> {
+        (self.parse_bytes > LARGE_BYTES).then(|| LARGE_PARSE.lock())
     }
 
     pub fn parse(&self, schema: &StoredSchema, strictness: Strictness) -> Result<Schema, SchemaError> {
-        let _turn = self.wait_for_turn(schema);
-        let references: Vec<_> = self.0.iter().map(|(name, used)| Reference { name, text: &used.text }).collect();
-        Schema::parse(schema.format, &schema.text, &references, strictness)
+        self.check_memory(self.parse_bytes)?;
+        let _turn = self.wait_for_turn();
+        let references: Vec<_> = self.ordered.iter().map(|(name, used)| Reference { name, text: &used.text }).collect();
+        let parsed = Schema::parse(schema.format, &schema.text, &references, strictness)?;
+        // The size of patterns is known only now.
+        self.check_memory(parsed.memory_bytes())?;
+        Ok(parsed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_budget_limits_a_parse() {
+        let text = json!({ "enum": vec![json!({ "": 0 }); 20_000] }).to_string();
+        let body = serde_json::from_value(json!({ "schemaType": "JSON", "schema": text })).unwrap();
+        let schema = StoredSchema::new(".", body).unwrap();
+        let small = Catalog::new(4 << 20);
+        for error in [small.parse(&schema, Strictness::New).err(), small.parsed(&schema).err()] {
+            assert!(error.unwrap().message.contains("memory.budget"));
+        }
+        assert!(Catalog::new(76 << 20).parsed(&schema).is_ok());
     }
 }

@@ -55,7 +55,7 @@ pub fn indent(text: &str) -> String {
 }
 
 /// Punctuation, strings with their quotes, and other literals.
-fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
+pub fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
     let delimits =
         |byte: u8| matches!(byte, b'{' | b'}' | b'[' | b']' | b',' | b':' | b'"') || byte.is_ascii_whitespace();
     std::iter::from_fn(move || {

@@ -5,6 +5,7 @@
 
 mod avro;
 mod error;
+mod footprint;
 mod json;
 mod json_text;
 pub mod limits;

@@ -59,7 +59,11 @@ impl RegistryReader<'_> {
             subjects.extend(self.list::<String>(&format!("/subjects?deleted=true&subjectPrefix={}", segment(&scope)))?);
             self.read_settings(&scope, &archive)?;
         }
-        in_parallel(&subjects, &|subject| self.read_subject(subject, &archive))?;
+        in_parallel(&subjects, &|subject| {
+            self.read_settings(subject, &archive)?;
+            self.read_versions(subject, &archive)
+        })?;
+        self.read_referenced(&mut subjects, &archive)?;
         let mut archive = archive.into_inner();
         archive.schemas.sort_by(|a, b| (&a.subject, a.version).cmp(&(&b.subject, b.version)));
         drop_inherited(&mut archive.modes, &subjects);
@@ -97,8 +101,29 @@ impl RegistryReader<'_> {
         Ok(())
     }
 
-    fn read_subject(&self, subject: &str, archive: &Mutex<Archive>) -> Result<()> {
-        self.read_settings(subject, archive)?;
+    /// A login may be able to read a referenced subject that it cannot list.
+    fn read_referenced(&self, subjects: &mut BTreeSet<String>, archive: &Mutex<Archive>) -> Result<()> {
+        for index in 0..LIST_ITEMS_MAX {
+            let Some(body) = archive.lock().schemas.get(index).cloned() else { break };
+            for reference in &body.references {
+                let subject = qualify_beside(body.subject.as_deref().unwrap_or_default(), &reference.subject);
+                if !subjects.insert(subject.clone()) {
+                    continue;
+                }
+                for result in [self.read_settings(&subject, archive), self.read_versions(&subject, archive)] {
+                    match result {
+                        Err(error) if status_of(&error) == Some(403) => {
+                            say(format_args!("warning: referenced subject {subject} is incomplete: {error:#}"));
+                        }
+                        other => other?,
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn read_versions(&self, subject: &str, archive: &Mutex<Archive>) -> Result<()> {
         let alias = archive.lock().configs.get(subject).and_then(|config| config.get("alias").cloned());
         if alias.is_some_and(|alias| alias != "") {
             say(format_args!("warning: the alias of subject {subject} hides its own versions; they are not copied"));
@@ -107,7 +132,7 @@ impl RegistryReader<'_> {
         let path = versions_path(subject);
         // In this order, a version that is registered meanwhile does not count as deleted.
         let Some(all) = if_present(self.list::<i32>(&format!("{path}?deleted=true")))? else {
-            say(format_args!("warning: subject {subject} is listed, but has no versions"));
+            say(format_args!("warning: subject {subject} has no versions"));
             return Ok(());
         };
         let live = if_present(self.list::<i32>(&path))?.unwrap_or_default();
@@ -159,6 +184,25 @@ mod tests {
     use crate::http::Refusal;
     use serde_json::json;
     use ureq::http::StatusCode;
+
+    #[test]
+    fn referenced_subjects_are_read_without_being_listed() {
+        let get = |path: &str| -> Result<Value> {
+            let route: Vec<_> = path.split('?').next().unwrap().split('/').skip(1).collect();
+            let status = if route.contains(&"c") { StatusCode::FORBIDDEN } else { StatusCode::NOT_FOUND };
+            Ok(match route[..] {
+                ["subjects"] => json!(["a"]),
+                ["subjects", _, "versions"] => json!([1]),
+                ["subjects", name, "versions", _] => {
+                    let next = if name == "b" { "c" } else { "b" };
+                    json!({ "id": 1, "schema": "{}", "references": [{ "name": "n", "subject": next, "version": 1 }] })
+                }
+                _ => return Err(Refusal { status, detail: String::new() }.into()),
+            })
+        };
+        let schemas = RegistryReader(&get).read().unwrap().schemas;
+        assert_eq!(Vec::from_iter(schemas.into_iter().filter_map(|body| body.subject)), ["a", "b", "c"]);
+    }
 
     #[test]
     fn a_minimal_registry_is_read_whether_it_caps_lists_or_ignores_offsets() {

@@ -6,7 +6,7 @@
 use super::{parse_json, read_text};
 use crate::exit::WrongUsage;
 use crate::http::{CHANGE_MAX, Refusal, agent, is_loopback};
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
@@ -95,7 +95,14 @@ impl SourceRegistry {
         if let Some(value) = &self.authorization {
             request = request.header(header::AUTHORIZATION, value.clone());
         }
-        let mut response = request.config().max_redirects(0).build().call()?;
+        let mut response = request.config().max_redirects(0).build().call().map_err(|error| {
+            // The TLS error arrives as an I/O error, which would be retried.
+            if ["truststore", "UnknownIssuer"].iter().any(|cause| error.to_string().contains(*cause)) {
+                anyhow!("{error}; pass the source's CA with --source-ca-file")
+            } else {
+                anyhow::Error::from(error)
+            }
+        })?;
         let status = response.status();
         let bytes = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
         let body = String::from_utf8(bytes).map_err(anyhow::Error::from).and_then(|text| parse_json::<Value>(&text));

@@ -94,7 +94,7 @@ impl Decision<'_> {
                     // The message has only the id, because the caller may not see the subject.
                     let index = index.map_err(|_| {
                         Code::ReferenceExists.error(format!(
-                            "Version {} of subject {} is referenced by the schema with id {}; delete that {}",
+                            "Version {} of subject {} is referenced by schema id {} (see its /referencedby route); delete that {}",
                             version.version,
                             version.subject.quoted(),
                             referrer.schema.id,

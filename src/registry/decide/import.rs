@@ -87,7 +87,7 @@ impl Decision<'_> {
     /// Fails if the id or the GUID stands for another schema, or if the id once did.
     fn claim_id(&self, schema: StoredSchema) -> Result<Arc<StoredSchema>> {
         let id = schema.id;
-        let refuse = |problem: String| Err(Code::NotPermitted.error(format!("{problem}; import into another context")));
+        let refuse = |problem: String| Err(Code::NotPermitted.error(format!("{problem}; import into a new registry")));
         if let Some(known) = self.find(|state| state.ids.get(schema.context(), id).cloned()) {
             let is_same = known.contract() == schema.contract() && self.catalog.is_equivalent(&schema, &known, false);
             return if is_same { Ok(known) } else { refuse(format!("Id {id} already has a different schema")) };

@@ -41,12 +41,12 @@ struct Parser {
     nodes: Vec<Node>,
     /// The names whose definitions have begun.
     defined: BTreeMap<Name, NodeId>,
-    /// The names that have only been used, with the nodes reserved for them.
-    undefined: BTreeMap<Name, NodeId>,
+    /// The names that have only been used, each with its reserved node and its first field.
+    undefined: BTreeMap<Name, (NodeId, Option<Arc<str>>)>,
     /// Later definitions, each with the node of the first.
     repeated: Vec<(NodeId, Node)>,
     /// The fields being parsed. After an error, they are its location.
-    path: Vec<String>,
+    path: Vec<Arc<str>>,
     strict: bool,
 }
 
@@ -56,8 +56,12 @@ impl Parser {
         let root = self.schema(&json, &Arc::default()).map_err(|error| {
             if self.path.is_empty() { error } else { format!("field {}: {error}", excerpt(&self.path.join("."))) }
         })?;
-        if let Some(name) = self.undefined.keys().next() {
-            return Err(format!("the type {} is unknown; define it, or add a reference", excerpt(&name.to_string())));
+        if let Some((name, (_, field))) = self.undefined.first_key_value() {
+            let at = field.as_ref().map(|field| format!("field {}: ", excerpt(field))).unwrap_or_default();
+            return Err(format!(
+                "{at}the type {} is unknown; define it, or add a reference",
+                excerpt(&name.to_string())
+            ));
         }
         for (first, again) in std::mem::take(&mut self.repeated) {
             if !self.same_structure(&self.nodes[first], &again) {
@@ -107,10 +111,11 @@ impl Parser {
     }
 
     fn reserve(&mut self, name: Name) -> NodeId {
-        *self.undefined.entry(name).or_insert_with_key(|name| {
+        let (id, _) = self.undefined.entry(name).or_insert_with_key(|name| {
             self.nodes.push(Node { name: Some(name.clone()), ..Node::default() });
-            self.nodes.len() - 1
-        })
+            (self.nodes.len() - 1, self.path.last().cloned())
+        });
+        *id
     }
 
     fn union(&mut self, items: &[Json], space: &Arc<str>) -> Result<NodeId, String> {
@@ -179,7 +184,7 @@ impl Parser {
     fn field(&mut self, json: &Json, space: &Arc<str>) -> Result<Field, String> {
         let name = json.text("name").ok_or("each field needs the string \"name\"")?;
         self.check_name(name)?;
-        self.path.push(name.to_owned());
+        self.path.push(name.into());
         let node = self.schema(json.get("type").ok_or("a field needs \"type\"")?, space)?;
         let order = json.get("order").map_or("ascending", |order| order.as_str().unwrap_or_default());
         let order = ["ascending", "descending", "ignore"].into_iter().find(|known| known.eq_ignore_ascii_case(order));

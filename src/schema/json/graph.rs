@@ -73,7 +73,7 @@ pub struct Assertions {
     pub required: BTreeSet<String>,
 }
 
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 pub struct Node {
     pub asserts: Assertions,
     pub has_default: bool,
@@ -98,7 +98,7 @@ pub struct Node {
     pub otherwise: Option<NodeId>,
     /// A list of names becomes a subschema with `required`.
     pub dependencies: Vec<(String, NodeId)>,
-    /// Whether there are in-place edges. [`Graph::new`] sets this and `weight`.
+    /// Whether there are in-place edges. [`Node::weigh`] sets this and `weight`.
     pub combines: bool,
     /// The steps that it takes to read this node.
     pub weight: usize,
@@ -115,6 +115,20 @@ fn unnamed<'a>(lists: &[(&'static str, &[NodeId])]) -> Vec<Edge<'a>> {
 }
 
 impl Node {
+    pub fn weigh(&mut self) {
+        let Assertions { values, required, pattern, .. } = &self.asserts;
+        let texts = values.iter().flatten().chain(required).chain(pattern.iter().map(|pattern| &pattern.source));
+        let lengths = texts.map(String::len).chain(self.edges().into_iter().map(|edge| edge.label.1.len()));
+        self.weight = 1 + lengths.map(|length| 1 + length / 64).sum::<usize>();
+        self.combines = !self.in_place().is_empty();
+    }
+
+    /// Without its names and values. A B-tree allocates 11 entries at once.
+    fn fixed_bytes(&self) -> usize {
+        let trees = [self.asserts.values.is_some(), !self.asserts.required.is_empty(), !self.properties.is_empty()];
+        size_of::<Self>() + 32 + 288 * trees.into_iter().filter(|is_used| *is_used).count()
+    }
+
     pub fn in_place(&self) -> Vec<Edge<'_>> {
         let mut edges = unnamed(&[
             ("allOf", &self.all_of),
@@ -164,7 +178,8 @@ impl Node {
 }
 
 pub struct Graph {
-    nodes: Vec<Node>,
+    /// Equal subschemas may share a node.
+    nodes: Vec<Arc<Node>>,
     /// The last of each node's aliases.
     targets: Vec<NodeId>,
     pattern_bytes: usize,
@@ -179,15 +194,8 @@ enum Reach {
 }
 
 impl Graph {
-    pub fn new(mut nodes: Vec<Node>, pattern_bytes: usize) -> Result<Self, String> {
+    pub fn new(mut nodes: Vec<Arc<Node>>, pattern_bytes: usize) -> Result<Self, String> {
         nodes.shrink_to_fit();
-        for node in &mut nodes {
-            let Assertions { values, required, pattern, .. } = &node.asserts;
-            let texts = values.iter().flatten().chain(required).chain(pattern.iter().map(|pattern| &pattern.source));
-            let lengths = texts.map(String::len).chain(node.edges().into_iter().map(|edge| edge.label.1.len()));
-            node.weight = 1 + lengths.map(|length| 1 + length / 64).sum::<usize>();
-            node.combines = !node.in_place().is_empty();
-        }
         let mut graph =
             Self { targets: Vec::new(), weight: nodes.iter().map(|node| node.weight).sum(), nodes, pattern_bytes };
         let mut reaches = vec![Reach::Unvisited; graph.nodes.len()];
@@ -230,7 +238,8 @@ impl Graph {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        size_of_val(self.nodes.as_slice()) + 96 * self.weight + self.pattern_bytes
+        let share = |node: &Arc<Node>| (node.fixed_bytes() + 96 * (node.weight - 1)).div_ceil(Arc::strong_count(node));
+        self.nodes.iter().map(|node| 2 * size_of::<NodeId>() + share(node)).sum::<usize>() + self.pattern_bytes
     }
 }
 

@@ -6,6 +6,7 @@
 //!
 //! `format`, the `content` keywords and keywords that the draft does not define are annotations.
 
+mod alphabet;
 mod compatibility;
 mod graph;
 mod number;

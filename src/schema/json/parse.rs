@@ -2,7 +2,8 @@
 //!
 //! A keyword with an invalid value is an error in a new schema, and ignored in a stored one.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
 
 use referencing::Draft::{self, Draft4, Draft6, Draft7, Draft201909, Draft202012};
 use serde_json::Value;
@@ -17,6 +18,8 @@ use crate::error::excerpt;
 use crate::limits::RESOLVED_BYTES;
 
 const SUBSCHEMAS: usize = 50_000;
+/// The distinct nodes that a new one is compared with. Most properties repeat a few subschemas.
+const RECENT_NODES: usize = 32;
 
 pub fn graph(root: &Value, references: &[(&str, Value)], strictness: Strictness) -> Result<Graph, String> {
     let resolver = Resolver::new(root, references)?;
@@ -25,14 +28,16 @@ pub fn graph(root: &Value, references: &[(&str, Value)], strictness: Strictness)
     let mut parser = Parser { resolver, current, places: Vec::new(), ids: HashMap::new(), patterns, value_bytes: 0 };
     parser.enqueue(current);
     let mut nodes = Vec::new();
+    let mut recent = VecDeque::new();
     while let Some(&place) = parser.places.get(nodes.len()) {
         parser.current = place;
-        nodes.push(parser.node(strictness).map_err(|problem| {
+        let node = parser.node(strictness).map_err(|problem| {
             let mut documents =
                 std::iter::once(("", root)).chain(references.iter().map(|(name, value)| (*name, value)));
             let at = documents.find_map(|(name, document)| Some(format!("{name}#{}", pointer(document, place.value)?)));
             format!("at {}: {problem}", excerpt(&at.unwrap_or_default()))
-        })?);
+        })?;
+        nodes.push(share(node, &mut recent));
         if parser.places.len() > SUBSCHEMAS {
             return Err(format!("the schema has more than {SUBSCHEMAS} subschemas"));
         }
@@ -41,6 +46,14 @@ pub fn graph(root: &Value, references: &[(&str, Value)], strictness: Strictness)
         }
     }
     Graph::new(nodes, parser.patterns.memory_bytes)
+}
+
+fn share(node: Node, recent: &mut VecDeque<Arc<Node>>) -> Arc<Node> {
+    let equal = recent.iter().position(|known| **known == node).and_then(|at| recent.remove(at));
+    let node = equal.unwrap_or_else(|| Arc::new(node));
+    recent.push_front(node.clone());
+    recent.truncate(RECENT_NODES);
+    node
 }
 
 struct Parser<'a> {
@@ -99,6 +112,7 @@ impl<'a> Parser<'a> {
             node.additional = node.additional.or(node.unevaluated_properties.take());
             node.items = node.items.or(node.unevaluated_items.take());
         }
+        node.weigh();
         Ok(node)
     }
 

@@ -6,20 +6,25 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use regex::{Regex, RegexBuilder};
+use regex::bytes::{Regex, RegexBuilder};
+use regex_syntax::ParserBuilder;
+
+use super::alphabet::Alphabet;
 
 const SOURCE_BYTES: usize = 4096;
 const GROUP_DEPTH: usize = 20;
 /// Groups, repetitions and sequences inside each other. The compiler recurses on them.
 const NESTING: u32 = 50;
 /// The library does not report the size of an automaton, so these limits are tried in turn.
-const SIZES: [usize; 3] = [8 << 10, 64 << 10, 512 << 10];
+const SIZES: [usize; 4] = [8 << 10, 32 << 10, 128 << 10, 512 << 10];
 /// The sizes of all attempts for one schema, which bounds both memory and time.
 const TOTAL_SIZE: usize = 16 << 20;
 
 pub struct Pattern {
     pub source: String,
     matcher: Option<Regex>,
+    /// Without one, the matcher reads UTF-8.
+    alphabet: Option<Alphabet>,
     size: usize,
 }
 
@@ -32,7 +37,11 @@ impl PartialEq for Pattern {
 impl Pattern {
     /// `None` if the pattern is unchecked.
     pub fn matches(&self, text: &str) -> Option<bool> {
-        self.matcher.as_ref().map(|matcher| matcher.is_match(text))
+        let matcher = self.matcher.as_ref()?;
+        Some(match &self.alphabet {
+            Some(alphabet) if !text.is_ascii() => matcher.is_match(&alphabet.encode(text)),
+            _ => matcher.is_match(text.as_bytes()),
+        })
     }
 
     /// At worst, a match takes time in proportion to both the text and the automaton.
@@ -58,7 +67,7 @@ impl Patterns {
         // The size limit does not bound the time that `(?i)` takes to fold large classes.
         let flags = source.split("(?").skip(1).any(|rest| rest.starts_with(|c: char| c.is_alphabetic() && c != 'P'));
         let eligible = group_depth(source)? <= GROUP_DEPTH && source.len() <= SOURCE_BYTES && !flags;
-        let mut pattern = Pattern { source: source.to_owned(), matcher: None, size: 0 };
+        let mut pattern = Pattern { source: source.to_owned(), matcher: None, alphabet: None, size: 0 };
         for size in SIZES {
             let attempted = self.attempted + size.max(source.len() * 128);
             if !eligible || attempted > TOTAL_SIZE {
@@ -66,14 +75,19 @@ impl Patterns {
             }
             self.attempted = attempted;
             let Ok(translated) = jsonschema_regex::to_standard_regex(source) else { break };
-            match RegexBuilder::new(&translated).nest_limit(NESTING).size_limit(size).dfa_size_limit(2 * size).build() {
-                Ok(matcher) => pattern = Pattern { matcher: Some(matcher), size, ..pattern },
+            let Ok(parsed) = ParserBuilder::new().nest_limit(NESTING).build().parse(&translated) else { break };
+            let (alphabet, rewritten) = Alphabet::rewrite(&parsed).unzip();
+            self.attempted += alphabet.as_ref().map_or(0, Alphabet::memory_bytes);
+            let mut builder = RegexBuilder::new(rewritten.as_deref().unwrap_or(&translated));
+            match builder.unicode(alphabet.is_none()).size_limit(size).dfa_size_limit(2 * size).build() {
+                Ok(matcher) => pattern = Pattern { matcher: Some(matcher), alphabet, size, ..pattern },
                 Err(regex::Error::CompiledTooBig(_)) => continue,
                 Err(_) => {}
             }
             break;
         }
         self.memory_bytes += size_of::<Pattern>() + 3 * pattern.size;
+        self.memory_bytes += pattern.alphabet.as_ref().map_or(0, Alphabet::memory_bytes);
         Some(self.known.entry(source.to_owned()).or_insert(Arc::new(pattern)).clone())
     }
 }

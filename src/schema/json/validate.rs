@@ -34,13 +34,21 @@ pub fn validate(graph: &Graph, payload: &Payload<'_>, bytes: usize) -> Result<()
     if validation.steps == 0 {
         return Err(PayloadError::new("validation against this schema exceeds the limit on steps or depth"));
     }
-    result.map_err(|Failure { at, keyword, missing }| {
+    result.map_err(|Failure { at, keyword, missing, allowed_types }| {
         let error = match missing {
             Some(name) => PayloadError::new(format!("is missing, which violates \"{keyword}\"")).within(name),
+            None if allowed_types != 0 => {
+                PayloadError::new(format!("the value violates \"{keyword}\": expected {}", type_names(allowed_types)))
+            }
             None => PayloadError::new(format!("the value violates \"{keyword}\"")),
         };
         payload.locate(error, 0, at)
     })
+}
+
+fn type_names(set: u8) -> String {
+    let is_listed = |bits: u8| set & bits == bits && (bits != types::INTEGER || set & types::FRACTION == 0);
+    types::NAMES.iter().filter(|(_, bits)| is_listed(*bits)).map(|(name, _)| *name).collect::<Vec<_>>().join(" or ")
 }
 
 #[derive(Clone, Copy)]
@@ -48,12 +56,14 @@ pub struct Failure<'a> {
     at: usize,
     pub keyword: &'static str,
     missing: Option<&'a String>,
+    /// Only for `type`.
+    allowed_types: u8,
 }
 
 type Checked<'a, T = ()> = Result<T, Failure<'a>>;
 
 fn ensure<'a>(holds: bool, at: usize, keyword: &'static str) -> Checked<'a> {
-    if holds { Ok(()) } else { Err(Failure { at, keyword, missing: None }) }
+    if holds { Ok(()) } else { Err(Failure { at, keyword, missing: None, allowed_types: 0 }) }
 }
 
 fn within<'a>(count: usize, bounds: Count, at: usize, keywords: [&'static str; 2]) -> Checked<'a> {
@@ -143,7 +153,8 @@ impl<'a> Validation<'a> {
             Token::Array { len, .. } => (types::ARRAY, *len),
             Token::Object { len, .. } => (types::OBJECT, *len),
         };
-        ensure(asserts.refused_types & kind == 0, at, if node.allows_nothing() { "false" } else { "type" })?;
+        ensure(asserts.refused_types & kind == 0, at, if node.allows_nothing() { "false" } else { "type" })
+            .map_err(|failure| Failure { allowed_types: types::ALL ^ asserts.refused_types, ..failure })?;
         self.spend(children)?;
         if let Some(values) = &asserts.values {
             ensure(values.contains(self.canonical(at)?), at, if node.has_const { "const" } else { "enum" })?;
@@ -205,7 +216,7 @@ impl<'a> Validation<'a> {
                 None => self.has(at, name)?,
             };
             if !present {
-                return Err(Failure { at, keyword: "required", missing: Some(name) });
+                return Err(Failure { at, keyword: "required", missing: Some(name), allowed_types: 0 });
             }
         }
         Ok(())
@@ -340,7 +351,8 @@ impl<'a> Validation<'a> {
         if branches.is_empty() {
             return Ok(());
         }
-        let general = Failure { at, keyword: if exclusive { "oneOf" } else { "anyOf" }, missing: None };
+        let general =
+            Failure { at, keyword: if exclusive { "oneOf" } else { "anyOf" }, missing: None, allowed_types: 0 };
         let mut reported = None;
         let mut matched = false;
         let mut guessed = false;

@@ -11,6 +11,7 @@ mod bundled;
 mod compatibility;
 mod decode;
 mod encode;
+mod footprint;
 mod guard;
 mod link;
 mod model;
@@ -22,6 +23,7 @@ mod tests;
 mod validate;
 
 pub use bundled::is_bundled_import;
+pub use footprint::parse_bytes;
 
 use crate::error::excerpt;
 use crate::{Incompatibility, PayloadError, Reference, SchemaError};

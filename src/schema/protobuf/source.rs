@@ -20,14 +20,13 @@ pub struct Source {
 
 impl Source {
     pub fn read(text: &str) -> Result<Self, SchemaError> {
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+        let text = plain(text);
         if text.trim().is_empty() {
             return Err(invalid("the schema is empty"));
         }
-        // Every statement has a character that base64 lacks.
-        match BASE64_STANDARD_NO_PAD.decode(text.replace('\n', "").trim().trim_end_matches('=')) {
-            Ok(encoded) => Self::descriptor(encoded),
-            Err(_) => Self::text(&scan(&text)?),
+        match from_base64(&text) {
+            Some(encoded) => Self::descriptor(encoded),
+            None => Self::text(&scan(&text)?),
         }
     }
 
@@ -60,6 +59,16 @@ impl Source {
     }
 }
 
+/// Without a byte order mark and carriage returns.
+pub fn plain(text: &str) -> String {
+    text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n")
+}
+
+/// Every statement has a character that base64 lacks.
+pub fn from_base64(text: &str) -> Option<Vec<u8>> {
+    BASE64_STANDARD_NO_PAD.decode(text.replace('\n', "").trim().trim_end_matches('=')).ok()
+}
+
 /// Replaces the name, imports, positions and syntax of a descriptor, and keeps its custom options.
 pub fn with_header(mut descriptor: &[u8], header: &FileDescriptorProto) -> Result<Vec<u8>, SchemaError> {
     let mut result = header.encode_to_vec();
@@ -74,7 +83,7 @@ pub fn with_header(mut descriptor: &[u8], header: &FileDescriptorProto) -> Resul
 }
 
 /// Blanks the comments, and refuses text that would cost the parsers too much stack or memory.
-fn scan(text: &str) -> Result<String, SchemaError> {
+pub fn scan(text: &str) -> Result<String, SchemaError> {
     let mut result = String::with_capacity(text.len());
     // The closing bracket, the offset of the opening one, and the commas before that.
     let mut open = Vec::new();

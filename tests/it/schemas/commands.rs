@@ -120,6 +120,7 @@ fn an_import_copies_everything_except_the_freeze_and_can_be_repeated() {
     // This command's own login would be valid at the source.
     exits(&source, &anonymous, "", 1, "401");
     let target = Cluster::start(1);
+    exits(&target, &format!("schema import {}", source.url(0, "")), "", 1, "--source-ca-file");
     let import = format!("{anonymous} --source-user admin --source-password-file -");
     assert!(!exits(&target, &anonymous.replace("//", "//admin:hunter2@"), "", 2, "--source-user").contains("hunter2"));
     exits(&target, &import, "\n", 2, "on one line");

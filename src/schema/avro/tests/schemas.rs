@@ -32,7 +32,7 @@ fn invalid_schemas_are_refused_with_a_reason() {
         ("'int' 'int'", "text follows"),
         ("['int',{'type':'int','logicalType':'date'}]", "int twice"),
         ("{'type':'fixed','name':'F','size':-1}", "size"),
-        (&record("a.R", &["x='S'"]), "a.S is unknown"),
+        (&record("a.R", &["x='S'"]), "field x: the type a.S is unknown"),
         (&record("R", &["x=[[]]"]), "field x: a union"),
         (&record("R", &["x='int'", "x='int'"]), "x twice"),
         (&record("int", &[]), "primitive"),

@@ -113,8 +113,8 @@ fn errors_name_the_field_and_the_keyword() {
         json!({"properties": {"price": {"type": "number"}}, "required": ["price"], "additionalProperties": false});
     let order = json!({"properties": {"lines": {"items": {"anyOf": [{"type": "null"}, line]}}}});
     for (line, expected) in [
-        (r#"{"price":"secret"}"#, r#"field lines[1].price: the value violates "type""#),
-        (r#"{"price":"secret","price":1}"#, r#"field lines[1].price: the value violates "type""#),
+        (r#"{"price":"secret"}"#, r#"field lines[1].price: the value violates "type": expected number"#),
+        (r#"{"price":"secret","price":1}"#, r#"field lines[1].price: the value violates "type": expected number"#),
         (r#"{"price":1,"x":"secret"}"#, r#"field lines[1].x: the value violates "additionalProperties""#),
         ("{}", r#"field lines[1].price: is missing, which violates "required""#),
         ("secret", "invalid JSON: expected value at line 1 column 16"),
@@ -139,6 +139,24 @@ fn keywords_follow_the_draft_and_numbers_are_exact() {
         assert_eq!(refusal(&schema, valid), "", "{schema}");
         assert!(refusal(&schema, invalid).contains("violates"), "{schema}");
     }
+}
+
+#[test]
+fn counted_unicode_classes_are_checked() {
+    for (pattern, max) in [(r"^\p{L}{1,50}$", 50), ("^.{4,1000}$", 1000), (r"^[\p{L}\p{N} _-]{1,2000}$", 2000)] {
+        let schema = parse(&json!({"pattern": pattern}));
+        for letter in ["a", "é", "語"] {
+            let allows = |count| schema.encode(&json!(letter.repeat(count)).to_string()).is_ok();
+            assert_eq!([0, max, max + 1].map(allows), [false, true, false], "{pattern}");
+        }
+    }
+}
+
+#[test]
+fn similar_properties_take_little_memory() {
+    let property = |index: usize| (format!("f{index}"), json!({"type": "string", "maxLength": index % 10}));
+    let bytes = parse(&json!({"properties": (0..3000).map(property).collect::<Map<_, _>>()})).memory_bytes();
+    assert!(bytes < 600_000, "{bytes}");
 }
 
 #[test]
