@@ -95,9 +95,9 @@ impl Catalog {
 
     /// Fails if parsing would take too much memory.
     pub(crate) fn dependencies(&self, schema: &StoredSchema) -> Result<Dependencies> {
-        let mut found =
-            Dependencies::collect(schema, |target| self.read().resolve(target).map(|version| version.schema.clone()))?;
-        found.bytes_max = self.cache_bytes_max.saturating_mul(PARSE_CACHES).max(PARSE_BYTES_MIN);
+        let found = Dependencies::collect(self, schema, |target| {
+            self.read().resolve(target).map(|version| version.schema.clone())
+        })?;
         found.check_memory(found.parse_bytes)?;
         Ok(found)
     }
@@ -140,7 +140,11 @@ pub(crate) struct Dependencies {
 }
 
 impl Dependencies {
-    pub fn collect(root: &StoredSchema, find: impl Fn(&(Subject, i32)) -> Option<Arc<StoredSchema>>) -> Result<Self> {
+    pub fn collect(
+        catalog: &Catalog,
+        root: &StoredSchema,
+        find: impl Fn(&(Subject, i32)) -> Option<Arc<StoredSchema>>,
+    ) -> Result<Self> {
         struct Visit {
             name: String,
             schema: Arc<StoredSchema>,
@@ -156,7 +160,7 @@ impl Dependencies {
                 None => (root, &mut root_next),
             };
             let Some(reference) = parent.references.get(*next).cloned() else {
-                let Some(Visit { name, schema, .. }) = path.pop() else { return Ok(Self::new(root, ordered)) };
+                let Some(Visit { name, schema, .. }) = path.pop() else { return Ok(Self::new(catalog, root, ordered)) };
                 finished.insert((schema.digest, name.clone()));
                 ordered.push((name, schema));
                 continue;
@@ -179,7 +183,7 @@ impl Dependencies {
         Err(Code::InvalidSchema.error(format!("Invalid schema: it exceeds {limits}")))
     }
 
-    fn new(root: &StoredSchema, ordered: Vec<(String, Arc<StoredSchema>)>) -> Self {
+    fn new(catalog: &Catalog, root: &StoredSchema, ordered: Vec<(String, Arc<StoredSchema>)>) -> Self {
         // The parser refuses longer texts at once, so they need no scan.
         let mut text_bytes = 0;
         let referenced = ordered.iter().map(|(_, used)| &*used.text).take_while(|text| {
@@ -187,7 +191,8 @@ impl Dependencies {
             text_bytes <= RESOLVED_BYTES
         });
         let parse_bytes = referenced.chain([&*root.text]).map(|text| root.format.parse_bytes(text)).sum();
-        Self { ordered, parse_bytes, bytes_max: PARSE_BYTES_MIN }
+        let bytes_max = catalog.cache_bytes_max.saturating_mul(PARSE_CACHES).max(PARSE_BYTES_MIN);
+        Self { ordered, parse_bytes, bytes_max }
     }
 
     fn check_memory(&self, bytes: usize) -> Result<(), SchemaError> {

@@ -3,7 +3,6 @@
 use rookery_protocol::batch::{BatchError, RecordBatchHeader};
 use rookery_raft::mirror::{REPORTED_EPOCHS_MAX, SourceEpoch};
 
-
 /// The leading batches of a response that can be appended now.
 #[derive(Debug, Default, PartialEq)]
 pub struct Prefix {

@@ -21,10 +21,11 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The groups that a new mirror copies, and what does not carry over.
 pub async fn plan(memory: &Pool, source: &Remote, selection: &Selection) -> (Vec<String>, Vec<MirrorFinding>) {
-    let groups = match read_groups(memory, source, selection, ReadMode::Committed, &BTreeMap::new(), &BTreeMap::new()).await {
-        Ok(groups) => groups,
-        Err(error) => return (Vec::new(), vec![problem("group", "*", format!("cannot list the groups: {error}"))]),
-    };
+    let groups =
+        match read_groups(memory, source, selection, ReadMode::Committed, &BTreeMap::new(), &BTreeMap::new()).await {
+            Ok(groups) => groups,
+            Err(error) => return (Vec::new(), vec![problem("group", "*", format!("cannot list the groups: {error}"))]),
+        };
     let mut findings = groups.findings();
     if !findings.iter().any(|finding| finding.is_error) {
         findings.extend(groups.gap().map(|gap| problem("group", "*", format!("cannot read {gap}"))));
@@ -93,8 +94,15 @@ async fn compare(run: &MirrorRun, topics: &BTreeSet<&str>) -> Result<(usize, BTr
 
 /// The offsets for `topics`. Fails if any may be missing.
 async fn read_all(run: &MirrorRun, remote: &Remote, topics: &BTreeSet<&str>) -> Result<Groups, MirrorError> {
-    let mut groups =
-        read_groups(&run.ctx.group_memory, remote, &run.selection, ReadMode::Committed, &BTreeMap::new(), &BTreeMap::new()).await?;
+    let mut groups = read_groups(
+        &run.ctx.group_memory,
+        remote,
+        &run.selection,
+        ReadMode::Committed,
+        &BTreeMap::new(),
+        &BTreeMap::new(),
+    )
+    .await?;
     for group in groups.groups.values_mut() {
         group.offsets.retain(|key, _| topics.contains(&*key.topic));
         if let Some((_, error)) = group.topic_errors.iter().find(|(topic, _)| topics.contains(&topic[..])) {

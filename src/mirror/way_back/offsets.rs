@@ -30,7 +30,8 @@ impl LocalGroups {
     pub async fn read(run: &MirrorRun) -> Result<Self, String> {
         let expected = BTreeMap::new();
         let promoted = BTreeMap::new();
-        let read = |mode| groups::read_groups(&run.ctx.group_memory, &run.local, &run.selection, mode, &expected, &promoted);
+        let read =
+            |mode| groups::read_groups(&run.ctx.group_memory, &run.local, &run.selection, mode, &expected, &promoted);
         let latest = read(ReadMode::Committed).await;
         let latest = latest.map_err(|error| error.to_string())?;
         let stable = read(ReadMode::Final).await.map_err(|error| error.to_string())?;

@@ -107,7 +107,7 @@ impl Decision<'_> {
     fn check_importable(&self, version: &StoredVersion, origin: Origin) -> Result<()> {
         let schema = &version.schema;
         schema.contract().check()?;
-        let dependencies = Dependencies::collect(schema, |target| {
+        let dependencies = Dependencies::collect(self.catalog, schema, |target| {
             self.find(|state| state.resolve(target).map(|found| found.schema.clone()))
         });
         // Other registries let a soft-deleted version outlive its references.

@@ -112,6 +112,9 @@ fn sort_keys(minified: &str) -> serde_json::Result<Box<RawValue>> {
             items.push(sort_keys(item.get())?);
         }
         serde_json::value::to_raw_value(&items)
+    } else if let Ok(text) = serde_json::from_str::<String>(minified) {
+        // Libraries escape different characters.
+        serde_json::value::to_raw_value(&text)
     } else {
         RawValue::from_string(minified.to_owned())
     }

@@ -136,8 +136,7 @@ impl PartitionLog {
     fn keep_latest_in(&self, offsets: Range<i64>, best: &mut Option<LatestBatch>) -> Result<(), StorageError> {
         self.scan(offsets.start, offsets.end, |header, batch| {
             // Compaction sets the largest timestamp exactly, and may remove the first record.
-            let is_filtered =
-                header.records_count <= header.last_offset_delta || header.has_delete_horizon();
+            let is_filtered = header.records_count <= header.last_offset_delta || header.has_delete_horizon();
             let largest = header.max_timestamp.max(if is_filtered { -1 } else { header.record_timestamp(0) });
             let rank = (largest, Reverse(header.last_offset()));
             if largest >= 0 && best.as_ref().is_none_or(|best| rank > best.rank) {

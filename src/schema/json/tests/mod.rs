@@ -40,7 +40,7 @@ fn on_small_stack(test: fn()) {
 
 #[test]
 fn texts_keep_their_numbers() {
-    let text = r#"{ "title": "T", "enum": [{"b": 123456789012345678901234, "a": 1.0}] }"#;
+    let text = r#"{ "title": "\u0054", "enum": [{"b": 123456789012345678901234, "a": 1.0}] }"#;
     let schema = JsonSchema::parse(text, &[], Strictness::New).unwrap();
     assert_eq!(schema.canonical(), text.replace(' ', ""));
     assert_eq!(schema.normalized(), r#"{"enum":[{"a":1.0,"b":123456789012345678901234}],"title":"T"}"#);
