@@ -40,7 +40,7 @@ pub fn tree_bytes(json: &[u8]) -> usize {
             b'"' => in_string = !in_string,
             b'\\' => _ = bytes.next(),
             _ if in_string => {}
-            // A B-tree node has room for 11 keys and values, and a new vector for 4 values.
+            // A B-tree node has space for 11 keys and values, and a new vector for 4 values.
             b'{' => total += 20 * size_of::<Value>(),
             b'[' => total += 4 * size_of::<Value>(),
             b',' => total += 2 * size_of::<Value>(),

@@ -201,3 +201,21 @@ fn concurrent_requests_parse_a_large_schema_once() {
         assert!(std::sync::Arc::ptr_eq(&first, &second));
     });
 }
+
+/// The file has the keys and values that a node wrote. It must not change.
+#[test]
+fn a_log_of_metadata_version_7_keeps_its_ids_and_pins() {
+    let mut registry = Fixture::new();
+    registry.conditions.id_epoch = "de20d2b6-6e3e-f1d9-0000-000000000007".parse().unwrap();
+    for line in include_str!("level-7.tsv").lines() {
+        let mut parts = line.split('\t').map(Into::into);
+        registry.append(Record { key: parts.next().unwrap(), value: parts.next() });
+    }
+    registry.compact_and_restart();
+    let [int, long] = [r#""int""#, r#""long""#].map(text);
+    assert_eq!(registry.register("kept", int.clone()), Ok((1, 1)));
+    assert!(registry.register("kept", long.clone()).is_err(), "its level is FULL");
+    assert_eq!(registry.register("new", avro(1)), Ok((100_003, 1)));
+    assert!(registry.import(&[entry("gone", 1, 100_002, int)]).is_err());
+    registry.import(&[entry("gone", 1, 100_002, long)]).unwrap();
+}
