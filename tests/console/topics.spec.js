@@ -98,7 +98,7 @@ test("a config change or reset that deletes records asks first", async ({ page, 
   const stored = async () => (await cluster.api("GET", `${cluster.v3}/topics/${topic}/configs/retention.ms`)).value;
   const warning = page.getByRole("dialog", { name: "This change can lose data" });
   async function save(value) {
-    await page.getByLabel("Value").fill(value);
+    await page.getByRole("textbox", { name: "Value" }).fill(value);
     await button(page, "Save").click();
   }
   await cluster.createTopic(topic);
@@ -120,7 +120,7 @@ test("a config change or reset that deletes records asks first", async ({ page, 
   await expect(config(page, "Defaults", "retention.ms")).toContainText("604800000");
 
   await button(page, "Edit cleanup.policy").click();
-  await page.getByLabel("Value").selectOption("compact");
+  await page.getByRole("combobox", { name: "Value" }).selectOption("compact");
   await button(page, "Save").click();
   await expect(warning).toContainText("all but the latest record of each key");
 });
@@ -132,7 +132,7 @@ test.describe("on a cluster of its own", () => {
     const name = "compression.gzip.level";
     await open(`/brokers/configs?config=${name}`);
     await button(page, `Edit ${name}`).click();
-    await page.getByLabel("Value").fill("5");
+    await page.getByRole("textbox", { name: "Value" }).fill("5");
     await button(page, "Save").click();
     await expect(config(page, "Overrides", name)).toContainText(/5\s+Default -1/);
     await button(page, `Reset ${name}`).click();
