@@ -123,6 +123,11 @@ impl FetchTask {
         self.fetcher.lock().has_room(id)
     }
 
+    #[cfg(test)]
+    pub(crate) fn fetcher(&self) -> Arc<Mutex<Fetcher>> {
+        self.fetcher.clone()
+    }
+
     /// Starts following a partition in `leader_epoch`.
     pub fn follow(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, position: FetchPosition, has_room: bool) {
         let mut fetcher = self.fetcher.lock();
@@ -168,7 +173,15 @@ impl FetchTask {
 
     /// Reports that the partition's records below `synced` are on disk.
     pub fn synced(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64) {
-        self.fetcher.lock().synced(id, leader_epoch, synced);
+        self.committed(id, leader_epoch, &|| Some(synced));
+    }
+
+    /// Reports a commit, and reads the synced offset under the fetcher's lock.
+    pub(super) fn committed(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: &dyn Fn() -> Option<i64>) {
+        let mut fetcher = self.fetcher.lock();
+        let Some(synced) = synced() else { return };
+        fetcher.synced(id, leader_epoch, synced);
+        drop(fetcher);
         self.wake.notify_one();
     }
 }
@@ -445,12 +458,13 @@ impl Stream {
                 }
                 let now = self.surroundings.clock.now();
                 let pause = self.surroundings.replicas.pause_after_copying(id, copied, now);
+                // Do not throttle a replica that has caught up: producers may be waiting for it.
+                let is_throttled = !pause.is_zero() && partition.lag() > 0;
                 let mut fetcher = self.fetcher.lock();
                 if fetcher.moved(id, leader_epoch, position) {
                     tracing::info!(partition = %id, source = self.source.0, "replication of this partition resumed");
                 }
-                // Do not throttle a replica that has caught up: producers may be waiting for it.
-                if !pause.is_zero() && partition.lag() > 0 {
+                if is_throttled {
                     fetcher.hold(id, leader_epoch, now + pause);
                 }
             }

@@ -26,6 +26,7 @@
 //! * A position belongs to one leader epoch. Responses and sync reports for another are dropped.
 //! * A commit is reported only once, so no position that was read before it may replace its offset.
 //!   Nor may the result of a response from before the last [`Fetcher::start`] replace its position.
+//! * A synced offset is read under the fetcher's lock. No truncation and append can come between.
 //! * A lost connection or a rejected fetch discards the whole session, and the following requests
 //!   list every partition again.
 
@@ -206,6 +207,8 @@ pub struct Fetcher {
     resting: Pauses,
     forgotten: BTreeSet<TopicIdPartition>,
     unsaid: BTreeSet<TopicIdPartition>,
+    /// Partitions that were started or stopped while a response was being applied to them.
+    overtaken: BTreeSet<TopicIdPartition>,
     in_flight: Option<SessionTurn>,
     /// The fetch for which a call-back was sent.
     called_back: Option<SessionTurn>,
@@ -231,6 +234,7 @@ impl Fetcher {
             resting: Pauses::default(),
             forgotten: BTreeSet::new(),
             unsaid: BTreeSet::new(),
+            overtaken: BTreeSet::new(),
             in_flight: None,
             called_back: None,
             paused_until: None,
@@ -245,6 +249,7 @@ impl Fetcher {
         if self.state(id, leader_epoch).is_none() {
             self.log_starts.cancel(id);
         }
+        self.overtake(id);
         self.partitions.insert(
             id,
             FetchState {
@@ -267,6 +272,7 @@ impl Fetcher {
 
     /// Stops following a partition.
     pub fn stop(&mut self, id: TopicIdPartition) {
+        self.overtake(id);
         if self.partitions.remove(&id).is_some_and(|state| state.in_session) {
             self.forgotten.insert(id);
         }
@@ -276,6 +282,12 @@ impl Fetcher {
         self.unsaid.remove(&id);
         self.copies.cancel(id);
         self.log_starts.cancel(id);
+    }
+
+    fn overtake(&mut self, id: TopicIdPartition) {
+        if self.partitions.get(&id).is_some_and(|state| state.synced_meanwhile.is_some()) {
+            self.overtaken.insert(id);
+        }
     }
 
     /// Sets whether to request a followed partition's records; see [`FetchPartition::has_room`].
@@ -357,10 +369,10 @@ impl Fetcher {
     }
 
     fn stands_at(&mut self, id: TopicIdPartition, leader_epoch: LeaderEpoch, position: FetchPosition) {
-        if let Some(state) = self.state(id, leader_epoch)
-            && let Some(synced_meanwhile) = state.synced_meanwhile.take()
+        if !self.overtaken.remove(&id)
+            && let Some(state) = self.state(id, leader_epoch)
         {
-            let synced = position.synced.max(synced_meanwhile);
+            let synced = position.synced.max(state.synced_meanwhile.take().unwrap_or(-1));
             let position = FetchPosition { synced: synced.min(position.wanted), ..position };
             let to_say = state.busy || !state.in_session || position != state.position;
             state.busy = false;
@@ -371,7 +383,8 @@ impl Fetcher {
         }
     }
 
-    /// Records that the log is on disk up to `synced`.
+    /// Records that the log is on disk up to `synced`. Read that offset while you hold the fetcher:
+    /// an older one may predate a truncation, and would then cover records that are not on disk.
     pub fn synced(&mut self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64) {
         let in_flight = self.in_flight.is_some();
         if let Some(state) = self.state(id, leader_epoch)
@@ -495,6 +508,8 @@ impl Fetcher {
     /// Handles the response to the fetch in flight, and returns the changes to apply to the logs.
     pub fn on_response(&mut self, response: ReplicaFetchResponse, now: Duration) -> Vec<FetchEvent> {
         let Some(turn) = self.in_flight.take() else { return Vec::new() };
+        // Earlier responses have been applied, with or without a result.
+        self.overtaken.clear();
         if response.error != 0 {
             self.lose_session();
             // Reopen a lost session at once. Back off after any other error.
@@ -769,6 +784,37 @@ mod tests {
             let sent = fetcher.next_request(ms(1)).expect("due").changed[0];
             assert_eq!((sent.synced, sent.last_fetched_epoch), (expected.synced, expected.last_epoch));
         }
+    }
+
+    #[test]
+    fn a_result_from_before_a_stop_does_not_replace_the_next_position() {
+        let mut fetcher = fetcher();
+        fetcher.next_request(ms(0));
+        fetcher.on_response(answer(vec![records(A)]), ms(1));
+        fetcher.stop(A);
+        fetcher.start(A, EPOCH, at(15, 15));
+        fetcher.moved(A, EPOCH, at(15, 10));
+        assert_eq!(fetcher.next_request(ms(1)).expect("due").changed[0].synced, 15);
+    }
+
+    #[test]
+    fn an_overtaken_response_without_a_result_does_not_cost_the_next_result() {
+        let mut fetcher = fetcher();
+        fetcher.next_request(ms(0));
+        fetcher.on_response(answer(vec![records(A)]), ms(1));
+        fetcher.start(A, EPOCH, at(10, 10));
+        fetcher.next_request(ms(1));
+        fetcher.on_response(answer(vec![records(A)]), ms(2));
+        fetcher.moved(A, EPOCH, at(15, 10));
+        assert_eq!(fetcher.next_request(ms(2)).expect("due").changed[0].wanted, 15);
+    }
+
+    #[test]
+    fn a_position_counts_without_a_response() {
+        let mut fetcher = fetcher();
+        fetcher.moved(A, EPOCH, at(15, 12));
+        let sent = fetcher.next_request(ms(0)).expect("due").changed[0];
+        assert_eq!((sent.wanted, sent.synced), (15, 12));
     }
 
     #[test]

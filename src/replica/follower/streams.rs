@@ -1,8 +1,8 @@
 //! This broker's fetch streams: one [`FetchTask`] per leader broker.
 //!
 //! A stream starts with its first partition, and ends with its last or with the broker epoch. Only
-//! the reconciler changes the streams, under its `publishing` lock. The map's own lock is held for
-//! map operations only, and is taken before a fetcher's lock.
+//! the reconciler changes the streams, under its `publishing` lock. The map's own lock is taken
+//! before a fetcher's lock, which is taken before the locks of a log and its partition.
 
 use super::fetch_task::{FetchSurroundings, FetchTask};
 use super::fetcher::FetchPosition;
@@ -22,6 +22,11 @@ use std::sync::Arc;
 pub(crate) struct FetchTasks(Mutex<BTreeMap<NodeId, FetchTask>>);
 
 impl FetchTasks {
+    #[cfg(test)]
+    pub fn is_locked(&self) -> bool {
+        self.0.is_locked()
+    }
+
     /// Has the stream from `leader` report the partition's compaction state again.
     pub fn cleaned(&self, leader: NodeId, id: TopicIdPartition) {
         if let Some(stream) = self.0.lock().get(&leader) {
@@ -36,10 +41,10 @@ impl FetchTasks {
         }
     }
 
-    /// Notifies the stream from `leader` that the partition is on disk up to `synced`.
-    pub fn synced(&self, leader: NodeId, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64) {
+    /// Notifies the stream from `leader` of a commit. See [`FetchTask::committed`].
+    pub fn synced(&self, leader: NodeId, id: TopicIdPartition, epoch: LeaderEpoch, synced: &dyn Fn() -> Option<i64>) {
         if let Some(stream) = self.0.lock().get(&leader) {
-            stream.synced(id, leader_epoch, synced);
+            stream.committed(id, epoch, synced);
         }
     }
 }
@@ -66,11 +71,9 @@ impl FollowerStreams {
         let start = || FetchTask::start(leader, (cluster, self.context.node, broker_epoch), self.surroundings.clone());
         let has_space = self.has_space_for(id);
         self.lock().entry(leader).or_insert_with(start).follow(id, leader_epoch, position, has_space);
-        // A commit that completed after `position` was read had no stream to notify. An unchanged
-        // offset is not repeated, because the stream may have replaced a diverged tail by now.
-        let current = self.table.get(id).and_then(|partition| partition.follower_position(leader_epoch).ok());
-        if let Some(current) = current.filter(|current| current.synced > position.synced) {
-            self.tasks.synced(leader, id, leader_epoch, current.synced);
+        // A commit that completed after `position` was read had no stream to notify.
+        if let Some(partition) = self.table.get(id) {
+            partition.repeat_sync_report(leader_epoch, |synced| self.tasks.synced(leader, id, leader_epoch, synced));
         }
     }
 

@@ -31,7 +31,8 @@ use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 use rookery_base::planted::planted;
 use rookery_raft::ids::LeaderEpoch;
-use rookery_storage::{OffsetAndEpoch, StorageError};
+use rookery_storage::{OffsetAndEpoch, PartitionLog, StorageError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -192,6 +193,19 @@ impl Partition {
     /// The current fetch position. Fails unless this replica follows in `leader_epoch`.
     pub fn follower_position(&self, leader_epoch: LeaderEpoch) -> Result<FetchPosition, ReplicaError> {
         Ok(position(&self.follows(leader_epoch)?.log))
+    }
+
+    /// Passes `report` a function that reads the synced end, if this replica follows in
+    /// `leader_epoch`. See [`super::PartitionEvents::follower_committed`].
+    pub(crate) fn repeat_sync_report(&self, leader_epoch: LeaderEpoch, report: impl FnOnce(&dyn Fn() -> Option<i64>)) {
+        let Ok(log) = self.follows(leader_epoch).map(|role| Arc::clone(&role.log)) else { return };
+        report(&|| self.synced_end_of(&log));
+    }
+
+    /// `None` if another log has replaced `log`. Never takes `role`.
+    pub(super) fn synced_end_of(&self, log: &PartitionLog) -> Option<i64> {
+        let synced_end = log.offsets().synced_end;
+        std::ptr::eq(self.replication.lock().log.as_ptr(), log).then_some(synced_end)
     }
 
     pub(super) fn follows(&self, leader_epoch: LeaderEpoch) -> Result<RwLockReadGuard<'_, RoleState>, ReplicaError> {

@@ -54,7 +54,8 @@
 //! Order: `role` → the log's own lock; `role` → `replication` → purgatory. Record reads hold none
 //! of them, so a leader checks its role again **after** a read
 //! ([`leader_ops::FollowerRead::confirm`]): the records may already belong to another leader's log.
-//! Events are sent with no lock held.
+//! Events are sent with no lock held. A follower's sync report takes the log's lock and then
+//! `replication` under the locks of its fetch stream.
 //!
 //! # Invariants
 //!
@@ -189,8 +190,8 @@ pub(super) struct Replication {
     pub leading: Option<LeaderState>,
     /// A follower's leader epoch, for the commit thread, which must not take `role`.
     pub following: Option<LeaderEpoch>,
-    /// Commits of any other generation of the store are ignored.
-    generation: StoreGeneration,
+    /// The log in use, also for the commit thread. Commits of its predecessors are ignored.
+    log: Weak<PartitionLog>,
     /// Publishes the high watermark during this leader epoch.
     watched: Option<watch::Sender<i64>>,
     /// Publishes the low watermark during this leader epoch.
@@ -251,7 +252,7 @@ impl Partition {
                 high_watermark,
                 leading: None,
                 following: None,
-                generation: log.generation(),
+                log: Arc::downgrade(&log),
                 watched: None,
                 low_watched: None,
                 told_high_watermark: 0,
@@ -585,7 +586,7 @@ impl Partition {
         let waiting = self.stop_leading(None);
         {
             let mut replication = self.activate();
-            replication.generation = log.generation();
+            replication.log = Arc::downgrade(&log);
             let known = known.max(log.recovered_high_watermark());
             replication.high_watermark = HighWatermark::within(known, local_start, offsets.log_end);
         }
@@ -780,17 +781,16 @@ impl LogListener for Listener {
         let (Some(partition), Some(log)) = (self.partition.upgrade(), self.log.upgrade()) else { return };
         let (leading, following) = {
             let replication = partition.replication.lock();
-            if replication.generation != self.generation {
+            if !replication.log.ptr_eq(&self.log) {
                 return;
             }
             (replication.leading.as_ref().map(LeaderState::leader_epoch), replication.following)
         };
         // Read the offsets after the leader epoch, because `_offsets` may predate a truncation.
-        let offsets = log.offsets();
         if let Some(leader_epoch) = leading {
-            partition.advance(leader_epoch, offsets, partition.context.clock.now());
+            partition.advance(leader_epoch, log.offsets(), partition.context.clock.now());
         } else if let Some(leader_epoch) = following {
-            partition.context.events.follower_synced(partition.id, leader_epoch, offsets.synced_end);
+            partition.context.events.follower_committed(partition.id, leader_epoch, &|| partition.synced_end_of(&log));
         }
     }
 
@@ -802,8 +802,8 @@ impl LogListener for Listener {
 
     fn failed(&self, error: &StorageError) {
         let Some(partition) = self.partition.upgrade() else { return };
-        let current = partition.replication.lock().generation == self.generation;
-        if current {
+        let current = partition.replication.lock().log.upgrade();
+        if current.is_some_and(|log| log.generation() == self.generation) {
             partition.context.events.store_failed(partition.id, error);
         }
     }

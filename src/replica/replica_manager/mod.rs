@@ -81,6 +81,8 @@ mod strays;
 #[cfg(test)]
 mod stream_tests;
 #[cfg(test)]
+mod sync_report_tests;
+#[cfg(test)]
 mod tests;
 mod tiered;
 #[cfg(test)]

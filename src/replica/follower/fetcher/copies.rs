@@ -140,6 +140,7 @@ impl Fetcher {
         }
         state.busy = true;
         state.synced_meanwhile = Some(-1);
+        self.overtaken.remove(&id);
         // A fetch in flight may have the old position. Its response is dropped.
         state.told = None;
         Some(FetchEvent::Records { id, leader_epoch, asked: state.position.end(), batches, high_watermark, log_start })
