@@ -126,6 +126,7 @@ pub fn run(arguments: ServerArguments, node: &dyn NodeRunner) -> anyhow::Result<
     if arguments.help_settings {
         return print_settings();
     }
+    allocator::limit_arenas();
     let runtime = node.data_runtime()?;
     let reload = Arc::new(Notify::new());
     // First, because reading the settings may wait for a name server.

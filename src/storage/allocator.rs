@@ -4,8 +4,9 @@
 //! glibc keeps freed buffers of up to 32 MiB in each thread's arena. That saves page faults, but
 //! with records of 15 MB it tripled the memory of a node, which a small container does not survive.
 //!
-//! It also returns only the end of an arena. Work moves between threads, so over hours each of the
-//! arenas, up to eight per core, would grow to the largest burst that it has seen.
+//! Work moves between threads, so over hours each arena grows to the largest burst that it has
+//! seen. A trim returns the free pages inside an arena, but not those at its end, which can be
+//! megabytes. So the node also uses fewer arenas than glibc's eight per core of the host.
 #![allow(unsafe_code)]
 
 use std::time::{Duration, Instant};
@@ -16,6 +17,30 @@ const TRIM_INTERVAL_MAX: Duration = Duration::from_secs(600);
 const TRIM_PAUSE_FACTOR: u32 = 1000;
 /// glibc's own limit for a buffer that it keeps.
 const KEPT_BYTES_MAX: u64 = 32 << 20;
+/// With fewer, threads would wait for each other's allocations.
+const ARENAS_PER_CORE: usize = 2;
+
+/// Limits the number of arenas, unless the environment does. Call it before starting threads.
+#[doc(hidden)]
+pub fn limit_arenas() {
+    let is_tuned = std::env::var("GLIBC_TUNABLES").is_ok_and(|tunables| tunables.contains("glibc.malloc.arena_max"));
+    if !is_tuned && std::env::var_os("MALLOC_ARENA_MAX").is_none() {
+        set_arenas_max(arenas_max());
+    }
+}
+
+fn arenas_max() -> usize {
+    ARENAS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+#[cfg(target_env = "gnu")]
+fn set_arenas_max(arenas: usize) {
+    // SAFETY: `mallopt` takes no pointers, and this parameter affects only later threads.
+    unsafe { libc::mallopt(libc::M_ARENA_MAX, i32::try_from(arenas).unwrap_or(i32::MAX)) };
+}
+
+#[cfg(not(target_env = "gnu"))]
+fn set_arenas_max(_: usize) {}
 
 /// Returns freed buffers of more than a thirty-second of `memory.budget` to the system. Changes
 /// nothing from a budget of 1 GiB up.

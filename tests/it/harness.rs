@@ -294,6 +294,19 @@ impl Cluster {
         line.trim().strip_suffix(" kB").unwrap().parse::<usize>().unwrap() * 1024
     }
 
+    /// The heaps of glibc's arenas for threads. Each is aligned to 64 MiB, and its unused rest is
+    /// inaccessible up to the next multiple.
+    pub fn allocator_heaps(&self, i: usize) -> usize {
+        let id = self.nodes[i].process.as_ref().unwrap().0.id();
+        let maps = std::fs::read_to_string(format!("/proc/{id}/maps")).unwrap();
+        let lines: Vec<&str> = maps.lines().collect();
+        let is_heap = |used: &str, rest: &str| {
+            let start = u64::from_str_radix(used.split('-').next().unwrap(), 16).unwrap();
+            start.is_multiple_of(64 << 20) && rest.contains(&format!("-{:x} ---p", start + (64 << 20)))
+        };
+        lines.windows(2).filter(|pair| is_heap(pair[0], pair[1])).count()
+    }
+
     /// The number of file descriptors that the node's process has open.
     pub fn open_files(&self, i: usize) -> usize {
         let id = self.nodes[i].process.as_ref().unwrap().0.id();

@@ -148,6 +148,17 @@ fn batches_that_decompress_to_more_than_the_budget_are_stored_and_searched_withi
 }
 
 #[test]
+fn the_threads_of_a_node_share_two_arenas_per_core() {
+    let cluster = node_with_the_least_budget();
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
+    cluster.rookery(&["produce", "t"], "a record\n");
+    let cores = std::thread::available_parallelism().unwrap().get();
+    // The main arena has no such heap.
+    let arenas = 1 + cluster.allocator_heaps(0);
+    assert!((2..=2 * cores).contains(&arenas), "{arenas} arenas on {cores} cores");
+}
+
+#[test]
 fn readers_over_http_that_do_not_read_stay_within_the_budget() {
     let cluster = node_with_the_least_budget();
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
