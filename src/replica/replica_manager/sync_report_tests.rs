@@ -55,6 +55,8 @@ impl Follower {
 async fn a_delayed_report_does_not_cover_the_records_after_a_truncation() {
     let follower = Follower::new();
     let Follower { store, partition, .. } = &follower;
+    // Each write has its own report, and only the last is delayed.
+    store.commit_some(2);
     std::thread::scope(|scope| {
         let mut fetcher = follower.fetcher.lock();
         scope.spawn(|| store.commit());
