@@ -11,7 +11,9 @@ use rookery_protocol::batch::{
 };
 use rookery_protocol::compression::{Compression, DecompressionLimits};
 use rookery_replica::Unpackers;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+// Simulations pause this clock, so that the load of their machine cannot cause a yield.
+use tokio::time::Instant;
 
 /// The largest uncompressed batch that is validated on the connection's task.
 const INLINE_BYTES: usize = 2 << 20;
