@@ -35,11 +35,13 @@
 //! 4. A note is stale if the batch was repaired between the read and the note.
 //!    [`PartitionLog::is_still_damaged`] rechecks before the replica requests a copy. Repairing an
 //!    intact batch would only write the same bytes again.
+//! 5. A repair reads the disk under `removal`, not under `state`, which appends and commits need.
 
 use super::super::batch_header::checked;
 use super::super::checksum::{self, BATCH_PREFIX};
 use super::super::error::StorageError;
 use super::super::log_store::{ExtendedOp, StoreOp};
+use super::super::partition_meta::ClassRange;
 use super::super::producer_state::ProducerState;
 use super::read::DiskBatch;
 use super::{AppendOrigin, LogState, PartitionLog, notify};
@@ -168,6 +170,13 @@ impl LogState {
             let fits = header.last_offset() == last_offset && counts.contains(&header.records_count.into());
             fits.then_some(SalvagedHeader { header, is_verified })
         })
+    }
+
+    fn check_repairable(&self, last_offset: i64, committed_end: i64) -> Result<(), RepairError> {
+        self.check_online()?;
+        let is_noted = self.damaged.get(&last_offset).is_some_and(|note| !note.mending);
+        let is_committed = (self.local_start..committed_end.min(self.synced_end)).contains(&last_offset);
+        if is_noted && is_committed { Ok(()) } else { Err(RepairError::NotDamaged) }
     }
 
     /// The error of a read that meets this batch first.
@@ -316,10 +325,12 @@ impl PartitionLog {
     /// Queues an intact copy of a damaged batch under its own key. Everything below `committed_end`
     /// is committed, as far as this replica knows. **Blocks** (reads).
     pub fn repair(self: &Arc<Self>, last_offset: i64, committed_end: i64, copy: &Bytes) -> Result<(), RepairError> {
+        let _removal = self.removal.lock();
         self.queue_repair(last_offset, committed_end, copy, false)
     }
 
-    /// With `drops_marker`, the same write removes any aborted index entry at `last_offset`.
+    /// With `drops_marker`, the same write removes any aborted index entry at `last_offset`. The
+    /// caller holds `removal`.
     pub(super) fn queue_repair(
         self: &Arc<Self>,
         last_offset: i64,
@@ -330,14 +341,7 @@ impl PartitionLog {
         let wrong = |what: &str| RepairError::WrongCopy(what.to_owned());
         let header = checked(copy).map_err(|error| RepairError::WrongCopy(error.to_string()))?;
         let mut state = self.state.lock();
-        state.check_online()?;
-        if state.damaged.get(&last_offset).is_none_or(|note| note.mending) {
-            return Err(RepairError::NotDamaged);
-        }
-        let end = committed_end.min(state.synced_end);
-        if last_offset < state.local_start || last_offset >= end {
-            return Err(RepairError::NotDamaged);
-        }
+        state.check_repairable(last_offset, committed_end)?;
         if header.last_offset() != last_offset {
             return Err(wrong("its last offset differs"));
         }
@@ -348,16 +352,19 @@ impl PartitionLog {
         let class_range =
             state.class_ranges.iter().rposition(|class_range| class_range.from_offset <= last_offset).unwrap_or(0);
         // The log start is no lower bound for the copy, because the first batch may span it.
-        let before = self.last_offset_below(&state, class_range, last_offset)?;
+        let class_ranges = state.class_ranges[..=class_range].to_vec();
+        let before = state.unlocked(|| self.last_offset_below(&class_ranges, last_offset))?;
         if before.is_some_and(|before| header.base_offset <= before) {
             return Err(wrong("it overlaps the previous batch"));
         }
-        let class = state.class_ranges[class_range].class;
+        let class = class_ranges[class_range].class;
         let write: SmallVec<[StoreOp; 4]> = smallvec![
             StoreOp::DeleteBatches { class, last_offsets: last_offset..last_offset + 1 },
             StoreOp::PutBatch { class, last_offset, batch: Bytes::copy_from_slice(copy) }
         ];
-        self.check_cuts(&write)?;
+        state.unlocked(|| self.check_cuts(&write))?;
+        // `removal` does not prevent a deletion or a failure of the log.
+        state.check_repairable(last_offset, committed_end)?;
         if drops_marker {
             let entry = vec![ExtendedOp::DeleteAborted(last_offset..last_offset + 1)];
             self.submit_extended(&mut state, write, entry, None, None)?;
@@ -392,18 +399,12 @@ impl PartitionLog {
         }
     }
 
-    fn last_offset_below(
-        &self,
-        state: &LogState,
-        class_range: usize,
-        last_offset: i64,
-    ) -> Result<Option<i64>, StorageError> {
-        for i in (0..=class_range).rev() {
-            let next = state.class_ranges.get(i + 1).map_or(i64::MAX, |e| e.from_offset);
-            let range = state.class_ranges[i].from_offset..next.min(last_offset);
-            if let Some(found) = self.store.last_offset_in(self.id, state.class_ranges[i].class, range)? {
+    fn last_offset_below(&self, class_ranges: &[ClassRange], mut end: i64) -> Result<Option<i64>, StorageError> {
+        for range in class_ranges.iter().rev() {
+            if let Some(found) = self.store.last_offset_in(self.id, range.class, range.from_offset..end)? {
                 return Ok(Some(found));
             }
+            end = range.from_offset;
         }
         Ok(None)
     }

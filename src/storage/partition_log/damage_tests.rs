@@ -309,3 +309,35 @@ fn a_batch_of_another_epoch_is_noticed_where_it_is_taken_for_a_repair() {
     rig.store.commit();
     assert_eq!(rig.scrub().damaged, 1, "what was written is not what was there");
 }
+
+#[test]
+fn appends_commit_while_a_repair_waits_for_the_disk() {
+    let rig = rig();
+    rig.scrub();
+    let (log, store) = (rig.log.clone(), rig.store.clone());
+    rig.store.before_next_read(move || {
+        assert!(!log.state.is_locked(), "a read under the lock of the state");
+        assert!(log.removal.is_locked(), "a truncation could remove the batch");
+        append(&log, 2);
+        store.commit();
+    });
+    rig.log.repair(1, 4, &rig.batches[1]).unwrap();
+    assert_eq!(rig.log.offsets().synced_end, 5);
+    rig.store.commit();
+    assert_eq!(rig.stored()[..4], rig.batches);
+}
+
+#[test]
+fn a_repair_writes_nothing_if_the_log_fails_during_its_read() {
+    let rig = rig();
+    rig.scrub();
+    let damaged = rig.stored();
+    let log = rig.log.clone();
+    rig.store.before_next_read(move || {
+        assert!(!log.state.is_locked(), "a read under the lock of the state");
+        log.give_up("no intact copy");
+    });
+    assert!(matches!(rig.log.repair(1, 4, &rig.batches[1]), Err(RepairError::Storage(_))));
+    rig.store.commit();
+    assert_eq!(rig.stored(), damaged);
+}

@@ -55,8 +55,8 @@
 //!
 //! | lock | guards | held over disk reads |
 //! |---|---|---|
-//! | `removal` | one truncation, new log start or compaction step at a time | yes |
-//! | `state` | all state; appends and the commit thread take it | only by a repair, to look up one key |
+//! | `removal` | one truncation, new log start, repair or compaction step at a time | yes |
+//! | `state` | all state; appends and the commit thread take it | no |
 //!
 //! The order is `removal`, then `state`. While `removal` is held, every batch of the log stays
 //! where it is, so a truncation or a new log start reads without `state`. Appends, checkpoints and

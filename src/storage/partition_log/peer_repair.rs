@@ -105,7 +105,7 @@ impl PartitionLog {
         if let Some(copy) = &peer.batch
             && (!is_compacted || self.read_disk(&place, 0)?.iter().any(|stored| is_same(&stored.batch, copy)))
         {
-            return self.repair(last_offset, committed_end, copy).map(|()| Repaired::Queued);
+            return self.queue_repair(last_offset, committed_end, copy, false).map(|()| Repaired::Queued);
         }
         if !can_take {
             return Ok(Repaired::Incompatible);
