@@ -119,11 +119,6 @@ impl FetchTask {
     }
 
     #[cfg(test)]
-    pub(crate) fn has_room(&self, id: TopicIdPartition) -> Option<bool> {
-        self.fetcher.lock().has_room(id)
-    }
-
-    #[cfg(test)]
     pub(crate) fn fetcher(&self) -> Arc<Mutex<Fetcher>> {
         self.fetcher.clone()
     }
@@ -173,11 +168,16 @@ impl FetchTask {
 
     /// Reports that the partition's records below `synced` are on disk.
     pub fn synced(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64) {
-        self.committed(id, leader_epoch, &|| Some(synced));
+        self.synced_with(id, leader_epoch, &|| Some(synced));
     }
 
     /// Reports a commit, and reads the synced offset under the fetcher's lock.
-    pub(super) fn committed(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: &dyn Fn() -> Option<i64>) {
+    pub(super) fn synced_with(
+        &self,
+        id: TopicIdPartition,
+        leader_epoch: LeaderEpoch,
+        synced: &dyn Fn() -> Option<i64>,
+    ) {
         let mut fetcher = self.fetcher.lock();
         let Some(synced) = synced() else { return };
         fetcher.synced(id, leader_epoch, synced);
@@ -485,7 +485,7 @@ impl Stream {
                 if stuck.is_some_and(|stuck| partition.give_up_unreadable(&error, stuck)) {
                     // An offline log must not report a position.
                     self.fetcher.lock().stop(id);
-                } else if stuck == Some(Duration::ZERO) {
+                } else if stuck == Some(Duration::ZERO) && error != StorageError::Closed.into() {
                     tracing::warn!(partition = %id, source = self.source.0, %error, "replication of this partition is stuck; retrying");
                 }
             }

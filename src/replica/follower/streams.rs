@@ -2,7 +2,8 @@
 //!
 //! A stream starts with its first partition, and ends with its last or with the broker epoch. Only
 //! the reconciler changes the streams, under its `publishing` lock. The map's own lock is taken
-//! before a fetcher's lock, which is taken before the locks of a log and its partition.
+//! before a fetcher's lock, which is taken before a log's `state` and its partition's
+//! `replication`. None of them is held during disk I/O.
 
 use super::fetch_task::{FetchSurroundings, FetchTask};
 use super::fetcher::FetchPosition;
@@ -41,10 +42,10 @@ impl FetchTasks {
         }
     }
 
-    /// Notifies the stream from `leader` of a commit. See [`FetchTask::committed`].
+    /// Notifies the stream from `leader` of a commit. See [`FetchTask::synced_with`].
     pub fn synced(&self, leader: NodeId, id: TopicIdPartition, epoch: LeaderEpoch, synced: &dyn Fn() -> Option<i64>) {
         if let Some(stream) = self.0.lock().get(&leader) {
-            stream.committed(id, epoch, synced);
+            stream.synced_with(id, epoch, synced);
         }
     }
 }

@@ -196,7 +196,7 @@ impl Partition {
     }
 
     /// Passes `report` a function that reads the synced end, if this replica follows in
-    /// `leader_epoch`. See [`super::PartitionEvents::follower_committed`].
+    /// `leader_epoch`. See [`super::PartitionEvents::follower_synced_with`].
     pub(crate) fn repeat_sync_report(&self, leader_epoch: LeaderEpoch, report: impl FnOnce(&dyn Fn() -> Option<i64>)) {
         let Ok(log) = self.follows(leader_epoch).map(|role| Arc::clone(&role.log)) else { return };
         report(&|| self.synced_end_of(&log));

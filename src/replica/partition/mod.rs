@@ -790,7 +790,10 @@ impl LogListener for Listener {
         if let Some(leader_epoch) = leading {
             partition.advance(leader_epoch, log.offsets(), partition.context.clock.now());
         } else if let Some(leader_epoch) = following {
-            partition.context.events.follower_committed(partition.id, leader_epoch, &|| partition.synced_end_of(&log));
+            partition
+                .context
+                .events
+                .follower_synced_with(partition.id, leader_epoch, &|| partition.synced_end_of(&log));
         }
     }
 

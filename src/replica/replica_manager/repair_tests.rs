@@ -280,7 +280,7 @@ async fn a_log_that_cannot_be_opened_is_reported_and_copied_again() {
     let manager = pair.follower.manager.clone();
     assert_eq!(pair.follower.partition().role().0, Role::Offline);
     assert!(
-        !manager.reconciler.streams.lock().values().any(|stream| stream.has_room(P).is_some()),
+        !manager.reconciler.streams.lock().values().any(|stream| stream.fetcher().lock().has_room(P).is_some()),
         "it says nothing to its leader"
     );
     assert_eq!(manager.log_news().lost, [P]);
@@ -302,7 +302,7 @@ async fn a_log_that_cannot_be_opened_is_reported_and_copied_again() {
     assert_eq!((log.offsets().log_end, pair.follower.partition().high_watermark(), log.failure()), (0, 0, None));
     assert_eq!(manager.damage(), DamageCounts::default());
     assert!(
-        manager.reconciler.streams.lock().values().any(|stream| stream.has_room(P).is_some()),
+        manager.reconciler.streams.lock().values().any(|stream| stream.fetcher().lock().has_room(P).is_some()),
         "from the beginning"
     );
 }

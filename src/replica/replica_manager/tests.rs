@@ -353,7 +353,7 @@ async fn the_last_room_is_for_the_clusters_own_topics() {
             .streams
             .lock()
             .get(&OTHER)
-            .map(|stream| [P, Q].map(|id| stream.has_room(id).expect("it hears of deletions")))
+            .map(|stream| [P, Q].map(|id| stream.fetcher().lock().has_room(id).expect("it hears of deletions")))
     };
     assert_eq!(followed(), Some([true, true]));
     manager.set_disk_space(DiskSpace::Low);
