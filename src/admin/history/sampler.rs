@@ -48,7 +48,9 @@ impl History {
             let latency = replicas.produce_latency().requests_by_time.take();
             let Some(lag) = self.sample_lag(metadata.image(), &groups).await else { continue };
             let store = self.store.clone();
-            let _ = spawn_blocking(move || store.lock().record(slot, Sample { traffic, latency, lag })).await;
+            let image = metadata.image();
+            let exists = move |topic| image.topics.by_id(topic).is_some();
+            let _ = spawn_blocking(move || store.lock().record(slot, Sample { traffic, latency, lag }, exists)).await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! Time series of a fixed size, and a bounded table of them. NaN stands for a missing value.
+//! Time series of up to an hour, and a bounded table of them. NaN stands for a missing value.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -51,19 +51,16 @@ fn is_known<const N: usize>(row: &[f32; N]) -> bool {
     !row[0].is_nan()
 }
 
-/// The last [`POINTS`] rows of `N` values.
+/// The last [`POINTS`] rows of `N` values. It grows with its age, so short-lived keys cost little.
+#[derive(Default)]
 pub struct Series<const N: usize> {
     newest: Slot,
-    rows: Box<[[f32; N]]>,
-}
-
-impl<const N: usize> Default for Series<N> {
-    fn default() -> Self {
-        Self { newest: 0, rows: vec![[f32::NAN; N]; POINTS].into() }
-    }
+    /// The newest first.
+    rows: Vec<[f32; N]>,
 }
 
 impl<const N: usize> Series<N> {
+    /// At most.
     pub const BYTES: usize = POINTS * size_of::<[f32; N]>();
 
     pub fn newest(&self) -> Slot {
@@ -72,19 +69,23 @@ impl<const N: usize> Series<N> {
 
     /// A slot before the retained hour means that the clock was set back, and restarts the series.
     pub fn set(&mut self, slot: Slot, row: [f32; N]) {
-        if self.is_expired(slot) {
-            self.rows.fill([f32::NAN; N]);
-            self.newest = slot;
+        if self.rows.is_empty() || self.is_expired(slot) {
+            *self = Self { newest: slot, rows: Vec::new() };
         }
-        for skipped in self.newest + 1..slot {
-            self.rows[position(skipped)] = [f32::NAN; N];
-        }
+        let added = (slot - self.newest).max(0) as usize;
         self.newest = self.newest.max(slot);
-        self.rows[position(slot)] = row;
+        let age = (self.newest - slot) as usize;
+        let length = (self.rows.len() + added).clamp(age + 1, POINTS);
+        self.rows.reserve_exact(length.next_power_of_two().min(POINTS) - self.rows.len());
+        self.rows.resize(length, [f32::NAN; N]);
+        self.rows.rotate_right(added);
+        self.rows[..added].fill([f32::NAN; N]);
+        self.rows[age] = row;
     }
 
     pub fn get(&self, slot: Slot) -> Option<[f32; N]> {
-        Some(self.rows[position(slot)]).filter(|row| slot <= self.newest && !self.is_expired(slot) && is_known(row))
+        let age = usize::try_from(self.newest.checked_sub(slot)?).ok()?;
+        self.rows.get(age).copied().filter(is_known)
     }
 
     pub fn read(&self, span: Span) -> Rows<N> {
@@ -94,10 +95,6 @@ impl<const N: usize> Series<N> {
     fn is_expired(&self, slot: Slot) -> bool {
         self.newest.abs_diff(slot) >= POINTS as u64
     }
-}
-
-fn position(slot: Slot) -> usize {
-    slot.rem_euclid(POINTS as Slot) as usize
 }
 
 /// At most `capacity` series. When there are more keys, it keeps those with the largest values.
@@ -145,6 +142,10 @@ impl<K: Ord + Clone, const N: usize> Table<K, N> {
         self.entries.iter().map(|(key, entry)| (key.clone(), entry.weight)).collect()
     }
 
+    pub fn retain(&mut self, keep: impl Fn(&K) -> bool) {
+        self.entries.retain(|key, _| keep(key));
+    }
+
     /// Drops the series that hold only zeros and gaps.
     pub fn drop_zeros(&mut self) {
         self.entries.retain(|_, entry| entry.series.rows.as_flattened().iter().any(|value| *value > 0.0));
@@ -177,6 +178,32 @@ impl<K: Ord + Clone, const N: usize> Table<K, N> {
                 self.entries.remove(&evicted);
             }
             self.entries.entry(key).or_default().set(slot, row);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_grows_with_the_age_of_a_series_up_to_an_hour() {
+        let mut series = Series::default();
+        for points in 1..3 * POINTS {
+            series.set(points as Slot, [1.0]);
+            assert!(series.rows.capacity() <= POINTS.min(2 * points));
+        }
+    }
+
+    #[test]
+    fn rows_can_be_set_in_any_order() {
+        let mut series = Series::default();
+        let mut expected = BTreeMap::new();
+        for slot in [1000, 990, 1003, 644, 1001, 1004, 1350, 991, 1709] {
+            series.set(slot, [slot as f32]);
+            expected.insert(slot, [slot as f32]);
+            expected.retain(|slot, _| series.newest() - slot < POINTS as Slot);
+            assert!((0..2000).all(|slot| series.get(slot) == expected.get(&slot).copied()), "after {slot}");
         }
     }
 }

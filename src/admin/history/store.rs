@@ -113,13 +113,17 @@ impl Store {
         }
     }
 
-    pub fn record(&mut self, slot: Slot, sample: Sample) {
-        let Sample { traffic, latency, lag } = sample;
+    pub fn record(&mut self, slot: Slot, sample: Sample, exists: impl Fn(TopicId) -> bool) {
+        let Sample { mut traffic, latency, lag } = sample;
         let mut totals = [0.0; TOTALS];
         totals[..TRAFFIC].copy_from_slice(&traffic.values().copied().fold([0.0; TRAFFIC], add));
         totals[LAG_AT] += if lag.is_incomplete { f32::NAN } else { lag.groups.iter().map(GroupSample::lag).sum() };
         totals[LATENCY_AT..].copy_from_slice(&latency);
         self.brokers.entry(self.node).or_default().set(slot, totals);
+        // No query can name a deleted topic, and it would keep live ones out of a full table.
+        traffic.retain(|topic, _| exists(*topic));
+        self.topics.retain(|topic| exists(*topic));
+        self.partitions.retain(|(_, partition)| exists(partition.topic_id));
         self.record_traffic(slot, traffic);
         self.record_lag(slot, lag);
     }

@@ -74,11 +74,20 @@ fn a_full_table_admits_only_much_larger_series_and_drops_ended_ones() {
 }
 
 #[test]
+fn a_deleted_topic_frees_its_place_for_a_smaller_one() {
+    let mut store = small_store(1);
+    store.record(NOW, sample(&[(1, 900.0), (2, 800.0)]), |_| true);
+    store.record(NOW + 1, sample(&[(1, 900.0), (3, 5.0)]), |id| id != topic(1));
+    assert_eq!(first_column(&store.topic(topic(2), THREE)), [Some(800.0), Some(0.0), None]);
+    assert_eq!(first_column(&store.topic(topic(3), THREE)), [Some(0.0), Some(5.0), None]);
+}
+
+#[test]
 fn an_idle_topic_is_zero_and_an_evicted_one_is_unknown() {
     let mut store = small_store(1);
-    store.record(NOW + 1, sample(&[(1, 5.0)]));
+    store.record(NOW + 1, sample(&[(1, 5.0)]), |_| true);
     assert_eq!(first_column(&store.topic(topic(2), THREE)), [None, Some(0.0), None]);
-    store.record(NOW + 2, sample(&[(2, 100.0), (3, 100.0)]));
+    store.record(NOW + 2, sample(&[(2, 100.0), (3, 100.0)]), |_| true);
     assert_eq!(first_column(&store.topic(topic(1), THREE)), [None; 3]);
     assert_eq!(first_column(&store.totals(&[], THREE)[&NodeId(1)]), [None, Some(5.0), Some(200.0)]);
 }
@@ -86,8 +95,8 @@ fn an_idle_topic_is_zero_and_an_evicted_one_is_unknown() {
 #[test]
 fn a_topic_that_was_idle_for_an_hour_frees_its_series() {
     let mut store = small_store(1);
-    store.record(NOW - HOUR, sample(&[(1, 5.0)]));
-    (NOW - HOUR + 1..NOW + 3).for_each(|slot| store.record(slot, sample(&[])));
+    store.record(NOW - HOUR, sample(&[(1, 5.0)]), |_| true);
+    (NOW - HOUR + 1..NOW + 3).for_each(|slot| store.record(slot, sample(&[]), |_| true));
     assert_eq!(store.topics.iter().count(), 0);
     assert_eq!(first_column(&store.topic(topic(1), THREE)), [Some(0.0); 3]);
 }
@@ -99,7 +108,7 @@ fn a_partition_without_a_leader_leaves_a_gap_in_the_sums_of_lag() {
     for (slot, second) in [(NOW, 4.0), (NOW + 1, f32::NAN)] {
         let mut sample = sample(&[]);
         sample.lag.groups.push(GroupSample { id: "g".into(), partitions: vec![(id(0), 3.0), (id(1), second)] });
-        store.record(slot, sample);
+        store.record(slot, sample, |_| true);
     }
     assert_eq!(first_column(&store.groups.get(&"g".into()).unwrap().read(THREE)), [Some(7.0), None, None]);
     let healthy = store.partitions.get(&("g".into(), id(0))).unwrap();
@@ -111,9 +120,9 @@ fn a_partition_without_a_leader_leaves_a_gap_in_the_sums_of_lag() {
 fn a_restarted_broker_reads_its_totals_back_from_a_neighbor() {
     let one = NodeId(1);
     let [mut before, mut neighbor, mut after] = [1, 2, 1].map(small_store);
-    before.record(NOW, sample(&[(1, 5.0)]));
+    before.record(NOW, sample(&[(1, 5.0)]), |_| true);
     neighbor.copy_totals(one, THREE, &before.totals(&[], THREE)[&one]);
-    after.record(NOW + 2, sample(&[(1, 6.0)]));
+    after.record(NOW + 2, sample(&[(1, 6.0)]), |_| true);
     after.copy_totals(one, THREE, &neighbor.totals(&[one], THREE)[&one]);
     assert_eq!(first_column(&after.totals(&[], THREE)[&one]), [Some(5.0), None, Some(6.0)]);
     assert_eq!(first_column(&after.topic(topic(1), THREE)), [None, None, Some(6.0)]);
