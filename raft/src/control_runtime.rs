@@ -16,6 +16,11 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 
+/// How long a blocking thread of any runtime may stay idle. Tokio wakes idle threads in turn, so
+/// with its default of 10 s, fifty tasks per second would keep 500 threads of one burst for ever.
+#[doc(hidden)]
+pub const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
+
 static GRID_ORIGIN: OnceLock<Instant> = OnceLock::new();
 
 thread_local! {
@@ -32,6 +37,7 @@ fn single_worker() -> io::Result<Runtime> {
     Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name("control")
+        .thread_keep_alive(THREAD_KEEP_ALIVE)
         .on_thread_start(|| IS_CONTROL_THREAD.set(true))
         .enable_all()
         .build()

@@ -10,7 +10,8 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-TRACEPOINTS = ("raw_syscalls:sys_enter", "syscalls:sys_enter_fsync", "syscalls:sys_enter_fdatasync")
+# /proc would omit the context switches of threads that end during the load.
+EVENTS = ("context-switches", "raw_syscalls:sys_enter", "syscalls:sys_enter_fsync", "syscalls:sys_enter_fdatasync")
 
 
 def cpu_seconds(*pids: int) -> float:
@@ -37,10 +38,6 @@ def resident_mb(pids: list[int]) -> float:
 
 def threads(pids: list[int]) -> list[Path]:
     return [thread for pid in pids for thread in Path(f"/proc/{pid}/task").glob("*")]
-
-
-def switches(thread: Path) -> float:
-    return status(thread, "voluntary_ctxt_switches", "nonvoluntary_ctxt_switches")
 
 
 def jit_seconds(thread: Path) -> float:
@@ -70,17 +67,17 @@ def jit_meter(pids: list[int]) -> Callable[[], float]:
 
 @functools.cache
 def can_count_system_calls() -> bool:
-    command = ["perf", "stat", "-e", ",".join(TRACEPOINTS), "true"]
+    command = ["perf", "stat", "-e", ",".join(EVENTS), "true"]
     if shutil.which("perf") and subprocess.run(command, check=False, capture_output=True).returncode == 0:
         return True
-    print("bench: perf is missing or cannot use tracepoints, so system calls are not counted", file=sys.stderr)
+    print("bench: without perf and its tracepoints, system calls and context switches are not counted", file=sys.stderr)
     return False
 
 
 def system_calls(pids: list[int], load: Callable[[], dict[str, float]]) -> dict[str, float]:
     """Counts per record during a load, whose result has the number of `records`."""
     # perf counts while its command runs: from the echo until we close its input.
-    command = ["perf", "stat", "-x,", "-e", ",".join(TRACEPOINTS), "-p", ",".join(map(str, pids))]
+    command = ["perf", "stat", "-x,", "-e", ",".join(EVENTS), "-p", ",".join(map(str, pids))]
     command += ["sh", "-c", "echo; cat"]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as perf:
@@ -89,9 +86,10 @@ def system_calls(pids: list[int], load: Callable[[], dict[str, float]]) -> dict[
         records = load()["records"]
         report = perf.communicate()[1]
     counts = [int(count) for line in report.splitlines() if (count := line.split(",")[0]).isdigit()]
-    if len(counts) != len(TRACEPOINTS):
+    if len(counts) != len(EVENTS):
         raise subprocess.CalledProcessError(perf.returncode, command, stderr=report)
-    return {"system calls": counts[0] / records, "fsync calls (without O_DSYNC writes)": sum(counts[1:]) / records}
+    switches, calls, *syncs = (count / records for count in counts)
+    return {"context switches": switches, "system calls": calls, "fsync calls (without O_DSYNC writes)": sum(syncs)}
 
 
 @contextlib.contextmanager

@@ -76,10 +76,8 @@ class Suite:
         for client in self.clients:
             touch_free_memory(2 * REPLICAS * self.rate * seconds / 1000)  # NATS writes a record twice
             compiling = processes.jit_meter(self.pids)
-            switches = processes.thread_meter(self.pids, processes.switches)
             found = self.open_loop(client, seconds, keep)
             if self.pids:
-                yield f"{client}: context switches per record", switches() / found["records"], ""
                 yield f"{client}: CPU per record", 1e6 * found["cpu_s_per_record"], "µs"
                 yield COMPILING[client], compiling(), "%"
             for percentile in "p50", "p99":

@@ -4,6 +4,7 @@
 //! them refuses to run, and the runtime leaves enough for the others.
 
 use parking_lot::RwLock;
+use rookery_raft::control_runtime::THREAD_KEEP_ALIVE;
 use rookery_storage::process::user_processes_max;
 use std::num::NonZero;
 use std::{io, thread};
@@ -31,7 +32,7 @@ pub(crate) fn build() -> io::Result<Runtime> {
         let workers = cores.min(own / 2);
         builder.worker_threads(workers).max_blocking_threads(own - workers);
     }
-    builder.enable_all().build()
+    builder.thread_keep_alive(THREAD_KEEP_ALIVE).enable_all().build()
 }
 
 /// How many threads can run at once, up to `wanted`. Only trying shows the limits of outer control
@@ -52,4 +53,28 @@ fn startable_threads(wanted: usize) -> usize {
 fn thread_limit() -> Option<usize> {
     let of_group = rookery_base::config::control_group::limit("pids", "pids.max", "pids.max");
     of_group.into_iter().chain(user_processes_max()).min().and_then(|limit| usize::try_from(limit).ok())
+}
+
+#[cfg(all(test, tokio_unstable))]
+mod tests {
+    use super::*;
+    use std::sync::{Arc, Barrier};
+    use std::time::Duration;
+
+    #[test]
+    fn a_light_load_does_not_keep_the_threads_of_a_burst() {
+        const BURST: usize = 64;
+        let runtime = build().unwrap();
+        let barrier = Arc::new(Barrier::new(BURST + 1));
+        for barrier in std::iter::repeat_n(barrier.clone(), BURST) {
+            runtime.spawn_blocking(move || barrier.wait());
+        }
+        barrier.wait();
+        let has_shrunk = (0..1000).any(|_| {
+            thread::sleep(Duration::from_millis(20));
+            runtime.block_on(runtime.spawn_blocking(|| ())).unwrap();
+            runtime.metrics().num_blocking_threads() < BURST / 4
+        });
+        assert!(has_shrunk, "{} threads remain", runtime.metrics().num_blocking_threads());
+    }
 }

@@ -40,6 +40,7 @@ impl Provider {
             .worker_threads((cores / 4).clamp(2, 8))
             .max_blocking_threads(BLOCKING_THREADS_MAX)
             .thread_name("bucket")
+            .thread_keep_alive(rookery_raft::control_runtime::THREAD_KEEP_ALIVE)
             .enable_all()
             .build()
             .map_err(|error| format!("cannot start threads: {error}"))?;
