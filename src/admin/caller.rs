@@ -321,6 +321,10 @@ impl Callers {
         self.authenticator.as_ref()
     }
 
+    pub(crate) fn lacks_metadata(&self) -> bool {
+        self.view.image().cluster.formation().is_none()
+    }
+
     /// Whether the node enforces logins or ACLs with metadata from before its start.
     pub fn may_have_outdated_access(&self) -> bool {
         let Some(services) = self.services.as_ref().filter(|_| !self.has_caught_up.load(Ordering::Relaxed)) else {
@@ -331,7 +335,7 @@ impl Callers {
             return false;
         }
         // Without metadata, a node of a secured cluster cannot know what the others enforce.
-        let is_uninformed = services.security.secret.is_some() && self.view.image().cluster.formation().is_none();
+        let is_uninformed = services.security.secret.is_some() && self.lacks_metadata();
         is_uninformed
             || services.security.http.authentication == HttpAuthentication::Required
             || self.authorizer().is_some_and(|authorizer| authorizer.is_enforcing())

@@ -22,6 +22,8 @@
 //! 4. Until a node has caught up with the metadata, its ACLs and users may be outdated. It then
 //!    serves only diagnostics, which an operator needs when there is no quorum.
 //! 5. Until a node has caught up, no route says that something does not exist.
+//! 6. Clients do not retry after 401. So a node that has not caught up rejects credentials with it
+//!    only for diagnostics and sessions, and only if it has metadata.
 
 pub mod auditing;
 mod client;
@@ -83,16 +85,14 @@ async fn admit(callers: &Arc<Callers>, head: &mut Parts) -> Result<Caller, Probl
     let route = head.extensions.get::<MatchedPath>().cloned();
     let route = route.ok_or_else(|| Problem::not_found("no such resource: see /openapi.json"))?;
     let rule = table::rule(method.as_str(), route.as_str()).ok_or_else(|| undeclared(route.as_str()))?;
+    let needs_current_access = matches!(rule, Rule::AsCaller(_) | Rule::AsNode(_)) && rule != table::DIAGNOSTIC;
+    if needs_current_access && callers.may_have_outdated_access() {
+        return Err(outdated_access());
+    }
     let identity = login::identify(callers, head, rule == Rule::Public).await?;
     let caller = callers.caller(identity, &format!("{method} {}", route.as_str()));
     let (Rule::AsCaller(needs) | Rule::AsNode(needs)) = rule else { return Ok(caller) };
     let is_as_node = matches!(rule, Rule::AsNode(_));
-    let is_diagnostic = rule == table::DIAGNOSTIC;
-    if !is_diagnostic && callers.may_have_outdated_access() {
-        return Err(Problem::unavailable(
-            "this node has not caught up with the cluster's users and ACLs: see /health/ready",
-        ));
-    }
     let parameters = head.extract::<RawPathParams>().await.map_err(|error| Problem::bad_request(error.to_string()))?;
     for need in needs.iter().filter(|need| !matches!(need, Need::Subject(_))) {
         caller.authorize(action(*need, &parameters).ok_or_else(no_rule)?)?;
@@ -101,6 +101,10 @@ async fn admit(callers: &Arc<Callers>, head: &mut Parts) -> Result<Caller, Probl
         head.extensions.insert(OutdatedMetadata);
     }
     Ok(if is_as_node { caller.acting_as_node() } else { caller })
+}
+
+fn outdated_access() -> Problem {
+    Problem::unavailable("this node has not caught up with the cluster's users and ACLs: see /health/ready")
 }
 
 /// Marks a request whose route reads metadata from before this node's start.

@@ -105,6 +105,28 @@ fn a_node_that_restarts_without_a_quorum_serves_only_diagnostics() {
     assert_eq!(admin.send("PUT", "/admin/v1/log/level", json!({ "level": "off" })).status, 503);
     assert_eq!(admin.anonymous().send("GET", "/health/ready", "").text, r#"{"status":"not ready"}"#);
     assert!(admin.send("GET", "/health/ready", "").text.contains("reasons"));
+    let newer_user = admin.basic("bob", PASSWORD);
+    assert_eq!(newer_user.send("GET", "~/topics", "").status, 503);
+    assert_eq!(status(&newer_user), 401, "the console must still offer its login form");
+}
+
+#[test]
+fn a_node_without_metadata_does_not_call_valid_credentials_invalid() {
+    let mut cluster = Cluster::start_secured(2);
+    let alice = Client::admin(&cluster, 0).create_alice();
+    cluster.until("the node knows the user", || (status(&alice) == 200).then_some(()));
+    let cookie = session(&alice);
+    (0..2).for_each(|i| cluster.kill(i));
+    std::fs::remove_dir_all(cluster.data_dir(0)).unwrap();
+    cluster.launch(0);
+    cluster.until("the node listens", || TcpStream::connect(("127.0.0.1", cluster.nodes[0].http)).ok());
+    for client in [alice, cookie] {
+        let client = Client { agent: cluster.anonymous_agent(), ..client };
+        for path in ["~/topics", "/admin/v1/cluster", WHOAMI] {
+            assert_eq!(client.send("GET", path, "").status, 503, "{path}");
+        }
+        assert_eq!(status(&client.anonymous()), 401);
+    }
 }
 
 #[test]
