@@ -4,7 +4,7 @@
 //! them refuses to run, and the runtime leaves enough for the others.
 
 use parking_lot::RwLock;
-use rookery_raft::control_runtime::THREAD_KEEP_ALIVE;
+use rookery_raft::control_runtime::with_shrinking_pool;
 use rookery_storage::process::user_processes_max;
 use std::num::NonZero;
 use std::{io, thread};
@@ -12,6 +12,8 @@ use tokio::runtime::{Builder, Runtime};
 
 /// The threads of the stores, the control runtime and replication, and the main thread.
 const OTHER_THREADS: usize = 24;
+/// What the control runtime and a bucket add in a burst.
+const OTHER_BURST_THREADS: usize = 56;
 const THREADS_MIN: usize = 32;
 /// tokio's default.
 const BLOCKING_THREADS_MAX: usize = 512;
@@ -27,12 +29,13 @@ pub(crate) fn build() -> io::Result<Runtime> {
     }
     let mut builder = Builder::new_multi_thread();
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
-    let own = thread_limit().map(|limit| limit.max(THREADS_MIN) - OTHER_THREADS);
+    let surplus = thread_limit().map(|limit| limit.saturating_sub(THREADS_MIN));
+    let own = surplus.map(|surplus| THREADS_MIN - OTHER_THREADS + surplus - OTHER_BURST_THREADS.min(surplus / 2));
     if let Some(own) = own.filter(|own| *own < cores + BLOCKING_THREADS_MAX) {
         let workers = cores.min(own / 2);
         builder.worker_threads(workers).max_blocking_threads(own - workers);
     }
-    builder.thread_keep_alive(THREAD_KEEP_ALIVE).enable_all().build()
+    with_shrinking_pool(&mut builder)
 }
 
 /// How many threads can run at once, up to `wanted`. Only trying shows the limits of outer control
@@ -70,11 +73,24 @@ mod tests {
             runtime.spawn_blocking(move || barrier.wait());
         }
         barrier.wait();
-        let has_shrunk = (0..1000).any(|_| {
-            thread::sleep(Duration::from_millis(20));
+        let has_shrunk = (0..400).any(|_| {
+            thread::sleep(Duration::from_millis(50));
             runtime.block_on(runtime.spawn_blocking(|| ())).unwrap();
             runtime.metrics().num_blocking_threads() < BURST / 4
         });
         assert!(has_shrunk, "{} threads remain", runtime.metrics().num_blocking_threads());
+    }
+
+    #[test]
+    fn an_idle_runtime_has_a_thread_for_blocking_work() {
+        let runtime = build().unwrap();
+        let worker = || runtime.block_on(runtime.spawn_blocking(|| thread::current().id())).unwrap();
+        // A busy machine can delay the timer, and the thread is then replaced.
+        let is_reused = (0..10).any(|_| {
+            let before = worker();
+            thread::sleep(Duration::from_secs(1));
+            worker() == before
+        });
+        assert!(is_reused);
     }
 }

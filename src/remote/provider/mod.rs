@@ -36,13 +36,12 @@ impl Provider {
             BucketLocation::Cloud(bucket) => Target::Cloud(Arc::new(CloudStore::new(bucket)?)),
         };
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let runtime = Builder::new_multi_thread()
+        let mut builder = Builder::new_multi_thread();
+        builder
             .worker_threads((cores / 4).clamp(2, 8))
             .max_blocking_threads(BLOCKING_THREADS_MAX)
-            .thread_name("bucket")
-            .thread_keep_alive(rookery_raft::control_runtime::THREAD_KEEP_ALIVE)
-            .enable_all()
-            .build()
+            .thread_name("bucket");
+        let runtime = rookery_raft::control_runtime::with_shrinking_pool(&mut builder)
             .map_err(|error| format!("cannot start threads: {error}"))?;
         if let Target::Cloud(cloud) = &target {
             runtime.spawn(Arc::clone(cloud).watch_files());
