@@ -113,9 +113,8 @@ pub(super) async fn identify(callers: &Callers, head: &Parts, is_public: bool) -
         });
     }
     let anonymous = Identity::new(Principal::anonymous(), LoginMethod::Anonymous, remote);
-    let has_credentials = head.headers.contains_key(header::AUTHORIZATION) || cookie::find(&head.headers).is_some();
     // Read before the login, because the metadata may arrive during the delay of a failure.
-    let may_lack_user = has_credentials && callers.lacks_metadata();
+    let may_lack_user = head.headers.contains_key(header::AUTHORIZATION) && callers.lacks_metadata();
     let authenticated = match callers.authenticator() {
         Some(authenticator) => authenticator.authenticate(connection, remote, &head.headers).await,
         None => Ok(None),

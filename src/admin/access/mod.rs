@@ -23,7 +23,8 @@
 //!    serves only diagnostics, which an operator needs when there is no quorum.
 //! 5. Until a node has caught up, no route says that something does not exist.
 //! 6. Clients do not retry after 401. So a node that has not caught up rejects credentials with it
-//!    only for diagnostics and sessions, and only if it has metadata.
+//!    only for diagnostics and sessions, and only if it has metadata. A cookie gets 401 there
+//!    even without metadata, so that the console offers its login form to the node's own users.
 
 pub mod auditing;
 mod client;

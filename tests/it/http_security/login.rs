@@ -120,10 +120,11 @@ fn a_node_without_metadata_does_not_call_valid_credentials_invalid() {
     std::fs::remove_dir_all(cluster.data_dir(0)).unwrap();
     cluster.launch(0);
     cluster.until("the node listens", || TcpStream::connect(("127.0.0.1", cluster.nodes[0].http)).ok());
-    for client in [alice, cookie] {
+    // The console offers its login form after a 401.
+    for (client, of_diagnostics) in [(alice, 503), (cookie, 401)] {
         let client = Client { agent: cluster.anonymous_agent(), ..client };
-        for path in ["~/topics", "/admin/v1/cluster", WHOAMI] {
-            assert_eq!(client.send("GET", path, "").status, 503, "{path}");
+        for (path, expected) in [("~/topics", 503), ("/admin/v1/cluster", of_diagnostics), (WHOAMI, of_diagnostics)] {
+            assert_eq!(client.send("GET", path, "").status, expected, "{path}");
         }
         assert_eq!(status(&client.anonymous()), 401);
     }
