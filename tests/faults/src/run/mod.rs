@@ -101,7 +101,7 @@ pub struct Place {
     #[arg(long, env = "SECURE", value_parser = clap::builder::BoolishValueParser::new())]
     pub secure: bool,
     /// Keep the nodes' data
-    #[arg(long, env = "KEEP")]
+    #[arg(long, env = "KEEP", value_parser = clap::builder::BoolishValueParser::new())]
     pub keep: bool,
     /// Where the client libraries are
     #[command(flatten)]
