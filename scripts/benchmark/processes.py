@@ -45,24 +45,22 @@ def jit_seconds(thread: Path) -> float:
     return int((thread / "schedstat").read_text().split()[0]) / 1e9 if is_compiler else 0
 
 
-def thread_meter(pids: list[int], counter: Callable[[Path], float]) -> Callable[[], float]:
-    """Returns a function that gives a counter's growth since this call, over the living threads."""
+def jit_meter(pids: list[int]) -> Callable[[], float]:
+    """Returns a function that gives the JIT compilers' percentage of the CPU used since this call."""
 
     def sample() -> dict[Path, float]:
         counts = {}
         for thread in threads(pids):
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                counts[thread] = counter(thread)
+                counts[thread] = jit_seconds(thread)
         return counts
 
-    before = sample()
-    return lambda: sum(count - before.get(thread, 0) for thread, count in sample().items())
+    def percentage() -> float:
+        compiling = sum(count - jit_before.get(thread, 0) for thread, count in sample().items())
+        return 100 * compiling / (cpu_seconds(*pids) - cpu_before)
 
-
-def jit_meter(pids: list[int]) -> Callable[[], float]:
-    """Returns a function that gives the JIT compilers' percentage of the CPU used since this call."""
-    compiling, before = thread_meter(pids, jit_seconds), cpu_seconds(*pids)
-    return lambda: 100 * compiling() / (cpu_seconds(*pids) - before)
+    jit_before, cpu_before = sample(), cpu_seconds(*pids)
+    return percentage
 
 
 @functools.cache
