@@ -8,6 +8,8 @@ use crate::reader;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const WAIT_MS: u64 = 2000;
@@ -44,6 +46,7 @@ struct Outcome {
 
 pub(super) struct Receiver {
     pub api: GroupApi,
+    pub is_draining: Arc<AtomicBool>,
 }
 
 /// Chooses as the client programs do. Some values usually fail, and reach the delivery limit.
@@ -66,7 +69,9 @@ impl Receiver {
         if records.is_empty() {
             return Ok(());
         }
-        let renewals = if rand::random_bool(0.15) {
+        let renewals = if self.is_draining.load(Ordering::Relaxed) {
+            vec![None; records.len()]
+        } else if rand::random_bool(0.15) {
             self.work_and_renew(&records)?
         } else {
             let longest_ms = if rand::random_bool(0.1) { 2 * LOCK_MS } else { 300 };

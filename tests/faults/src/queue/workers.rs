@@ -9,6 +9,8 @@ use crate::history::Journal;
 use crate::worker::Worker;
 use anyhow::Result;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// The producer writes one batch for this many plain records.
@@ -31,11 +33,12 @@ pub fn writers(run: &Path, nodes: &[i32], rate: f64) -> Result<Vec<Worker>> {
     ])
 }
 
-/// Starts the HTTP receivers.
-pub fn receivers(run: &Path, nodes: &[i32], rate: f64) -> Result<Vec<Worker>> {
+/// Starts the HTTP receivers, which acknowledge at once when `is_draining` is set.
+pub fn receivers(run: &Path, nodes: &[i32], rate: f64, is_draining: &Arc<AtomicBool>) -> Result<Vec<Worker>> {
     let mut workers = Vec::new();
     for (name, group) in [("http-a", ORDERED), ("http-b", ORDERED), ("http-c", UNORDERED), ("http-d", COMMITTED)] {
-        let receiver = Receiver { api: GroupApi::new(Journal::create(run, name)?, nodes.to_vec(), group)? };
+        let api = GroupApi::new(Journal::create(run, name)?, nodes.to_vec(), group)?;
+        let receiver = Receiver { api, is_draining: is_draining.clone() };
         workers.push(Worker::start(interval(rate), move || receiver.step()));
     }
     Ok(workers)

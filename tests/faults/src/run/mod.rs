@@ -25,6 +25,8 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 /// How many nodes.
@@ -201,6 +203,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         clients: Vec::new(),
         queue_writers: Vec::new(),
         receivers: Vec::new(),
+        is_queue_draining: Arc::default(),
         administration: None,
         progress: Progress::default(),
         injected: 0,
@@ -235,6 +238,7 @@ struct Run {
     queue_writers: Vec<Worker>,
     /// Empty without the queue workload.
     receivers: Vec<Worker>,
+    is_queue_draining: Arc<AtomicBool>,
     administration: Option<administration::Administration>,
     /// Of the long-lived consumers of that workload.
     progress: Progress,

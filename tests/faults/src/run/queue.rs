@@ -6,6 +6,7 @@ use crate::history::Op;
 use crate::queue::{GROUPS, admin, workers};
 use crate::worker::Worker;
 use anyhow::Result;
+use std::sync::atomic::Ordering;
 
 impl Run {
     pub(super) fn start_queue(&mut self, arguments: &RunArguments) -> Result<()> {
@@ -13,7 +14,7 @@ impl Run {
             let nodes = self.world.nodes.ids();
             admin::create(&self.world.nodes, &arguments.configs, &self.world.stop)?;
             self.queue_writers = workers::writers(&self.dir, &nodes, arguments.rate)?;
-            self.receivers = workers::receivers(&self.dir, &nodes, arguments.rate)?;
+            self.receivers = workers::receivers(&self.dir, &nodes, arguments.rate, &self.is_queue_draining)?;
         }
         Ok(())
     }
@@ -24,6 +25,9 @@ impl Run {
             return Ok(());
         }
         let nodes = self.world.nodes.ids();
+        // A last attempt is delivered alone, as in Kafka. If a consumer has let the locks of 500
+        // records expire twice, receivers that pause on purpose would need minutes for them.
+        self.is_queue_draining.store(true, Ordering::Relaxed);
         self.wait_for("the queue has no open transaction", PATIENCE, |_| admin::unstable(&nodes))?;
         for group in GROUPS {
             self.wait_for(&format!("share group {group} has no lag"), PATIENCE, |_| admin::unfinished(&nodes, group))?;
