@@ -76,7 +76,11 @@ impl GroupShard {
     }
 
     pub(super) fn heartbeat(&mut self, now: Now, request: RequestId, heartbeat: &HeartbeatRequest, out: &mut Out) {
-        let classic = self.with_group(now, &heartbeat.group_id, out, |group, cx| group.heartbeat(cx, heartbeat));
+        let image = self.image.clone();
+        let classic = self.with_group(now, &heartbeat.group_id, out, |group, cx| {
+            group.check_assigned_topics(cx, &heartbeat.member_id, &image.topics);
+            group.heartbeat(cx, heartbeat)
+        });
         match classic.or_else(|| self.classic_heartbeat_to_consumer_group(now, heartbeat, out)) {
             Some(Ok(())) => out.answer(request, GroupResponse::Heartbeat),
             Some(Err(error)) => out.refuse(request, error),

@@ -45,7 +45,8 @@
 //! 3. The group waits until one of them rejoins or their sessions expire.
 //! 4. A member joins, leaves, times out, changes its metadata or does not sync in time.
 //! 5. A member is replaced, or the assignment is too large or does not commit in time.
-//! 6. The leader rejoins, or a static member returns with other protocols or topics.
+//! 6. The leader rejoins, a static member returns with other protocols or topics, or the assignment
+//!    omits a subscribed topic (`classic/unassigned_topics.rs`).
 //!
 //! A group that does not exist is described as `Dead`.
 //!
@@ -71,6 +72,7 @@
 //!   Kafka never responds to it. A leader that repeats its SyncGroup gets its first assignment;
 //!   Kafka writes both and returns one.
 //! - A static member that returns with other topics starts a rebalance (KAFKA-12759).
+//! - So does an assignment that omits a subscribed topic, once.
 //! - Deleting a topic deletes its offsets even if their coordinator is unavailable, and keeps those
 //!   of a later topic with the same name.
 

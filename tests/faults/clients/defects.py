@@ -1,6 +1,6 @@
-"""Reproduces three defects of librdkafka on any cluster of three brokers, including Apache Kafka.
+"""Reproduces four defects of librdkafka on any cluster of three brokers, including Apache Kafka.
 
-    defects.py duplicate|send-offsets|close BOOTSTRAP ID=PID... [--control]
+    defects.py duplicate|send-offsets|close|recreated BOOTSTRAP ID=PID... [--control]
 
 The brokers must run on this host: `duplicate` pauses one for a moment, and `send-offsets` stops one.
 --control leaves out the step that triggers the defect. The exit code is 0 if the defect shows, and 3 if not.
@@ -158,8 +158,32 @@ def close(cluster: Cluster) -> bool:
     return is_hung
 
 
+def recreated(cluster: Cluster) -> bool:
+    """The group's leader computes an assignment while a topic is deleted. The topic returns at the same size."""
+    kept, topic = (cluster.create_topic(list(cluster.pids)) for _ in range(2))
+    config = {**cluster.config, "group.id": kept, "heartbeat.interval.ms": 500}
+    leader, other = Consumer(config), Consumer(config)
+    # A failed fetch would show the deletion to the leader in time.
+    leader.subscribe([kept, topic], on_assign=lambda consumer, partitions: consumer.pause(partitions))
+
+    def assigned_topics() -> set[str]:
+        other.poll(0)
+        leader.poll(0.1)
+        return {partition.topic for partition in leader.assignment()}
+
+    wait_until(lambda: assigned_topics() == {kept, topic})
+    time.sleep(3)
+    cluster.admin.delete_topics([topic])[topic].result(TIMEOUT)
+    if not cluster.is_control:
+        other.subscribe([kept])
+        wait_until(lambda: assigned_topics() == {kept})
+    cluster.admin.create_topics([NewTopic(topic, len(cluster.pids), 1)])[topic].result(TIMEOUT)
+    time.sleep(2)
+    return hangs(lambda: wait_until(lambda: leader.list_topics(timeout=5) and topic in assigned_topics()))
+
+
 def main() -> None:
-    cases = {"duplicate": duplicate, "send-offsets": send_offsets, "close": close}
+    cases = {"duplicate": duplicate, "send-offsets": send_offsets, "close": close, "recreated": recreated}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("case", choices=cases)
     parser.add_argument("bootstrap")

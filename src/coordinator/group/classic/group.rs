@@ -176,6 +176,8 @@ pub struct ClassicGroup {
     /// Got this generation's JoinGroup answer and have not sent SyncGroup.
     pub pending_sync: BTreeSet<MemberId>,
     pub subscribed_topics: Option<BTreeSet<TopicName>>,
+    /// Of the subscribed topics' ids, when the assignment was last compared with them.
+    pub checked_topics_hash: Option<u64>,
     pub initial_delay: Option<InitialDelay>,
     /// The assignment of the current generation is written and not committed.
     pub storing: bool,
@@ -201,6 +203,7 @@ impl ClassicGroup {
             member_bytes: 0,
             pending_sync: BTreeSet::new(),
             subscribed_topics: None,
+            checked_topics_hash: None,
             initial_delay: None,
             storing: false,
             persisted: false,

@@ -5,6 +5,7 @@
 
 mod group;
 mod rebalance;
+mod unassigned_topics;
 
 pub use group::GroupState;
 pub(super) use group::{ACTIVE_GROUP_BYTES, CONSUMER, ClassicGroup, IdleGroup, Member, millis};
