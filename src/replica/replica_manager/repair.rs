@@ -23,6 +23,10 @@
 //! ([`rookery_storage::PartitionLog::repair`]). The batch is thus committed on
 //! both sides, so no truncation or leader change can have put different records at its offsets.
 //!
+//! Damage often spans many batches, but a read stops at the first, and its caller may wait seconds
+//! before it retries. So each round checks what follows the last batch that it repaired in a log.
+//! New damage starts another round. The offsets rise, so the rounds end.
+//!
 //! Replicas of a compacted log can hold different versions of a batch. Both messages carry the
 //! sender's compaction state, and the log decides whether a version is safe. A peer that has
 //! cleaned too little starts a pass. If in-sync replicas offer only unsafe versions for
@@ -83,6 +87,8 @@ const AGAIN_NOWHERE: Duration = Duration::from_secs(30);
 const INCOMPATIBLE_MAX: Duration = Duration::from_secs(600);
 /// Batches read for other replicas at once.
 const BATCHES_MAX: usize = 2;
+/// How much is checked after a repaired batch.
+const LOOKAHEAD_BYTES: usize = 1 << 20;
 
 /// What is damaged on this broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -193,12 +199,13 @@ impl Repair {
         let mut unrepaired = BTreeMap::new();
         for (id, partition) in table.iter() {
             self.give_up_unreadable(partition);
+            let mut last_repaired = None;
             for damage in partition.log().damaged() {
                 let key = (*id, damage.last_offset);
                 let begun = Wait { since: self.context.clock.now(), incompatible_since: None };
                 let mut wait = waiting.batches.get(&key).copied().unwrap_or(begun);
                 match self.mend_one(partition, damage.last_offset, &mut wait).await {
-                    Mended::Done => {}
+                    Mended::Done => last_repaired = Some(damage.last_offset),
                     Mended::Later => {
                         still.insert(key, wait);
                         unrepaired.entry(*id).or_insert((damage.last_offset, "no usable copy is available yet"));
@@ -213,6 +220,11 @@ impl Repair {
                         sooner(AGAIN_NOWHERE);
                     }
                 }
+            }
+            if let Some(offset) = last_repaired {
+                let log = partition.log().clone();
+                // The log notes any damage. After another error, a later read finds it.
+                let _ = storage::blocking(move || log.scrub(offset + 1, LOOKAHEAD_BYTES)).await;
             }
         }
         waiting.batches = still;

@@ -166,6 +166,18 @@ async fn what_a_consumer_finds_on_a_leader_is_mended_from_an_in_sync_follower() 
 }
 
 #[tokio::test]
+async fn one_failed_read_starts_the_repair_of_the_following_batches_too() {
+    let mut pair = Pair::new();
+    pair.leader.corrupt(0);
+    pair.leader.corrupt(2);
+    assert_eq!(pair.leader.consume(0), Err(KAFKA_STORAGE_ERROR));
+    assert_eq!(pair.leader.manager.damage().batches, 1);
+    pair.leader.mend().await;
+    pair.leader.mend().await;
+    assert_eq!(stored(&pair.leader.store), stored(&pair.follower.store));
+}
+
+#[tokio::test]
 async fn a_batch_that_is_sound_nowhere_is_told_and_never_invented() {
     let mut pair = Pair::new();
     pair.leader.corrupt(1);
