@@ -21,6 +21,8 @@ def slow_record(queue: Queue) -> None:
     queue.send("slow")
     holder = queue.consumer()
     holder.expect("slow")
+    # franz-go can start one more fetch as its poll returns, which would lock the next records too.
+    time.sleep(1)
     for first in range(0, 300, 50):
         queue.send(*numbers(first, first + 50))
     expect_once(work([queue.consumer()], 300), numbers(300))
