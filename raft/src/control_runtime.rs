@@ -10,16 +10,12 @@
 //! 2. [`until_tick`] never lengthens a period, and shortens it by an eighth at most.
 //! 3. Neither function has an effect before [`build`], so simulations stay deterministic.
 
+use crate::blocking_pool::with_shrinking_pool;
 use std::cell::Cell;
 use std::io;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
-
-/// How long a blocking thread of any runtime may stay idle. Tokio wakes idle threads in turn, so
-/// with its default of 10 s, fifty tasks per second would keep 500 threads of one burst for ever.
-const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(300);
-const SPARE_THREAD_PERIOD: Duration = Duration::from_millis(200);
 
 static GRID_ORIGIN: OnceLock<Instant> = OnceLock::new();
 
@@ -38,19 +34,6 @@ fn single_worker() -> io::Result<Runtime> {
     with_shrinking_pool(
         builder.worker_threads(1).thread_name("control").on_thread_start(|| IS_CONTROL_THREAD.set(true)),
     )
-}
-
-/// Builds a runtime that ends the blocking threads of a burst, but keeps one. With an empty pool,
-/// tokio panics if the limit on processes is used up, which another application can cause.
-#[doc(hidden)]
-pub fn with_shrinking_pool(builder: &mut Builder) -> io::Result<Runtime> {
-    let runtime = builder.thread_keep_alive(THREAD_KEEP_ALIVE).enable_all().build()?;
-    runtime.spawn(async {
-        while tokio::task::spawn_blocking(|| ()).await.is_ok() {
-            tokio::time::sleep(until_tick(SPARE_THREAD_PERIOD)).await;
-        }
-    });
-    Ok(runtime)
 }
 
 /// Runs `work`. On the control runtime, another thread runs the other tasks meanwhile.

@@ -16,6 +16,7 @@
 //! | `schemas` | the schema registry's claim on its topic; not a supported API |
 //! | `tiering` | the claim on a bucket, and the pointers of tiered topics; not a supported API |
 //! | `limits` | the sizes of entries, messages and frames; not a supported API |
+//! | `blocking_pool` | how many threads a runtime keeps for blocking work; not a supported API |
 //! | `control_runtime` | the thread that runs the quorum in a server; not a supported API |
 //! | [`planted`] | mutations that tests switch on to check that the simulations detect them |
 //!
@@ -25,6 +26,8 @@
 //! a C++ compiler.
 #![warn(missing_docs)]
 
+#[doc(hidden)]
+pub mod blocking_pool;
 #[doc(hidden)]
 pub mod control_runtime;
 pub mod controller;

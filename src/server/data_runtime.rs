@@ -4,7 +4,7 @@
 //! them refuses to run, and the runtime leaves enough for the others.
 
 use parking_lot::RwLock;
-use rookery_raft::control_runtime::with_shrinking_pool;
+use rookery_raft::blocking_pool::with_shrinking_pool;
 use rookery_storage::process::user_processes_max;
 use std::num::NonZero;
 use std::{io, thread};
@@ -56,41 +56,4 @@ fn startable_threads(wanted: usize) -> usize {
 fn thread_limit() -> Option<usize> {
     let of_group = rookery_base::config::control_group::limit("pids", "pids.max", "pids.max");
     of_group.into_iter().chain(user_processes_max()).min().and_then(|limit| usize::try_from(limit).ok())
-}
-
-#[cfg(all(test, tokio_unstable))]
-mod tests {
-    use super::*;
-    use std::sync::{Arc, Barrier};
-    use std::time::Duration;
-
-    #[test]
-    fn a_light_load_does_not_keep_the_threads_of_a_burst() {
-        const BURST: usize = 64;
-        let runtime = build().unwrap();
-        let barrier = Arc::new(Barrier::new(BURST + 1));
-        for barrier in std::iter::repeat_n(barrier.clone(), BURST) {
-            runtime.spawn_blocking(move || barrier.wait());
-        }
-        barrier.wait();
-        let has_shrunk = (0..400).any(|_| {
-            thread::sleep(Duration::from_millis(50));
-            runtime.block_on(runtime.spawn_blocking(|| ())).unwrap();
-            runtime.metrics().num_blocking_threads() < BURST / 4
-        });
-        assert!(has_shrunk, "{} threads remain", runtime.metrics().num_blocking_threads());
-    }
-
-    #[test]
-    fn an_idle_runtime_has_a_thread_for_blocking_work() {
-        let runtime = build().unwrap();
-        let worker = || runtime.block_on(runtime.spawn_blocking(|| thread::current().id())).unwrap();
-        // A busy machine can delay the timer, and the thread is then replaced.
-        let is_reused = (0..10).any(|_| {
-            let before = worker();
-            thread::sleep(Duration::from_secs(1));
-            worker() == before
-        });
-        assert!(is_reused);
-    }
 }

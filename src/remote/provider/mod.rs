@@ -41,7 +41,7 @@ impl Provider {
             .worker_threads((cores / 4).clamp(2, 8))
             .max_blocking_threads(BLOCKING_THREADS_MAX)
             .thread_name("bucket");
-        let runtime = rookery_raft::control_runtime::with_shrinking_pool(&mut builder)
+        let runtime = rookery_raft::blocking_pool::with_shrinking_pool(&mut builder)
             .map_err(|error| format!("cannot start threads: {error}"))?;
         if let Target::Cloud(cloud) = &target {
             runtime.spawn(Arc::clone(cloud).watch_files());
