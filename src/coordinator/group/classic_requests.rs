@@ -78,8 +78,8 @@ impl GroupShard {
     pub(super) fn heartbeat(&mut self, now: Now, request: RequestId, heartbeat: &HeartbeatRequest, out: &mut Out) {
         let image = self.image.clone();
         let classic = self.with_group(now, &heartbeat.group_id, out, |group, cx| {
-            group.check_assigned_topics(cx, &heartbeat.member_id, &image.topics);
-            group.heartbeat(cx, heartbeat)
+            group.heartbeat(cx, heartbeat)?;
+            group.check_assigned_topics(cx, &heartbeat.member_id, &image.topics)
         });
         match classic.or_else(|| self.classic_heartbeat_to_consumer_group(now, heartbeat, out)) {
             Some(Ok(())) => out.answer(request, GroupResponse::Heartbeat),

@@ -72,7 +72,7 @@
 //!   Kafka never responds to it. A leader that repeats its SyncGroup gets its first assignment;
 //!   Kafka writes both and returns one.
 //! - A static member that returns with other topics starts a rebalance (KAFKA-12759).
-//! - So does an assignment that omits a subscribed topic, once.
+//! - So does an assignment that omits a subscribed topic, at most twice in a row.
 //! - Deleting a topic deletes its offsets even if their coordinator is unavailable, and keeps those
 //!   of a later topic with the same name.
 

@@ -1,5 +1,6 @@
 //! A classic group: its members and what can be asked of them. Who moves it from state to state is in `rebalance`.
 
+use super::unassigned_topics::AssignmentCheck;
 use crate::group::records::{GroupMetadata, StoredMember, subscribed_topics};
 use crate::group::types::{GroupId, JoinGroupRequest, JoinProtocol, JoinedMember, MemberId};
 use crate::{CoordinatorError, RequestId};
@@ -176,8 +177,7 @@ pub struct ClassicGroup {
     /// Got this generation's JoinGroup answer and have not sent SyncGroup.
     pub pending_sync: BTreeSet<MemberId>,
     pub subscribed_topics: Option<BTreeSet<TopicName>>,
-    /// Of the subscribed topics' ids, when the assignment was last compared with them.
-    pub checked_topics_hash: Option<u64>,
+    pub assignment_check: AssignmentCheck,
     pub initial_delay: Option<InitialDelay>,
     /// The assignment of the current generation is written and not committed.
     pub storing: bool,
@@ -203,7 +203,7 @@ impl ClassicGroup {
             member_bytes: 0,
             pending_sync: BTreeSet::new(),
             subscribed_topics: None,
-            checked_topics_hash: None,
+            assignment_check: AssignmentCheck::default(),
             initial_delay: None,
             storing: false,
             persisted: false,

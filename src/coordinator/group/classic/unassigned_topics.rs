@@ -4,38 +4,78 @@
 //! many partitions, it sees no change and never reads that topic again.
 //!
 //! # Invariants
-//! - After the ids of the subscribed topics change, and after a load, the leader's first heartbeat
-//!   in state Stable checks the assignment.
-//! - There is no other check. So an assignor that omits a topic on purpose causes no loop.
+//! - A valid heartbeat of the leader checks the assignment once the group has been Stable for one
+//!   of [`DELAYS`], with the same generation and topic ids. That leaves clients time to refresh
+//!   their metadata, and to start the second round of a cooperative rebalance.
+//! - Each delay is used once, until an assignment is complete, the topic ids change or the group is
+//!   loaded. So an assignor that omits a topic on purpose causes no loop.
 
 use super::{ClassicGroup, Context, GroupState};
+use crate::CoordinatorError;
 use rookery_protocol::messages::data::ConsumerProtocolAssignment;
 use rookery_raft::image::TopicsImage;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+const DELAYS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(30)];
+
+/// When a group's assignment is next compared with its subscribed topics.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AssignmentCheck {
+    topics_hash: u64,
+    generation: i32,
+    /// Consecutive rebalances that the check has started.
+    rebalances: u8,
+    due: Option<Duration>,
+}
+
+impl AssignmentCheck {
+    /// True at most once for each change of the generation or the topics.
+    fn take_due(&mut self, now: Duration, generation: i32, topics_hash: u64) -> bool {
+        if (self.generation, self.topics_hash) != (generation, topics_hash) {
+            let rebalances = if self.topics_hash == topics_hash { self.rebalances } else { 0 };
+            let delay = DELAYS.get(usize::from(rebalances)).unwrap_or(&DELAYS[0]);
+            *self = Self { topics_hash, generation, rebalances, due: Some(now + *delay) };
+        }
+        self.due.take_if(|due| *due <= now).is_some()
+    }
+}
 
 impl ClassicGroup {
-    /// Runs before the heartbeat of `member_id`, which then reports the rebalance.
-    pub fn check_assigned_topics(&mut self, cx: &mut Context<'_>, member_id: &str, topics: &TopicsImage) {
+    /// Runs after a valid heartbeat of `member_id`, and returns that heartbeat's result.
+    pub fn check_assigned_topics(
+        &mut self,
+        cx: &mut Context<'_>,
+        member_id: &str,
+        topics: &TopicsImage,
+    ) -> Result<(), CoordinatorError> {
         if self.state != GroupState::Stable || !self.is_leader(member_id) {
-            return;
+            return Ok(());
         }
         let mut hasher = DefaultHasher::new();
         self.subscribed_topics.iter().flatten().for_each(|name| topics.id_of(name).hash(&mut hasher));
-        let hash = hasher.finish();
-        if self.checked_topics_hash.replace(hash) != Some(hash)
-            && let Some(topic) = self.unassigned_topic(topics)
-        {
-            tracing::info!(group = &*self.group_id, topic, "rebalancing: no member is assigned a subscribed topic");
-            self.prepare_rebalance(cx);
+        if !self.assignment_check.take_due(cx.now.monotonic, self.generation, hasher.finish()) {
+            return Ok(());
         }
+        match self.unassigned_topic(topics) {
+            None => self.assignment_check.rebalances = 0,
+            Some(_) if usize::from(self.assignment_check.rebalances) == DELAYS.len() => {}
+            Some(topic) => {
+                tracing::info!(group = &*self.group_id, topic, "rebalancing: no member is assigned a subscribed topic");
+                self.assignment_check.rebalances += 1;
+                self.prepare_rebalance(cx);
+                return Err(CoordinatorError::RebalanceInProgress);
+            }
+        }
+        Ok(())
     }
 
     /// Also `None` if a subscription or an assignment is not in the consumer protocol's format.
     fn unassigned_topic(&self, topics: &TopicsImage) -> Option<&str> {
         let subscribed = self.subscribed_topics.as_ref()?.iter().map(|name| &**name);
         let mut unassigned: BTreeSet<&str> = subscribed.filter(|name| topics.id_of(name).is_some()).collect();
-        for member in self.members() {
+        for member in self.members().filter(|member| !member.assignment.is_empty()) {
             let assignment = ConsumerProtocolAssignment::from_bytes(member.assignment.clone()).ok()?;
             for assigned in assignment.assigned_partitions.iter().filter(|topic| !topic.partitions.is_empty()) {
                 unassigned.remove(&*assigned.topic);
@@ -66,7 +106,15 @@ mod tests {
         f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, leader, vec![assignment]))).unwrap();
     }
 
+    /// Sends heartbeats for longer than any delay.
     fn must_rejoin(f: &mut Fixture, member: &JoinGroupResponse) -> bool {
+        (0..20).any(|_| {
+            f.bench.pass(Duration::from_secs(3));
+            is_rebalancing(f, member)
+        })
+    }
+
+    fn is_rebalancing(f: &mut Fixture, member: &JoinGroupResponse) -> bool {
         let error = f.bench.ask(bench::beat(GROUP, member.generation, &member.member_id)).err();
         assert!(matches!(error, None | Some(CoordinatorError::RebalanceInProgress)), "{error:?}");
         error.is_some()
@@ -104,7 +152,7 @@ mod tests {
                     if !exists && random.random() {
                         f.grow("a", 1);
                         exists = true;
-                        assert!(!must_rejoin(f, &member), "the assignment is not known yet");
+                        assert!(!is_rebalancing(f, &member), "the assignment is not known yet");
                     }
                     assign(f, &member, if is_assigned { &["a"] } else { &[] });
                 }
@@ -114,14 +162,28 @@ mod tests {
     }
 
     #[test]
-    fn an_assignor_that_omits_a_topic_on_purpose_is_asked_once() {
+    fn an_assignor_that_omits_a_topic_is_asked_twice_until_it_assigns_it() {
+        let f = &mut Fixture::new(&[]);
+        let mut member = join(f, "");
+        let rounds: [(&[&str], _); 5] = [(&[], true), (&[], true), (&[], false), (&["a"], false), (&[], true)];
+        for (round, (topics, is_asked)) in rounds.into_iter().enumerate() {
+            assign(f, &member, topics);
+            f.grow(&format!("unrelated-{round}"), 1);
+            assert_eq!(must_rejoin(f, &member), is_asked, "round {round}");
+            member = join(f, &member.member_id);
+        }
+    }
+
+    #[test]
+    fn only_a_valid_heartbeat_after_the_delay_acts_on_an_assignment_of_no_bytes() {
         let f = &mut Fixture::new(&[]);
         let member = join(f, "");
-        assign(f, &member, &[]);
-        assert!(must_rejoin(f, &member));
-        let member = join(f, &member.member_id);
-        assign(f, &member, &[]);
-        f.grow("unrelated", 1);
-        assert!(!must_rejoin(f, &member));
+        f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, &member, vec![]))).unwrap();
+        assert!(!is_rebalancing(f, &member));
+        f.bench.pass(super::DELAYS[0]);
+        let stale = f.bench.ask(bench::beat(GROUP, member.generation - 1, &member.member_id));
+        assert!(matches!(stale, Err(CoordinatorError::IllegalGeneration)));
+        f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, &member, vec![]))).expect("the group is still Stable");
+        assert!(is_rebalancing(f, &member));
     }
 }

@@ -118,7 +118,7 @@ fn an_empty_group_changes_its_type_under_any_policy() {
 #[test]
 fn a_classic_group_that_cannot_be_upgraded_is_unchanged() {
     let f = Fixture::new(&[]);
-    let custom = f.classic_assignment(&f.partitions(&["a"]), Some("state".into()));
+    let custom = f.classic_assignment(&Partitions::new(), Some("state".into()));
     for (first, assignment, expected) in [
         (first_join(&f), custom, ErrorCode::GroupIdNotFound),
         (first_join(&f), "malformed".into(), ErrorCode::GroupIdNotFound),
