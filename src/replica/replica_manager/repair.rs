@@ -25,7 +25,9 @@
 //!
 //! Damage often spans many batches, but a read stops at the first, and its caller may wait seconds
 //! before it retries. So each round checks what follows the last batch that it repaired in a log.
-//! New damage starts another round. The offsets rise, so the rounds end.
+//! New damage starts another round. The offsets rise, so the rounds end. Readers wait for these
+//! checks, so the I/O budget does not delay them. A round repairs at most `ROUND_REPAIRS_MAX`
+//! batches of a log, so that extensive damage to one log does not hold up the others.
 //!
 //! Replicas of a compacted log can hold different versions of a batch. Both messages carry the
 //! sender's compaction state, and the log decides whether a version is safe. A peer that has
@@ -89,6 +91,8 @@ const INCOMPATIBLE_MAX: Duration = Duration::from_secs(600);
 const BATCHES_MAX: usize = 2;
 /// How much is checked after a repaired batch.
 const LOOKAHEAD_BYTES: usize = 1 << 20;
+/// Batches of one log repaired in one round.
+pub(super) const ROUND_REPAIRS_MAX: usize = 100;
 
 /// What is damaged on this broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -108,6 +112,8 @@ pub struct DamageCounts {
 pub(super) struct Waiting {
     batches: BTreeMap<(TopicIdPartition, i64), Wait>,
     stalls: BTreeMap<TopicIdPartition, StallGuard>,
+    /// Where each log's check after a repair starts, if the next round has to run it.
+    unchecked: BTreeMap<TopicIdPartition, i64>,
 }
 
 #[derive(Clone, Copy)]
@@ -197,15 +203,23 @@ impl Repair {
         let table = self.table.load_full();
         let mut still = BTreeMap::new();
         let mut unrepaired = BTreeMap::new();
+        let unchecked = std::mem::take(&mut waiting.unchecked);
         for (id, partition) in table.iter() {
             self.give_up_unreadable(partition);
-            let mut last_repaired = None;
+            let (mut check_from, mut repairs) = (unchecked.get(id).copied(), 0);
             for damage in partition.log().damaged() {
                 let key = (*id, damage.last_offset);
                 let begun = Wait { since: self.context.clock.now(), incompatible_since: None };
                 let mut wait = waiting.batches.get(&key).copied().unwrap_or(begun);
+                if repairs == ROUND_REPAIRS_MAX {
+                    still.insert(key, wait);
+                    continue;
+                }
                 match self.mend_one(partition, damage.last_offset, &mut wait).await {
-                    Mended::Done => last_repaired = Some(damage.last_offset),
+                    Mended::Done => {
+                        check_from = check_from.max(Some(damage.last_offset + 1));
+                        repairs += 1;
+                    }
                     Mended::Later => {
                         still.insert(key, wait);
                         unrepaired.entry(*id).or_insert((damage.last_offset, "no usable copy is available yet"));
@@ -221,14 +235,15 @@ impl Repair {
                     }
                 }
             }
-            if let Some(offset) = last_repaired {
-                let log = partition.log().clone();
-                // The log notes any damage. After another error, a later read finds it.
-                let _ = storage::blocking(move || log.scrub(offset + 1, LOOKAHEAD_BYTES)).await;
+            let Some(offset) = check_from else { continue };
+            let is_interrupted = repairs == ROUND_REPAIRS_MAX;
+            if is_interrupted || !Self::look_ahead(partition, offset).await {
+                waiting.unchecked.insert(*id, offset);
+                sooner(if is_interrupted { Duration::ZERO } else { AGAIN });
             }
         }
         waiting.batches = still;
-        waiting.stalls.retain(|id, _| unrepaired.contains_key(id));
+        waiting.stalls.retain(|id, _| unrepaired.contains_key(id) || waiting.unchecked.contains_key(id));
         for (id, (offset, cause)) in unrepaired {
             let guard = || self.context.stalls.guard(Work::new(Kind::Storage, "repair").on(id));
             let stall = waiting.stalls.entry(id).or_insert_with(guard);
@@ -247,6 +262,15 @@ impl Repair {
             sooner(AGAIN);
         }
         pause
+    }
+
+    /// Has the log note the damage from `offset` on. Returns false if queued repairs use up its
+    /// limit on notes. After an error, a later read finds the damage.
+    async fn look_ahead(partition: &Partition, offset: i64) -> bool {
+        let log = partition.log().clone();
+        let step = storage::blocking(move || log.scrub(offset, LOOKAHEAD_BYTES)).await;
+        let has_noted = partition.log().damaged().last().is_some_and(|damage| damage.last_offset >= offset);
+        has_noted || !matches!(step, Some(Ok(step)) if step.damaged > 0)
     }
 
     /// Fails a log with an unreadable block, which cannot be repaired in place, unless it is the

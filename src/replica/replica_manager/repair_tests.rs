@@ -1,6 +1,6 @@
 //! Two brokers with the same three batches on disk, some of which get damaged.
 
-use super::repair::Waiting;
+use super::repair::{ROUND_REPAIRS_MAX, Waiting};
 use super::*;
 use crate::consumer::fetch_session::ConsumerFetch;
 use crate::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR};
@@ -80,6 +80,10 @@ impl Broker {
 
 impl Pair {
     fn new() -> Pair {
+        Pair::with_batches(3)
+    }
+
+    fn with_batches(count: i64) -> Pair {
         let (wire, mut log) = (Wire::default(), Log::new());
         let leader = Broker::start(&wire, ME, store());
         let follower = Broker::start(&wire, OTHER, store());
@@ -87,7 +91,7 @@ impl Pair {
         let mut pair = Pair { wire, log, leader, follower };
         pair.register();
         pair.tell(&topic("t", TOPIC, ME));
-        for n in 0..3 {
+        for n in 0..count {
             append(&pair.leader.manager, P, 0).unwrap();
             pair.leader.store.commit();
             let batch = pair.leader.partition().log().read(n, n + 1, ReadLimit { max_bytes: 0, at_least_one: true });
@@ -95,7 +99,7 @@ impl Pair {
             pair.follower.bring(LeaderEpoch(0), &batches, n);
             pair.follower.store.commit();
         }
-        pair.commit(3);
+        pair.commit(count);
         assert_eq!(stored(&pair.leader.store), stored(&pair.follower.store));
         pair
     }
@@ -175,6 +179,26 @@ async fn one_failed_read_starts_the_repair_of_the_following_batches_too() {
     pair.leader.mend().await;
     pair.leader.mend().await;
     assert_eq!(stored(&pair.leader.store), stored(&pair.follower.store));
+}
+
+#[tokio::test]
+async fn extensive_damage_is_repaired_in_short_rounds_even_if_commits_stall() {
+    // More than a log notes at once.
+    const BATCHES: i64 = 1200;
+    let mut pair = Pair::with_batches(BATCHES);
+    (0..BATCHES).for_each(|offset| pair.leader.corrupt(offset));
+    pair.leader.scrub().await;
+    for _ in 0..20 {
+        let before = pair.leader.manager.damage().batches;
+        let pause = pair.leader.manager.maintenance.repair.mend(&mut pair.leader.waiting).await;
+        assert_eq!(pair.leader.manager.damage().batches, before.saturating_sub(ROUND_REPAIRS_MAX));
+        assert!(pause.is_some(), "damage remains, so another round must follow");
+    }
+    for _ in 0..5 {
+        pair.leader.mend().await;
+    }
+    assert!(stored(&pair.leader.store) == stored(&pair.follower.store));
+    assert_eq!(pair.leader.manager.maintenance.repair.mend(&mut pair.leader.waiting).await, None);
 }
 
 #[tokio::test]
