@@ -327,16 +327,26 @@ impl LogStore for RocksDbStore {
         self.with_engine(|engine| {
             let db = engine.index.current()?;
             let family = class_family(db, class);
-            let read = |blocks, bytes| reads::batches(engine, &family, partition, last_offsets.clone(), bytes, blocks);
-            match read(Blocks::Checked, max_bytes) {
+            let read = |start, blocks, bytes| {
+                reads::batches(engine, &family, partition, start..last_offsets.end, bytes, blocks)
+            };
+            // Only one batch, because the next block may be damaged too.
+            let salvage = |start, what: Arc<str>| {
+                self.note_damaged_table(db, class.column_family(), &what);
+                // In the cleaned range, a damaged key could expose a replaced batch.
+                if start < reads::cleaned_end(db, partition)? || !is_well_formed(db.path(), &what) {
+                    return Err(StorageError::Corrupt(what));
+                }
+                reads::check_alone(read(start, Blocks::Unchecked, 0)?, start, &what)
+            };
+            match read(last_offsets.start, Blocks::Checked, max_bytes) {
                 Err(StorageError::Corrupt(what)) => {
-                    self.note_damaged_table(db, class.column_family(), &what);
-                    // In the cleaned range, a damaged key could expose a replaced batch.
-                    if last_offsets.start < reads::cleaned_end(db, partition)? || !is_well_formed(db.path(), &what) {
-                        return Err(StorageError::Corrupt(what));
-                    }
-                    // Only one batch, because the next block may be damaged too.
-                    reads::check_alone(read(Blocks::Unchecked, 0)?, last_offsets.start, &what)
+                    // The next read serves an intact block, or reports an error.
+                    let next = |start| match read(start, Blocks::Checked, 0) {
+                        Err(StorageError::Corrupt(what)) => salvage(start, what).ok()?.pop(),
+                        _ => None,
+                    };
+                    Ok(reads::extend_singly(salvage(last_offsets.start, what)?, last_offsets.end, max_bytes, next))
                 }
                 read => read,
             }

@@ -274,16 +274,22 @@ fn a_damaged_extent_is_never_served_with_a_gap_and_space_is_still_freed() {
     let (table, start) = node.first_extent();
     node.disk.0.reopen().unwrap();
     let intact = fs::read(&table).unwrap();
+    let mut most_salvaged = 0;
     for at in start - 24..start + 200 {
         overwrite(&table, at as u64, &[intact[at] ^ 1 << (at % 8)]);
         // From the first extent's tag to its CRC, the bit is corrected.
         let is_in_value = (start..start + 152).contains(&at);
-        match node.disk.0.read_batches(LocalPartitionId(0), CLASS, 5..20, usize::MAX) {
-            Ok(found) => assert!(found[0].batch == written[0][5], "byte {at}"),
+        match node.disk.0.read_batches(LocalPartitionId(0), CLASS, 5..20, written[0][5].len() * 21 / 2) {
+            Ok(found) => {
+                let expected = &written[0][5..][..found.len().max(1)];
+                assert!(found.iter().map(|stored| &stored.batch).eq(expected), "byte {at}");
+                most_salvaged = most_salvaged.max(if is_in_value { found.len() } else { 0 });
+            }
             Err(error) => assert!(!is_in_value && matches!(error, StorageError::Corrupt(_)), "byte {at}"),
         }
         overwrite(&table, at as u64, &intact[at..=at]);
     }
+    assert_eq!(most_salvaged, 10, "a read of a damaged block fills its byte limit");
     assert_eq!(node.disk.0.damaged_tables(), 1);
 
     let directory = logs(&node.disk.0);

@@ -18,7 +18,10 @@ use ::rocksdb::{AsColumnFamilyRef, DBRawIteratorWithThreadMode, Direction, Itera
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// How long one read collects batches from damaged blocks.
+const SALVAGE_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// Whether RocksDB verifies block checksums.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -182,6 +185,27 @@ pub(super) fn check_alone(
         *last_offset < start || begins.is_ok_and(|begins| begins > start)
     });
     if leaves_a_gap { Err(StorageError::Corrupt(what.clone())) } else { Ok(found) }
+}
+
+/// Appends the batch that `next` finds at each following offset below `end`, within `max_bytes`.
+/// A block can locate hundreds of batches, and readers would fall behind with a request for each.
+pub(super) fn extend_singly(
+    mut found: Vec<StoredBatch>,
+    end: i64,
+    max_bytes: usize,
+    next: impl Fn(i64) -> Option<StoredBatch>,
+) -> Vec<StoredBatch> {
+    let begin = Instant::now();
+    let mut size: usize = found.iter().map(|stored| stored.batch.len()).sum();
+    while size < max_bytes
+        && begin.elapsed() < SALVAGE_TIME_MAX
+        && let Some(start) = found.last().map(|last| last.last_offset + 1).filter(|start| *start < end)
+        && let Some(stored) = next(start).filter(|stored| stored.batch.len() <= max_bytes - size)
+    {
+        size += stored.batch.len();
+        found.push(stored);
+    }
+    found
 }
 
 /// Compaction has changed no batch of the partition from this offset on.
