@@ -32,8 +32,12 @@ pub fn alive_endpoint(image: &MetadataImage, id: NodeId, listener: &str) -> Opti
 }
 
 /// A partition's leader with its epoch, for the hints of KIP-951; -1 and -1 where there is none.
+///
+/// That pair omits the tagged field. If a Fetch response has the field without a leader, librdkafka
+/// reads uninitialized memory and can crash.
 pub fn leader_of(image: &MetadataImage, advertising: Advertising, id: TopicIdPartition) -> (i32, i32) {
-    image.partition(id).map_or((-1, -1), |p| (advertising.leader(p).0, p.leader_epoch.0))
+    let hint = image.partition(id).map(|p| (advertising.leader(p).0, p.leader_epoch.0));
+    hint.filter(|(leader, _)| *leader != NodeId::NONE.0).unwrap_or((-1, -1))
 }
 
 /// Replicas that no client can reach: on brokers that are fenced or gone.

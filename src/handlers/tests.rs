@@ -313,6 +313,20 @@ impl Fixture {
     }
 }
 
+#[tokio::test]
+async fn a_fetch_of_a_leaderless_partition_has_no_leader_hint() {
+    let id = TopicId(Uuid::from_u128(9));
+    let mut records = vec![registration(OTHER, 2)];
+    records.extend(topic("offline", id, NodeId::NONE));
+    let f = Fixture::start_with(records);
+    let partition = wire::fetch::FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() };
+    let topic = wire::fetch::FetchTopic { topic_id: id.0, partitions: vec![partition], ..Default::default() };
+    let response = f.ask(16, &FetchRequest { topics: vec![topic], ..Default::default() }).await.unwrap();
+    let data = &response.responses[0].partitions[0];
+    assert_eq!(data.error_code, ErrorCode::NotLeaderOrFollower.code());
+    assert_eq!(data.current_leader, wire::fetch::LeaderIdAndEpoch::default(), "only the default is not encoded");
+}
+
 /// KIP-951: the client goes to the leader at once, and need not ask where it is.
 #[tokio::test]
 async fn who_asks_the_wrong_broker_is_told_the_right_one() {
