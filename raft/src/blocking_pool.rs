@@ -7,8 +7,8 @@
 //!
 //! 1. Each task of the chain queues the next before it returns. So the pool has a thread until the
 //!    runtime shuts down, however long the process is paused.
-//! 2. If the pool cannot grow, other tasks get the reserved thread after [`RESERVATION`] at most,
-//!    and from then on after each [`HANDOVER_TIMEOUT`].
+//! 2. If the pool cannot grow, other tasks get the reserved thread after `RESERVATION` at most,
+//!    and from then on after each `HANDOVER_TIMEOUT`.
 
 use std::io;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
