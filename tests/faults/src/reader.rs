@@ -231,7 +231,7 @@ pub fn find_coordinator(wire: &mut Wire, group: &str, deadline: Instant) -> Resu
 
 /// What a group has committed, for each partition from 0.
 pub fn committed(nodes: &[i32], group: &str, topic: &str, partitions: i32) -> Result<Vec<Offset>> {
-    any(&[coordinator(nodes, group)?], |wire, deadline| fetch_offsets(wire, group, topic, partitions, deadline))
+    any(&[coordinator(nodes, group)?], |wire, deadline| fetch_offsets(wire, group, topic, partitions, false, deadline))
 }
 
 /// Sends one OffsetFetch request, to the group's coordinator.
@@ -240,11 +240,16 @@ pub fn fetch_offsets(
     group: &str,
     topic: &str,
     partitions: i32,
+    require_stable: bool,
     deadline: Instant,
 ) -> Result<Vec<Offset>> {
     let wanted = OffsetFetchRequestTopic { name: SmolStr::new(topic), partition_indexes: (0..partitions).collect() };
-    let request =
-        OffsetFetchRequest { group_id: SmolStr::new(group), topics: Some(vec![wanted]), ..Default::default() };
+    let request = OffsetFetchRequest {
+        group_id: SmolStr::new(group),
+        topics: Some(vec![wanted]),
+        require_stable,
+        ..Default::default()
+    };
     let answer = wire.ask(&request, OFFSET_FETCH, deadline)?;
     if answer.error_code != 0 {
         bail!("the offsets of group {group}: {}", explain(answer.error_code));

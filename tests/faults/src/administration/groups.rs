@@ -35,6 +35,8 @@ pub(super) struct Operator {
     /// The groups without members. One whose state is unknown is replaced by a new one, since a
     /// late request could explain almost any of its offsets.
     idle: Vec<String>,
+    /// The coordinator that received the last change of each.
+    changed_at: [Option<i32>; GROUPS],
     replaced: usize,
     live: Vec<String>,
     /// Each reset commits an offset of its own.
@@ -47,6 +49,7 @@ impl Operator {
             tools,
             deck: Deck::new(&[Action::Reset, Action::Reset, Action::Delete, Action::DeleteOffset, Action::DeleteLive]),
             idle: (0..GROUPS).map(|n| format!("{PREFIX}idle-{n}")).collect(),
+            changed_at: [None; GROUPS],
             replaced: 0,
             live: consumers.iter().map(|consumer| format!("{PREFIX}{consumer}")).collect(),
             next_offset: 0,
@@ -80,8 +83,11 @@ impl Operator {
     fn read(&mut self, slot: usize) -> Result<Vec<Offset>> {
         let group = self.idle[slot].clone();
         let coordinator = self.coordinator(&group)?;
-        let offsets = (self.tools.session)
-            .at(coordinator, |wire, deadline| reader::fetch_offsets(wire, &group, PURGED, PARTITIONS, deadline))?;
+        // Another node may be a deposed coordinator, which refuses only stable reads at once.
+        let require_stable = self.changed_at[slot] != Some(coordinator);
+        let offsets = (self.tools.session).at(coordinator, |wire, deadline| {
+            reader::fetch_offsets(wire, &group, PURGED, PARTITIONS, require_stable, deadline)
+        })?;
         self.tools.record(Event::GroupOffsets { group, offsets: offsets.clone() })?;
         Ok(offsets)
     }
@@ -111,6 +117,7 @@ impl Operator {
                 (Operation::DeleteOffset, vec![(p, NO_OFFSET)], self.delete_offset(coordinator, &group, p))
             }
         };
+        self.changed_at[slot] = Some(coordinator);
         self.tools.record(Event::GroupChange { group, offsets, is_confirmed: result.is_ok() })?;
         if result.is_err() {
             self.idle[slot] = format!("{PREFIX}idle-{}", GROUPS + self.replaced);
