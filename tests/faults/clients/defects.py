@@ -1,6 +1,6 @@
 """Reproduces four defects of librdkafka on any cluster of three brokers, including Apache Kafka.
 
-    defects.py duplicate|send-offsets|close|recreated BOOTSTRAP ID=PID... [--control]
+    defects.py duplicate|send-offsets|close|recreated|regrown BOOTSTRAP ID=PID... [--control]
 
 The brokers must run on this host: `duplicate` pauses one for a moment, and `send-offsets` stops one.
 --control leaves out the step that triggers the defect. The exit code is 0 if the defect shows, and 3 if not.
@@ -17,7 +17,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 
 TIMEOUT = 60  # seconds: of each step that must succeed
 HANG = 30  # seconds after which a call counts as hung
@@ -158,32 +158,45 @@ def close(cluster: Cluster) -> bool:
     return is_hung
 
 
-def recreated(cluster: Cluster) -> bool:
-    """The group's leader computes an assignment while a topic is deleted. The topic returns at the same size."""
+def recreated(cluster: Cluster, interim_size: int = 0) -> bool:
+    """The group's leader computes an assignment while a topic is deleted or smaller. The topic regains its size."""
     kept, topic = (cluster.create_topic(list(cluster.pids)) for _ in range(2))
+    size = len(cluster.pids)
     config = {**cluster.config, "group.id": kept, "heartbeat.interval.ms": 500}
     leader, other = Consumer(config), Consumer(config)
     # A failed fetch would show the deletion to the leader in time.
     leader.subscribe([kept, topic], on_assign=lambda consumer, partitions: consumer.pause(partitions))
 
-    def assigned_topics() -> set[str]:
+    def is_assigned(partition_count: int) -> bool:
         other.poll(0)
         leader.poll(0.1)
-        return {partition.topic for partition in leader.assignment()}
+        topics = [partition.topic for partition in leader.assignment()]
+        return kept in topics and topics.count(topic) == partition_count
 
-    wait_until(lambda: assigned_topics() == {kept, topic})
+    wait_until(lambda: is_assigned(size))
     time.sleep(3)
     cluster.admin.delete_topics([topic])[topic].result(TIMEOUT)
+    if interim_size:
+        cluster.admin.create_topics([NewTopic(topic, interim_size, 1)])[topic].result(TIMEOUT)
     if not cluster.is_control:
         other.subscribe([kept])
-        wait_until(lambda: assigned_topics() == {kept})
-    cluster.admin.create_topics([NewTopic(topic, len(cluster.pids), 1)])[topic].result(TIMEOUT)
+        wait_until(lambda: is_assigned(interim_size))
+    if interim_size:
+        cluster.admin.create_partitions([NewPartitions(topic, size)])[topic].result(TIMEOUT)
+    else:
+        cluster.admin.create_topics([NewTopic(topic, size, 1)])[topic].result(TIMEOUT)
     time.sleep(2)
-    return hangs(lambda: wait_until(lambda: leader.list_topics(timeout=5) and topic in assigned_topics()))
+    return hangs(lambda: wait_until(lambda: leader.list_topics(timeout=5) and is_assigned(size)))
 
 
 def main() -> None:
-    cases = {"duplicate": duplicate, "send-offsets": send_offsets, "close": close, "recreated": recreated}
+    cases: dict[str, Callable[[Cluster], bool]] = {
+        "duplicate": duplicate,
+        "send-offsets": send_offsets,
+        "close": close,
+        "recreated": recreated,
+        "regrown": lambda cluster: recreated(cluster, interim_size=1),
+    }
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("case", choices=cases)
     parser.add_argument("bootstrap")

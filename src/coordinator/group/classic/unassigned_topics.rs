@@ -1,20 +1,22 @@
-//! Rebalances a consumer group whose assignment omits a subscribed topic.
+//! Rebalances a consumer group whose assignment omits a subscribed topic, or its last partitions.
 //!
-//! If librdkafka computes an assignment while a topic is deleted, and the topic returns with as
-//! many partitions, it sees no change and never reads that topic again.
+//! If librdkafka computes an assignment while a topic is deleted or recreated with fewer
+//! partitions, and the topic regains its size, it sees no change and never reads what it omitted.
 //!
 //! # Invariants
 //! - A valid heartbeat of the leader checks the assignment once the group has been Stable for one
-//!   of [`DELAYS`], with the same generation and topic ids. That leaves clients time to refresh
+//!   of [`DELAYS`], with the same generation and topics. That leaves clients time to refresh
 //!   their metadata, and to start the second round of a cooperative rebalance.
-//! - Each delay is used once, until an assignment is complete, the topic ids change or the group is
+//! - Each delay is used once, until an assignment is complete, the topics change or the group is
 //!   loaded. So an assignor that omits a topic on purpose causes no loop.
+//! - An added partition in leader epoch 0 causes no rebalance. Its topic was not recreated, so
+//!   clients find it by themselves, and Java would rejoin without fresh metadata.
 
 use super::{ClassicGroup, Context, GroupState};
 use crate::CoordinatorError;
 use rookery_protocol::messages::data::ConsumerProtocolAssignment;
-use rookery_raft::image::TopicsImage;
-use std::collections::BTreeSet;
+use rookery_raft::image::{TopicImage, TopicsImage};
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
@@ -54,7 +56,9 @@ impl ClassicGroup {
             return Ok(());
         }
         let mut hasher = DefaultHasher::new();
-        self.subscribed_topics.iter().flatten().for_each(|name| topics.id_of(name).hash(&mut hasher));
+        for name in self.subscribed_topics.iter().flatten() {
+            topics.by_name(name).map(|topic| (topic.id, topic.partitions.len())).hash(&mut hasher);
+        }
         if !self.assignment_check.take_due(cx.now.monotonic, self.generation, hasher.finish()) {
             return Ok(());
         }
@@ -62,7 +66,7 @@ impl ClassicGroup {
             None => self.assignment_check.rebalances = 0,
             Some(_) if usize::from(self.assignment_check.rebalances) == DELAYS.len() => {}
             Some(topic) => {
-                tracing::info!(group = &*self.group_id, topic, "rebalancing: no member is assigned a subscribed topic");
+                tracing::info!(group = &*self.group_id, topic, "rebalancing: the assignment omits partitions");
                 self.assignment_check.rebalances += 1;
                 self.prepare_rebalance(cx);
                 return Err(CoordinatorError::RebalanceInProgress);
@@ -74,15 +78,23 @@ impl ClassicGroup {
     /// Also `None` if a subscription or an assignment is not in the consumer protocol's format.
     fn unassigned_topic(&self, topics: &TopicsImage) -> Option<&str> {
         let subscribed = self.subscribed_topics.as_ref()?.iter().map(|name| &**name);
-        let mut unassigned: BTreeSet<&str> = subscribed.filter(|name| topics.id_of(name).is_some()).collect();
+        let mut unassigned: BTreeMap<&str, i32> =
+            subscribed.filter_map(|name| Some((name, expected_partition(topics.by_name(name)?)))).collect();
         for member in self.members().filter(|member| !member.assignment.is_empty()) {
             let assignment = ConsumerProtocolAssignment::from_bytes(member.assignment.clone()).ok()?;
-            for assigned in assignment.assigned_partitions.iter().filter(|topic| !topic.partitions.is_empty()) {
-                unassigned.remove(&*assigned.topic);
+            for assigned in &assignment.assigned_partitions {
+                if assigned.partitions.iter().max() >= unassigned.get(&*assigned.topic) {
+                    unassigned.remove(&*assigned.topic);
+                }
             }
         }
-        unassigned.pop_first()
+        unassigned.into_keys().next()
     }
+}
+
+/// A complete assignment has this partition of `topic`, or a higher one.
+fn expected_partition(topic: &TopicImage) -> i32 {
+    topic.iter().last().filter(|(_, partition)| partition.leader_epoch.0 > 0).map_or(0, |(index, _)| index)
 }
 
 #[cfg(test)]
@@ -93,6 +105,8 @@ mod tests {
     use crate::group::{GroupRequest, JoinGroupResponse, bench};
     use rand::rngs::StdRng;
     use rand::{RngExt, SeedableRng};
+    use rookery_raft::ids::LeaderEpoch;
+    use rookery_raft::record::MetadataRecord;
     use std::time::Duration;
 
     fn join(f: &mut Fixture, member: &str) -> JoinGroupResponse {
@@ -171,6 +185,25 @@ mod tests {
             f.grow(&format!("unrelated-{round}"), 1);
             assert_eq!(must_rejoin(f, &member), is_asked, "round {round}");
             member = join(f, &member.member_id);
+        }
+    }
+
+    #[test]
+    fn an_added_partition_causes_a_rebalance_only_with_the_epoch_of_a_recreated_topic() {
+        for epoch in [0, 3] {
+            let f = &mut Fixture::new(&[]);
+            let member = join(f, "");
+            assign(f, &member, &["a"]);
+            assert!(!must_rejoin(f, &member));
+            let topic = f.cluster.image.topics.by_name("a").unwrap().clone();
+            let mut registration = (**topic.partition(0).unwrap()).clone();
+            registration.leader_epoch = LeaderEpoch(epoch);
+            let partition = topic.partitions.len() as i32;
+            f.publish(&[MetadataRecord::Partition { topic_id: topic.id, partition, registration }]);
+            assert_eq!(must_rejoin(f, &member), epoch > 0);
+            let member = join(f, &member.member_id);
+            assign(f, &member, &["a"]);
+            assert!(!must_rejoin(f, &member));
         }
     }
 
