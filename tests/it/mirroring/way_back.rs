@@ -65,6 +65,8 @@ fn a_return_produces_each_committed_record_once_and_translates_offsets() {
     create_topic(&new, "local");
     assert_contains(&run(&new, "mirror reverse old"), &["topic local is not part", "`rookery mirror pause old`"]);
     new.until("the records return", || (old.consume("orders") == expected(6)).then_some(()));
+    // The group holds the return back. One that is created behind it would read records again.
+    run(&new, "group reset billing orders --to 12");
 
     new.kill(0);
     start(&mut new, &old);
