@@ -57,11 +57,25 @@ def produce_all(config, items):
     return errors + ["unacknowledged"] * left
 
 
+def end_offset(consumer, topic, partition):
+    """Retries while the leader changes, as after a restart. librdkafka leaves that to the caller."""
+    retriable = (KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.LEADER_NOT_AVAILABLE, KafkaError.OFFSET_NOT_AVAILABLE)
+    deadline = time.monotonic() + 15
+    while True:
+        try:
+            return consumer.get_watermark_offsets(TopicPartition(topic, partition), timeout=15)[1]
+        except KafkaException as error:
+            if error.args[0].code() not in retriable or time.monotonic() > deadline:
+                raise
+        time.sleep(0.1)
+        consumer.list_topics(topic, timeout=15)
+
+
 def read_all(topic, partitions):
     """Every record of these partitions, from the earliest to the end as it is now: {partition: [message]}."""
     consumer = Consumer({**BASE, "group.id": "confluent-reader", "auto.offset.reset": "earliest", "enable.auto.commit": False})
     try:
-        ends = {p: consumer.get_watermark_offsets(TopicPartition(topic, p), timeout=15)[1] for p in partitions}
+        ends = {p: end_offset(consumer, topic, p) for p in partitions}
         consumer.assign([TopicPartition(topic, p, 0) for p in partitions])
         got, deadline = {p: [] for p in partitions}, time.monotonic() + 60
         while any((got[p][-1].offset() + 1 if got[p] else 0) < ends[p] for p in partitions):

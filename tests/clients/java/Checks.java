@@ -407,6 +407,8 @@ public final class Checks {
             int total = feed.stopped();
             waitFor(40, total + " records handled", () -> group.handled.size() >= total);
             b.leave();
+            // A cooperative member keeps its partitions during a rebalance, but cannot commit then.
+            waitFor(40, "the last member owns all partitions", group.sharedBy(c));
             c.leave();
             long twice = group.handled.values().stream().filter(times -> times > 1).count();
             expect(twice == 0, twice + " records handled twice");
