@@ -26,8 +26,9 @@
 //! Damage often spans many batches, but a read stops at the first, and its caller may wait seconds
 //! before it retries. So each round checks what follows the last batch that it repaired in a log.
 //! New damage starts another round. The offsets rise, so the rounds end. Readers wait for these
-//! checks, so the I/O budget does not delay them. A round repairs at most `ROUND_REPAIRS_MAX`
-//! batches of a log, so that extensive damage to one log does not hold up the others.
+//! checks, so the I/O budget does not delay them. A round tries at most `ROUND_ATTEMPTS_MAX`
+//! batches of a log, so that extensive damage to one log does not hold up the others. A failed
+//! attempt is not repeated before its retry time. Untried batches go first, then the most overdue.
 //!
 //! Replicas of a compacted log can hold different versions of a batch. Both messages carry the
 //! sender's compaction state, and the log decides whether a version is safe. A peer that has
@@ -82,7 +83,7 @@ use tokio::sync::{Semaphore, watch};
 pub const KIND_BATCH: u16 = rookery_peer::kind::BATCH;
 /// The timeout of a batch request.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// The pause between repair rounds. The longer one applies if no replica has an intact copy.
+/// The pause before a retry. The longer one applies if no replica has an intact copy.
 const AGAIN: Duration = Duration::from_secs(1);
 const AGAIN_NOWHERE: Duration = Duration::from_secs(30);
 /// How long a repair waits for a peer whose compacted copy fits.
@@ -91,8 +92,10 @@ const INCOMPATIBLE_MAX: Duration = Duration::from_secs(600);
 const BATCHES_MAX: usize = 2;
 /// How much is checked after a repaired batch.
 const LOOKAHEAD_BYTES: usize = 1 << 20;
-/// Batches of one log repaired in one round.
-pub(super) const ROUND_REPAIRS_MAX: usize = 100;
+/// Batches of one log tried in one round.
+pub(super) const ROUND_ATTEMPTS_MAX: usize = 100;
+/// After this long with one log, a round starts no further attempt on it.
+const ROUND_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// What is damaged on this broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -116,9 +119,11 @@ pub(super) struct Waiting {
     unchecked: BTreeMap<TopicIdPartition, i64>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Wait {
     since: Duration,
+    /// Zero until an attempt fails.
+    retry_at: Duration,
     /// When an in-sync replica first offered a version that is not safe.
     incompatible_since: Option<Duration>,
 }
@@ -142,7 +147,7 @@ impl LogNews {
 enum Mended {
     /// Nothing is left to do.
     Done,
-    /// Retry in the next round.
+    /// Retry soon.
     Later,
     /// No replica has an intact copy.
     Nowhere,
@@ -196,7 +201,7 @@ impl Repair {
         }
     }
 
-    /// Tries once to repair all known damage. If some remains, returns the pause before a retry.
+    /// Runs one repair round. If damage remains, returns the pause before the next.
     pub(super) async fn mend(&self, waiting: &mut Waiting) -> Option<Duration> {
         let mut pause: Option<Duration> = None;
         let mut sooner = |at: Duration| pause = Some(pause.map_or(at, |pause: Duration| pause.min(at)));
@@ -206,40 +211,54 @@ impl Repair {
         let unchecked = std::mem::take(&mut waiting.unchecked);
         for (id, partition) in table.iter() {
             self.give_up_unreadable(partition);
-            let (mut check_from, mut repairs) = (unchecked.get(id).copied(), 0);
-            for damage in partition.log().damaged() {
-                let key = (*id, damage.last_offset);
-                let begun = Wait { since: self.context.clock.now(), incompatible_since: None };
-                let mut wait = waiting.batches.get(&key).copied().unwrap_or(begun);
-                if repairs == ROUND_REPAIRS_MAX {
-                    still.insert(key, wait);
+            let now = self.context.clock.now();
+            let begun = Wait { since: now, ..Wait::default() };
+            let wait_of = |offset| waiting.batches.get(&(*id, offset)).copied().unwrap_or(begun);
+            let mut damaged = partition.log().damaged();
+            damaged.sort_by_cached_key(|damage| wait_of(damage.last_offset).retry_at);
+            let (mut check_from, mut attempts, mut has_untried) = (unchecked.get(id).copied(), 0, false);
+            for damage in damaged {
+                let (offset, mut has_no_copy) = (damage.last_offset, damage.nowhere_sound);
+                let mut wait = wait_of(offset);
+                let has_budget = attempts < ROUND_ATTEMPTS_MAX && self.context.clock.now() < now + ROUND_TIME_MAX;
+                if has_budget && wait.retry_at <= now {
+                    attempts += 1;
+                    let delay = match self.mend_one(partition, offset, &mut wait).await {
+                        Mended::Done => {
+                            check_from = check_from.max(Some(offset + 1));
+                            continue;
+                        }
+                        Mended::Later => {
+                            has_no_copy = false;
+                            AGAIN
+                        }
+                        Mended::Nowhere => {
+                            if !has_no_copy {
+                                tracing::error!(partition = %id, offset, what = %damage.what, "NO REPLICA has an intact copy of a damaged batch");
+                            }
+                            (wait, has_no_copy) = (begun, true);
+                            AGAIN_NOWHERE
+                        }
+                    };
+                    wait.retry_at = self.context.clock.now() + delay;
+                }
+                still.insert((*id, offset), wait);
+                if wait.retry_at.is_zero() {
+                    has_untried = true;
+                    sooner(Duration::ZERO);
                     continue;
                 }
-                match self.mend_one(partition, damage.last_offset, &mut wait).await {
-                    Mended::Done => {
-                        check_from = check_from.max(Some(damage.last_offset + 1));
-                        repairs += 1;
-                    }
-                    Mended::Later => {
-                        still.insert(key, wait);
-                        unrepaired.entry(*id).or_insert((damage.last_offset, "no usable copy is available yet"));
-                        sooner(AGAIN);
-                    }
-                    Mended::Nowhere => {
-                        if !damage.nowhere_sound {
-                            let (what, offset) = (&damage.what, damage.last_offset);
-                            tracing::error!(partition = %id, offset, %what, "NO REPLICA has an intact copy of a damaged batch");
-                        }
-                        unrepaired.insert(*id, (damage.last_offset, "no replica has an intact copy"));
-                        sooner(AGAIN_NOWHERE);
-                    }
+                sooner(wait.retry_at.saturating_sub(self.context.clock.now()).max(AGAIN));
+                if has_no_copy {
+                    unrepaired.insert(*id, (offset, "no replica has an intact copy"));
+                } else {
+                    unrepaired.entry(*id).or_insert((offset, "no usable copy is available yet"));
                 }
             }
             let Some(offset) = check_from else { continue };
-            let is_interrupted = repairs == ROUND_REPAIRS_MAX;
-            if is_interrupted || !Self::look_ahead(partition, offset).await {
+            if has_untried || !Self::look_ahead(partition, offset).await {
                 waiting.unchecked.insert(*id, offset);
-                sooner(if is_interrupted { Duration::ZERO } else { AGAIN });
+                sooner(AGAIN);
             }
         }
         waiting.batches = still;

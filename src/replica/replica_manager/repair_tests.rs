@@ -1,6 +1,6 @@
 //! Two brokers with the same three batches on disk, some of which get damaged.
 
-use super::repair::{ROUND_REPAIRS_MAX, Waiting};
+use super::repair::{ROUND_ATTEMPTS_MAX, Waiting};
 use super::*;
 use crate::consumer::fetch_session::ConsumerFetch;
 use crate::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR};
@@ -152,6 +152,9 @@ async fn what_a_scrub_finds_on_a_follower_is_mended_from_its_leader() {
     lane.open(pair.leader.manager.clone());
     pair.wire.join(ME, lane);
     pair.follower.mend().await;
+    assert_eq!(pair.follower.manager.damage().batches, 1, "the retry is not due");
+    pair.follower.clock.advance(Duration::from_secs(1));
+    pair.follower.mend().await;
     assert_eq!(pair.follower.manager.damage(), DamageCounts::default());
     assert_eq!(stored(&pair.leader.store), stored(&pair.follower.store));
     assert_eq!(pair.follower.scrub().await, 0);
@@ -191,7 +194,7 @@ async fn extensive_damage_is_repaired_in_short_rounds_even_if_commits_stall() {
     for _ in 0..20 {
         let before = pair.leader.manager.damage().batches;
         let pause = pair.leader.manager.maintenance.repair.mend(&mut pair.leader.waiting).await;
-        assert_eq!(pair.leader.manager.damage().batches, before.saturating_sub(ROUND_REPAIRS_MAX));
+        assert_eq!(pair.leader.manager.damage().batches, before.saturating_sub(ROUND_ATTEMPTS_MAX));
         assert!(pause.is_some(), "damage remains, so another round must follow");
     }
     for _ in 0..5 {
@@ -199,6 +202,23 @@ async fn extensive_damage_is_repaired_in_short_rounds_even_if_commits_stall() {
     }
     assert!(stored(&pair.leader.store) == stored(&pair.follower.store));
     assert_eq!(pair.leader.manager.maintenance.repair.mend(&mut pair.leader.waiting).await, None);
+}
+
+#[tokio::test]
+async fn failing_attempts_are_limited_per_round_and_do_not_starve_other_batches() {
+    const LAST: i64 = ROUND_ATTEMPTS_MAX as i64 + 50;
+    let mut pair = Pair::with_batches(LAST + 1);
+    (0..=LAST).for_each(|offset| pair.leader.corrupt(offset));
+    (0..LAST).for_each(|offset| pair.follower.corrupt(offset));
+    pair.leader.scrub().await;
+    pair.leader.mend().await;
+    assert_eq!(pair.leader.manager.damage().nowhere_sound, ROUND_ATTEMPTS_MAX);
+    pair.leader.clock.advance(Duration::from_secs(30));
+    pair.leader.manager.heartbeat_answered(Duration::from_secs(30));
+    pair.leader.mend().await;
+    assert_eq!(pair.leader.consume(LAST), Ok(1));
+    let pause = pair.leader.manager.maintenance.repair.mend(&mut pair.leader.waiting).await;
+    assert_eq!(pause, Some(Duration::from_secs(30)));
 }
 
 #[tokio::test]
@@ -218,6 +238,8 @@ async fn a_batch_that_is_sound_nowhere_is_told_and_never_invented() {
     // The follower has found its own damage by now. Flipping the byte again restores its copy.
     assert_eq!(pair.follower.manager.damage().batches, 1);
     pair.follower.corrupt(1);
+    pair.leader.clock.advance(Duration::from_secs(30));
+    pair.leader.manager.heartbeat_answered(Duration::from_secs(30));
     pair.leader.mend().await;
     pair.follower.mend().await;
     assert_eq!(pair.leader.consume(0), Ok(3));
@@ -293,6 +315,7 @@ async fn damage_that_is_not_committed_waits_for_the_high_watermark() {
     assert_eq!(pair.follower.manager.damage().batches, 1);
     assert_eq!(pair.follower.partition().log().offsets().synced_end, 5, "what was said to be synced stays");
     pair.commit(5);
+    pair.follower.clock.advance(Duration::from_secs(1));
     pair.follower.mend().await;
     assert_eq!(pair.follower.manager.damage().batches, 0);
     assert_eq!(stored(&pair.leader.store), stored(&pair.follower.store));

@@ -426,6 +426,7 @@ async fn a_peer_that_was_unavailable_gets_time_to_clean_before_the_log_is_marked
     repair.mend(&mut waiting).await;
     assert_eq!((leader.partition().given_up(), log.damaged().len()), (None, 1));
     follower.clean().await;
+    leader.clock.advance(Duration::from_secs(1));
     repair.mend(&mut waiting).await;
     leader.store.commit();
     assert_eq!(leader.offsets(), [1, 2]);
