@@ -46,7 +46,7 @@
 //! 4. A member joins, leaves, times out, changes its metadata or does not sync in time.
 //! 5. A member is replaced, or the assignment is too large or does not commit in time.
 //! 6. The leader rejoins, a static member returns with other protocols or topics, or the assignment
-//!    omits a subscribed topic (`classic/unassigned_topics.rs`).
+//!    omits a subscribed topic or its last partitions (`classic/unassigned_topics.rs`).
 //!
 //! A group that does not exist is described as `Dead`.
 //!
@@ -72,7 +72,7 @@
 //!   Kafka never responds to it. A leader that repeats its SyncGroup gets its first assignment;
 //!   Kafka writes both and returns one.
 //! - A static member that returns with other topics starts a rebalance (KAFKA-12759).
-//! - So does an assignment that omits a subscribed topic, at most twice in a row.
+//! - So does an assignment that omits a subscribed topic or its last partitions, at most twice.
 //! - Deleting a topic deletes its offsets even if their coordinator is unavailable, and keeps those
 //!   of a later topic with the same name.
 

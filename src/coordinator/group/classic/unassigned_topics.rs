@@ -9,8 +9,10 @@
 //!   their metadata, and to start the second round of a cooperative rebalance.
 //! - Each delay is used once, until an assignment is complete, the topics change or the group is
 //!   loaded. So an assignor that omits a topic on purpose causes no loop.
-//! - An added partition in leader epoch 0 causes no rebalance. Its topic was not recreated, so
-//!   clients find it by themselves, and Java would rejoin without fresh metadata.
+//! - Clients find other added partitions by themselves, and Java would rejoin without fresh
+//!   metadata. So an added partition causes no rebalance if it is in leader epoch 0, or if this
+//!   coordinator had seen the same topic ids for [`REFRESH_MAX`]. Either rules out a recreation
+//!   that the client has not noticed. Nothing stores when a topic was created.
 
 use super::{ClassicGroup, Context, GroupState};
 use crate::CoordinatorError;
@@ -21,26 +23,52 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 const DELAYS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(30)];
+/// librdkafka's highest `topic.metadata.refresh.interval.ms`.
+const REFRESH_MAX: Duration = Duration::from_secs(3600);
 
 /// When a group's assignment is next compared with its subscribed topics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AssignmentCheck {
-    topics_hash: u64,
+    topics: Topics,
+    /// When the topic ids were first seen.
+    ids_since: Duration,
+    /// Whether the last change of the topics came within [`REFRESH_MAX`] of that time.
+    may_be_recreated: bool,
     generation: i32,
     /// Consecutive rebalances that the check has started.
     rebalances: u8,
     due: Option<Duration>,
 }
 
+/// The subscribed topics that exist.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Topics {
+    ids_hash: u64,
+    partitions: usize,
+}
+
 impl AssignmentCheck {
     /// True at most once for each change of the generation or the topics.
-    fn take_due(&mut self, now: Duration, generation: i32, topics_hash: u64) -> bool {
-        if (self.generation, self.topics_hash) != (generation, topics_hash) {
-            let rebalances = if self.topics_hash == topics_hash { self.rebalances } else { 0 };
-            let delay = DELAYS.get(usize::from(rebalances)).unwrap_or(&DELAYS[0]);
-            *self = Self { topics_hash, generation, rebalances, due: Some(now + *delay) };
+    fn take_due(&mut self, now: Duration, generation: i32, topics: Topics) -> bool {
+        if self.topics.ids_hash != topics.ids_hash {
+            self.ids_since = now;
+        }
+        if self.topics != topics {
+            self.rebalances = 0;
+            self.may_be_recreated = now <= self.ids_since + REFRESH_MAX;
+        }
+        if (self.generation, self.topics) != (generation, topics) {
+            (self.generation, self.topics) = (generation, topics);
+            self.due = Some(now + *DELAYS.get(usize::from(self.rebalances)).unwrap_or(&DELAYS[0]));
         }
         self.due.take_if(|due| *due <= now).is_some()
+    }
+
+    /// A complete assignment has this partition of `topic`, or a higher one.
+    fn expected_partition(&self, topic: &TopicImage) -> i32 {
+        let last = topic.partitions.len() as i32 - 1;
+        let is_expected = self.may_be_recreated && topic.partition(last).is_some_and(|p| p.leader_epoch.0 > 0);
+        if is_expected { last } else { 0 }
     }
 }
 
@@ -55,16 +83,24 @@ impl ClassicGroup {
         if self.state != GroupState::Stable || !self.is_leader(member_id) {
             return Ok(());
         }
-        let mut hasher = DefaultHasher::new();
-        for name in self.subscribed_topics.iter().flatten() {
-            topics.by_name(name).map(|topic| (topic.id, topic.partitions.len())).hash(&mut hasher);
+        let (mut hasher, mut partitions) = (DefaultHasher::new(), 0);
+        for topic in self.subscribed_topics.iter().flatten().filter_map(|name| topics.by_name(name)) {
+            topic.id.hash(&mut hasher);
+            partitions += topic.partitions.len();
         }
-        if !self.assignment_check.take_due(cx.now.monotonic, self.generation, hasher.finish()) {
+        let subscribed = Topics { ids_hash: hasher.finish(), partitions };
+        if !self.assignment_check.take_due(cx.now.monotonic, self.generation, subscribed) {
             return Ok(());
         }
         match self.unassigned_topic(topics) {
             None => self.assignment_check.rebalances = 0,
-            Some(_) if usize::from(self.assignment_check.rebalances) == DELAYS.len() => {}
+            Some(topic) if usize::from(self.assignment_check.rebalances) == DELAYS.len() => {
+                tracing::warn!(
+                    group = &*self.group_id,
+                    topic,
+                    "the assignment still omits partitions; not rebalancing again"
+                );
+            }
             Some(topic) => {
                 tracing::info!(group = &*self.group_id, topic, "rebalancing: the assignment omits partitions");
                 self.assignment_check.rebalances += 1;
@@ -78,8 +114,9 @@ impl ClassicGroup {
     /// Also `None` if a subscription or an assignment is not in the consumer protocol's format.
     fn unassigned_topic(&self, topics: &TopicsImage) -> Option<&str> {
         let subscribed = self.subscribed_topics.as_ref()?.iter().map(|name| &**name);
-        let mut unassigned: BTreeMap<&str, i32> =
-            subscribed.filter_map(|name| Some((name, expected_partition(topics.by_name(name)?)))).collect();
+        let mut unassigned: BTreeMap<&str, i32> = subscribed
+            .filter_map(|name| Some((name, self.assignment_check.expected_partition(topics.by_name(name)?))))
+            .collect();
         for member in self.members().filter(|member| !member.assignment.is_empty()) {
             let assignment = ConsumerProtocolAssignment::from_bytes(member.assignment.clone()).ok()?;
             for assigned in &assignment.assigned_partitions {
@@ -90,11 +127,6 @@ impl ClassicGroup {
         }
         unassigned.into_keys().next()
     }
-}
-
-/// A complete assignment has this partition of `topic`, or a higher one.
-fn expected_partition(topic: &TopicImage) -> i32 {
-    topic.iter().last().filter(|(_, partition)| partition.leader_epoch.0 > 0).map_or(0, |(index, _)| index)
 }
 
 #[cfg(test)]
@@ -120,7 +152,7 @@ mod tests {
         f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, leader, vec![assignment]))).unwrap();
     }
 
-    /// Sends heartbeats for longer than any delay.
+    /// Sends heartbeats for a minute, which is longer than any delay.
     fn must_rejoin(f: &mut Fixture, member: &JoinGroupResponse) -> bool {
         (0..20).any(|_| {
             f.bench.pass(Duration::from_secs(3));
@@ -189,18 +221,33 @@ mod tests {
     }
 
     #[test]
-    fn an_added_partition_causes_a_rebalance_only_with_the_epoch_of_a_recreated_topic() {
-        for epoch in [0, 3] {
+    fn an_added_partition_causes_a_rebalance_only_if_its_topic_may_have_been_recreated() {
+        let none: fn(&mut Fixture) = |_| {};
+        let fail_over: fn(&mut Fixture) = |f| f.bench.fail_over(false);
+        let recreate: fn(&mut Fixture) = |f| {
+            let partitions = f.cluster.image.topics.by_name("a").unwrap().partitions.len();
+            f.delete_topic("a");
+            f.grow("a", partitions as _);
+        };
+        let cases = [
+            (0, 1, none, false),
+            (3, 59, none, true),
+            (3, 61, none, false),
+            (3, 61, fail_over, true),
+            (3, 61, recreate, true),
+        ];
+        for (case, (epoch, minutes, change, is_asked)) in cases.into_iter().enumerate() {
             let f = &mut Fixture::new(&[]);
             let member = join(f, "");
             assign(f, &member, &["a"]);
-            assert!(!must_rejoin(f, &member));
+            assert!((0..minutes).all(|_| !must_rejoin(f, &member)));
+            change(f);
             let topic = f.cluster.image.topics.by_name("a").unwrap().clone();
             let mut registration = (**topic.partition(0).unwrap()).clone();
             registration.leader_epoch = LeaderEpoch(epoch);
             let partition = topic.partitions.len() as i32;
             f.publish(&[MetadataRecord::Partition { topic_id: topic.id, partition, registration }]);
-            assert_eq!(must_rejoin(f, &member), epoch > 0);
+            assert_eq!(must_rejoin(f, &member), is_asked, "case {case}");
             let member = join(f, &member.member_id);
             assign(f, &member, &["a"]);
             assert!(!must_rejoin(f, &member));
