@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 const LIST_OFFSETS: i16 = 5;
 const FETCH: i16 = 11;
 const FIND_COORDINATOR: i16 = 3;
+const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
 const OFFSET_FETCH: i16 = 7;
 /// The timestamp that lists the log start offset.
 pub const EARLIEST: i64 = -2;
@@ -219,12 +221,21 @@ pub fn coordinator(nodes: &[i32], group: &str) -> Result<i32> {
     any(nodes, |wire, deadline| find_coordinator(wire, group, deadline))
 }
 
+/// The node that coordinates a transactional id. The first request creates `__transaction_state`.
+pub fn transaction_coordinator(nodes: &[i32], id: &str) -> Result<i32> {
+    any(nodes, |wire, deadline| find_key(wire, TRANSACTION_KEY, id, deadline))
+}
+
 /// Sends one FindCoordinator request.
 pub fn find_coordinator(wire: &mut Wire, group: &str, deadline: Instant) -> Result<i32> {
-    let find = FindCoordinatorRequest { key: SmolStr::new(group), ..Default::default() };
+    find_key(wire, GROUP_KEY, group, deadline)
+}
+
+fn find_key(wire: &mut Wire, key_type: i8, key: &str, deadline: Instant) -> Result<i32> {
+    let find = FindCoordinatorRequest { key: SmolStr::new(key), key_type, ..Default::default() };
     let found = wire.ask(&find, FIND_COORDINATOR, deadline)?;
     if found.error_code != 0 {
-        bail!("the coordinator of group {group}: {}", explain(found.error_code));
+        bail!("the coordinator of {key}: {}", explain(found.error_code));
     }
     Ok(found.node_id)
 }

@@ -7,18 +7,14 @@ use anyhow::{Context, Result, ensure};
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
-use rookery_protocol::messages::{
-    AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest,
-};
+use rookery_protocol::messages::{AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest};
 use std::time::{Duration, Instant};
 
 pub(super) const TRANSACTIONAL_ID: &str = "faults-queue-writer";
 
-const FIND_COORDINATOR: i16 = 3;
 const INIT_PRODUCER_ID: i16 = 2;
 const ADD_PARTITIONS_TO_TXN: i16 = 3;
 const END_TXN: i16 = 3;
-const TRANSACTION_KEY: i8 = 1;
 const TIMEOUT_MS: i32 = 15_000;
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
@@ -33,11 +29,7 @@ pub(super) struct Session {
 impl Session {
     /// Fences the previous session, and aborts its transaction unless that is being committed.
     pub fn open(nodes: &[i32]) -> Result<Self> {
-        let find =
-            FindCoordinatorRequest { key: TRANSACTIONAL_ID.into(), key_type: TRANSACTION_KEY, ..Default::default() };
-        let coordinator = call(nodes, "FindCoordinator", |wire, deadline| {
-            wire.ask(&find, FIND_COORDINATOR, deadline).map(|found| (found.error_code, found.node_id))
-        })?;
+        let coordinator = reader::transaction_coordinator(nodes, TRANSACTIONAL_ID)?;
         let request = InitProducerIdRequest {
             transactional_id: Some(TRANSACTIONAL_ID.into()),
             transaction_timeout_ms: TIMEOUT_MS,

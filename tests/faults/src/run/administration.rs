@@ -5,7 +5,9 @@ use crate::administration::progress::Progress;
 use crate::administration::session::Session;
 use crate::administration::{self, Consumer, Control, Event, Mode, PARTITIONS, Partition, Setup, TOPICS};
 use crate::exactly_once::Workload;
+use crate::faults::insist;
 use crate::history::{self, Clock, Op};
+use crate::reader::transaction_coordinator;
 use crate::worker::Worker;
 use crate::workload::Role;
 use anyhow::Result;
@@ -29,6 +31,8 @@ impl Run {
             let replicas: Vec<_> = (first..first + PARTITIONS).map(|p| session.all_replicas(p)).collect();
             create_topic(&nodes, topic, &replicas, PATIENCE, &self.world.stop)?;
         }
+        // A deposed coordinator refuses stable offset reads only if `__transaction_state` exists.
+        insist(&nodes, &self.world.stop, |node| transaction_coordinator(&[node], administration::PREFIX))?;
         let consumers: Vec<_> = arguments.clients.iter().flat_map(|c| administration::consumers(*c)).copied().collect();
         let control = Arc::default();
         let setup = Setup { run: &self.dir, nodes: &nodes, consumers: &consumers, rate: arguments.rate, seed };
