@@ -117,6 +117,7 @@ class Soak:
 
     def __init__(self, plan: Plan, cluster: Target, source: Source, program: Path, stack: contextlib.ExitStack) -> None:
         self.plan, self.cluster = plan, cluster
+        self.failed: set[str] = set()
         self.files = {name: stack.enter_context((plan.report / name).open("w")) for name in OUTPUTS[2:]}
         steady = [plan.binary, "bench", "end-to-end", "--bootstrap", cluster.bootstrap, "--topic=soak", "--quiet"]
         steady += [f"--rate={plan.rate}", f"--duration={plan.seconds}s", f"--record-bytes={RECORD_BYTES}"]
@@ -144,7 +145,12 @@ class Soak:
             self.mix.stdin.close() if last else self.mix.stdin.write(b"\n")
         if not (line := self.mix.stdout.readline()):
             raise LoadError(f"the workloads have stopped: see {self.plan.report}/workloads.log")
-        self.record("samples.jsonl", {"at": self.now(), **self.sampler.take(), "workloads": json.loads(line)})
+        workloads = json.loads(line)
+        self.record("samples.jsonl", {"at": self.now(), **self.sampler.take(), "workloads": workloads})
+        for name, status in workloads.items():
+            if name not in self.failed and (status["problems"] or status["oldest_unread_s"] >= self.plan.window):
+                self.failed.add(name)
+                print(f"soak: `{name}` has failed after {self.now()} s: {status}", file=sys.stderr, flush=True)
 
     def run(self, held: disks.Disks | None) -> None:
         due = self.plan.restarts()

@@ -12,9 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// newReader fails instead of skipping records that retention has deleted.
+// newReader fails instead of skipping records that retention has deleted. Without AtStart, it would
+// start at the log end, although franz-go documents otherwise.
 func newReader(topic string) *kgo.Client {
-	return newClient(kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+	return newClient(kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()))
 }
 
 // fetchError ignores reports of lost records in the topics with transactions. franz-go takes its
