@@ -84,6 +84,8 @@ def is_reproduced(cluster: Cluster) -> bool:
     consumer.assign([TopicPartition(topic, partition, 0)])
     values = [message.value() for message in consumer.consume(3, 10)]
     print(f"a read_committed consumer gets {values}")
+    if b"committed" not in values:
+        raise TimeoutError("the consumer did not read the first transaction")
     return b"aborted" in values
 
 
