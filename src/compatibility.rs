@@ -65,7 +65,8 @@ NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. 
 | Clients would back off for longer than the markers take. |
 | InitProducerId with a stale epoch is fenced. Kafka first aborts the open transaction. \
 | A fenced producer must not disturb its successor. |
-| EndTxn 0–4 closes its connection if a newer connection added partitions to the transaction. \
+| EndTxn 0–4 closes its connection if a newer connection added partitions to the transaction, \
+and, for most clients, if the coordinator has loaded the open transaction since they connected. \
 | It may be a delayed request for an earlier transaction \
 ([protocol versions](../develop/transactions.md#protocol-versions)). |
 | A transaction has at most 100,000 partitions; more get INVALID_REQUEST. | Its state is stored in one record. |

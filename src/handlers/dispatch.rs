@@ -46,6 +46,12 @@ impl RequestHandler for Handlers {
         dispatch(self, connection, session, frame, held).boxed()
     }
 
+    fn connection_opened(&self, connection: &ConnectionInfo) {
+        if let Some(transactions) = &self.transactions {
+            transactions.connection_opened(connection.id);
+        }
+    }
+
     fn connection_closed(&self, connection: &ConnectionInfo) {
         if let Some(share) = &self.share {
             share.sessions.connection_closed(connection.id);

@@ -12,7 +12,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let result = match end(handlers, context, &request).await {
         // If the client does still use this connection, it retries on a new one and succeeds.
         Err(Refusal::ReplacedConnection) => {
-            let reason = "delayed EndTxn: the producer has since used a newer connection";
+            let reason = "possibly delayed EndTxn: the producer has reconnected, or its coordinator has changed";
             return Outcome::Done(Completion::Close(reason.to_owned()));
         }
         result => result.map_err(ErrorCode::from),
@@ -26,5 +26,8 @@ async fn end(handlers: &Handlers, context: &RequestContext, request: &EndTxnRequ
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let version = TransactionVersion::new(context.version >= 5);
     let id = &request.transactional_id;
-    handlers.transactions()?.end(id, producer, request.committed, version, context.connection.id).await
+    // KafkaJS fails if its connection is closed. It does not name its software (KIP-511), whereas
+    // Java and librdkafka do.
+    let retries = context.session.client_software.is_some();
+    handlers.transactions()?.end(id, producer, request.committed, version, context.connection.id, retries).await
 }

@@ -158,6 +158,7 @@ async fn serve(
     stop: CancellationToken,
 ) {
     let info = client.info;
+    handler.connection_opened(info);
     let close_guard = CloseGuard { handler, info };
     let activity = Activity::new();
     let (queue, mut responses) = mpsc::channel::<Answered>(IN_FLIGHT_MAX);

@@ -128,6 +128,10 @@ pub trait RequestHandler: Send + Sync + 'static {
         self.handle(connection, frame, held)
     }
 
+    /// Called once before the handler gets a connection's first request. Must not block. The
+    /// default does nothing.
+    fn connection_opened(&self, _connection: &ConnectionInfo) {}
+
     /// Called once when a connection has ended, after its last request has completed or been
     /// dropped. Must not block. The default does nothing.
     fn connection_closed(&self, _connection: &ConnectionInfo) {}

@@ -89,6 +89,8 @@ mod containers;
 #[cfg(feature = "rocksdb")]
 mod copies;
 #[cfg(feature = "rocksdb")]
+mod delayed_end_txn;
+#[cfg(feature = "rocksdb")]
 mod disks;
 #[cfg(feature = "rocksdb")]
 mod divergence;

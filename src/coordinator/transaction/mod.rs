@@ -52,8 +52,12 @@
 //!
 //! In version 1, consecutive transactions share a producer epoch, so a delayed EndTxn could end the
 //! next one (KAFKA-17754). A client retries only on a new connection. The coordinator therefore
-//! refuses an EndTxn from a connection that is older than one that added partitions. This misses a
-//! connection that is itself accepted late, and the coordinator forgets connections when it moves.
+//! refuses an EndTxn from a connection that is older than one that added partitions in the
+//! same producer epoch.
+//!
+//! A loaded transaction may have begun on another broker, so only a connection that is newer than
+//! the load may end it. That also refuses requests that are not delayed, and therefore applies only
+//! to clients that retry. Both rules miss a connection that is itself accepted late.
 
 mod channel;
 mod config;

@@ -39,13 +39,17 @@ type Out = ShardOutput<TransactionShard>;
 #[derive(Clone)]
 pub(super) struct Entry {
     pub metadata: TransactionMetadata,
-    /// The newest client connection that added partitions. Not stored.
+    /// The newest client connection that added partitions in this producer epoch. Not stored.
     pub connection: Option<u64>,
 }
 
 pub struct TransactionShard {
     running: BTreeMap<TransactionalId, Entry>,
     idle: IdleIds,
+    /// The ids that have been Ongoing since the load.
+    loaded_open: BTreeSet<TransactionalId>,
+    /// Client connections with lower ids were opened before the load.
+    first_new_connection: u64,
     timers: Timers<TransactionalId>,
     /// In order of arrival. The requests of one id share the first one's deadline.
     parked: BTreeMap<TransactionalId, Vec<(RequestId, TransactionRequest)>>,
@@ -57,10 +61,17 @@ pub struct TransactionShard {
 }
 
 impl TransactionShard {
-    pub(super) fn new(id_expiration: Duration, budget: &StateBudget, send_markers: SendMarkers) -> Self {
+    pub(super) fn new(
+        id_expiration: Duration,
+        budget: &StateBudget,
+        send_markers: SendMarkers,
+        first_new_connection: u64,
+    ) -> Self {
         Self {
             running: BTreeMap::new(),
             idle: IdleIds::default(),
+            loaded_open: BTreeSet::new(),
+            first_new_connection,
             timers: Timers::default(),
             parked: BTreeMap::new(),
             park_timers: Timers::default(),
@@ -91,7 +102,7 @@ impl TransactionShard {
         let id = &request.id;
         let current = self.entry(id);
         let step = step(current.as_ref().map(|entry| &entry.metadata), request, now.unix_ms)?;
-        Self::check_origin(current.as_ref(), request, out)?;
+        self.check_origin(current.as_ref(), request, out)?;
         let (producer, missing) = match step {
             Step::Park => return Ok(None),
             Step::Fence(aborted) => {
@@ -126,14 +137,17 @@ impl TransactionShard {
     }
 
     /// Invariant 6, and the defence against a delayed EndTxn.
-    fn check_origin(current: Option<&Entry>, request: &TransactionRequest, out: &Out) -> Result<(), Refusal> {
+    fn check_origin(&self, current: Option<&Entry>, request: &TransactionRequest, out: &Out) -> Result<(), Refusal> {
         let is_replaced = |connection| current.is_some_and(|e| e.connection > Some(connection));
+        let precedes_load =
+            |connection| connection < self.first_new_connection && self.loaded_open.contains(&request.id);
         match request.operation {
             Operation::Add { coordinator_epoch, .. } if coordinator_epoch != out.coordinator_epoch() => {
                 Err(ErrorCode::CoordinatorLoadInProgress.into())
             }
-            Operation::End { version: TransactionVersion::V1, connection, .. }
-                if is_replaced(connection) && !planted!(AcceptDelayedEndTxn) =>
+            Operation::End { version: TransactionVersion::V1, connection, retries, .. }
+                if (is_replaced(connection) || (retries && precedes_load(connection)))
+                    && !planted!(AcceptDelayedEndTxn) =>
             {
                 Err(Refusal::ReplacedConnection)
             }
@@ -156,6 +170,7 @@ impl TransactionShard {
         next.update_unix_ms = now.unix_ms;
         let continues = self.running.get(id).is_some_and(|current| current.metadata.state == next.state);
         if !continues {
+            self.loaded_open.remove(id);
             self.enter_state(now, id, &next, out);
         }
         self.write(now, TransactionChange { id: id.clone(), value: Some(next) }, out);
@@ -210,7 +225,11 @@ impl TransactionShard {
         };
         let before = held(self);
         let (stored_id, previous) = self.running.remove_entry(id).unzip();
-        let connection = previous.or_else(|| self.idle.remove(&holder, id)).and_then(|entry| entry.connection);
+        // A new epoch fences delayed requests, and its producer may have an older connection.
+        let connection = previous
+            .or_else(|| self.idle.remove(&holder, id))
+            .filter(|entry| value.as_ref().is_some_and(|next| next.producer == entry.metadata.producer))
+            .and_then(|entry| entry.connection);
         match value.clone() {
             Some(metadata) if metadata.state.is_running() => {
                 self.running.insert(stored_id.unwrap_or_else(|| id.clone()), Entry { metadata, connection });
@@ -260,6 +279,9 @@ impl CoordinatorShard for TransactionShard {
             let metadata = self.running[&id].metadata.clone();
             if !planted!(ForgetLoadedTransactions) {
                 self.enter_state(now, &id, &metadata, out);
+            }
+            if metadata.state == Ongoing {
+                self.loaded_open.insert(id.clone());
             }
             // Invariant 2.
             if metadata.state.is_prepared() && !planted!(TrustLoadedPrepare) {

@@ -49,7 +49,14 @@ pub struct DrivenShard {
 }
 
 impl DrivenShard {
-    pub fn load(now: Now, epoch: i32, budget: &StateBudget, committed: &Batch, tail: VecDeque<Batch>) -> Self {
+    pub fn load(
+        now: Now,
+        epoch: i32,
+        budget: &StateBudget,
+        next_connection: u64,
+        committed: &Batch,
+        tail: VecDeque<Batch>,
+    ) -> Self {
         let (sender, jobs) = mpsc::channel();
         let send: SendMarkers = Box::new(move |marker, partitions| {
             let sender = sender.clone();
@@ -59,7 +66,7 @@ impl DrivenShard {
                 let _ = dropped.await;
             })
         });
-        let shard = TransactionShard::new(Duration::from_millis(EXPIRATION_MS), budget, send);
+        let shard = TransactionShard::new(Duration::from_millis(EXPIRATION_MS), budget, send, next_connection);
         let mut events = EventLoop::new(shard, LoopLimits::default()).with_coordinator_epoch(epoch);
         let mut end_offset = 0;
         for batch in [committed].into_iter().chain(&tail).filter(|batch| !batch.is_empty()) {

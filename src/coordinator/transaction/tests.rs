@@ -23,6 +23,7 @@ type Response = Result<Producer, Refusal>;
 struct Fixture {
     shard: DrivenShard,
     budget: StateBudget,
+    next_connection: u64,
     log: Batch,
     id: String,
     now: u64,
@@ -34,8 +35,8 @@ impl Fixture {
     fn new(first_epoch: i16) -> Self {
         let budget = StateBudget::new(StateKind::Transactions, 16 << 10);
         let log = vec![record("x", TransactionMetadata::empty(epoch(first_epoch), TIMEOUT_MS))];
-        let shard = DrivenShard::load(at(0), 0, &budget, &log, VecDeque::new());
-        Self { shard, budget, log, id: "x".into(), now: 0, requests: 0 }
+        let shard = DrivenShard::load(at(0), 0, &budget, 0, &log, VecDeque::new());
+        Self { shard, budget, next_connection: 0, log, id: "x".into(), now: 0, requests: 0 }
     }
 
     fn ongoing(first_epoch: i16) -> Self {
@@ -45,7 +46,7 @@ impl Fixture {
     }
 
     fn reload(&mut self) {
-        self.shard = DrivenShard::load(at(self.now), 0, &self.budget, &self.log, VecDeque::new());
+        self.shard = DrivenShard::load(at(self.now), 0, &self.budget, self.next_connection, &self.log, VecDeque::new());
     }
 
     fn send(&mut self, operation: Operation) {
@@ -105,7 +106,7 @@ fn add(producer: Producer, index: i32) -> Operation {
 }
 
 fn end(producer: Producer, commit: bool, version: TransactionVersion) -> Operation {
-    Operation::End { producer, commit, version, connection: 1 }
+    Operation::End { producer, commit, version, connection: 1, retries: true }
 }
 
 fn refused(error: ErrorCode) -> Response {
@@ -150,6 +151,41 @@ fn version_1_end_txn_needs_a_transaction_and_repeats_only_its_result() {
     assert_eq!(f.shard.jobs.try_iter().count(), 1, "the retry sends no further markers");
     assert_eq!(f.run(end(epoch(0), true, V1)), Ok(epoch(0)));
     assert_eq!(f.run(end(ROTATED, true, V1)), refused(InvalidProducerIdMapping));
+}
+
+#[test]
+fn only_a_new_connection_ends_a_loaded_transaction() {
+    let mut f = Fixture::ongoing(0);
+    f.next_connection = 2;
+    f.reload();
+    f.run(add(epoch(0), 1)).expect("this request may be delayed too");
+    assert_eq!(f.run(end(epoch(0), true, V1)), Err(Refusal::ReplacedConnection));
+    assert_eq!(
+        f.run(Operation::End { producer: epoch(0), commit: false, version: V1, connection: 2, retries: true }),
+        Ok(epoch(0))
+    );
+}
+
+#[test]
+fn an_old_connection_ends_later_transactions_and_those_of_a_client_that_does_not_retry() {
+    let mut f = Fixture::ongoing(0);
+    f.next_connection = 2;
+    f.reload();
+    let commit = Operation::End { producer: epoch(0), commit: true, version: V1, connection: 1, retries: false };
+    assert_eq!(f.run(commit), Ok(epoch(0)));
+    f.run(add(epoch(0), 0)).unwrap();
+    assert_eq!(f.run(end(epoch(0), true, V1)), Ok(epoch(0)));
+}
+
+#[test]
+fn a_new_producer_may_have_an_older_connection_than_its_predecessor() {
+    let mut f = Fixture::new(0);
+    let partitions = vec![partition(0)];
+    f.run(Operation::Add { producer: epoch(0), partitions, version: V1, coordinator_epoch: 0, connection: Some(2) })
+        .unwrap();
+    let successor = f.run(init(None)).unwrap();
+    f.run(add(successor, 0)).unwrap();
+    assert_eq!(f.run(end(successor, true, V1)), Ok(successor));
 }
 
 #[test]
@@ -229,7 +265,7 @@ fn an_exhausted_epoch_rotates_the_producer_id_once_on_every_path() {
 #[test]
 fn partitions_from_an_image_of_another_coordinator_epoch_are_refused() {
     let mut f = Fixture::new(0);
-    f.shard = DrivenShard::load(at(0), 1, &f.budget, &f.log, VecDeque::new());
+    f.shard = DrivenShard::load(at(0), 1, &f.budget, 0, &f.log, VecDeque::new());
     assert_eq!(f.run(add(epoch(0), 0)), refused(ErrorCode::CoordinatorLoadInProgress));
 }
 

@@ -23,6 +23,7 @@ use rookery_raft::image::MetadataImage;
 use rookery_storage::blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Bounds a parked request while the shard's timers are stopped because its lease has expired.
@@ -37,6 +38,8 @@ pub struct TransactionCoordinator {
     runtime: CoordinatorRuntime<TransactionShard, ReplicaLog>,
     config: TransactionConfig,
     budget: StateBudget,
+    /// Above the ids of all client connections so far.
+    next_connection: Arc<AtomicU64>,
     pub(super) broker: Arc<Broker>,
     /// For verifications. They may wait for markers, so the two never share a connection.
     pub(super) pool: PeerPool,
@@ -50,18 +53,25 @@ impl TransactionCoordinator {
         let sender = Arc::new(MarkerSender::new(broker.clone(), markers.clone(), pool.dedicated("markers")));
         let id_expiration = config.id_expiration;
         let shard_budget = budget.clone();
+        let next_connection = Arc::new(AtomicU64::new(0));
+        let next_at_load = next_connection.clone();
         // The series must exist before the first eviction, or `increase` misses that one.
         metrics::counter!("rookery_coordinator_transactional_ids_evicted_total").increment(0);
         let factory = move |shard| {
             let sender = sender.clone();
             let send: SendMarkers =
                 Box::new(move |marker, partitions| sender.clone().send(shard, marker, partitions).boxed());
-            TransactionShard::new(id_expiration, &shard_budget, send)
+            TransactionShard::new(id_expiration, &shard_budget, send, next_at_load.load(Ordering::Relaxed))
         };
         let memory = broker.config.limits.memory.transaction_coordinator();
         let runtime = RuntimeConfig { load_bytes: LOAD_BYTES, ..RuntimeConfig::new(TRANSACTION_STATE_TOPIC, memory) };
         let runtime = CoordinatorRuntime::new(factory, runtime);
-        Self { runtime, config, budget, broker, pool: pool.dedicated("verifications"), markers }
+        Self { runtime, config, budget, next_connection, broker, pool: pool.dedicated("verifications"), markers }
+    }
+
+    /// Must precede the connection's first EndTxn. Later connections have higher ids.
+    pub fn connection_opened(&self, id: u64) {
+        self.next_connection.fetch_max(id.saturating_add(1), Ordering::Relaxed);
     }
 
     /// Begins to create `__transaction_state`. Does not wait.
@@ -114,8 +124,9 @@ impl TransactionCoordinator {
         commit: bool,
         version: TransactionVersion,
         connection: u64,
+        retries: bool,
     ) -> Result<Producer, Refusal> {
-        Ok(self.request(id, Operation::End { producer, commit, version, connection }).await?.producer)
+        Ok(self.request(id, Operation::End { producer, commit, version, connection, retries }).await?.producer)
     }
 
     pub async fn describe(&self, id: &str) -> Result<TransactionMetadata, ErrorCode> {

@@ -166,6 +166,8 @@ pub enum Operation {
         commit: bool,
         version: TransactionVersion,
         connection: u64,
+        /// The client repeats the request if its connection is closed.
+        retries: bool,
     },
 }
 
@@ -184,7 +186,7 @@ pub enum Refusal {
     Error(ErrorCode),
     /// The request must be repeated with a spare producer id.
     NeedsProducerId,
-    /// An EndTxn arrived on a connection that the producer has replaced.
+    /// An EndTxn arrived on a connection that the producer may have abandoned.
     ReplacedConnection,
 }
 

@@ -20,6 +20,7 @@ struct Echo {
     held: Arc<()>,
     parked: Mutex<Vec<oneshot::Sender<()>>>,
     order: Mutex<Vec<Bytes>>,
+    opened: Mutex<usize>,
     closed: Mutex<usize>,
 }
 
@@ -68,6 +69,10 @@ impl RequestHandler for Echo {
             }
         }
         .boxed()
+    }
+
+    fn connection_opened(&self, _: &ConnectionInfo) {
+        *self.opened.lock() += 1;
     }
 
     fn connection_closed(&self, _: &ConnectionInfo) {
@@ -142,7 +147,7 @@ async fn the_handler_is_notified_once_however_a_connection_ends() {
     f.stop.cancel();
     f.tracker.close();
     f.tracker.wait().await;
-    assert_eq!(*f.echo.closed.lock(), 3);
+    assert_eq!((*f.echo.opened.lock(), *f.echo.closed.lock()), (3, 3));
 }
 
 #[tokio::test]

@@ -21,16 +21,22 @@ from contextlib import suppress
 from confluent_kafka import Consumer, ElectionType, KafkaException, Producer, TopicPartition
 from defects import TIMEOUT, Cluster, wait_until
 
-FIND_COORDINATOR, END_TXN = 10, 26
+FIND_COORDINATOR, API_VERSIONS, END_TXN = 10, 18, 26
+# A name and a version (KIP-511), between the tagged fields of the header and those of the body.
+SOFTWARE = b"\x00\x0blibrdkafka\x022\x00"
 TRANSACTION_KEY = b"\x01"
+
+
+def exchange(connection: socket.socket, api: int, version: int, rest: bytes) -> bytes:
+    body = struct.pack(">hhih", api, version, 0, 0) + rest
+    connection.sendall(struct.pack(">i", len(body)) + body)
+    with connection.makefile("rb") as response:
+        return response.read(int.from_bytes(response.read(4), "big"))
 
 
 def request(connection: socket.socket, api: int, transactional_id: str, rest: bytes) -> bytes:
     """Sends version 1. Returns the response from its error code on; empty if the broker closes."""
-    body = struct.pack(">hhihh", api, 1, 0, 0, len(transactional_id)) + transactional_id.encode() + rest
-    connection.sendall(struct.pack(">i", len(body)) + body)
-    with connection.makefile("rb") as response:
-        return response.read(int.from_bytes(response.read(4), "big"))[8:]
+    return exchange(connection, api, 1, struct.pack(">h", len(transactional_id)) + transactional_id.encode() + rest)[8:]
 
 
 def is_reproduced(cluster: Cluster) -> bool:
@@ -50,7 +56,7 @@ def is_reproduced(cluster: Cluster) -> bool:
     home = coordinator(min(brokers))
     partition, other = next((p, broker) for p, broker in enumerate(cluster.pids) if broker != home)
     abandoned = connect(home)
-    request(abandoned, FIND_COORDINATOR, topic, TRANSACTION_KEY)
+    exchange(abandoned, API_VERSIONS, 3, SOFTWARE)
 
     ids = {"producer_id": -1}
     config = {"transactional.id": topic, "transaction.timeout.ms": 5 * TIMEOUT * 1000, "statistics.interval.ms": 100}

@@ -28,8 +28,8 @@ pub struct Client {
     pub producer: Option<Producer>,
     /// An index into the histories.
     pub transaction: usize,
-    /// The coordinator epoch at the other end, and the connection's id.
-    pub connection: Option<(i32, u64)>,
+    /// The broker at the other end, and the connection's id.
+    pub connection: Option<(usize, u64)>,
     /// The request whose response the client waits for.
     pub awaited: Option<u64>,
     /// When the client next sends or retries.

@@ -4,7 +4,7 @@
 //! Messages are lost, delayed and retried. A failover keeps any prefix of the uncommitted batches
 //! of any eligible replica, and replays the committed keys in random order. Deposed coordinators
 //! keep responding and sending markers. Producers of both protocols stall, share ids, and start
-//! near the highest epoch.
+//! near the highest epoch. Brokers take turns as the coordinator, and keep their connections.
 //!
 //! | invariant | meaning |
 //! |---|---|
@@ -41,6 +41,7 @@ use rookery_testing::{every_seed, seeds};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+const BROKERS: usize = 3;
 const PARTITIONS: i32 = 3;
 const RUN_MS: u64 = 2_000;
 const RETRY_MS: u64 = 10;
@@ -49,9 +50,21 @@ const TIMEOUT_MS: i32 = 80;
 /// `token` is unique to one attempt of a client.
 enum Message {
     Produce { token: u64, id: &'static str, write: Write },
-    Request { token: u64, epoch: i32, request: TransactionRequest },
+    Request { token: u64, broker: usize, request: TransactionRequest },
     Response { token: u64, result: Result<Accepted, Refusal> },
     Marker { job: u64, partition: i32, generation: Generation, marker: Marker },
+}
+
+impl Message {
+    /// The destination, if this is an EndTxn of version 1.
+    fn ends_at(&self) -> Option<usize> {
+        let Self::Request { broker, request, .. } = self else { return None };
+        matches!(request.operation, Operation::End { version: V1, .. }).then_some(*broker)
+    }
+}
+
+fn broker_of(coordinator_epoch: i32) -> usize {
+    coordinator_epoch as usize % BROKERS
 }
 
 struct Node {
@@ -88,13 +101,14 @@ impl Network {
             // A new coordinator has no connections yet.
             _ if self.now < self.elected_at + 3 && matches!(message, Message::Marker { .. }) => 20 * RETRY_MS,
             10..25 if matches!(message, Message::Produce { .. }) => 2 * RETRY_MS,
+            10..25 if message.ends_at().is_some() => 25 * RETRY_MS,
             _ => 1,
         };
         let key = (self.now + self.rng.random_range(0..=longest), self.unique_id());
         self.in_flight.insert(key, message);
     }
 
-    /// Delivers delayed messages now: markers just after a write, and writes just after a marker.
+    /// Delivers delayed messages now, when they can do the most harm.
     fn release(&mut self, follows: impl Fn(&Message) -> bool) {
         for ((_, id), message) in self.in_flight.extract_if(.., |_, message| follows(message)).collect::<Vec<_>>() {
             self.in_flight.insert((self.now, id), message);
@@ -180,7 +194,9 @@ impl World {
     fn elect(&mut self, epoch: i32, tail: VecDeque<Batch>) {
         let mut records: Batch = self.committed.values().cloned().collect();
         records.shuffle(&mut self.net.rng);
-        let shard = DrivenShard::load(at(self.net.now), epoch, &self.budget, &records, tail);
+        let broker = broker_of(epoch);
+        self.net.release(|late| late.ends_at() == Some(broker));
+        let shard = DrivenShard::load(at(self.net.now), epoch, &self.budget, self.net.next_id + 1, &records, tail);
         let generations = Generations::default();
         self.nodes.push_front(Node {
             epoch,
@@ -190,7 +206,7 @@ impl World {
             generations,
             jobs: BTreeMap::new(),
         });
-        self.nodes.truncate(3);
+        self.nodes.truncate(BROKERS);
     }
 
     fn commit(&mut self, record: CoordinatorRecord) {
@@ -222,7 +238,7 @@ impl World {
 
     fn request(&mut self, token: u64, epoch: i32, id: &str, operation: Operation) {
         let request = TransactionRequest { id: id.into(), operation, spare_producer_id: Some(token as i64) };
-        self.net.send(Message::Request { token, epoch, request });
+        self.net.send(Message::Request { token, broker: broker_of(epoch), request });
     }
 
     fn run_client(&mut self, index: usize) {
@@ -233,14 +249,15 @@ impl World {
         let token = self.net.unique_id();
         let client = &mut self.clients[index];
         let timed_out = client.awaited.replace(token).is_some();
-        client.connection.take_if(|(epoch, _)| timed_out || *epoch != coordinator_epoch);
-        let connection = client.connection.get_or_insert((coordinator_epoch, token)).1;
+        let broker = broker_of(coordinator_epoch);
+        client.connection.take_if(|(connected, _)| timed_out || *connected != broker);
+        let connection = client.connection.get_or_insert((broker, token)).1;
         client.wake_at = self.net.now + RETRY_MS;
         let Client { id, version, .. } = *client;
         let producer = client.producer.unwrap_or(Producer::NONE);
         let operation = match client.next_action(&mut self.net.rng, &mut self.histories) {
             Action::Init => Operation::Init { timeout_ms: TIMEOUT_MS, expected: client.producer },
-            Action::End { commit } => Operation::End { producer, commit, version, connection },
+            Action::End { commit } => Operation::End { producer, commit, version, connection, retries: true },
             Action::Add(partition) => {
                 let partitions = vec![testing::partition(partition)];
                 Operation::Add { producer, partitions, version, coordinator_epoch, connection: Some(connection) }
@@ -275,8 +292,8 @@ impl World {
 
     fn deliver(&mut self, message: Message) -> Result<(), Violation> {
         match message {
-            Message::Request { token, epoch, request } => {
-                if let Some(node) = self.nodes.iter_mut().find(|node| node.epoch == epoch) {
+            Message::Request { token, broker, request } => {
+                if let Some(node) = self.nodes.iter_mut().find(|node| broker_of(node.epoch) == broker) {
                     node.shard.events.handle(at(self.net.now), token, request);
                 }
             }
