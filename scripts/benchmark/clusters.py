@@ -173,8 +173,7 @@ class Nats(Peer):
     def __init__(self, folder: str) -> None:
         script = "scripts/benchmark/nats"
         version = subprocess.check_output([script, "build"], text=True).split()[-1]
-        self.name = f"NATS {version.removeprefix('v')}"
-        super().__init__(script, folder, {self.name: []})
+        super().__init__(script, folder, {f"NATS {version.removeprefix('v')}": []})
 
 
 class Running(Cluster):
