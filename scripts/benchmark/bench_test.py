@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests the setup and the report of scripts/bench, without starting a cluster."""
+"""Tests the setup, the keyed search and the report of scripts/bench, without starting a cluster."""
 
 import collections
 import contextlib
@@ -7,11 +7,16 @@ import datetime
 import io
 import os
 import runpy
+import sys
 import tempfile
 import unittest
 from pathlib import Path
 from typing import Any
 from unittest import mock
+
+sys.dont_write_bytecode = True
+
+import keyed
 
 SCRIPT = str(Path(__file__).resolve().parents[1] / "bench")
 
@@ -50,6 +55,21 @@ class Setup(unittest.TestCase):
         table = Path(self.folder, "comparison.md").read_text()
         self.assertIn("| 10 (5–20) | 2 (1–6) | **0.3 (0.1–0.4)** |", table)
         self.assertIn("smoke", table)
+
+
+class KeyedLoad(unittest.TestCase):
+    def test_the_backlog_of_an_overload_does_not_lower_the_highest_rate(self) -> None:
+        offered = []
+
+        def step(_load: object, _topic: str, rate: int, _seconds: int) -> keyed.Step:
+            offered.append(rate)
+            p99 = 10 if rate <= 6000 and max(offered) <= 16_000 else 50
+            return keyed.Step(rate, min(rate, 20_000), p99, p99, 0)
+
+        suite = keyed.Suite(1000, [2000 << n for n in range(6)], 1)
+        with mock.patch.object(suite, "step", step):
+            *_, (_, highest, _) = suite.measure(mock.Mock(), "topic", lambda *_: None)
+        self.assertEqual((highest, max(offered)), (5657, 32_000))
 
 
 if __name__ == "__main__":

@@ -1,7 +1,6 @@
 """The suites `produce`, `consume`, `cold` and `tmpfs`, with `rookery bench` and with franz-go."""
 
 import contextlib
-import mmap
 import os
 import sys
 import time
@@ -9,6 +8,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+import free_memory
 import processes
 from clusters import LoadError, Running
 from exactly_once import Figure, create, run_metered
@@ -23,7 +23,6 @@ MEMORY = "resident memory under load"
 COMPILING = "bulk loads: share of JIT compilation in the CPU"
 # More than a node keeps of its logs in its own memory: tail cache and write buffers.
 CACHED_MB_MAX = 400
-TOUCHED_MB_MAX = 2000
 
 
 @dataclass(frozen=True)
@@ -44,12 +43,6 @@ def parse_kinds(loads: str, clients: list[str]) -> list[Kind]:
         return [Kind(int(size), int(count), codec, client) for size, count, codec in parts for client in clients]
     except ValueError:
         sys.exit(f"bench: expected loads such as 1024,12,none (record size, partitions, codec), not {loads!r}")
-
-
-def touch_free_memory(megabytes: float) -> None:
-    """A VM's host may reclaim free pages. A broker that fills the page cache would pay for that."""
-    size = int(min(megabytes, TOUCHED_MB_MAX) * 1e6)
-    mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE).close()
 
 
 def evict_files(load: Loads) -> bool:
@@ -89,8 +82,8 @@ class Suite:
         return {**(result["brokers"] or {}), "mb_per_s": transferred["mb_per_s"], "client_cpu_s_per_gb": client}
 
     def produce(self, kind: Kind, disk_limit: float | None) -> Iterator[Figure]:
-        touch_free_memory(REPLICAS * self.megabytes)
-        found = self.transfer("produce", kind, self.topics[kind], "produce")
+        with free_memory.supplied(REPLICAS * self.megabytes):
+            found = self.transfer("produce", kind, self.topics[kind], "produce")
         os.sync()  # or the next load would wait for this one's dirty pages
         yield f"produce throughput, {kind}", found["mb_per_s"], "MB/s"
         if self.pids:
@@ -125,8 +118,8 @@ class Suite:
             self.load.produce(CACHED_MB_MAX, 1024, 12, "none")
         if evict_files(self.load):
             for kind, topic in self.unread.items():
-                touch_free_memory(self.megabytes)
-                yield from self.consume(kind, topic, "from a cold disk")
+                with free_memory.supplied(self.megabytes):
+                    yield from self.consume(kind, topic, "from a cold disk")
 
     def measure(self, disk_limit: float | None, consumes: bool) -> Iterator[Figure]:
         for kind, topic in self.unread.items():

@@ -7,8 +7,9 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+import free_memory
 import pictures
-from bulk import Keep, touch_free_memory
+from bulk import Keep
 from exactly_once import Figure, create, run
 from loads import REPLICAS, Loads
 
@@ -74,11 +75,11 @@ class Suite:
     def step(self, load: Loads, topic: str, rate: int, seconds: int) -> Step:
         scheduled = LEAD_IN_SECONDS + seconds
         os.sync()
-        touch_free_memory(REPLICAS * rate * scheduled / 1000)
-        flags = {"partitions": self.partitions, "keys": self.partitions, "rate": rate}
-        start = time.monotonic()
-        found = run(load, "updates", topic=topic, warm_up=f"{LEAD_IN_SECONDS}s", duration=f"{seconds}s", **flags)
-        achieved = rate * scheduled / (time.monotonic() - start)
+        flags = {"partitions": self.partitions, "keys": self.partitions, "rate": rate, "topic": topic}
+        with free_memory.supplied(REPLICAS * rate * scheduled / 1000):
+            start = time.monotonic()
+            found = run(load, "updates", warm_up=f"{LEAD_IN_SECONDS}s", duration=f"{seconds}s", **flags)
+            achieved = rate * scheduled / (time.monotonic() - start)
         return Step(rate, achieved, found["p50"], found["p99"], found["p99 of the load's own delay"])
 
     def warm_up(self, load: Loads, seconds: int) -> str:
@@ -92,7 +93,7 @@ class Suite:
         return topic
 
     def measure(self, load: Loads, topic: str, keep: Keep) -> Iterator[Figure]:
-        """Raises the rate until one is not sustained, and then narrows down where the p99 passes its limit."""
+        """Raises the rate until one is not sustained, and narrows down where the p99 passes its limit."""
         steps: list[Step] = []
 
         def offer(rate: int) -> Step:
@@ -107,11 +108,12 @@ class Suite:
                 step = offer(rate)  # so that one stall does not end the run
             yield f"keyed load of {rate:,} records/s: p99", step.p99, "ms"
             yield f"keyed load of {rate:,} records/s: p99 of the generator's delay", step.generator_p99, "ms"
+            # Higher rates leave background work behind, so the search must come before them.
+            if highest(steps) and (miss := first_miss(steps)) and miss.rate == rate:
+                for _ in range(BISECTIONS):
+                    offer(round(math.sqrt(highest(steps) * (first_miss(steps) or miss).rate)))
             if not step.is_sustained:
                 break
-        for _ in range(BISECTIONS):
-            if highest(steps) and (miss := first_miss(steps)):
-                offer(round(math.sqrt(highest(steps) * miss.rate)))
         self.runs.setdefault(load.cluster.name, []).append(steps)
         yield highest_figure(self.partitions), highest(steps), "records/s"
 

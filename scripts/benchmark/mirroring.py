@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from bulk import touch_free_memory
 from clusters import Rookery
 from exactly_once import Figure, create, run
 from loads import Loads
@@ -78,7 +77,6 @@ class Suite:
         for backlog in range(1, 6):
             with paused():
                 self.fill(topic, self.records)
-                touch_free_memory(4 * self.records * 1024 / 1e6)
                 start, before = time.monotonic(), cpu_seconds(*pids)
             self.copied(topic, backlog * self.records)
             rates.append(self.records * 1024 / 1e6 / (time.monotonic() - start))

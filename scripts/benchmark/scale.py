@@ -9,10 +9,11 @@ from typing import Any
 import growth
 from clusters import NODES, LoadError, Rookery
 from loads import Loads
-from processes import resident_mb
+from processes import cpu_seconds, resident_mb
 
 TOPIC_PARTITIONS = 10_000  # the most that one request creates
 SETTLE_SECONDS = 8  # a checkpoint makes the partitions idle
+BACKGROUND_SECONDS = 25  # storage indexes and sorts the new records
 POLL_SECONDS = 0.15  # each poll makes the node read all partitions
 
 Figure = tuple[str, float, str]
@@ -76,7 +77,9 @@ class Scale:
             self.write(topic)
         yield "write a record to each", time.monotonic() - start, "s"
 
-        time.sleep(SETTLE_SECONDS)
+        before = cpu_seconds(*self.cluster.pids())
+        time.sleep(BACKGROUND_SECONDS)
+        yield "CPU of a node after the writes", (cpu_seconds(*self.cluster.pids()) - before) / NODES, "s"
         idle = growth.idle(self.cluster.pids())
         yield "idle CPU, busiest node", max(idle), "% of a core"
         yield "idle CPU, quietest node", min(idle), "% of a core"

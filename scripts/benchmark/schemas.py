@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from bulk import touch_free_memory
 from clusters import LoadError, Rookery
 from exactly_once import Figure, create, run
 from loads import Loads
@@ -112,7 +111,6 @@ def produce_cost(load: Loads, kind: str, value: Path, config: str, megabytes: fl
     """CPU seconds of all brokers for a GB."""
     topic, size = create(load, 3, "--config", config), value.stat().st_size
     Node(1).call(f"/subjects/{topic}-value/versions", schema(kind))
-    touch_free_memory(3 * megabytes)
     flags = {"value_file": value, "record_bytes": size, "records": int(megabytes * 1e6 / size)}
     return run(load, "produce", topic=topic, pids=",".join(map(str, load.cluster.pids())), **flags)["cpu_s_per_gb"]
 

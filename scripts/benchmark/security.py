@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import bulk
+import free_memory
 import processes
 from clusters import Cluster, Rookery
 from exactly_once import Figure
@@ -139,10 +140,10 @@ def throughput(user: Loads, kinds: list[bulk.Kind], megabytes: float, keep: bulk
     loads = bulk.Suite(user, kinds, [], megabytes, keep)
     compiling = processes.jit_meter(loads.pids)
     for kind, topic in loads.topics.items():
-        bulk.touch_free_memory(REPLICAS * megabytes)
         for action in "produce", "consume":
             os.sync()
-            found = loads.transfer(action, kind, topic, f"{action} over TLS")
+            with free_memory.supplied(REPLICAS * megabytes if action == "produce" else 0):
+                found = loads.transfer(action, kind, topic, f"{action} over TLS")
             yield tls_figure(action, "throughput", kind.client), found["mb_per_s"], "MB/s"
             yield tls_figure(action, "CPU", kind.client), found["cpu_s_per_gb"], "s/GB"
             yield tls_figure(action, "CPU of the load tool", kind.client), found["client_cpu_s_per_gb"], "s/GB"

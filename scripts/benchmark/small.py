@@ -6,8 +6,9 @@ import sys
 import time
 from collections.abc import Iterator
 
+import free_memory
 import processes
-from bulk import Keep, touch_free_memory
+from bulk import Keep
 from clusters import Nats
 from exactly_once import Figure, create, run_metered
 from loads import REPLICAS, Loads
@@ -74,9 +75,9 @@ class Suite:
     def loaded(self, seconds: int, keep: Keep) -> Iterator[Figure]:
         os.sync()
         for client in self.clients:
-            touch_free_memory(2 * REPLICAS * self.rate * seconds / 1000)  # NATS writes a record twice
-            compiling = processes.jit_meter(self.pids)
-            found = self.open_loop(client, seconds, keep)
+            with free_memory.supplied(2 * REPLICAS * self.rate * seconds / 1000):  # NATS writes a record twice
+                compiling = processes.jit_meter(self.pids)
+                found = self.open_loop(client, seconds, keep)
             if self.pids:
                 yield f"{client}: CPU per record", 1e6 * found["cpu_s_per_record"], "µs"
                 yield COMPILING[client], compiling(), "%"
@@ -90,5 +91,5 @@ class Suite:
             counts = processes.system_calls(self.pids, functools.partial(self.open_loop, client, seconds / 4))
             for name, count in counts.items():
                 yield f"{client}: {name} per record", count, ""
-        touch_free_memory(TOUCHED_MB_PER_SECOND * seconds / 2)
-        yield THROUGHPUT, self.throughput(seconds / 2), "1/s"
+        with free_memory.supplied(TOUCHED_MB_PER_SECOND * seconds / 2):
+            yield THROUGHPUT, self.throughput(seconds / 2), "1/s"

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, fields
 
 import bulk
+import free_memory
 import compaction
 import processes
 from clusters import NODES, LoadError, Rookery
@@ -141,8 +142,8 @@ class Suite:
     def replay_topic(self) -> Iterator[Figure]:
         topic = self.filled(self.sizes.partitions, self.sizes.records, rate=self.sizes.rate)
         self.empty_caches(topic)
-        bulk.touch_free_memory(REPLICAS * self.sizes.records * RECORD_BYTES / 1e6)
-        yield from replay_figures(TOPIC_REPLAY, self.cold_read(topic))
+        with free_memory.supplied(REPLICAS * self.sizes.records * RECORD_BYTES / 1e6):
+            yield from replay_figures(TOPIC_REPLAY, self.cold_read(topic))
 
     def replay_partition(self) -> Iterator[Figure]:
         sizes = self.sizes
@@ -180,10 +181,10 @@ class Suite:
         written = self.sizes.bulk_records * RECORD_BYTES
         for partitions in self.sizes.partitions, self.sizes.bulk_partitions:
             topic = self.topic(partitions)
-            bulk.touch_free_memory(bulk.TOUCHED_MB_MAX)
-            before, start = self.disks.traffic(), time.monotonic()
-            self.run("keyed", topic, partitions=partitions, records=self.sizes.bulk_records, rate=0, batch=8)
-            end = time.monotonic()
+            with free_memory.supplied():
+                before, start = self.disks.traffic(), time.monotonic()
+                self.run("keyed", topic, partitions=partitions, records=self.sizes.bulk_records, rate=0, batch=8)
+                end = time.monotonic()
             while time.monotonic() < end + self.sizes.idle:
                 last = self.disks.traffic()
                 time.sleep(1)
@@ -197,8 +198,7 @@ class Suite:
     def latencies(self, topic: str, work: Callable[[], object], skipped: int) -> dict[str, float]:
         """Of a steady load while `work` runs, but for at least `seconds` after the skipped ones."""
         flags = {"partitions": STEADY_PARTITIONS, "rate": STEADY_RATE, "warm_up": f"{skipped}s"}
-        bulk.touch_free_memory(bulk.TOUCHED_MB_MAX)
-        with self.background("steady", topic=topic, duration=LOAD_TIMEOUT, **flags) as steady:
+        with free_memory.supplied(), self.background("steady", topic=topic, duration=LOAD_TIMEOUT, **flags) as steady:
             assert steady.stdout
             if steady.stdout.readline():
                 end = time.monotonic() + skipped + self.seconds
@@ -305,8 +305,8 @@ class Suite:
         def throughput() -> float:
             flags = {"partitions": self.sizes.partitions, "records": self.sizes.bulk_records // 2}
             topic = self.topic(self.sizes.partitions)
-            bulk.touch_free_memory(bulk.TOUCHED_MB_MAX)
-            found = self.run("keyed", topic, rate=0, batch=2 * LARGE_BATCH_RECORDS, **flags)
+            with free_memory.supplied():
+                found = self.run("keyed", topic, rate=0, batch=2 * LARGE_BATCH_RECORDS, **flags)
             return found["records"] * RECORD_BYTES / 1e6 / found["seconds"]
 
         one = throughput()
