@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, fields
 
 import bulk
-import free_memory
 import compaction
+import free_memory
 import processes
 from clusters import NODES, LoadError, Rookery
 from disks import RETENTION_CHECK_SECONDS, Disks, Volume
