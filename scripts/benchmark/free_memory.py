@@ -1,6 +1,6 @@
 """Keeps a virtual machine's page faults out of the cost of a broker that fills the page cache.
 
-The host can reclaim free pages within two seconds, and their next use is slow. It is therefore not
+The host can reclaim free pages at any time, and their next use is slow. It is therefore not
 enough to touch and free memory before a load: the pages must be freed just before they are needed.
 """
 
