@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Prints the notices and licence texts of the libraries that are linked into the binary.
 
-The texts come from console/vendor and the sources that cargo has fetched. A library without one is
-an error, unless it offers Apache-2.0, whose text names no copyright holder.
+The texts come from console/vendor and the sources that cargo has fetched. A crate without one takes
+that of a crate with the same repository and licence. Otherwise it is an error, unless the crate
+offers Apache-2.0, whose text names no copyright holder.
 """
 
 import json
@@ -39,6 +40,11 @@ def read_notice(path: Path) -> str:
     return text
 
 
+def crate_notices(manifest: str) -> list[str]:
+    files = [path for path in sorted(Path(manifest).parent.iterdir()) if NOTICE_FILE.match(path.name)]
+    return [read_notice(file) for path in files for file in (sorted(path.iterdir()) if path.is_dir() else [path])]
+
+
 def console_notices() -> Iterator[tuple[str, str]]:
     """Reads the table of vendored libraries, which scripts/check-licences keeps complete."""
     vendor = ROOT / "console/vendor"
@@ -55,13 +61,16 @@ def notices() -> Iterator[tuple[str, str]]:
     yield from console_notices()
     tree = cargo("tree", "--package=rookery", "--edges=normal,no-proc-macro", "--prefix=none")
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
-    for crate in json.loads(cargo("metadata", "--format-version=1"))["packages"]:
+    crates = json.loads(cargo("metadata", "--format-version=1"))["packages"]
+    for crate in crates:
         name, version, licence = crate["name"], crate["version"], crate["license"]
         if not crate["source"] or (name, f"v{version}") not in linked:
             continue
         source = Path(crate["manifest_path"]).parent
-        files = [path for path in sorted(source.iterdir()) if NOTICE_FILE.match(path.name)]
-        texts = [read_notice(file) for path in files for file in (sorted(path.iterdir()) if path.is_dir() else [path])]
+        texts = crate_notices(crate["manifest_path"])
+        for other in crates:
+            if crate["repository"] and (other["repository"], other["license"]) == (crate["repository"], licence):
+                texts = texts or crate_notices(other["manifest_path"])
         if not texts and "Apache-2.0" not in re.split(" OR |/", licence or ""):
             sys.exit(f"notices: {name} {version} has no licence file")
         for text in texts or [APACHE]:
