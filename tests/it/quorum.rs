@@ -129,7 +129,7 @@ fn a_wiped_voter_on_another_address_has_no_vote_until_it_is_added() {
     for asked in [left, controller] {
         let again = cluster.add_voter(wiped, asked);
         let said = String::from_utf8_lossy(&again.stdout).into_owned();
-        assert!(again.status.success() && said.contains("nothing to do"), "{again:?}");
+        assert!(again.status.success() && said.contains("nothing to do"), "{again:?}\n{}", cluster.tails());
     }
     cluster.wait_ready(wiped);
     let now = cluster.view(0).unwrap()["quorum"]["voters"].clone();
