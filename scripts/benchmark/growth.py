@@ -8,6 +8,8 @@ from operations import Api, cpu_seconds
 
 IDLE = 10  # seconds for which idle nodes are watched
 PATIENCE = 120  # seconds
+# After a load, a node sorts its batches, and then returns freed memory within 30 s.
+MEMORY_RETURN_SECONDS = 45
 
 
 def create(load, topic, partitions):
