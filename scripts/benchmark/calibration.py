@@ -10,6 +10,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 BLOCK = os.urandom(1 << 20)
@@ -135,12 +136,26 @@ def processors():
     return used, stolen, used + idle + waiting + stolen
 
 
+def processor_meter(kind: int) -> Callable[[], float]:
+    """Returns a function that gives that kind's percentage of all ticks since this call."""
+    before = processors()
+
+    def percentage() -> float:
+        after = processors()
+        return 100 * (after[kind] - before[kind]) / max(1, after[2] - before[2])
+
+    return percentage
+
+
+def steal_meter() -> Callable[[], float]:
+    return processor_meter(1)
+
+
 def part(of, act):
     """Percent of all processors' time while something is done."""
-    before = processors()
+    percentage = processor_meter(of)
     act()
-    after = processors()
-    return 100 * (after[of] - before[of]) / max(1, after[2] - before[2])
+    return percentage()
 
 
 def keep_busy(seconds=2):

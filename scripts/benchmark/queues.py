@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from calibration import STOLEN, steal_meter
 from clusters import RabbitMQ, Rookery
 from exactly_once import Figure, create, failovers, rate_figures, run
 from loads import Loads
@@ -37,8 +38,10 @@ def suite(load: Loads, seconds: int, warm_up: int, rate: int, kills: int) -> Ite
     # One queue for both loads: a JVM is warm only in the roles that it has had.
     flags = {**new_queue(load), "clients": CONSUMERS, "duration": f"{seconds}s", "warm_up": f"{warm_up}s"}
     yield from rate_figures(THROUGHPUT, run(load, "queue-throughput", **flags))
+    stolen = steal_meter()
     for percentile, latency in run(load, "queue-latency", **flags, rate=rate).items():
         yield f"{LATENCY}, {percentile}", latency, "ms"
+    yield f"{LATENCY}: {STOLEN}", stolen(), "%"
     if isinstance(load.cluster, Rookery):
         yield from waiting(load, seconds, warm_up)
     for gap in failovers(load, "queue-failover", kills, lambda: new_queue(load)):

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 import free_memory
 import processes
 from bulk import Keep
+from calibration import STOLEN, steal_meter
 from clusters import Nats
 from exactly_once import Figure, create, run_metered
 from loads import REPLICAS, Loads
@@ -76,8 +77,9 @@ class Suite:
         os.sync()
         for client in self.clients:
             with free_memory.supplied(2 * REPLICAS * self.rate * seconds / 1000):  # NATS writes a record twice
-                compiling = processes.jit_meter(self.pids)
+                compiling, stolen = processes.jit_meter(self.pids), steal_meter()
                 found = self.open_loop(client, seconds, keep)
+            yield f"{client}: {STOLEN}", stolen(), "%"
             if self.pids:
                 yield f"{client}: CPU per record", 1e6 * found["cpu_s_per_record"], "µs"
                 yield COMPILING[client], compiling(), "%"
