@@ -44,6 +44,21 @@ class Setup(unittest.TestCase):
         names = [cluster.name for cluster in (*bench.restarted, *bench.lasting, *bench.queue_peers)]
         self.assertEqual(names, ["Rookery", "Rookery baseline", "RabbitMQ"])
 
+    def test_transactions_warm_the_peer_up_once_and_keep_it_for_all_runs(self) -> None:
+        bench, events = self.bench(SUITES="transactions", RUNS="2", SETTLE="0"), []
+
+        def started(cluster: Any) -> Any:
+            events.append(f"start {cluster.name}")
+            return contextlib.nullcontext([mock.Mock(column=cluster.name, cluster=mock.Mock(pids=list))])
+
+        with (
+            mock.patch.multiple(bench, started=started, note_machine=mock.DEFAULT, say_all=mock.DEFAULT),
+            mock.patch("exactly_once.warm_up_transactions", lambda load, *_: events.append(f"warm {load.column}")),
+            mock.patch("exactly_once.transactions", lambda load, *_: events.append(load.column)),
+        ):
+            bench.measure_transactions()
+        self.assertEqual(events, ["start Kafka", "warm Kafka", *2 * ["start Rookery", "Rookery", "Kafka"]])
+
     def test_the_table_has_the_ratios_of_each_run_and_marks_a_miss(self) -> None:
         bench = self.bench(RUNS="3")
         bench.calibration = collections.defaultdict(lambda: ([1], ""))

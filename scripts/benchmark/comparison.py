@@ -4,6 +4,7 @@ import textwrap
 from collections.abc import Iterator
 
 import bulk
+import exactly_once
 import queues
 import report
 import small
@@ -44,6 +45,7 @@ def rows(keyed_figure: str, rate: int, partitions: int) -> Iterator[tuple[str, s
 def warmth(figures: report.Figures, peer: str) -> Iterator[str]:
     """Says how warm a JVM was."""
     loads = {"bulk loads": bulk.COMPILING, "TLS": security.COMPILING, "single records": small.COMPILING[small.LIBRARY]}
+    loads["transactions"] = exactly_once.COMPILING
     shares = [f"{share:.0f}% with {name}" for name, figure in loads.items() if (share := figures.median(figure, peer))]
     if shares:
         yield f"The JIT compilers' share of {peer}'s CPU was {', '.join(shares)}."

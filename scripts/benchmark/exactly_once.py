@@ -11,12 +11,14 @@ import time
 from collections.abc import Callable, Iterator
 
 from loads import REPLICAS, Loads
+from processes import jit_meter
 
 # Name, value and unit.
 Figure = tuple[str, float, str]
 
 PRODUCERS = {1: "transactions of 1 producer", 16: "transactions of 16 producers"}
 TRANSFORM = "consume-transform-produce, end to end"
+COMPILING = "transactions: share of JIT compilation in the CPU"
 FAILOVER = "next commit after kill -9 of the transaction coordinator"
 JOIN = "50 members own their share of 1,000 partitions"
 
@@ -72,16 +74,28 @@ def failovers(load: Loads, name: str, kills: int, flags: Callable[[], dict[str, 
             time.sleep(5)  # for the node to rejoin its ISRs
 
 
-def transactions(load: Loads, seconds: int, warm_up: int, rate: int, kills: int) -> Iterator[Figure]:
-    """The first load warms up all three brokers. The others run mostly the same code."""
-    first = {"partitions": 4, "duration": f"{seconds}s", "warm_up": f"{warm_up}s"}
-    later = {**first, "warm_up": f"{-(-warm_up // 4)}s"}
-    for count, flags in (16, first), (1, later):
+def transactions(load: Loads, seconds: int, warm_up: int, rate: int) -> Iterator[Figure]:
+    flags = {"partitions": 4, "duration": f"{seconds}s", "warm_up": f"{warm_up}s"}
+    compiling = jit_meter(load.cluster.pids())
+    for count in 16, 1:
         found = run(load, "transactions", topic=create(load, 4), clients=count, **flags)
         yield from rate_figures(PRODUCERS[count], found)
-    latencies = run(load, "transform", topic=create(load, 4), output=create(load, 4), rate=rate, **later)
+    latencies = run(load, "transform", topic=create(load, 4), output=create(load, 4), rate=rate, **flags)
     for percentile, latency in latencies.items():
         yield f"{TRANSFORM}, {percentile}", latency, "ms"
+    yield COMPILING, compiling(), "%"
+    load.delete_topics(rest=False)
+
+
+def warm_up_transactions(load: Loads, seconds: int, rate: int) -> None:
+    """Each round has new ids and a new group, so the coordinators vary among the brokers."""
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        list(transactions(load, min(seconds, 15), 0, rate))
+
+
+def transaction_failovers(load: Loads, warm_up: int, rate: int, kills: int) -> Iterator[Figure]:
+    warm_up_transactions(load, warm_up, rate)
     for gap in failovers(load, "failover", kills, lambda: {"topic": create(load, 4), "partitions": 4}):
         yield FAILOVER, gap, "s"
 
