@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// An ext4 file system, mounted. Dropping it unmounts it: declare it before the cluster that uses it.
+/// A mounted file system, by default ext4. Dropping it unmounts it, so declare it before the
+/// cluster that uses it.
 pub struct SmallDisk {
     dir: tempfile::TempDir,
 }
@@ -17,7 +18,8 @@ impl SmallDisk {
         Self::with_sectors(mebibytes, None)
     }
 
-    /// On a device with logical sectors of `sector_bytes`, if the kernel has such devices.
+    /// On a device with logical sectors of `sector_bytes`, if the kernel has such devices. Where
+    /// its ext4 cannot mount blocks larger than a page, the file system is XFS.
     pub fn with_sectors(mebibytes: u32, sector_bytes: Option<u32>) -> Option<SmallDisk> {
         if !rustix::process::geteuid().is_root() {
             skip("root, to mount a file system");
@@ -32,7 +34,9 @@ impl SmallDisk {
         run(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).args(block).arg(&image));
         // A device that is detached while it is mounted goes when it is unmounted.
         let on_sectors = r#"device=$(losetup --find --show --sector-size "$0" "$1") || exit
-            mount -o errors=remount-ro "$device" "$2"; status=$?; losetup --detach "$device"; exit $status"#;
+            mount -o errors=remount-ro "$device" "$2" ||
+                { mkfs.xfs -q -f -b size="$0" -s size="$0" "$device" && mount -t xfs "$device" "$2"; }
+            status=$?; losetup --detach "$device"; exit $status"#;
         let mut mount = Command::new(if sector_bytes.is_some() { "sh" } else { "mount" });
         match sector_bytes {
             Some(bytes) => mount.args(["-c", on_sectors, &bytes.to_string()]),
