@@ -40,17 +40,21 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     }
     // Built in the writer, so that it reflects an UpdateFeatures request pipelined before it.
     let broker = handlers.broker.clone();
-    Outcome::Pending(Box::pin(async move { versions_and_features(&broker).into() }))
+    let version = context.version;
+    Outcome::Pending(Box::pin(async move { versions_and_features(&broker, version).into() }))
 }
 
-fn versions_and_features(broker: &Broker) -> ApiVersionsResponse {
+fn versions_and_features(broker: &Broker, version: i16) -> ApiVersionsResponse {
     let image = broker.image();
-    let finalized = image.features.iter().map(|(name, level)| FinalizedFeatureKey {
+    // Level 0 means that the feature is off, and Kafka never lists it.
+    let finalized = image.features.iter().filter(|(_, level)| *level > 0).map(|(name, level)| FinalizedFeatureKey {
         name: SmolStr::new(name),
         max_version_level: level,
         min_version_level: level,
     });
-    let supported = supported_features().into_iter().map(|(name, range)| SupportedFeatureKey {
+    // Java clients that send version 3 throw on a minimum level of 0 (KAFKA-17011).
+    let supported = supported_features().into_iter().filter(|(_, range)| range.min > 0 || version >= 4);
+    let supported = supported.map(|(name, range)| SupportedFeatureKey {
         name: SmolStr::new(name),
         min_version: range.min,
         max_version: range.max,

@@ -584,6 +584,8 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
             };
             let answer = f.ask_both(version, &request).await;
             assert!(answer.error_code == OK && answer.api_keys.len() == APIS.len());
+            let lowest_level = answer.supported_features.iter().map(|feature| feature.min_version).min();
+            assert_eq!(lowest_level, (version >= 3).then_some(i16::from(version == 3)), "version {version}");
         }
         ApiKey::AlterReplicaLogDirs => {
             use wire::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
