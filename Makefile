@@ -26,10 +26,9 @@ cluster-logs: ## Follow the logs of all nodes
 	@scripts/cluster logs
 cluster-clean: ## Stop the cluster and delete its data
 	@scripts/cluster clean
-# Integration tests mostly wait for timeouts, so even a small machine runs four at a time.
 test: setup ## Run the unit, simulation and integration tests
-	@RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$(($$(nproc) > 4 ? $$(nproc) : 4))}" cargo test --workspace --locked
-test-long: setup ## Run 1,000 simulation seeds, Kafka's tools and clients, and a fault test (as root)
+	@scripts/test
+test-long: setup ## Check the Rust docs; run 1,000 simulation seeds, Kafka's tools and clients, and a fault test (as root)
 	@scripts/test-long
 sim: ## Run the simulations with many seeds in an optimized build (SEEDS=)
 	@ROOKERY_SIM_SEEDS="$(or $(SEEDS),1000)" scripts/sim
@@ -60,7 +59,7 @@ faults-table: ## Print the results of saved measurements (RUN="DIR ...")
 	@tests/faults/run table $(RUN)
 faults-check: ## Check a saved run for anomalies (RUN=)
 	@tests/faults/run check "$(RUN)"
-verify: setup ## Check formatting, lints, layers, Rust docs, licences and alert rules
+verify: setup ## Check formatting, lints, layers, licences and alert rules
 	@scripts/verify
 fix: setup ## Format the code, apply the linters' fixes and regenerate the generated docs and types
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged && cargo fmt --all

@@ -1,6 +1,9 @@
 //! Clusters of real processes on real disks, driven through the command line and the HTTP API.
 
+mod ports;
 pub mod secured;
+
+pub use ports::free_ports;
 
 use rookery_base::clock;
 use rookery_protocol::batch::RecordBatchBuilder;
@@ -16,11 +19,11 @@ use rookery_protocol::messages::{
 use serde_json::Value;
 use std::fmt::Write as _;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -93,6 +96,18 @@ pub struct Cluster {
     pub fails_over_slowly: bool,
     /// After those who use it.
     dir: tempfile::TempDir,
+}
+
+impl Drop for Cluster {
+    /// Fails the test if a node has sent an error code that `src/net/error_codes.rs` lacks.
+    fn drop(&mut self) {
+        for i in 0..self.nodes.len() {
+            let log = std::fs::read(self.log(i)).unwrap_or_default();
+            let log = String::from_utf8_lossy(&log);
+            let unlisted = log.lines().find(|line| line.contains("response has an unlisted error code"));
+            assert!(unlisted.is_none() || std::thread::panicking(), "node {}: {unlisted:?}", i + 1);
+        }
+    }
 }
 
 impl Cluster {
@@ -626,21 +641,6 @@ pub fn run_as(config: Option<&Path>, binary: &Path, args: &[&str], input: &str) 
     // A command that fails early does not read its input.
     let _ = command.stdin.take().unwrap().write_all(input.as_bytes());
     command.wait_with_output().unwrap()
-}
-
-/// Ports nobody listens on, below the range from which the kernel picks ports for outgoing connections: a node that is down for a
-/// while finds its port free when it comes back.
-pub fn free_ports<const N: usize>() -> [u16; N] {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let base = 12_000 + u16::try_from(std::process::id() % 160).unwrap() * 100;
-    std::array::from_fn(|_| {
-        loop {
-            let port = base + NEXT.fetch_add(1, Ordering::Relaxed);
-            if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-                return port;
-            }
-        }
-    })
 }
 
 fn tail(path: &Path) -> String {

@@ -1,5 +1,6 @@
 //! Reports tests that cannot run here, because they need root or a kernel feature.
 
+use std::fs::File;
 use std::io::Write;
 
 /// Set by CI. Nodes inherit it, and would warn about an unknown `ROOKERY_` variable.
@@ -11,6 +12,11 @@ pub fn skip(requirement: &str) {
     let test = std::thread::current();
     let reason = format!("{} needs {}", test.name().unwrap_or("a test"), requirement.trim());
     assert!(std::env::var_os(NO_SKIP).is_none(), "{reason}, and {NO_SKIP} forbids skipping it");
-    // The harness would hide `eprintln!` in a test that passes.
-    std::io::stderr().write_all(format!("SKIPPED: {reason}\n").as_bytes()).unwrap();
+    let line = format!("SKIPPED: {reason}\n");
+    match std::env::var_os("TEST_SKIP_LOG") {
+        // `scripts/test` prints this file at its end.
+        Some(path) => File::options().append(true).open(path).unwrap().write_all(line.as_bytes()).unwrap(),
+        // The harness would hide `eprintln!` in a test that passes.
+        None => std::io::stderr().write_all(line.as_bytes()).unwrap(),
+    }
 }
