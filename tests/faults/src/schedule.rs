@@ -251,6 +251,18 @@ mod tests {
     }
 
     #[test]
+    fn a_secured_run_of_the_campaign_has_two_directories_and_a_bucket() {
+        let all = catalogue();
+        let secured = campaign_runs("secured=\"");
+        assert!(campaign_runs(ALL_RUNS).iter().filter(|run| secured.contains(run)).any(|run| {
+            let wanted: Vec<String> = run.split(',').map(str::to_owned).collect();
+            let schedule = Schedule::new(&all, &wanted).unwrap();
+            let needs = |need| all.iter().any(|kind| kind.need == need && schedule.has(kind));
+            needs(Need::SecondDisks) && needs(Need::Bucket)
+        }));
+    }
+
+    #[test]
     fn the_campaign_names_only_existing_groups() {
         let all = catalogue();
         let mut words = Vec::new();

@@ -40,7 +40,7 @@ pub fn kinds() -> Vec<Kind> {
         about,
         need: Need::SecondDisks,
         inject: Box::new(move |world: &mut World, _: &str| {
-            world.nodes.ids().into_iter().try_for_each(|node| restore_layout(world, node))?;
+            restore_layouts(world)?;
             let node = world.target(Target::Leader)?;
             world.nodes.mark(node, name);
             inject(world, node)
@@ -57,7 +57,8 @@ pub fn kinds() -> Vec<Kind> {
             fail(world, node, Recovery::Replaced)
         }),
         of("dir-move", "a leader's replicas move to its other disk and back, repeatedly", |world, node| {
-            to_and_fro(world, node, move |way, _| check_layout(node, way))
+            let topics = existing_topics(world)?;
+            to_and_fro(world, node, move |way, _| check_layout(node, way, &topics))
         }),
         of("dir-move-kill", "kill -9 of a leader during such moves", |world, node| {
             let evidence = await_move(world, node)?;
@@ -90,9 +91,9 @@ fn logs(directories: &[DescribeLogDirsResult]) -> Vec<(&str, &DescribeLogDirsPar
     topics.flat_map(|topic| topic.partitions.iter().map(move |log| (topic.name.as_str(), log))).collect()
 }
 
-/// Requests the usual layout, or its opposite for [`Way::Away`]. Returns the number of logs that
-/// are in the wrong directory, future ones included.
-fn request_layout(node: i32, way: Way) -> Result<usize> {
+/// Requests the usual layout, or its opposite for [`Way::Away`]. Returns the topic of each log
+/// that is in the wrong directory, future ones included.
+fn request_layout(node: i32, way: Way) -> Result<Vec<String>> {
     let directories = describe(node)?;
     let open = logs(&directories).iter().filter(|(topic, log)| *topic == TOPIC && !log.is_future_key).count();
     ensure!(open == usize::try_from(PARTITIONS)?, "node {node} has {open} replicas of {TOPIC} online");
@@ -112,25 +113,37 @@ fn request_layout(node: i32, way: Way) -> Result<usize> {
     for result in response.results.iter().flat_map(|topic| &topic.partitions) {
         ensure!(result.error_code == 0, "moving a replica of node {node}: {}", explain(result.error_code));
     }
-    Ok(request.dirs.len())
+    Ok(request.dirs.iter().flat_map(|dir| &dir.topics).map(|topic| topic.name.to_string()).collect())
 }
 
-/// Requests a layout, and fails until the node has it.
-fn check_layout(node: i32, way: Way) -> Result<String> {
-    let misplaced = request_layout(node, way)?;
-    ensure!(misplaced == 0, "{misplaced} replicas of node {node} have not moved to their directory");
+/// A client keeps creating topics, so a wait that included later ones might never end.
+fn existing_topics(world: &World) -> Result<Vec<String>> {
+    insist(&world.nodes.ids(), &world.stop, |node| reader::topics(&[node]))
+}
+
+/// Requests a layout, and fails until the node has it for `topics`.
+fn check_layout(node: i32, way: Way, topics: &[String]) -> Result<String> {
+    let mut misplaced = request_layout(node, way)?;
+    misplaced.retain(|topic| topics.contains(topic));
+    ensure!(misplaced.is_empty(), "replicas of {misplaced:?} on node {node} have not moved to their directory");
     Ok("all replicas moved to the other directory".to_owned())
 }
 
 fn restore_layout(world: &World, node: i32) -> Result<()> {
-    insist(&[node], &world.stop, |node| check_layout(node, Way::Back)).map(drop)
+    let topics = existing_topics(world)?;
+    insist(&[node], &world.stop, |node| check_layout(node, Way::Back, &topics)).map(drop)
+}
+
+/// Spreads the replicas of every node that has two directories over both.
+pub fn restore_layouts(world: &World) -> Result<()> {
+    world.nodes.second_directories.iter().try_for_each(|(node, _)| restore_layout(world, *node))
 }
 
 /// Moves replicas until some moves are complete, and another has copied records.
 fn await_move(world: &mut World, node: i32) -> Result<String> {
     let end = Instant::now() + PATIENCE;
     for way in [Way::Away, Way::Back].into_iter().cycle().take_while(|_| Instant::now() < end) {
-        let requested = insist(&[node], &world.stop, |node| request_layout(node, way))?;
+        let requested = insist(&[node], &world.stop, |node| request_layout(node, way))?.len();
         let below = world.random.random_range(requested / 2..=requested);
         while Instant::now() < end {
             world.stop.sleep(POLL_INTERVAL)?;

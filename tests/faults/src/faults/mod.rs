@@ -172,7 +172,7 @@ impl World {
             Need::Disks | Need::LargeDisks => self.disks.missing(),
             Need::SecondDisks => self.disks.missing().or(self.second_disks.missing()).or(self.syncs.missing()),
             Need::OldCluster => self.disks.missing().or_else(|| {
-                let why = "not available here: needs a released binary; run `make test-upgrade`, or set ROOKERY_OLD";
+                let why = "not available here: run `make test-upgrade RELEASE=2dd6ccb2`, or set ROOKERY_OLD to 0.2.0";
                 (!self.old_binary.is_file()).then(|| why.to_owned())
             }),
             Need::Throttle => self.disks.missing().or_else(|| {
@@ -244,7 +244,7 @@ impl Kind {
 
     /// Whether it works only on nodes with one log directory.
     pub fn assumes_one_directory(&self) -> bool {
-        let uses_disk = [Need::Disks, Need::Throttle, Need::LargeDisks, Need::Bucket].contains(&self.need);
+        let uses_disk = [Need::Disks, Need::Throttle, Need::LargeDisks].contains(&self.need);
         (uses_disk && self.group != "power") || [damage::GROUP, rollback::GROUP].contains(&self.group)
     }
 

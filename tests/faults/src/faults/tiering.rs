@@ -3,7 +3,7 @@
 //!
 //! Every partition must grow during an outage, and a complete restore point must follow it.
 
-use super::{Active, Kind, Need, Target, World, insist, kill, wiped};
+use super::{Active, Kind, Need, Target, World, insist, kill, log_dirs, wiped};
 use crate::bucket::{self, URL};
 use crate::cluster::Cluster;
 use crate::history::{Clock, Journal, Op};
@@ -134,8 +134,7 @@ pub fn restore_cluster(world: &mut World) -> Result<()> {
     let nodes = world.nodes.ids();
     let (&first, others) = nodes.split_first().context("there are no nodes")?;
     wiped::stop_together(world, &nodes)?;
-    let data = world.nodes.data_of(first);
-    fs::remove_dir_all(&data)?;
+    wiped::wipe(world, first)?;
 
     let mut settings = world.bucket.settings();
     if let Some(credentials) = security::credentials() {
@@ -146,7 +145,7 @@ pub fn restore_cluster(world: &mut World) -> Result<()> {
     let binary = world.nodes.binary.clone();
     let flags = [
         format!("--config={}", config.display()),
-        format!("--data-dir={}", data.display()),
+        format!("--data-dir={}", world.nodes.data_of(first).display()),
         format!("--node-id={first}"),
         format!("--peer={}", peer(Port::Node(first))),
     ];
@@ -164,5 +163,6 @@ pub fn restore_cluster(world: &mut World) -> Result<()> {
     world.nodes.await_well(&world.stop)?;
     insist(&[first], &world.stop, |via| {
         operate(&binary, &["quorum", "recover", "--finish", "--yes", "--http", &admin_url(via)])
-    })
+    })?;
+    log_dirs::restore_layouts(world)
 }

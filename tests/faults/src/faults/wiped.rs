@@ -3,6 +3,7 @@
 
 use super::{Active, Kind, Need, Target, World};
 use crate::cluster::Cluster;
+use crate::disks::Disk;
 use crate::run::PATIENCE;
 use anyhow::{Context, Result};
 use rustix::process::Signal;
@@ -60,11 +61,18 @@ fn directory_id(world: &World, node: i32) -> Result<String> {
     Ok(stored.get("directory_id").context("directory.json has no directory id")?.to_string())
 }
 
-/// Starts a stopped node with an empty directory.
+/// Deletes all log directories of a stopped node.
+pub fn wipe(world: &World, node: i32) -> Result<()> {
+    let second = world.second_disks.of(node).ok().map(Disk::data);
+    for data in [world.nodes.data_of(node)].into_iter().chain(second) {
+        fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
+    }
+    Ok(())
+}
+
+/// Starts a stopped node with empty directories.
 pub fn start_empty(world: &mut World, node: i32) -> Result<()> {
-    let data = world.nodes.data_of(node);
-    // An operator would move it away; here nobody will look at it.
-    fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
+    wipe(world, node)?;
     world.nodes.mark(node, "its directory was moved away");
     world.nodes.start(&world.lab, node)
 }
