@@ -42,6 +42,7 @@ use rookery_share::rpc::ShareRouter;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 /// The number of principals whose producers are kept between requests.
 const PRINCIPALS_MAX: usize = 64;
@@ -156,6 +157,11 @@ impl Caller {
         let principal = Principal::node_for(self.identity.principal.clone());
         let origin = Origin { principal, ..self.origin() };
         Self { kafka: Arc::new(Kafka::new(origin, self.node.brokers.clone())), ..self.clone() }
+    }
+
+    /// The same caller with a Kafka client that retries for this long.
+    pub fn with_retry_timeout(&self, timeout: Duration) -> Self {
+        Self { kafka: Arc::new(self.kafka.with_retry_timeout(timeout)), ..self.clone() }
     }
 
     /// The Kafka client of this request.

@@ -5,27 +5,35 @@
 //! and coordinators come from this node's metadata. Requests travel in envelopes, with the caller's
 //! principal. Until `metadata.version` 5 is finalized, other brokers may not know envelopes, so the
 //! client connects to their first PLAINTEXT listener, where it is anonymous.
+//!
+//! [`Kafka::ask_once`], [`Kafka::describe_groups`] and [`Kafka::log_dirs`] make one attempt at a
+//! given broker. The other requests are retried until the client's retry timeout. Requests for
+//! many partitions go through [`leaders`](super::leaders).
 
 use super::NodeView;
 use super::memory::FetchSource;
 use bytes::Bytes;
 use rookery_client::envelope::{EnvelopeSender, Origin};
 use rookery_client::group_description::{GroupDescription, GroupType};
+use rookery_client::queue_setup::DescribedConfigs;
+use rookery_client::retry::{Attempt, Repeat, Retries};
 use rookery_client::share_groups::{self, ShareOffsets};
-use rookery_client::{ClientConfig, ClientError, Connections, address, ask_in_turn, check};
+use rookery_client::{ClientConfig, ClientError, Connections, address, ask_in_turn, check, configs};
 use rookery_coordinator::group::partition_of;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_log_dirs::DescribeLogDirsResult;
 use rookery_protocol::messages::describe_quorum::{RequestPartitionData, RequestTopicData, ResponsePartitionData};
 use rookery_protocol::messages::produce::PartitionProduceResponse;
-use rookery_protocol::messages::{DescribeLogDirsRequest, DescribeQuorumRequest, Request};
+use rookery_protocol::messages::{
+    DescribeLogDirsRequest, DescribeQuorumRequest, IncrementalAlterConfigsRequest, Request,
+};
 use rookery_protocol::topics::{CLUSTER_METADATA_TOPIC, GROUP_METADATA_TOPIC};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::{BrokerRegistration, MetadataImage};
-use rookery_raft::record::{FeatureLevel, Listener, SecurityProtocol};
+use rookery_raft::record::{ConfigResource, ConfigResourceType, FeatureLevel, Listener, SecurityProtocol};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::time::timeout;
 
 /// Above the time-outs inside requests, below that of a whole HTTP request.
@@ -33,8 +41,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(15);
 const CONNECTIONS_MAX: usize = 16;
 /// Of a cluster that does not answer not every broker need be tried.
 const BROKERS_TRIED_MAX: usize = 3;
-/// A new leader is there sooner, or not soon.
-const LEADERLESS_MAX: Duration = Duration::from_secs(3);
+/// Covers a failover. A longer outage gets status 503 before clients time out.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(50);
 const DISKS_MAX: Duration = Duration::from_secs(5);
 
@@ -67,11 +75,42 @@ struct Route {
 pub struct Kafka {
     origin: Origin,
     brokers: Arc<Brokers>,
+    retry_timeout: Duration,
 }
 
 impl Kafka {
     pub fn new(origin: Origin, brokers: Arc<Brokers>) -> Self {
-        Self { origin, brokers }
+        Self { origin, brokers, retry_timeout: RETRY_TIMEOUT }
+    }
+
+    pub fn with_retry_timeout(&self, retry_timeout: Duration) -> Self {
+        Self { origin: self.origin.clone(), brokers: self.brokers.clone(), retry_timeout }
+    }
+
+    /// For diagnostics, which report a failure instead of waiting for its end.
+    pub fn without_retries(&self) -> Self {
+        self.with_retry_timeout(Duration::ZERO)
+    }
+
+    /// Starts the retry timeout of one operation.
+    pub fn retries(&self) -> Retries {
+        Retries::new(self.retry_timeout)
+    }
+
+    /// Repeats `attempt`, which must find its broker in the current metadata. A broker that does
+    /// not know `topic` is retried while this node knows it.
+    pub async fn retry<T>(
+        &self,
+        repeat: Repeat,
+        topic: Option<&str>,
+        attempt: &Attempt<'_, T>,
+    ) -> Result<T, ClientError> {
+        let allows = |error: &ClientError| may_retry(repeat, error, topic.is_some_and(|topic| self.knows(topic)));
+        self.retries().run(&allows, attempt).await
+    }
+
+    fn knows(&self, topic: &str) -> bool {
+        self.image().topics.by_name(topic).is_some()
     }
 
     /// The metadata that this node has applied.
@@ -79,8 +118,23 @@ impl Kafka {
         self.brokers.view.image()
     }
 
-    /// Ask any broker, first of all that of this node: what it has done is in this node's metadata then.
-    pub async fn ask_any<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
+    /// Sends a change that must not be applied twice to any broker. Retries only while it is
+    /// unsent; the broker itself follows a controller failover.
+    pub async fn ask_any<R: Request<Response: Send> + Sync>(&self, request: &R) -> Result<R::Response, ClientError> {
+        self.retry(Repeat::IfNotApplied, None, &|| Box::pin(self.ask_any_once(request))).await
+    }
+
+    /// Sends an idempotent request to any broker. Also retries the errors that `content` finds.
+    pub async fn ask_idempotent<R: Request<Response: Send> + Sync, T>(
+        &self,
+        request: &R,
+        content: fn(R::Response) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        self.retry(Repeat::Idempotent, None, &|| Box::pin(async { content(self.ask_any_once(request).await?) })).await
+    }
+
+    /// Prefers the broker of this node, whose changes are then in this node's metadata.
+    async fn ask_any_once<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
         let image = self.image();
         let mut brokers: Vec<_> = image.cluster.brokers().filter(|b| !b.fenced).collect();
         brokers.sort_by_key(|broker| broker.id() != self.brokers.node);
@@ -89,8 +143,8 @@ impl Kafka {
         ask_in_turn(&targets, request).await
     }
 
-    /// Ask one broker, at most in that version.
-    pub async fn ask<R: Request>(
+    /// Makes one attempt, in a version no higher than `version_max`.
+    pub async fn ask_once<R: Request>(
         &self,
         broker: NodeId,
         request: &R,
@@ -122,23 +176,63 @@ impl Kafka {
         Ok(Route { connections: self.brokers.anonymous.clone(), address: address(&listener.host, listener.port) })
     }
 
-    /// Ask the broker that alone can answer, or any if there is none such.
-    pub async fn ask_owner<R: Request>(&self, owner: Option<NodeId>, request: &R) -> Result<R::Response, ClientError> {
-        match owner {
-            Some(broker) => self.ask(broker, request, i16::MAX).await,
-            None => self.ask_any(request).await,
+    /// All configs of a resource, or the one that is named.
+    pub async fn describe_configs(
+        &self,
+        resource: &ConfigResource,
+        name: Option<&str>,
+    ) -> Result<DescribedConfigs, ClientError> {
+        self.ask_owner(resource, &configs::describe(resource, name), configs::described).await
+    }
+
+    /// Changes the configs of `resource`, and of any further topics in `request`.
+    pub async fn alter_configs(
+        &self,
+        resource: &ConfigResource,
+        request: &IncrementalAlterConfigsRequest,
+    ) -> Result<(), ClientError> {
+        self.ask_owner(resource, request, |response| {
+            configs::altered(&response)?;
+            response.responses.iter().try_for_each(|result| check(result.error_code, result.error_message.as_ref()))
+        })
+        .await
+    }
+
+    /// Sends an idempotent request to the broker whose configs they are, or else to any.
+    async fn ask_owner<R: Request<Response: Send> + Sync, T>(
+        &self,
+        resource: &ConfigResource,
+        request: &R,
+        content: fn(R::Response) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let owner = configs::broker_of(resource);
+        let attempt: &Attempt<'_, T> = &|| {
+            Box::pin(async {
+                content(match owner {
+                    Some(broker) => self.ask_once(broker, request, i16::MAX).await?,
+                    None => self.ask_any_once(request).await?,
+                })
+            })
+        };
+        // No failover replaces a broker that is down.
+        if owner.is_some_and(|id| self.image().cluster.broker(id).is_none_or(|broker| broker.fenced)) {
+            return attempt().await;
         }
+        let topic = (resource.kind == ConfigResourceType::Topic).then_some(resource.name.as_str());
+        self.retry(Repeat::Idempotent, topic, attempt).await
     }
 
     /// The metadata log as its leader has it.
     pub async fn metadata_log(&self) -> Result<ResponsePartitionData, ClientError> {
         let partitions = vec![RequestPartitionData { partition_index: 0 }];
         let topics = vec![RequestTopicData { topic_name: CLUSTER_METADATA_TOPIC.into(), partitions }];
-        let answer = self.ask_any(&DescribeQuorumRequest { topics }).await?;
-        check(answer.error_code, answer.error_message.as_ref())?;
-        let log = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
-        let log = log.ok_or_else(|| ClientError::nothing_said_of("the metadata quorum"))?;
-        check(log.error_code, log.error_message.as_ref()).map(|()| log)
+        self.ask_idempotent(&DescribeQuorumRequest { topics }, |answer| {
+            check(answer.error_code, answer.error_message.as_ref())?;
+            let log = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
+            let log = log.ok_or_else(|| ClientError::nothing_said_of("the metadata quorum"))?;
+            check(log.error_code, log.error_message.as_ref()).map(|()| log)
+        })
+        .await
     }
 
     /// Until this node knows all that the cluster has decided by now, whoever was asked for it.
@@ -157,15 +251,25 @@ impl Kafka {
         request: &DescribeLogDirsRequest,
     ) -> Result<Vec<DescribeLogDirsResult>, ClientError> {
         let silent = |_| Err(ClientError::Interrupted(format!("no response within {} s", DISKS_MAX.as_secs())));
-        let answer = timeout(DISKS_MAX, self.ask(broker, request, i16::MAX)).await.unwrap_or_else(silent)?;
+        let answer = timeout(DISKS_MAX, self.ask_once(broker, request, i16::MAX)).await.unwrap_or_else(silent)?;
         check(answer.error_code, None).map(|()| answer.results)
     }
 
     /// The coordinator and the description of a group.
     pub async fn describe_group(&self, id: &str) -> Result<(NodeId, GroupDescription), ClientError> {
-        let coordinator = coordinator(&self.image(), id)?.ok_or_else(|| refused(ErrorCode::GroupIdNotFound))?;
-        let group = self.describe_groups(coordinator, vec![id.into()]).await?.pop();
-        Ok((coordinator, group.ok_or_else(|| refused(ErrorCode::GroupIdNotFound))?))
+        self.retry(Repeat::Idempotent, None, &|| {
+            Box::pin(async {
+                let coordinator = self.coordinator(id)?;
+                let group = self.describe_groups(coordinator, vec![id.into()]).await?.pop();
+                Ok((coordinator, group.ok_or_else(|| refused(ErrorCode::GroupIdNotFound))?))
+            })
+        })
+        .await
+    }
+
+    /// The current coordinator; GROUP_ID_NOT_FOUND if the cluster has never had a group.
+    pub fn coordinator(&self, group: &str) -> Result<NodeId, ClientError> {
+        coordinator(&self.image(), group)?.ok_or_else(|| refused(ErrorCode::GroupIdNotFound))
     }
 
     /// Describes those of a coordinator's groups that exist.
@@ -193,7 +297,7 @@ impl Kafka {
     }
 
     /// Sends an idempotent request to a group's coordinator, and retries while that moves or loads.
-    pub async fn ask_coordinator<R: Request, T>(
+    pub async fn ask_coordinator<R: Request<Response: Send> + Sync, T>(
         &self,
         group: &str,
         request: &R,
@@ -210,31 +314,31 @@ impl Kafka {
     }
 
     /// Runs `attempt` on the leader of a partition, and after a retriable error again on the
-    /// current leader. `attempt` must be idempotent.
-    pub async fn ask_leader<'a, T, F: Future<Output = Result<T, ClientError>>>(
+    /// current leader. `attempt` must be idempotent. Also retries an exceeded quota, so that a
+    /// stream of records slows down instead of failing.
+    pub async fn ask_leader<'a, T, F: Future<Output = Result<T, ClientError>> + Send>(
         &'a self,
         topic: &'a str,
         partition: i32,
-        attempt: impl Fn(Leader<'a>) -> F,
+        attempt: impl Fn(Leader<'a>) -> F + Sync,
     ) -> Result<T, ClientError> {
-        let began = Instant::now();
-        loop {
-            let error = match leader(&self.image(), topic, partition).and_then(|id| Ok((id, self.route(id)?))) {
-                Ok((id, Route { connections, address })) => {
-                    match attempt(Leader { kafka: self, id, connections, address, topic, partition }).await {
-                        Ok(answer) => return Ok(answer),
-                        Err(error) => error,
-                    }
-                }
-                Err(error) => error,
-            };
-            let is_gone = error.kafka() == Some(ErrorCode::UnknownTopicOrPartition);
-            if is_gone || !error.is_retriable() || began.elapsed() > LEADERLESS_MAX {
-                return Err(error);
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+        let exists = || self.image().topics.by_name(topic).is_some_and(|topic| topic.partition(partition).is_some());
+        let allows = |error: &ClientError| Repeat::Idempotent.allows(error, exists());
+        self.retries()
+            .run(&allows, &|| {
+                Box::pin(async {
+                    let id = leader(&self.image(), topic, partition)?;
+                    let Route { connections, address } = self.route(id)?;
+                    attempt(Leader { kafka: self, id, connections, address, topic, partition }).await
+                })
+            })
+            .await
     }
+}
+
+/// [`Repeat::allows`], except that an exceeded quota reaches the client as status 429.
+pub fn may_retry(repeat: Repeat, error: &ClientError, topic_exists: bool) -> bool {
+    error.kafka() != Some(ErrorCode::ThrottlingQuotaExceeded) && repeat.allows(error, topic_exists)
 }
 
 /// The leader of a partition, during one attempt of [`Kafka::ask_leader`].
@@ -306,4 +410,55 @@ fn leader(image: &MetadataImage, topic: &str, partition: i32) -> Result<NodeId, 
 /// The error as if a broker had returned it.
 pub fn refused(error: ErrorCode) -> ClientError {
     ClientError::Refused { code: error.code(), message: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::Identity;
+    use crate::tests::Fake;
+    use rookery_client::mock::respond;
+    use rookery_protocol::messages::{DeleteTopicsRequest, InitProducerIdRequest, InitProducerIdResponse};
+    use rookery_testing::scenario::Scenario;
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpListener;
+
+    /// Its broker closes the first connection during a request. On the second one, it responds to
+    /// InitProducerId with each of `codes`.
+    async fn client_of_flaky_broker(codes: &'static [ErrorCode]) -> Kafka {
+        let listener = TcpListener::bind("localhost:0").await.unwrap();
+        let mut scenario = Scenario::with_brokers(1);
+        scenario.kill(1);
+        scenario.port = listener.local_addr().unwrap().port();
+        scenario.start(1);
+        tokio::spawn(async move {
+            for codes in [&[], codes] {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                respond(&mut stream, |key| panic!("{key:?} before ApiVersions")).await.unwrap();
+                for code in codes {
+                    let response = InitProducerIdResponse { error_code: code.code(), ..Default::default() };
+                    respond(&mut stream, |_| response.into()).await.unwrap();
+                }
+                let _ = stream.read_u8().await;
+            }
+        });
+        let node = Arc::new(Fake { image: scenario.image.clone(), ..Fake::default() });
+        Kafka::new(Identity::of_user("alice").origin(), Arc::new(Brokers::new(NodeId(1), node, None)))
+    }
+
+    #[tokio::test]
+    async fn an_idempotent_request_outlasts_a_lost_response_and_a_loading_coordinator() {
+        let kafka = client_of_flaky_broker(&[ErrorCode::CoordinatorLoadInProgress, ErrorCode::None]).await;
+        let request = InitProducerIdRequest::default();
+        assert_eq!(kafka.ask_idempotent(&request, |response| check(response.error_code, None)).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn a_deletion_is_not_repeated_after_a_lost_response() {
+        let kafka = client_of_flaky_broker(&[ErrorCode::None]).await;
+        let result = kafka.ask_any(&DeleteTopicsRequest::default()).await;
+        assert!(matches!(result, Err(ClientError::Interrupted(_))), "{result:?}");
+        // A retry would have used up this response.
+        assert!(kafka.ask_once(NodeId(1), &InitProducerIdRequest::default(), i16::MAX).await.is_ok());
+    }
 }

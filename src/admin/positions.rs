@@ -2,7 +2,7 @@
 
 use super::kafka::Kafka;
 use super::leaders::{ByLeader, PartitionResults, partition_error, within};
-use futures_util::future::try_join_all;
+use rookery_client::retry::Repeat;
 use rookery_client::share_groups::{ShareProgress, WITH_LAG};
 use rookery_client::{ClientError, IsolationLevel, LATEST, check, groups};
 use rookery_protocol::error::ErrorCode;
@@ -34,9 +34,9 @@ impl Position {
 pub type Positions = BTreeMap<TopicPartition, Position>;
 
 /// Where a group is; fails with the first partition whose leader does not tell its end.
-pub async fn positions(kafka: &Kafka, coordinator: NodeId, group: &str) -> Result<Positions, ClientError> {
-    let response = kafka.ask(coordinator, &groups::fetch_offsets(group), groups::NAMED_TOPICS_VERSION_MAX).await?;
-    let committed = groups::committed(response)?;
+pub async fn positions(kafka: &Kafka, group: &str) -> Result<Positions, ClientError> {
+    let request = groups::fetch_offsets(group);
+    let committed = kafka.ask_coordinator(group, &request, groups::NAMED_TOPICS_VERSION_MAX, groups::committed).await?;
     let ends = offsets_at(kafka, committed.keys(), LATEST).await?;
     let position = |(id, committed)| {
         let end = *ends.get(&id)?;
@@ -47,6 +47,14 @@ pub async fn positions(kafka: &Kafka, coordinator: NodeId, group: &str) -> Resul
 
 /// The start offset, the high watermark and the lag of each partition of a share group.
 pub async fn share_positions(
+    kafka: &Kafka,
+    group: &str,
+) -> Result<BTreeMap<TopicPartition, (Position, i64)>, ClientError> {
+    // The lag is unknown while the coordinator cannot reach a leader.
+    kafka.retry(Repeat::Idempotent, None, &|| Box::pin(read_share_positions(kafka, group))).await
+}
+
+async fn read_share_positions(
     kafka: &Kafka,
     group: &str,
 ) -> Result<BTreeMap<TopicPartition, (Position, i64)>, ClientError> {
@@ -73,35 +81,46 @@ pub async fn offsets_at(
     offsets.into_iter().map(|(id, offset)| Ok((id, offset?))).collect()
 }
 
-/// Like [`offsets_at`], with a result for each partition. Fails if a leader does not respond.
+/// Like [`offsets_at`], with a result for each partition. Fails if a leader stays unavailable.
 pub async fn list_offsets(
     kafka: &Kafka,
     partitions: impl Iterator<Item = &TopicPartition>,
     timestamp: i64,
     isolation: IsolationLevel,
 ) -> Result<BTreeMap<TopicPartition, Result<i64, ClientError>>, ClientError> {
-    let image = kafka.image();
-    let mut of: BTreeMap<NodeId, BTreeMap<&str, Vec<ListOffsetsPartition>>> = BTreeMap::new();
-    for TopicPartition { topic, partition } in partitions {
-        let Some(found) = image.topics.by_name(topic).and_then(|t| t.partition(*partition)) else { continue };
-        if !found.has_leader() {
-            return Err(partition_error(ErrorCode::LeaderNotAvailable, topic, *partition));
-        }
-        let end = ListOffsetsPartition { partition_index: *partition, timestamp, ..Default::default() };
-        of.entry(found.leader).or_default().entry(topic).or_default().push(end);
+    let leaders = ByLeader::in_cluster(&kafka.image(), partitions);
+    let offsets = leaders
+        .request(kafka, &|leader, led| {
+            Box::pin(async move { offsets_on(kafka, leader, &led, timestamp, isolation).await })
+        })
+        .await;
+    match offsets.values().filter_map(|offset| offset.as_ref().err()).find(|error| error.is_retriable()) {
+        Some(error) => Err(error.clone()),
+        None => Ok(offsets),
     }
-    let asked = of.into_iter().map(|(leader, topics)| async move {
-        let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopic { name: name.into(), partitions });
-        let request = ListOffsetsRequest {
-            replica_id: -1,
-            isolation_level: isolation as i8,
-            topics: topics.collect(),
-            ..Default::default()
-        };
-        kafka.ask(leader, &request, i16::MAX).await
-    });
-    let mut ends = BTreeMap::new();
-    for topic in try_join_all(asked).await?.into_iter().flat_map(|answer| answer.topics) {
+}
+
+/// Sends one ListOffsets request to the leader of `partitions`.
+pub async fn offsets_on(
+    kafka: &Kafka,
+    leader: NodeId,
+    partitions: &[TopicPartition],
+    timestamp: i64,
+    isolation: IsolationLevel,
+) -> Result<PartialOffsets, ClientError> {
+    let mut ends = PartialOffsets::new();
+    if partitions.is_empty() {
+        return Ok(ends);
+    }
+    let mut topics = BTreeMap::<&str, Vec<ListOffsetsPartition>>::new();
+    for id in partitions {
+        let wanted = ListOffsetsPartition { partition_index: id.partition, timestamp, ..Default::default() };
+        topics.entry(&id.topic).or_default().push(wanted);
+    }
+    let topics =
+        topics.into_iter().map(|(name, partitions)| ListOffsetsTopic { name: name.into(), partitions }).collect();
+    let request = ListOffsetsRequest { replica_id: -1, isolation_level: isolation as i8, topics, ..Default::default() };
+    for topic in kafka.ask_once(leader, &request, i16::MAX).await?.topics {
         for p in topic.partitions {
             let checked = check(p.error_code, None)
                 .map_err(|error| error.kafka().map_or(error, |e| partition_error(e, &topic.name, p.partition_index)));
@@ -122,10 +141,10 @@ pub async fn partial_offsets(
     timestamp: i64,
 ) -> PartialOffsets {
     let leaders = ByLeader::in_cluster(&kafka.image(), partitions);
-    let send = |_, led: Vec<TopicPartition>| async move {
-        within(LEADER_TIMEOUT, list_offsets(kafka, led.iter(), timestamp, IsolationLevel::ReadUncommitted)).await
+    let send = |leader, led: Vec<TopicPartition>| async move {
+        within(LEADER_TIMEOUT, offsets_on(kafka, leader, &led, timestamp, IsolationLevel::ReadUncommitted)).await
     };
-    leaders.request(send).await
+    leaders.view(kafka, &|leader, led| Box::pin(send(leader, led))).await
 }
 
 fn partition(topic: &str, partition: i32) -> TopicPartition {

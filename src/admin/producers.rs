@@ -74,9 +74,10 @@ impl Producers {
         }
         let request =
             InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: 60_000, ..Default::default() };
-        let answer = kafka.ask_any(&request).await?;
-        check(answer.error_code, None)?;
-        Ok(Producer { id: answer.producer_id, next: BTreeMap::new(), is_sound: true, used: Instant::now() })
+        let id = kafka
+            .ask_idempotent(&request, |response| check(response.error_code, None).map(|()| response.producer_id))
+            .await?;
+        Ok(Producer { id, next: BTreeMap::new(), is_sound: true, used: Instant::now() })
     }
 
     fn give_back(&self, producer: Producer) {

@@ -6,6 +6,8 @@ use super::output::{counted, say};
 use super::tries::{NotThere, Tries};
 use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
+use rookery_client::queue_setup::DescribedConfigs;
+use rookery_client::retry::Repeat;
 use rookery_client::{ClientConfig, ClientError, Cluster, Connections, Silence, configs};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -15,6 +17,7 @@ use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 pub use rookery_client::{Bootstrap, check};
 
@@ -22,11 +25,15 @@ pub use rookery_client::{Bootstrap, check};
 pub const CLIENT_ID: &str = "rookery-cli";
 /// Anything may take.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// How long after one broker another one may still lack a new topic.
+const METADATA_LAG_MAX: Duration = Duration::from_secs(5);
 
 /// A cluster, and the patience with it.
 pub struct KafkaClient {
     cluster: Cluster,
     retry_timeout: Duration,
+    /// When a broker first reported each topic.
+    first_seen: BTreeMap<String, Instant>,
 }
 
 impl KafkaClient {
@@ -50,6 +57,7 @@ impl KafkaClient {
         KafkaClient {
             cluster: Cluster::over(bootstrap, Connections::secured(config, properties.security.clone())),
             retry_timeout: properties.api_timeout.unwrap_or(PATIENCE),
+            first_seen: BTreeMap::new(),
         }
     }
 
@@ -63,7 +71,7 @@ impl KafkaClient {
         &self.cluster
     }
 
-    /// Try until it succeeds, or until no further try is of use.
+    /// Retries an idempotent operation, and also waits for a cluster that is not reachable yet.
     pub async fn patiently<T>(&mut self, mut once: impl AsyncFnMut(&mut KafkaClient) -> Result<T>) -> Result<T> {
         let mut tries = self.retries();
         loop {
@@ -74,12 +82,42 @@ impl KafkaClient {
         }
     }
 
+    /// Retries what `repeat` allows. Unlike [`Self::patiently`], fails at once for a missing
+    /// `topic`, and if no broker has ever responded, as with a wrong address.
+    pub async fn retry<T>(
+        &mut self,
+        repeat: Repeat,
+        topic: Option<&str>,
+        mut attempt: impl AsyncFnMut(&mut KafkaClient) -> Result<T>,
+    ) -> Result<T> {
+        let mut tries = self.retries();
+        let mut is_retry = false;
+        loop {
+            match attempt(self).await {
+                Err(error) if self.may_retry(&error, repeat, topic, is_retry) => tries.failed(error).await?,
+                result => return result,
+            }
+            is_retry = true;
+        }
+    }
+
+    fn may_retry(&self, error: &anyhow::Error, repeat: Repeat, topic: Option<&str>, is_retry: bool) -> bool {
+        let Some(error) = error.downcast_ref::<ClientError>() else { return false };
+        let has_responded = is_retry || error.kafka().is_some() || !self.brokers().is_empty();
+        has_responded && repeat.allows(error, topic.is_some_and(|topic| self.has_just_seen(topic)))
+    }
+
+    /// Whether a broker that does not know `topic` probably has stale metadata.
+    fn has_just_seen(&self, topic: &str) -> bool {
+        self.first_seen.get(topic).is_some_and(|at| at.elapsed() < METADATA_LAG_MAX)
+    }
+
     /// Starts a retry period of `default.api.timeout.ms`.
     pub fn retries(&self) -> Tries {
         Tries::new(self.retry_timeout)
     }
 
-    /// Ask any node.
+    /// Makes one attempt at any broker.
     pub async fn ask_any<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
         self.cluster.ask_any(request).await
     }
@@ -97,7 +135,7 @@ impl KafkaClient {
     /// A topic with only the `wanted` partitions, or all if that is empty. Each must have a leader.
     pub async fn partitions_with_leaders(&mut self, name: &str, wanted: &[i32]) -> Result<MetadataResponseTopic> {
         let mut topic = self.topic(name).await?;
-        if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
+        if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() && !self.has_just_seen(name) {
             let why = format!("topic {name} does not exist: create it with `rookery topic create {name}`");
             return Err(NotThere(why).into());
         }
@@ -122,14 +160,51 @@ impl KafkaClient {
 
     /// The value of one config of a topic; `None` if the broker has no such config.
     pub async fn topic_config(&mut self, topic: &str, name: &str) -> Result<Option<SmolStr>> {
-        let resource = ConfigResource { kind: ConfigResourceType::Topic, name: topic.to_owned() };
-        let response = self.ask_any(&configs::describe(&resource, Some(name))).await?;
-        Ok(configs::described(response)?.pop().and_then(|config| config.value))
+        Ok(self
+            .describe_configs(&ConfigResource::topic(topic), Some(name))
+            .await?
+            .pop()
+            .and_then(|config| config.value))
+    }
+
+    /// All configs of a resource, or the one that is named.
+    pub async fn describe_configs(
+        &mut self,
+        resource: &ConfigResource,
+        name: Option<&str>,
+    ) -> Result<DescribedConfigs> {
+        self.ask_owner(resource, &configs::describe(resource, name), |response| Ok(configs::described(response)?)).await
+    }
+
+    /// Sends an idempotent request to the broker whose configs they are, or else to any. Also
+    /// retries the errors that `content` finds.
+    pub async fn ask_owner<R: Request, T>(
+        &mut self,
+        resource: &ConfigResource,
+        request: &R,
+        content: impl Fn(R::Response) -> Result<T>,
+    ) -> Result<T> {
+        let topic = (resource.kind == ConfigResourceType::Topic).then_some(resource.name.as_str());
+        self.retry(Repeat::Idempotent, topic, async |client| {
+            let Some(broker) = configs::broker_of(resource) else { return content(client.ask_any(request).await?) };
+            client.metadata(Some(&[])).await?;
+            if !client.brokers().contains_key(&broker.0) {
+                let why =
+                    format!("broker {broker} is not in service: `rookery broker list` shows the registered brokers");
+                return Err(NotThere(why).into());
+            }
+            content(client.cluster.ask_node(broker.0, request, i16::MAX).await?)
+        })
+        .await
     }
 
     /// What the cluster says of one topic.
     pub async fn topic(&mut self, name: &str) -> Result<MetadataResponseTopic, ClientError> {
-        self.cluster.topic(name).await
+        let topic = self.cluster.topic(name).await?;
+        if topic.error_code == ErrorCode::None.code() {
+            self.first_seen.entry(name.to_owned()).or_insert_with(Instant::now);
+        }
+        Ok(topic)
     }
 }
 
@@ -167,6 +242,25 @@ fn led(topic: MetadataResponseTopic) -> Result<MetadataResponseTopic> {
 mod tests {
     use super::super::tries::is_hopeless;
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wrong_address_a_missing_topic_and_an_unknown_outcome_are_not_retried() {
+        let refused = |code: ErrorCode| check(code.code(), None).unwrap_err();
+        for (repeat, topic, error, is_retried) in [
+            (Repeat::Idempotent, "new", refused(ErrorCode::RequestTimedOut), true),
+            (Repeat::IfNotApplied, "new", refused(ErrorCode::RequestTimedOut), false),
+            (Repeat::Idempotent, "new", refused(ErrorCode::UnknownTopicOrPartition), true),
+            (Repeat::Idempotent, "missing", refused(ErrorCode::UnknownTopicOrPartition), false),
+            (Repeat::Idempotent, "new", ClientError::Unreachable(String::new()), false),
+        ] {
+            let mut client = KafkaClient::quiet(Bootstrap::one(String::new()), &ClientProperties::default());
+            client.first_seen.insert("new".to_owned(), Instant::now());
+            let mut first = Some(error.clone());
+            let result =
+                client.retry(repeat, Some(topic), async |_| first.take().map_or(Ok(()), |error| Err(error.into())));
+            assert_eq!(result.await.is_ok(), is_retried, "{repeat:?} {topic} {error:?}");
+        }
+    }
 
     #[test]
     fn a_new_topic_is_retried_on_a_node_that_does_not_know_it_yet() {

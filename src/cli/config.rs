@@ -11,7 +11,6 @@ use clap::{Args, Subcommand, ValueEnum};
 use rookery_base::text::escape;
 use rookery_client::configs;
 use rookery_protocol::codec::SmolStr;
-use rookery_protocol::messages::Request;
 use rookery_protocol::messages::describe_configs::DescribeConfigsResourceResult as Config;
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use serde::Serialize;
@@ -172,9 +171,7 @@ fn shown(configs: &[Config], owner: &str) -> String {
 
 /// All configs that the owner has, set or not.
 async fn described(client: &mut KafkaClient, owner: &Owner) -> Result<Vec<Config>> {
-    let resource = owner.resource()?;
-    let answer = ask_owner(client, &resource, &configs::describe(&resource, None)).await?;
-    Ok(configs::described(answer)?)
+    client.describe_configs(&owner.resource()?, None).await
 }
 
 async fn change(
@@ -199,8 +196,10 @@ async fn change(
     } else if !losses.is_empty() {
         confirm.ask(losses, "Apply the change?")?;
     }
-    let answer = ask_owner(client, &resource, &configs::alter(&resource, changes, dry_run)).await?;
-    configs::altered(&answer).with_context(|| owner.name.clone())?;
+    let request = configs::alter(&resource, changes, dry_run);
+    client
+        .ask_owner(&resource, &request, |response| configs::altered(&response).with_context(|| owner.name.clone()))
+        .await?;
     output.tell(&json!({ "kind": owner.kind, "name": owner.name, "dry_run": dry_run, "configs": changed }))
 }
 
@@ -240,19 +239,4 @@ async fn losses(
         Some(format!("{scope}: {loss}"))
     };
     Ok(changes.iter().filter_map(loss).collect())
-}
-
-/// Asks the broker whose configs they are, or any.
-async fn ask_owner<R: Request>(
-    client: &mut KafkaClient,
-    resource: &ConfigResource,
-    request: &R,
-) -> Result<R::Response> {
-    let Some(broker) = configs::broker_of(resource) else { return Ok(client.ask_any(request).await?) };
-    client.metadata(Some(&[])).await?;
-    if !client.brokers().contains_key(&broker.0) {
-        let why = format!("broker {broker} is not in service: `rookery broker list` shows the registered brokers");
-        return Err(NotThere(why).into());
-    }
-    Ok(client.cluster().ask_node(broker.0, request, i16::MAX).await?)
 }

@@ -10,6 +10,7 @@ use super::output::{OutputArgument, joined, say};
 use super::tries::NotThere;
 use anyhow::{Result, bail};
 use clap::Args;
+use rookery_client::retry::Repeat;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_topic_partitions::{
@@ -118,10 +119,16 @@ async fn elect(
         topic_partitions: Some(vec![TopicPartitions { topic: SmolStr::new(topic), partitions: numbers }]),
         timeout_ms: TIMEOUT_MS,
     };
-    let response = client.ask_any(&request).await?;
-    check(response.error_code, None)?;
+    // A second unclean election could lose more records than the user has accepted.
+    let repeat = if unclean { Repeat::IfNotApplied } else { Repeat::Idempotent };
+    let response = client.retry(repeat, None, async |client| {
+        let response = client.ask_any(&request).await?;
+        check(response.error_code, None)?;
+        Ok(response)
+    });
+    let response = response.await?;
     let results: Vec<_> = response.replica_election_results.into_iter().flat_map(|t| t.partition_result).collect();
-    let leaders = self::partitions(client, topic).await?;
+    let leaders = client.patiently(async |client| partitions(client, topic).await).await?;
     let (mut elected, mut told, mut failed) = (Vec::new(), Vec::new(), 0);
     for result in results {
         let number = result.partition_id;

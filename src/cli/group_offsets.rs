@@ -139,12 +139,13 @@ pub async fn delete(arguments: DeleteArguments) -> Result<()> {
     let offsets = before.offsets.iter().map(|(partition, offset)| format!("{partition}: offset {offset}"));
     confirm.ask(abridged(offsets), &format!("Delete group {group}?"))?;
     let request = DeleteGroupsRequest { groups_names: vec![SmolStr::new(&group)] };
+    let mut was_sent = false;
     let deleted = client.patiently(async |client| {
         let coordinator = find_coordinator(client, &group).await?;
-        Ok(client.cluster().ask_node(coordinator, &request, i16::MAX).await?)
+        let is_retry = std::mem::replace(&mut was_sent, true);
+        Ok(groups::deleted(&client.cluster().ask_node(coordinator, &request, i16::MAX).await?, is_retry)?)
     });
-    let result = deleted.await?.results.pop().context("the response omits the group")?;
-    check(result.error_code, result.error_message.as_ref())?;
+    deleted.await?;
     output.tell(&json!({ "group": group, "status": "deleted" }))
 }
 
@@ -257,7 +258,20 @@ pub async fn set_start_offsets(
 
 /// The offset that a place means in each partition.
 pub async fn places(client: &mut KafkaClient, topic: &str, only: Option<i32>, to: Place) -> Result<Vec<(i32, i64)>> {
-    let found = client.patiently(async |client| client.topic_with_leaders(topic).await).await?;
+    let mut offsets = BTreeMap::new();
+    client.patiently(async |client| add_places(client, topic, only, to, &mut offsets).await).await?;
+    Ok(Vec::from_iter(offsets))
+}
+
+/// One attempt at the partitions that `offsets` lacks.
+async fn add_places(
+    client: &mut KafkaClient,
+    topic: &str,
+    only: Option<i32>,
+    to: Place,
+    offsets: &mut BTreeMap<i32, i64>,
+) -> Result<()> {
+    let found = client.topic_with_leaders(topic).await?;
     let mut partitions: Vec<_> = found.partitions.iter().map(|p| (p.partition_index, p.leader_id)).collect();
     partitions.sort_unstable();
     partitions.retain(|(number, _)| only.is_none_or(|only| only == *number));
@@ -269,7 +283,7 @@ pub async fn places(client: &mut KafkaClient, topic: &str, only: Option<i32>, to
         Place::Offset(offset) => ResetTarget::Offset(offset),
         Place::Time(time) => ResetTarget::Time(time),
     };
-    let mut offsets = Vec::new();
+    partitions.retain(|(number, _)| !offsets.contains_key(number));
     for (number, leader) in partitions {
         let cluster = client.cluster();
         let leader = cluster.address_of(leader)?;
@@ -288,9 +302,9 @@ pub async fn places(client: &mut KafkaClient, topic: &str, only: Option<i32>, to
                 "{topic}-{number} has offsets from {start} to {end}: using {offset} instead of {requested}"
             ));
         }
-        offsets.push((number, offset));
+        offsets.insert(number, offset);
     }
-    Ok(offsets)
+    Ok(())
 }
 
 async fn commit(client: &mut KafkaClient, group: &str, topic: &str, offsets: &[(i32, i64)]) -> Result<()> {

@@ -6,6 +6,7 @@ use super::output::{OutputArgument, joined, say, table};
 use super::{elect, topic_delete, topic_search};
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
+use rookery_client::retry::Repeat;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_partitions::CreatePartitionsTopic;
@@ -116,9 +117,12 @@ pub async fn run(arguments: TopicArguments) -> Result<()> {
             let topic = CreatePartitionsTopic { name: SmolStr::new(&name), count: partitions, assignments: None };
             let request =
                 CreatePartitionsRequest { topics: vec![topic], timeout_ms: CHANGE_MAX_MS, validate_only: false };
-            let response = cluster.client().ask_any(&request).await?;
-            let Some(result) = response.results.first() else { bail!("the response omits topic {name}") };
-            check(result.error_code, result.error_message.as_ref()).with_context(|| format!("topic {name}"))?;
+            let grow = async |client: &mut KafkaClient| {
+                let response = client.ask_any(&request).await?;
+                let Some(result) = response.results.first() else { bail!("the response omits topic {name}") };
+                check(result.error_code, result.error_message.as_ref()).with_context(|| format!("topic {name}"))
+            };
+            cluster.client().retry(Repeat::IfNotApplied, None, grow).await?;
             output.tell(&json!({ "topic": name, "status": "grown", "partitions": partitions }))
         }
         TopicCommand::Search(arguments) => topic_search::run(&arguments),

@@ -8,7 +8,8 @@ use super::topic::CHANGE_MAX_MS;
 use anyhow::{Context, Result};
 use clap::Args;
 use futures_util::future::try_join_all;
-use rookery_client::{Cluster, EARLIEST, LATEST};
+use rookery_client::retry::{Repeat, Retries, VIEW_TIMEOUT};
+use rookery_client::{ClientError, Cluster, EARLIEST, LATEST};
 use rookery_protocol::messages::DeleteTopicsRequest;
 use rookery_protocol::messages::delete_topics::DeleteTopicState;
 use rookery_protocol::messages::metadata::MetadataResponsePartition;
@@ -43,9 +44,12 @@ pub async fn run(arguments: DeleteArguments) -> Result<()> {
         topic_names: vec![name.as_str().into()],
         timeout_ms: CHANGE_MAX_MS,
     };
-    let response = cluster.client().ask_any(&request).await?;
-    let result = response.responses.first().with_context(|| format!("the response omits topic {name}"))?;
-    check(result.error_code, result.error_message.as_ref()).with_context(|| format!("topic {name}"))?;
+    let delete = async |client: &mut KafkaClient| {
+        let response = client.ask_any(&request).await?;
+        let result = response.responses.first().with_context(|| format!("the response omits topic {name}"))?;
+        check(result.error_code, result.error_message.as_ref()).with_context(|| format!("topic {name}"))
+    };
+    cluster.client().retry(Repeat::IfNotApplied, None, delete).await?;
     output.tell(&json!({ "topic": name, "status": "deleted" }))
 }
 
@@ -81,8 +85,12 @@ async fn count_records(cluster: &Cluster, topic: &str, partitions: &[MetadataRes
     let counts = partitions.iter().map(|partition| async move {
         let leader = cluster.address_of(partition.leader_id)?;
         let offset = |time| cluster.connections().list_offset(leader, topic, partition.partition_index, time);
-        let start = offset(EARLIEST).await?;
-        anyhow::Ok(offset(LATEST).await?.saturating_sub(start))
+        let count = || async {
+            let start = offset(EARLIEST).await?;
+            Ok(offset(LATEST).await?.saturating_sub(start))
+        };
+        let is_opening = |error: &ClientError| Repeat::IfLeaderChanges.allows(error, true);
+        Retries::new(VIEW_TIMEOUT).run(&is_opening, &|| Box::pin(count())).await
     });
     Ok(try_join_all(counts).await?.into_iter().fold(0, i64::saturating_add))
 }

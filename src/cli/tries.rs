@@ -1,13 +1,12 @@
-//! Trying again: for how long, and what the person who waits is told meanwhile.
+//! Applies the client's retry policy to the errors of commands, and reports why they wait.
 
 use super::output::say;
 use anyhow::Result;
 use rookery_client::ClientError;
+use rookery_client::retry::Retries;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Between two tries.
-const PAUSE: Duration = Duration::from_millis(100);
 /// What is over sooner, such as an election, is not worth a word.
 const QUIET: Duration = Duration::from_millis(500);
 /// Reasons that change are not told faster than this.
@@ -37,14 +36,14 @@ pub fn is_hopeless(error: &anyhow::Error) -> bool {
 /// Tries of one thing that fails.
 pub struct Tries {
     patience: Duration,
-    began: Instant,
+    retries: Retries,
     told: Option<(String, Instant)>,
 }
 
 impl Tries {
     /// From now on, for so long.
     pub fn new(patience: Duration) -> Self {
-        Self { patience, began: Instant::now(), told: None }
+        Self { patience, retries: Retries::new(patience), told: None }
     }
 
     /// After a try that failed: waits a moment for the next one, or gives the error back where there is none.
@@ -52,14 +51,14 @@ impl Tries {
         if is_hopeless(&error) {
             return Err(error);
         }
-        let left = self.patience.saturating_sub(self.began.elapsed());
-        if left.is_zero() {
+        let Some(backoff) = self.retries.next_backoff() else {
             return Err(error.context(GaveUp(self.patience.as_secs())));
-        }
-        if self.began.elapsed() >= QUIET {
+        };
+        let left = self.retries.remaining();
+        if self.patience.saturating_sub(left) >= QUIET {
             self.tell(format!("{error:#}"), left);
         }
-        sleep(PAUSE).await;
+        sleep(backoff).await;
         Ok(())
     }
 

@@ -1,8 +1,9 @@
-//! The committed offsets of one group: the request, and the content of the response.
+//! The committed offsets and the deletion of one group: requests, and the content of responses.
 
 use super::{ClientError, check};
+use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::offset_fetch::OffsetFetchRequestGroup;
-use rookery_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+use rookery_protocol::messages::{DeleteGroupsResponse, OffsetFetchRequest, OffsetFetchResponse};
 use rookery_raft::ids::TopicPartition;
 use std::collections::BTreeMap;
 
@@ -28,4 +29,15 @@ pub fn committed(response: OffsetFetchResponse) -> Result<BTreeMap<TopicPartitio
         }
     }
     Ok(committed)
+}
+
+/// The error in a response to the deletion of one group. A retry that finds no group succeeds,
+/// because an earlier attempt may have deleted it.
+#[doc(hidden)]
+pub fn deleted(response: &DeleteGroupsResponse, is_retry: bool) -> Result<(), ClientError> {
+    let result = response.results.first().ok_or_else(|| ClientError::nothing_said_of("the group"))?;
+    if is_retry && result.error_code == ErrorCode::GroupIdNotFound.code() {
+        return Ok(());
+    }
+    check(result.error_code, result.error_message.as_ref())
 }

@@ -20,11 +20,12 @@
 //! | `share_groups` | the start offsets and the lag of a share group |
 //! | `queue_setup` | the steps that create and configure a queue |
 //! | `offset_reset` | the new offsets of a group that is reset |
+//! | `retry` | which errors are retried, and for how long |
 //! | `recovery` | reads a node's metadata for a quorum recovery |
 //! | `isolation` | hides markers and aborted transactions |
 //! | `partitioner`, `assignor` | Kafka's mapping of keys to partitions and of partitions to members |
 //!
-//! The client never prints and never retries; the caller decides both.
+//! The client never prints. A request is sent once, unless the caller runs it through `retry`.
 
 pub mod acls;
 mod assignor;
@@ -52,6 +53,8 @@ pub mod quotas;
 pub mod reassignment;
 pub mod recovery;
 mod relay;
+#[doc(hidden)]
+pub mod retry;
 mod sasl;
 mod security;
 pub mod share_groups;

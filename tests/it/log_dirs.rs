@@ -1,6 +1,7 @@
 //! Brokers with two `log.dirs`: placement, moves, and disks that fail, fill up or are replaced.
 
 use crate::harness::{BINARY, Cluster, Role, ask, expected, refused, rookery, server_args};
+use crate::http::Api;
 use crate::small_disk::SmallDisk;
 use rookery_protocol::messages::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use rookery_protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
@@ -335,4 +336,28 @@ fn one_full_disk_moves_leadership() {
     cluster.until("the first node leads", || leads().then_some(()));
     disks[1].fill();
     cluster.until("other nodes lead", || (!leads()).then_some(()));
+}
+
+/// A new replica serves only once the controller has recorded its directory.
+#[test]
+fn commands_and_routes_wait_for_the_leaders_of_a_new_topic() {
+    let (cluster, _) = start(3, &[]);
+    let api = Api::of(&cluster, 0);
+    let mut failures = Vec::new();
+    for round in 0..10 {
+        let output =
+            cluster.rookery_fallible(&["queue", "create", &format!("jobs{round}"), "--no-dead-letter-topic"], "");
+        failures.extend((!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned()));
+
+        let topic = serde_json::json!({ "topic_name": format!("new{round}"), "partitions_count": 1 });
+        assert_eq!(api.ask("POST", "/topics", &topic.to_string()).0, 201);
+        let deletion = r#"{"partitions":[{"partition_id":0,"before_offset":0}]}"#;
+        let (status, body) = api.ask("POST", &format!("/topics/new{round}/records:delete"), deletion);
+        failures.extend((status != 200 || body[0]["errors"][0].is_object()).then(|| body[0].to_string()));
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
+
+    let missing = cluster.rookery_fallible(&["group", "reset", "g", "missing", "--to", "earliest"], "");
+    let errors = String::from_utf8_lossy(&missing.stderr);
+    assert!(missing.status.code() == Some(3) && !errors.contains("retrying"), "{errors}");
 }

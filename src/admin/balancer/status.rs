@@ -110,7 +110,7 @@ async fn set_balancer_mode(
     JsonBody(BalancerModeChange { mode }): JsonBody<BalancerModeChange>,
 ) -> Result<StatusCode, Problem> {
     let change = (SmolStr::new("balancer.mode"), Some(SmolStr::new(mode)));
-    let response = caller.kafka().ask_any(&configs::alter(&ConfigResource::cluster(), [change], false)).await?;
-    configs::altered(&response)?;
+    let cluster = ConfigResource::cluster();
+    caller.kafka().alter_configs(&cluster, &configs::alter(&cluster, [change], false)).await?;
     Ok(StatusCode::NO_CONTENT)
 }

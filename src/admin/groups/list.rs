@@ -152,6 +152,16 @@ pub async fn list_group_summaries(
 /// Every group that subscribes to `topic` or has offsets in it, whatever the caller's ACLs. Fails
 /// if a coordinator does not respond.
 pub async fn consumers_of(api: &Api, caller: &Caller, topic: &str) -> Result<Vec<String>, Problem> {
+    let mut retries = caller.kafka().retries();
+    loop {
+        let ids = read_consumers(api, caller, topic).await;
+        if ids.is_ok() || !retries.back_off().await {
+            return ids;
+        }
+    }
+}
+
+async fn read_consumers(api: &Api, caller: &Caller, topic: &str) -> Result<Vec<String>, Problem> {
     let mut memory = api.memory.hold();
     let mut ids = Vec::new();
     for shard in read_shards(caller, Some(topic.into()), &mut memory).await?.0 {

@@ -22,7 +22,8 @@ use super::{Api, Caller, Problem, named};
 use crate::extract::{NoQuery, Path};
 use axum::http::StatusCode;
 use rookery_client::group_description::{GroupDescription, GroupType};
-use rookery_client::{ClientError, check, groups};
+use rookery_client::retry::Repeat;
+use rookery_client::{ClientError, groups};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::DeleteGroupsRequest;
 use rookery_raft::ids::{NodeId, TopicPartition};
@@ -30,6 +31,7 @@ use rookery_raft::record::AclOperation;
 use rookery_security::acl::Action;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -93,14 +95,19 @@ impl Group {
 #[utoipa::path(delete, path = "/admin/v1/groups/{group}", responses((status = 204, description = "The group is deleted")))]
 async fn delete_group(caller: Caller, id: Result<Path<String>, Problem>, _: NoQuery) -> Result<StatusCode, Problem> {
     let group = Group::find(&caller, id).await?;
-    delete(&caller, group.coordinator, &group.id).await
+    delete(&caller, &group.id).await
 }
 
 /// Sends DeleteGroups, which the coordinator authorizes and audits.
-pub(super) async fn delete(caller: &Caller, coordinator: NodeId, id: &str) -> Result<StatusCode, Problem> {
+pub(super) async fn delete(caller: &Caller, id: &str) -> Result<StatusCode, Problem> {
     let request = DeleteGroupsRequest { groups_names: vec![id.into()] };
-    let result = caller.kafka().ask(coordinator, &request, i16::MAX).await?.results.pop();
-    let result = result.ok_or_else(|| ClientError::nothing_said_of("the group"))?;
-    check(result.error_code, result.error_message.as_ref())?;
+    let kafka = caller.kafka();
+    let was_sent = AtomicBool::new(false);
+    let attempt = || async {
+        let coordinator = kafka.coordinator(id)?;
+        let is_retry = was_sent.swap(true, Ordering::Relaxed);
+        groups::deleted(&kafka.ask_once(coordinator, &request, i16::MAX).await?, is_retry)
+    };
+    kafka.retry(Repeat::Idempotent, None, &|| Box::pin(attempt())).await?;
     Ok(StatusCode::NO_CONTENT)
 }

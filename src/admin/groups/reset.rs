@@ -19,6 +19,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use rookery_client::groups::NAMED_TOPICS_VERSION_MAX;
 use rookery_client::offset_reset::{self, ResetInput, ResetTarget};
+use rookery_client::retry::Repeat;
 use rookery_client::share_groups::{self, WITHOUT_LAG};
 use rookery_client::{ClientError, EARLIEST, LATEST};
 use rookery_protocol::error::ErrorCode;
@@ -309,7 +310,9 @@ async fn commit_audited(caller: &Caller, group: &Group, changes: &[OffsetChange]
             }
         }
     }
-    let result = commit(caller, group, changes).await.map_err(Problem::from);
+    // After an unknown outcome, consumers may have continued, and the checks no longer hold.
+    let result = caller.kafka().retry(Repeat::IfNotApplied, None, &|| Box::pin(commit(caller, group, changes))).await;
+    let result = result.map_err(Problem::from);
     let failure = result.as_ref().err();
     // After a server error, such as a timeout, the outcome stays unknown.
     if failure.is_none_or(|problem| problem.status < 500) {
@@ -321,19 +324,20 @@ async fn commit_audited(caller: &Caller, group: &Group, changes: &[OffsetChange]
 /// One request for all topics, so that the coordinator applies it in one event.
 async fn commit(caller: &Caller, group: &Group, changes: &[OffsetChange]) -> Result<(), ClientError> {
     let id = group.id.as_str();
+    let coordinator = caller.kafka().coordinator(id)?;
     let offsets = |of_topic: &[OffsetChange]| of_topic.iter().map(|c| (c.partition, c.new_offset)).collect::<Vec<_>>();
     if group.is_share() {
         let mut request = AlterShareGroupOffsetsRequest { group_id: id.into(), topics: Vec::new() };
         for of_topic in by_topic(changes) {
             request.topics.extend(share_groups::alter_offsets(id, &of_topic[0].topic, &offsets(of_topic)).topics);
         }
-        return share_groups::altered(&caller.kafka().ask(group.coordinator, &request, i16::MAX).await?);
+        return share_groups::altered(&caller.kafka().ask_once(coordinator, &request, i16::MAX).await?);
     }
     let mut request = OffsetCommitRequest { group_id: id.into(), ..Default::default() };
     for of_topic in by_topic(changes) {
         request.topics.extend(offset_reset::commit(id, &of_topic[0].topic, &offsets(of_topic)).topics);
     }
-    offset_reset::committed(&caller.kafka().ask(group.coordinator, &request, NAMED_TOPICS_VERSION_MAX).await?)
+    offset_reset::committed(&caller.kafka().ask_once(coordinator, &request, NAMED_TOPICS_VERSION_MAX).await?)
 }
 
 fn by_topic(changes: &[OffsetChange]) -> impl Iterator<Item = &[OffsetChange]> {

@@ -120,6 +120,5 @@ fn replicas_on(image: &MetadataImage, id: NodeId) -> usize {
 async fn cordon(kafka: &Kafka, id: NodeId, directories: Option<&str>) -> Result<(), ClientError> {
     let resource = ConfigResource::broker(id);
     let change = (CORDONED_LOG_DIRS.into(), directories.map(SmolStr::new));
-    let answer = kafka.ask(id, &configs::alter(&resource, [change], false), i16::MAX).await?;
-    configs::altered(&answer)
+    kafka.alter_configs(&resource, &configs::alter(&resource, [change], false)).await
 }

@@ -44,9 +44,8 @@ impl ClusterAdmin for Kafka {
             let change = (SmolStr::new(update.name), update.change.clone());
             request.resources.extend(configs::alter(update.resource, [change], false).resources);
         }
-        let owner = updates.first().and_then(|update| configs::broker_of(update.resource));
-        let response = self.ask_owner(owner, &request).await?;
-        response.responses.iter().try_for_each(|resource| check(resource.error_code, resource.error_message.as_ref()))
+        let Some(first) = updates.first() else { return Ok(()) };
+        Kafka::alter_configs(self, first.resource, &request).await
     }
 
     async fn await_metadata(&self) -> Result<(), ClientError> {

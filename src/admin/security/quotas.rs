@@ -42,7 +42,7 @@ pub struct QuotaChanges {
 /// List the client quotas
 #[utoipa::path(get, path = "/admin/v1/quotas", params(PageQuery), responses((status = 200, body = QuotaPage)))]
 pub async fn list_quotas(caller: Caller, Query(query): Query<PageQuery>) -> Result<Json<QuotaPage>, Problem> {
-    let all = quotas::described(caller.kafka().ask_any(&quotas::describe_all()).await?)?.into_iter();
+    let all = caller.kafka().ask_idempotent(&quotas::describe_all(), quotas::described).await?.into_iter();
     let all: BTreeMap<_, _> =
         all.map(|(entity, limits)| (serde_json::json!(entity).to_string(), EntityQuotas { entity, limits })).collect();
     let (page, next) = query.cut(all, |(key, _)| key.clone())?;
@@ -66,6 +66,6 @@ pub async fn alter_quotas(
         return Err(Problem::bad_request("limits: expected at least one quota"));
     }
     let request = quotas::alter(&entity, &limits, validate_only.unwrap_or_default());
-    quotas::altered(&caller.kafka().ask_any(&request).await?)?;
+    caller.kafka().ask_idempotent(&request, |response| quotas::altered(&response)).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -93,14 +93,17 @@ fn without_values(error: JsonRejection) -> Problem {
 }
 
 async fn all(caller: &Caller) -> Result<BTreeMap<String, users::Credentials>, Problem> {
-    Ok(users::described(caller.kafka().ask_any(&users::describe_all()).await?)?)
+    Ok(caller.kafka().ask_idempotent(&users::describe_all(), users::described).await?)
 }
 
 /// Runs in a task, so that a client that disconnects does not leave one mechanism unchanged.
 async fn alter(caller: Caller, requests: Vec<AlterUserScramCredentialsRequest>) -> Result<StatusCode, Problem> {
     let task = tokio::spawn(async move {
         for request in requests {
-            users::altered(&caller.kafka().ask_any(&request).await?)?;
+            match request.deletions.is_empty() {
+                true => caller.kafka().ask_idempotent(&request, |response| users::altered(&response)).await?,
+                false => users::altered(&caller.kafka().ask_any(&request).await?)?,
+            }
         }
         Ok(StatusCode::NO_CONTENT)
     });

@@ -10,7 +10,7 @@
 
 use super::coordinators;
 use crate::kafka::Kafka;
-use crate::positions::list_offsets;
+use crate::positions::offsets_on;
 use futures_util::future::join_all;
 use rookery_api::{BlockingTransaction, BlockingTransactions, Ownership, Transaction};
 use rookery_client::{ClientError, IsolationLevel, LATEST, check};
@@ -44,6 +44,7 @@ pub async fn in_cluster(kafka: &Kafka) -> BlockingTransactions {
 /// Checks those of the partitions that exist. Skips mirrored ones, whose transactions belong to
 /// the coordinators of another cluster.
 pub async fn in_partitions(kafka: &Kafka, partitions: Vec<TopicPartition>) -> BlockingTransactions {
+    let kafka = &kafka.without_retries();
     let image = kafka.image();
     let mut all = BlockingTransactions::default();
     if !image.features.is_finalized(FeatureLevel::TRANSACTION_1) {
@@ -71,8 +72,8 @@ pub async fn in_partitions(kafka: &Kafka, partitions: Vec<TopicPartition>) -> Bl
 
 async fn on_leader(kafka: &Kafka, leader: NodeId, led: &[TopicPartition]) -> Option<BlockingTransactions> {
     // In this order, a partition without transactions never appears to have unstable records.
-    let ends = step(list_offsets(kafka, led.iter(), LATEST, IsolationLevel::ReadUncommitted)).await?;
-    let stable = step(list_offsets(kafka, led.iter(), LATEST, IsolationLevel::ReadCommitted)).await?;
+    let ends = step(offsets_on(kafka, leader, led, LATEST, IsolationLevel::ReadUncommitted)).await?;
+    let stable = step(offsets_on(kafka, leader, led, LATEST, IsolationLevel::ReadCommitted)).await?;
     let mut unstable = Vec::new();
     let mut unchecked_partitions = 0;
     for id in led {
@@ -157,7 +158,7 @@ async fn oldest_open(
     for (name, partition_indexes) in topics {
         request.topics.push(TopicRequest { name: name.into(), partition_indexes });
     }
-    for topic in kafka.ask(leader, &request, i16::MAX).await?.topics {
+    for topic in kafka.ask_once(leader, &request, i16::MAX).await?.topics {
         for partition in topic.partitions {
             check(partition.error_code, partition.error_message.as_ref())?;
             let id = TopicPartition { topic: topic.name.as_str().into(), partition: partition.partition_index };

@@ -3,6 +3,7 @@
 use crate::kafka::{Kafka, coordinator_in, refused};
 use futures_util::future::try_join_all;
 use rookery_api::Transaction;
+use rookery_client::retry::Repeat;
 use rookery_client::{ClientError, check, now_ms};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_transactions::TransactionState;
@@ -36,13 +37,17 @@ fn leadership(kafka: &Kafka) -> Vec<(NodeId, i32)> {
 /// The transactional ids that pass the request's filters. Fails rather than omit the ids of a
 /// coordinator that is down or moving.
 pub async fn list(kafka: &Kafka, request: ListTransactionsRequest) -> Result<BTreeSet<String>, ClientError> {
+    kafka.retry(Repeat::Idempotent, None, &|| Box::pin(list_once(kafka, &request))).await
+}
+
+async fn list_once(kafka: &Kafka, request: &ListTransactionsRequest) -> Result<BTreeSet<String>, ClientError> {
     let before = leadership(kafka);
     let brokers: BTreeSet<NodeId> = before.iter().map(|(leader, _)| *leader).collect();
     if brokers.contains(&NodeId::NONE) {
         return Err(refused(ErrorCode::CoordinatorNotAvailable));
     }
     let mut ids = BTreeSet::new();
-    for response in try_join_all(brokers.into_iter().map(|broker| kafka.ask(broker, &request, i16::MAX))).await? {
+    for response in try_join_all(brokers.into_iter().map(|broker| kafka.ask_once(broker, request, i16::MAX))).await? {
         check(response.error_code, None)?;
         ids.extend(response.transaction_states.into_iter().map(|listed| listed.transactional_id.into()));
     }
@@ -51,15 +56,19 @@ pub async fn list(kafka: &Kafka, request: ListTransactionsRequest) -> Result<BTr
 
 /// Describes those of the ids that exist, sorted by id.
 pub async fn describe(kafka: &Kafka, ids: Vec<String>) -> Result<Vec<Transaction>, ClientError> {
+    kafka.retry(Repeat::Idempotent, None, &|| Box::pin(describe_once(kafka, &ids))).await
+}
+
+async fn describe_once(kafka: &Kafka, ids: &[String]) -> Result<Vec<Transaction>, ClientError> {
     let image = kafka.image();
     let mut requests = BTreeMap::<NodeId, DescribeTransactionsRequest>::new();
     for id in ids {
-        if let Some(coordinator) = coordinator_in(&image, TRANSACTION_STATE_TOPIC, &id)? {
+        if let Some(coordinator) = coordinator_in(&image, TRANSACTION_STATE_TOPIC, id)? {
             requests.entry(coordinator).or_default().transactional_ids.push(id.into());
         }
     }
     let responses =
-        try_join_all(requests.iter().map(|(broker, request)| kafka.ask(*broker, request, i16::MAX))).await?;
+        try_join_all(requests.iter().map(|(broker, request)| kafka.ask_once(*broker, request, i16::MAX))).await?;
     let mut found = Vec::new();
     for (coordinator, response) in requests.keys().zip(responses) {
         for described in response.transaction_states {
@@ -75,12 +84,17 @@ pub async fn describe(kafka: &Kafka, ids: Vec<String>) -> Result<Vec<Transaction
 
 /// Raises the producer epoch, which aborts the open transaction.
 pub async fn fence(kafka: &Kafka, id: &str) -> Result<(), ClientError> {
+    // A second request could fence the producer's successor.
+    kafka.retry(Repeat::IfNotApplied, None, &|| Box::pin(fence_once(kafka, id))).await
+}
+
+async fn fence_once(kafka: &Kafka, id: &str) -> Result<(), ClientError> {
     let coordinator = coordinator_in(&kafka.image(), TRANSACTION_STATE_TOPIC, id)?;
     let coordinator = coordinator.ok_or_else(|| refused(ErrorCode::CoordinatorNotAvailable))?;
     // No transaction runs under the new epoch, and this timeout is within every maximum.
     let request =
         InitProducerIdRequest { transactional_id: Some(id.into()), transaction_timeout_ms: 1, ..Default::default() };
-    match kafka.ask(coordinator, &request, i16::MAX).await?.error_code {
+    match kafka.ask_once(coordinator, &request, i16::MAX).await?.error_code {
         // The outcome is decided, and the markers are being written.
         code if code == ErrorCode::ConcurrentTransactions.code() => Ok(()),
         code => check(code, None),

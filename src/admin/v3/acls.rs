@@ -115,7 +115,8 @@ async fn list_acls(
 ) -> Result<Json<List<AclData>>, Problem> {
     scope.caller.authorizer()?;
     let Query(query) = query?;
-    let mut found = acls::described(&scope.caller.kafka().ask_any(&acls::describe(query.filter())?).await?)?;
+    let request = acls::describe(query.filter())?;
+    let mut found = scope.caller.kafka().ask_idempotent(&request, |response| acls::described(&response)).await?;
     let key = |acl: &AclBinding| serde_json::json!(parameters(Filter::exact(acl)).map(|(_, value)| value)).to_string();
     found.sort_by_cached_key(key);
     let mut list = page.list(&scope, ("KafkaAcl", "acls"), found, key, |acl| shown(&scope, acl))?;
@@ -170,7 +171,7 @@ fn accepted<T>(scope: &Scope, body: Result<JsonBody<T>, Problem>) -> Result<T, P
 }
 
 async fn create(scope: &Scope, new: &[AclBinding]) -> Result<(), Problem> {
-    Ok(acls::created(&scope.caller.kafka().ask_any(&acls::create(new)?).await?)?)
+    Ok(scope.caller.kafka().ask_idempotent(&acls::create(new)?, |response| acls::created(&response)).await?)
 }
 
 /// Delete the ACLs that match a filter

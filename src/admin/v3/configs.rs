@@ -149,8 +149,7 @@ impl Owner {
 
     /// All configs, or the one that is named, as the broker tells them.
     async fn describe(&self, scope: &Scope, name: Option<&str>) -> Result<Vec<Config>, ClientError> {
-        let request = configs::describe(&self.resource, name);
-        configs::described(scope.caller.kafka().ask_owner(configs::broker_of(&self.resource), &request).await?)
+        scope.caller.kafka().describe_configs(&self.resource, name).await
     }
 
     async fn alter(
@@ -160,7 +159,7 @@ impl Owner {
         validate_only: bool,
     ) -> Result<StatusCode, Problem> {
         let request = configs::alter(&self.resource, changes, validate_only);
-        configs::altered(&scope.caller.kafka().ask_owner(configs::broker_of(&self.resource), &request).await?)?;
+        scope.caller.kafka().alter_configs(&self.resource, &request).await?;
         Ok(StatusCode::NO_CONTENT)
     }
 

@@ -11,6 +11,7 @@ use rookery_api::{ConsumerAssignmentData, ConsumerData, ConsumerGroupData};
 use rookery_client::group_description::{
     CONSUMER_PROTOCOL, GroupDescription, GroupType, SHARE_PROTOCOL, STREAMS_PROTOCOL,
 };
+use rookery_client::retry::Repeat;
 use rookery_client::{ClientError, check};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -135,8 +136,13 @@ impl Group {
 
 /// The ids of the groups that the caller may describe and that have one of these protocol types.
 pub async fn group_ids(scope: &Scope, protocol_types: &[&str]) -> Result<BTreeSet<String>, ClientError> {
+    scope.caller.kafka().retry(Repeat::Idempotent, None, &|| Box::pin(list_once(scope.clone(), protocol_types))).await
+}
+
+async fn list_once(mut scope: Scope, protocol_types: &[&str]) -> Result<BTreeSet<String>, ClientError> {
+    scope.refresh();
     let request = ListGroupsRequest::default();
-    let asked = scope.brokers().map(|broker| scope.caller.kafka().ask(broker.id(), &request, i16::MAX));
+    let asked = scope.brokers().map(|broker| scope.caller.kafka().ask_once(broker.id(), &request, i16::MAX));
     let mut ids = BTreeSet::new();
     for response in try_join_all(asked).await? {
         check(response.error_code, None)?;
@@ -157,10 +163,15 @@ pub async fn describe_listed(scope: &Scope, ids: Vec<String>) -> Result<Vec<Grou
 
 /// Those of these groups that exist, in this order.
 pub async fn describe(scope: &Scope, ids: Vec<String>) -> Result<Vec<Group>, ClientError> {
+    scope.caller.kafka().retry(Repeat::Idempotent, None, &|| Box::pin(describe_once(scope, &ids))).await
+}
+
+async fn describe_once(scope: &Scope, ids: &[String]) -> Result<Vec<Group>, ClientError> {
+    let image = scope.caller.image();
     let mut of: BTreeMap<NodeId, Vec<SmolStr>> = BTreeMap::new();
-    for id in &ids {
+    for id in ids {
         // Without the topic that holds groups there are none; without its leader nobody can tell.
-        let Some(coordinator) = coordinator(&scope.image, id)? else { return Ok(Vec::new()) };
+        let Some(coordinator) = coordinator(&image, id)? else { return Ok(Vec::new()) };
         of.entry(coordinator).or_default().push(SmolStr::new(id));
     }
     let asked = of.into_iter().map(|(coordinator, groups)| async move {

@@ -72,7 +72,7 @@ async fn lags(scope: &Scope, group: &Group) -> Result<BTreeMap<PartitionKey, Con
         let positions = share_positions(scope.caller.kafka(), id).await?;
         positions.into_iter().map(|(id, (position, unfinished))| lag(id, position, unfinished)).collect()
     } else {
-        let positions = positions(scope.caller.kafka(), group.coordinator, id).await?;
+        let positions = positions(scope.caller.kafka(), id).await?;
         positions.into_iter().map(|(id, position)| lag(id, position, position.lag())).collect()
     };
     match lags.is_empty() {

@@ -1,6 +1,7 @@
 //! What whoever asks may do with a topic, by Kafka's names. A broker says it, as it does to any client.
 
 use super::super::kafka::Kafka;
+use rookery_client::retry::Repeat;
 use rookery_client::{ClientError, check};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::MetadataRequest;
@@ -27,9 +28,11 @@ pub async fn on_topic(kafka: &Kafka, name: &str) -> Result<Vec<String>, ClientEr
         include_topic_authorized_operations: true,
         ..Default::default()
     };
-    let answer = kafka.ask_any(&request).await?.topics.into_iter().next();
-    let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
-    check(answer.error_code, None)?;
-    let bits = answer.topic_authorized_operations;
+    let attempt = || async {
+        let answer = kafka.ask_any(&request).await?.topics.into_iter().next();
+        let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+        check(answer.error_code, None).map(|()| answer.topic_authorized_operations)
+    };
+    let bits = kafka.retry(Repeat::Idempotent, Some(name), &|| Box::pin(attempt())).await?;
     Ok(ON_TOPIC.iter().filter(|(bit, _)| bits & (1 << bit) != 0).map(|(_, name)| (*name).to_owned()).collect())
 }

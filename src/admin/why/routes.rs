@@ -3,6 +3,7 @@
 use crate::backlog::{Backlog, skip_markers};
 use crate::events::{self, EventPage, EventQuery};
 use crate::extract::{Path, Query};
+use crate::kafka::Kafka;
 use crate::mirrors::diagnosis::TopicInMirror;
 use crate::named::number;
 use crate::positions::positions;
@@ -111,19 +112,20 @@ pub fn dated(caller: &Caller, mut why: Why) -> Json<Why> {
 /// Explain the state of a consumer group or a share group
 #[utoipa::path(get, path = "/admin/v1/why/groups/{group}", responses((status = 200, body = Why)))]
 async fn why_group(State(api): State<Api>, caller: Caller, Path(id): Path<String>) -> Result<Json<Why>, Problem> {
+    let kafka = caller.kafka().without_retries();
     let (scene, described, stalls) = tokio::join!(
         visible_scene(&caller),
-        soon(caller.kafka().describe_group(&id)),
+        soon(kafka.describe_group(&id)),
         ClusterStalls::of_coordinator(&caller, &id)
     );
-    let (coordinator, group) = match described {
+    let (_, group) = match described {
         Ok(described) => described,
         Err(error) => return Ok(dated(&caller, stalls.explain(why::group(&scene, &id, Err(error))?))),
     };
     if group.group_type == GroupType::Share {
         return Ok(dated(&caller, stalls.explain(why::share_group(&api, &caller, &scene, &group).await?)));
     }
-    let (state, backlog) = group_state(&caller, coordinator, &group).await;
+    let (state, backlog) = group_state(&kafka, &group).await;
     let mut partitions: BTreeSet<_> = group.assignments.values().flatten().cloned().collect();
     partitions.extend(state.positions.iter().flatten().map(|(id, _)| id.clone()));
     let blocking = blocking::in_partitions(caller.kafka(), Vec::from_iter(partitions)).await;
@@ -132,12 +134,12 @@ async fn why_group(State(api): State<Api>, caller: Caller, Path(id): Path<String
     Ok(dated(&caller, explanation::explain(&blocking, stalls.explain(why))))
 }
 
-async fn group_state(caller: &Caller, coordinator: NodeId, group: &GroupDescription) -> (GroupState, Backlog) {
+async fn group_state(kafka: &Kafka, group: &GroupDescription) -> (GroupState, Backlog) {
     let mut backlog = Backlog::default();
     let positions = soon(async {
-        let mut positions = positions(caller.kafka(), coordinator, &group.common.group_id).await?;
-        skip_markers(caller.kafka(), &mut positions).await?;
-        backlog = Backlog::fetch(caller.kafka(), group, &positions).await?;
+        let mut positions = positions(kafka, &group.common.group_id).await?;
+        skip_markers(kafka, &mut positions).await?;
+        backlog = Backlog::fetch(kafka, group, &positions).await?;
         Ok(positions)
     })
     .await;

@@ -127,8 +127,7 @@ impl QueueAdmin for KafkaClient {
     }
 
     async fn configs(&mut self, resource: &ConfigResource) -> Result<DescribedConfigs> {
-        let request = configs::describe(resource, None);
-        self.patiently(async |client| Ok(configs::described(client.ask_any(&request).await?)?)).await
+        self.describe_configs(resource, None).await
     }
 
     async fn alter_configs(&mut self, request: IncrementalAlterConfigsRequest) -> Result<()> {

@@ -60,7 +60,7 @@ async fn topic_of(client: &mut KafkaClient, queue: &str) -> Result<String> {
 
 /// Fails if the broker would deliver the records early.
 async fn check_delay(client: &mut KafkaClient, queue: &str, delay_ms: u32) -> Result<()> {
-    let all = configs::described(client.ask_any(&configs::describe(&configs::of_group(queue), None)).await?)?;
+    let all = client.describe_configs(&configs::of_group(queue), None).await?;
     let value = |name: &str| all.iter().find(|config| config.name == name).and_then(|config| config.value.as_deref());
     ensure!(
         value(DELAY_HEADER_ENABLE).is_some_and(|enabled| enabled.eq_ignore_ascii_case("true")),

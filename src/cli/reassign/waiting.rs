@@ -7,11 +7,11 @@ use anyhow::Result;
 use indicatif::ProgressBar;
 use rookery_api::Move;
 use rookery_base::text::escape;
+use rookery_client::retry::Retries;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 use ureq::http::StatusCode;
 
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const STALL_NOTICE_INTERVAL: Duration = Duration::from_secs(60);
@@ -31,10 +31,10 @@ pub fn across_restarts<T>(request: impl FnMut() -> Result<T>) -> Result<T> {
 }
 
 fn retry<T>(mut request: impl FnMut() -> Result<T>, is_retriable: impl Fn(&anyhow::Error) -> bool) -> Result<T> {
-    let began = Instant::now();
+    let mut retries = Retries::new(RETRY_MAX);
     loop {
         match request() {
-            Err(error) if is_retriable(&error) && began.elapsed() < RETRY_MAX => sleep(RETRY_PAUSE),
+            Err(error) if is_retriable(&error) => sleep(retries.next_backoff().ok_or(error)?),
             result => return result,
         }
     }

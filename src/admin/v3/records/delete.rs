@@ -73,13 +73,16 @@ async fn delete_records(
     for DeletionBoundary { partition_id, before_offset } in request.partitions {
         offsets.insert(partition_id, in_range("before_offset", before_offset, 0..=i64::MAX)?);
     }
-    let results = ByLeader::in_topic(topic, &partitions).request(|leader, led| {
+    let kafka = scope.caller.kafka();
+    let delete = |leader, led: Vec<i32>| {
         let led =
             led.into_iter().map(|index| DeleteRecordsPartition { partition_index: index, offset: offsets[&index] });
-        send(scope.caller.kafka(), leader, DeleteRecordsTopic { name: (*topic.name).into(), partitions: led.collect() })
-    });
+        send(kafka, leader, DeleteRecordsTopic { name: (*topic.name).into(), partitions: led.collect() })
+    };
+    let leaders = ByLeader::in_topic(topic, &partitions);
+    let results = leaders.request(kafka, &|leader, led| Box::pin(delete(leader, led))).await;
     let mut response = RecordDeletionResult::default();
-    for (partition_id, result) in results.await {
+    for (partition_id, result) in results {
         match result {
             Ok(before_offset) => response.partitions.push(DeletionBoundary { partition_id, before_offset }),
             Err(error) => response.errors.push(RecordsError { partition_id, error: error.into() }),
@@ -90,6 +93,7 @@ async fn delete_records(
 
 async fn send(kafka: &Kafka, leader: NodeId, topic: DeleteRecordsTopic) -> Result<PartitionResults<i64>, ClientError> {
     let request = DeleteRecordsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS };
-    let results = kafka.ask(leader, &request, i16::MAX).await?.topics.into_iter().flat_map(|topic| topic.partitions);
+    let results =
+        kafka.ask_once(leader, &request, i16::MAX).await?.topics.into_iter().flat_map(|topic| topic.partitions);
     Ok(results.map(|p| (p.partition_index, check(p.error_code, None).map(|()| p.low_watermark))).collect())
 }

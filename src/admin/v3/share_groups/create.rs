@@ -14,6 +14,7 @@ use rookery_client::queue_setup::{
     self, Configs, DEAD_LETTER_ENABLE, DEAD_LETTER_PREFIX, DescribedConfigs, Mode, Queue, QueueAdmin, QueueGroup,
     QueueSetup,
 };
+use rookery_client::retry::Repeat;
 use rookery_client::share_groups::{self, DEAD_LETTER_TOPIC, WITHOUT_LAG};
 use rookery_client::{ClientError, IsolationLevel, check, configs};
 use rookery_protocol::codec::SmolStr;
@@ -27,12 +28,11 @@ use rookery_security::acl::Action;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use utoipa::ToSchema;
 
 /// How long a step waits for a new topic, its leaders or the group's coordinator.
-const PATIENCE: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(50);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than a receive can wait, so that a polling worker keeps its group known.
 const KNOWN_FOR: Duration = Duration::from_secs(30);
 const KNOWN_GROUPS_MAX: usize = 1024;
@@ -103,7 +103,7 @@ async fn set_up(scope: Scope, request: QueueRequest, mode: Mode) -> Result<(Stat
         replication_factor: replication_factor.map(|n| in_range("replication_factor", n, 1..=i16::MAX)).transpose()?,
         configs: configs.into_iter().flatten().map(|(name, value)| (name.into(), value.into())).collect(),
     };
-    let Queue { is_new, topic, dead_letter_topic, warnings } = setup.run(&mut Steps(scope.caller), mode).await?;
+    let Queue { is_new, topic, dead_letter_topic, warnings } = setup.run(&mut Steps::new(&scope.caller), mode).await?;
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     Ok((status, Json(QueueResponse { topic_name: topic, dead_letter_topic, warnings })))
 }
@@ -156,7 +156,7 @@ pub async fn before_receive(api: &Api, scope: &Scope, group: &str, topics: &[Str
 
 /// The user has not requested it, so it changes no existing topic.
 async fn add_dead_letter_topic(caller: &Caller, group: &str, topics: &[String]) -> Result<(), Problem> {
-    let mut steps = Steps(caller.clone());
+    let mut steps = Steps::new(caller);
     let prefix = steps.dead_letter_prefix().await?;
     let name = format!("{prefix}{group}");
     for topic in topics {
@@ -174,26 +174,21 @@ async fn add_dead_letter_topic(caller: &Caller, group: &str, topics: &[String]) 
 
 /// The type and the member count of a group, if it exists.
 async fn describe(caller: &Caller, id: &str) -> Result<Option<(GroupType, usize)>, Problem> {
-    match retry(|| caller.kafka().describe_group(id)).await {
+    match caller.kafka().with_retry_timeout(STEP_TIMEOUT).describe_group(id).await {
         Ok((_, group)) => Ok(Some((group.group_type, group.common.members.len()))),
         Err(error) if error.kafka() == Some(ErrorCode::GroupIdNotFound) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
 
-async fn retry<T, F: Future<Output = Result<T, ClientError>>>(attempt: impl Fn() -> F) -> Result<T, ClientError> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match attempt().await {
-            Err(error) if error.is_retriable() && Instant::now() < deadline => {}
-            result => return result,
-        }
-        sleep(PAUSE).await;
+/// Sends the requests of a caller.
+pub struct Steps(Caller);
+
+impl Steps {
+    pub fn new(caller: &Caller) -> Self {
+        Self(caller.with_retry_timeout(STEP_TIMEOUT))
     }
 }
-
-/// Sends the requests of a caller.
-pub struct Steps(pub Caller);
 
 impl QueueAdmin for Steps {
     type Error = Problem;
@@ -222,18 +217,17 @@ impl QueueAdmin for Steps {
         let brokers = || image.cluster.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id());
         let broker = brokers().min_by_key(|id| *id != node.node_id());
         let broker = broker.ok_or_else(|| Problem::unavailable("no broker is in service"))?;
-        let request = configs::describe(&ConfigResource::broker(broker), Some(DEAD_LETTER_PREFIX));
-        let mut found = configs::described(node.kafka().ask(broker, &request, i16::MAX).await?)?;
+        let mut found =
+            node.kafka().describe_configs(&ConfigResource::broker(broker), Some(DEAD_LETTER_PREFIX)).await?;
         Ok(found.pop().and_then(|config| config.value).unwrap_or_default())
     }
 
     async fn configs(&mut self, resource: &ConfigResource) -> Result<DescribedConfigs, Problem> {
-        let request = configs::describe(resource, None);
-        Ok(retry(|| async { configs::described(self.0.kafka().ask_any(&request).await?) }).await?)
+        Ok(self.0.kafka().describe_configs(resource, None).await?)
     }
 
     async fn alter_configs(&mut self, request: IncrementalAlterConfigsRequest) -> Result<(), Problem> {
-        Ok(retry(|| async { configs::altered(&self.0.kafka().ask_any(&request).await?) }).await?)
+        Ok(self.0.kafka().ask_idempotent(&request, |response| configs::altered(&response)).await?)
     }
 
     async fn create_topic(&mut self, topic: CreatableTopic) -> Result<bool, Problem> {
@@ -243,13 +237,17 @@ impl QueueAdmin for Steps {
             return Ok(false);
         }
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: CHANGE_MAX_MS, validate_only: false };
-        let result = self.0.kafka().ask_any(&request).await?.topics.pop();
-        let result = result.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
-        let is_new = result.error_code != ErrorCode::TopicAlreadyExists.code();
-        if is_new {
-            check(result.error_code, result.error_message.as_ref())?;
-        }
-        retry(|| std::future::ready(exists().then_some(()).ok_or_else(|| refused(ErrorCode::RequestTimedOut)))).await?;
+        let kafka = self.0.kafka();
+        let created = kafka.ask_idempotent(&request, |response| {
+            let result = response.topics.first().ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
+            if result.error_code == ErrorCode::TopicAlreadyExists.code() {
+                return Ok(false);
+            }
+            check(result.error_code, result.error_message.as_ref()).map(|()| true)
+        });
+        let is_new = created.await?;
+        let is_visible = || exists().then_some(()).ok_or_else(|| refused(ErrorCode::RequestTimedOut));
+        kafka.retry(Repeat::Idempotent, None, &|| Box::pin(std::future::ready(is_visible()))).await?;
         Ok(is_new)
     }
 
@@ -257,7 +255,7 @@ impl QueueAdmin for Steps {
         let topic = named::topic(&self.0.image(), topic)?.clone();
         let ids: Vec<_> =
             topic.iter().map(|(partition, _)| TopicPartition { topic: topic.name.clone(), partition }).collect();
-        Ok(retry(|| offsets_of(&self.0, &ids, timestamp)).await?)
+        Ok(offsets_of(&self.0, &ids, timestamp).await?)
     }
 
     async fn start_at(&mut self, group: &str, topic: &str, offsets: &[(i32, i64)]) -> Result<(), Problem> {
@@ -270,9 +268,9 @@ impl QueueAdmin for Steps {
                 kafka.ask_any(&find).await?;
                 return Err(refused(ErrorCode::CoordinatorNotAvailable));
             };
-            share_groups::altered(&kafka.ask(node, &alter, i16::MAX).await?)
+            share_groups::altered(&kafka.ask_once(node, &alter, i16::MAX).await?)
         };
-        Ok(retry(attempt).await?)
+        Ok(kafka.retry(Repeat::Idempotent, Some(topic), &|| Box::pin(attempt())).await?)
     }
 }
 

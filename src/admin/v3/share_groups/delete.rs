@@ -7,7 +7,6 @@
 use super::create::Steps;
 use super::{Scope, authorize_topic_id, existing_group, group_id};
 use crate::extract::{JsonBody, NoQuery};
-use crate::kafka::coordinator;
 use crate::queues::{CONCURRENCY, dead_letter_topic};
 use crate::v3::topics::CHANGE_MAX_MS;
 use crate::{Api, Caller, Problem, groups, named};
@@ -111,7 +110,7 @@ pub async fn delete_queue(
     scope.refresh();
     let Scope { caller, image, .. } = &scope;
     let queue = group_id(&scope)?;
-    let mut steps = Steps(caller.clone());
+    let mut steps = Steps::new(caller);
     let removals = config_removals(image, queue);
     let topics = match steps.group(queue).await? {
         Some(group) if group.members > 0 => {
@@ -148,7 +147,7 @@ async fn plan(
 ) -> Result<DeleteQueueResponse, Problem> {
     let Scope { caller, image, .. } = scope;
     let queue = group_id(scope)?;
-    let prefix = Steps(caller.clone()).dead_letter_prefix().await?;
+    let prefix = Steps::new(caller).dead_letter_prefix().await?;
     let mut topics: Vec<(bool, String)> = consumed.into_iter().map(|name| (name == queue, name)).collect();
     topics.extend(dead_letter_topic(image, queue).map(|name| (name == format!("{prefix}{queue}"), name.to_owned())));
     topics.retain(|(_, name)| image.topics.by_name(name).is_some());
@@ -195,8 +194,7 @@ async fn delete_topic(caller: &Caller, id: TopicId) -> Result<(), ClientError> {
 }
 
 async fn delete_group(caller: &Caller, id: &str) -> Result<(), Problem> {
-    let Some(coordinator) = coordinator(&caller.image(), id)? else { return Ok(()) };
-    match groups::delete(caller, coordinator, id).await {
+    match groups::delete(caller, id).await {
         Err(problem) if !problem.is(ErrorCode::GroupIdNotFound) => Err(problem),
         _ => Ok(()),
     }

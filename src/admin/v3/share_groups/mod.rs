@@ -168,5 +168,5 @@ async fn get_share_group(scope: Scope) -> Result<Json<ShareGroupData>, Problem> 
 )]
 async fn delete_share_group(scope: Scope) -> Result<StatusCode, Problem> {
     let group = existing_group(&scope).await?;
-    crate::groups::delete(&scope.caller, group.coordinator, group.id()).await
+    crate::groups::delete(&scope.caller, group.id()).await
 }

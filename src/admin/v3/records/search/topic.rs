@@ -4,13 +4,13 @@ use super::cursor::{Cursor, RecordOrder, Unread};
 use super::merge::RecordSource;
 use crate::kafka::Kafka;
 use crate::leaders::{ByLeader, PartitionResults, within};
-use crate::positions::list_offsets;
+use crate::positions::offsets_on;
 use crate::record_reader::{Fetched, fetch};
 use crate::{Api, Problem};
 use futures_util::future::BoxFuture;
 use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST};
 use rookery_protocol::messages::fetch::PartitionData;
-use rookery_raft::ids::TopicPartition;
+use rookery_raft::ids::{NodeId, TopicPartition};
 use rookery_raft::image::TopicImage;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -59,24 +59,27 @@ impl TopicReader<'_> {
         seek: Option<Seek>,
     ) -> PartitionResults<LogOffsets> {
         ByLeader::in_topic(self.topic, partitions)
-            .request(|_, led| within(OFFSETS_TIMEOUT, self.leader_offsets(led, cursor, seek)))
+            .view(self.kafka, &|leader, led| {
+                Box::pin(within(OFFSETS_TIMEOUT, self.leader_offsets(leader, led, cursor, seek)))
+            })
             .await
     }
 
     async fn leader_offsets(
         &self,
+        leader: NodeId,
         partitions: Vec<i32>,
         cursor: &Cursor,
         seek: Option<Seek>,
     ) -> Result<PartitionResults<LogOffsets>, ClientError> {
         let step = i64::from(cursor.order == RecordOrder::Newest);
         let mut ids: Vec<_> = partitions.iter().map(|partition| self.id(*partition)).collect();
-        let mut starts = list_offsets(self.kafka, ids.iter(), EARLIEST, self.isolation).await?;
-        let ends = list_offsets(self.kafka, ids.iter(), LATEST, self.isolation).await?;
+        let mut starts = offsets_on(self.kafka, leader, &ids, EARLIEST, self.isolation).await?;
+        let ends = offsets_on(self.kafka, leader, &ids, LATEST, self.isolation).await?;
         ids.retain(|id| !cursor.partitions.contains_key(&id.partition));
         let mut splits = match seek {
             Some(Seek::Timestamp(time)) if time <= i64::MAX - step => {
-                list_offsets(self.kafka, ids.iter(), time + step, self.isolation).await?
+                offsets_on(self.kafka, leader, &ids, time + step, self.isolation).await?
             }
             Some(Seek::Offset(offset)) => ids.into_iter().map(|id| (id, Ok(offset.saturating_add(step)))).collect(),
             _ => Default::default(),
