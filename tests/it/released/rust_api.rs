@@ -83,6 +83,11 @@ mod release_2dd6ccb2 {
     include!("../../fixtures/2dd6ccb2/rust_api.rs");
 }
 
+mod release_717520e3 {
+    use super::any;
+    include!("../../fixtures/717520e3/rust_api.rs");
+}
+
 include!("../../fixtures/rust_api.rs");
 
 // The released types are unwind safe, which a `parking_lot` lock in a private field would end.
