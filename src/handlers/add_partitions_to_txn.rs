@@ -20,6 +20,7 @@ use rookery_raft::mirror::WriteMode;
 use std::collections::BTreeSet;
 
 const BATCHED_FROM: i16 = 4;
+const ABORTABLE_FROM: i16 = 5;
 
 pub async fn handle(
     handlers: &Handlers,
@@ -52,10 +53,12 @@ async fn results(
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let image = handlers.broker.image();
     let missing = submit(handlers, context, &image, transaction).await;
+    let not_added =
+        if context.version >= ABORTABLE_FROM { ErrorCode::TransactionAbortable } else { ErrorCode::InvalidTxnState };
     let result = |topic: &str, index: i32| {
         let partition = resolve(&image, context.version, topic, index)?;
         let is_missing = missing.as_ref().map_err(|error| *error)?.contains(&partition);
-        if is_missing { Err(ErrorCode::TransactionAbortable) } else { Ok(()) }
+        if is_missing { Err(not_added) } else { Ok(()) }
     };
     let topic_result = |topic: &AddPartitionsToTxnTopic| {
         let partitions = topic.partitions.iter().map(|&partition_index| AddPartitionsToTxnPartitionResult {

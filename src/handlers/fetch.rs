@@ -31,10 +31,10 @@ use uuid::Uuid;
 const STORAGE_ERROR_FROM: i16 = 6;
 /// Version 13 and above names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
-/// Version 12 and above can be told where logs part, and who leads.
-const HINTS_FROM: i16 = 12;
-/// Version 16 and above is told where leaders are (KIP-951).
-const ENDPOINTS_FROM: i16 = 16;
+/// Version 12 and above can report where logs diverge.
+const DIVERGING_FROM: i16 = 12;
+/// Version 16 and above names the current leader and its address (KIP-951).
+const HINTS_FROM: i16 = 16;
 /// A fetch is never parked longer than this, whatever it asks for.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
@@ -194,7 +194,7 @@ fn partition_data(
                     })
                     .collect()
             }),
-            diverging_epoch: match read.diverging.filter(|_| version >= HINTS_FROM) {
+            diverging_epoch: match read.diverging.filter(|_| version >= DIVERGING_FROM) {
                 Some(d) => EpochEndOffset { epoch: d.epoch.0, end_offset: d.end_offset },
                 None => EpochEndOffset::default(),
             },
@@ -212,9 +212,6 @@ fn without_empty_batches(mut batches: Vec<Bytes>) -> impl Iterator<Item = Bytes>
 }
 
 fn endpoints(image: &MetadataImage, context: &RequestContext, leaders: BTreeSet<i32>) -> Vec<NodeEndpoint> {
-    if context.version < ENDPOINTS_FROM {
-        return Vec::new();
-    }
     let found = leaders.into_iter().filter_map(|id| alive_endpoint(image, NodeId(id), &context.connection.listener));
     found.map(|e| NodeEndpoint { node_id: e.node_id, host: e.host, port: e.port, rack: e.rack }).collect()
 }

@@ -2,7 +2,6 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use super::errors::channel_code;
 use super::transactions::response_code;
 use rookery_coordinator::transaction::Producer;
 use rookery_protocol::error::ErrorCode;
@@ -29,11 +28,8 @@ pub async fn handle(
 async fn idempotent(handlers: &Handlers) -> Result<Producer, ErrorCode> {
     handlers.broker.next_producer_id().await.map(|id| Producer { id, epoch: 0 }).map_err(|error| {
         tracing::debug!(%error, "cannot allocate a producer id");
-        match channel_code(&error) {
-            // Every producer retries on this code.
-            ErrorCode::RequestTimedOut => ErrorCode::CoordinatorLoadInProgress,
-            code => code,
-        }
+        // Every producer retries this code. Java fails for good on one like STALE_BROKER_EPOCH.
+        ErrorCode::CoordinatorLoadInProgress
     })
 }
 

@@ -3,6 +3,7 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::groups::{client_host, code_of, shared, shared_option, text, text_option};
+use rookery_coordinator::CoordinatorError;
 use rookery_coordinator::group::{JoinGroupRequest as Join, JoinProtocol};
 use rookery_protocol::messages::join_group::JoinGroupResponseMember;
 use rookery_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
@@ -31,7 +32,12 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let joined = handlers.groups.join_group(join).await;
     let protocol_name = text_option(joined.protocol_name.as_ref());
     JoinGroupResponse {
-        error_code: joined.error.map_or(0, code_of),
+        error_code: match joined.error {
+            // A migration of the group or a newer join has ended this one. librdkafka would report
+            // Kafka's code to the application, whereas it just joins again after this one.
+            Some(CoordinatorError::RebalanceInProgress) => code_of(CoordinatorError::NotCoordinator),
+            error => error.map_or(0, code_of),
+        },
         generation_id: joined.generation,
         protocol_type: text_option(joined.protocol_type.as_ref()),
         // Versions below 7 cannot say "none".

@@ -78,11 +78,17 @@ async fn partition(
             leader_epoch: if version >= EPOCHS_FROM { leader_epoch.0 } else { -1 },
             ..Default::default()
         },
-        Err(error) => {
-            let code = error.kafka_code();
-            let unknown_to_old = version < NOT_AVAILABLE_FROM && code == ErrorCode::OffsetNotAvailable.code();
-            refused(if unknown_to_old { ErrorCode::LeaderNotAvailable.code() } else { code })
-        }
+        Err(error) => refused(error_code(&error, version)),
+    }
+}
+
+fn error_code(error: &ReplicaError, version: i16) -> i16 {
+    match ErrorCode::from_code(error.kafka_code()) {
+        Some(ErrorCode::OffsetNotAvailable) if version < NOT_AVAILABLE_FROM => ErrorCode::LeaderNotAvailable.code(),
+        // The log was truncated during a search by time. librdkafka and Java's admin client would
+        // not retry that code.
+        Some(ErrorCode::OffsetOutOfRange) => ErrorCode::NotLeaderOrFollower.code(),
+        _ => error.kafka_code(),
     }
 }
 
@@ -94,5 +100,18 @@ fn is_known_to(spec: OffsetSpec, version: i16, timestamp: i64) -> bool {
         (OffsetSpec::Tiered, -5) => version >= 9,
         (OffsetSpec::Tiered, _) => version >= 11,
         _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lookup_during_a_leader_change_gets_an_error_that_its_client_retries() {
+        let truncated = rookery_storage::StorageError::OffsetOutOfRange { offset: 9, log_start: 0, log_end: 5 };
+        assert_eq!(error_code(&truncated.into(), 5), ErrorCode::NotLeaderOrFollower.code());
+        assert_eq!(error_code(&ReplicaError::OffsetNotAvailable, 4), ErrorCode::LeaderNotAvailable.code());
+        assert_eq!(error_code(&ReplicaError::OffsetNotAvailable, 5), ErrorCode::OffsetNotAvailable.code());
     }
 }

@@ -22,6 +22,8 @@ use std::sync::Arc;
 
 /// Older versions cannot say that a topic asked for by its id has no name.
 const NO_NAME_FROM: i16 = 12;
+/// Older versions do not know LISTENER_NOT_FOUND.
+const LISTENER_ERROR_FROM: i16 = 6;
 
 pub async fn handle(
     handlers: &Handlers,
@@ -95,7 +97,32 @@ pub async fn handle(
         response.cluster_authorized_operations = ON_CLUSTER;
     }
     withhold_stale_leaders(&handlers.broker, &image, &mut response);
+    if version < LISTENER_ERROR_FROM {
+        let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        partitions.for_each(|partition| downgrade(&image, connection, version, partition));
+    }
     response
+}
+
+/// Adapts a partition to a version before [`LISTENER_ERROR_FROM`].
+fn downgrade(
+    image: &MetadataImage,
+    connection: &ConnectionInfo,
+    version: i16,
+    partition: &mut MetadataResponsePartition,
+) {
+    if partition.error_code == ErrorCode::ListenerNotFound.code() {
+        partition.error_code = ErrorCode::LeaderNotAvailable.code();
+    }
+    // Version 0 lists only the replicas that have an address.
+    if version == 0 {
+        let is_reachable = |id: &i32| alive_endpoint(image, NodeId(*id), &connection.listener).is_some();
+        if partition.error_code == ErrorCode::None.code() && !partition.replica_nodes.iter().all(is_reachable) {
+            partition.error_code = ErrorCode::ReplicaNotAvailable.code();
+        }
+        partition.replica_nodes.retain(is_reachable);
+        partition.isr_nodes.retain(is_reachable);
+    }
 }
 
 /// An isolated broker sends its clients to the other brokers.

@@ -49,6 +49,8 @@ use tokio::sync::oneshot;
 
 /// Version 13 and above names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
+/// Version 4 and above knows KAFKA_STORAGE_ERROR (KIP-112).
+const STORAGE_ERROR_FROM: i16 = 4;
 /// Version 7 and above has zstd (KIP-110).
 const ZSTD_FROM: i16 = 7;
 /// Version 10 and above can be told who leads (KIP-951).
@@ -412,7 +414,11 @@ fn partition_response(
         },
         Err(refusal) => PartitionProduceResponse {
             index,
-            error_code: refusal.code,
+            error_code: if version < STORAGE_ERROR_FROM && refusal.code == ErrorCode::KafkaStorageError.code() {
+                ErrorCode::NotLeaderOrFollower.code()
+            } else {
+                refusal.code
+            },
             base_offset: -1,
             record_errors: refusal.records,
             error_message: refusal.message.map(SmolStr::new),

@@ -21,6 +21,8 @@ mod share_group_tests;
 mod streams_group_tests;
 #[path = "transaction_tests.rs"]
 mod transaction_tests;
+#[path = "version_tests.rs"]
+mod version_tests;
 
 use super::*;
 use crate::net::{ConnectionInfo, Handled, RequestBudget, RequestHandler};
@@ -131,6 +133,9 @@ impl Metadata for Standing {
             }
             ControllerRequest::AlterPartitionReassignments(request) => {
                 ControllerResponse::AlterPartitionReassignments(request.partitions.iter().map(reassigned).collect())
+            }
+            ControllerRequest::AllocateProducerIds { broker, .. } if self.image().cluster.broker(broker).is_none() => {
+                return ready(Err(ControllerError::BrokerIdNotRegistered(broker))).boxed();
             }
             ControllerRequest::AllocateProducerIds { .. } => ControllerResponse::ProducerIds { first: 7, count: 100 },
             other => panic!("a handler asked for {other:?}"),
@@ -360,7 +365,7 @@ async fn who_asks_the_wrong_broker_is_told_the_right_one() {
         let of_partition = &answer.responses[0].partitions[0];
         let leader = (of_partition.current_leader.leader_id, of_partition.current_leader.leader_epoch);
         let told = answer.node_endpoints.iter().map(|e| (e.node_id, e.host.to_string())).collect::<Vec<_>>();
-        let leader_expected = if version >= 12 { (OTHER.0, 0) } else { (-1, -1) };
+        let leader_expected = if version >= 16 { (OTHER.0, 0) } else { (-1, -1) };
         let told_expected = if version >= 16 { vec![(OTHER.0, "host-2".to_owned())] } else { vec![] };
         assert_eq!(
             (of_partition.error_code, leader, told),
