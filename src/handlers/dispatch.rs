@@ -18,13 +18,13 @@
 use super::context::{Order, RequestContext};
 use super::outcome::{Completion, Outcome};
 use super::{Handlers, api_versions, apis, authorization, memory, throttling, tunnel};
-use crate::net::{ConnectionInfo, Handled, Reply, RequestHandler, Session, refuse};
+use crate::net::{ConnectionInfo, Handled, Reply, RequestHandler, Session, encode_response, refuse};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_base::memory::Held;
 use rookery_protocol::codec::{DecodeError, DecodeLimits, Decoder, Segments};
-use rookery_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseKind, response_frame};
+use rookery_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseKind};
 use rookery_protocol::versions;
 use rookery_security::tunnel::KEY_AND_VERSION;
 use std::pin::pin;
@@ -254,6 +254,6 @@ fn encode_throttled(
 
 /// Fails only if a handler has set a field that the request's version lacks.
 fn encode(context: &RequestContext, body: &ResponseKind) -> Result<Segments, String> {
-    response_frame(body, context.version, context.correlation_id)
+    encode_response(body, context.version, context.correlation_id)
         .map_err(|error| format!("cannot encode the {} response: {error}", body.key().name()))
 }

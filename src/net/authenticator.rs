@@ -14,13 +14,13 @@
 //! 2. Re-authentication changes neither the principal nor the mechanism.
 //! 3. The first failure ends the connection, and is logged and audited once.
 
-use super::{ConnectionInfo, Handled, LoginKind, Reply, Session};
+use super::{ConnectionInfo, Handled, LoginKind, Reply, Session, encode_response};
 use bytes::Bytes;
 use rookery_base::principal::Principal;
 use rookery_protocol::codec::{Decoder, Encoder};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{
-    ApiKey, RequestHeader, RequestKind, ResponseKind, SaslAuthenticateResponse, SaslHandshakeResponse, response_frame,
+    ApiKey, RequestHeader, RequestKind, ResponseKind, SaslAuthenticateResponse, SaslHandshakeResponse,
 };
 use rookery_protocol::versions;
 use rookery_security::audit::{Actor, Audit};
@@ -271,7 +271,7 @@ fn rejection(header: Option<&RequestHeader>, mechanism: Mechanism) -> Handled {
 }
 
 fn respond(header: &RequestHeader, response: impl Into<ResponseKind>) -> Handled {
-    match response_frame(&response.into(), header.api_version, header.correlation_id) {
+    match encode_response(&response.into(), header.api_version, header.correlation_id) {
         Ok(frame) => Handled::Reply(Reply { frame, held: None }),
         Err(error) => Handled::Close(format!("cannot encode a SASL response: {error}")),
     }

@@ -3,7 +3,7 @@
 //! This module accepts connections (`listener.rs`), passes whole frames to a [`RequestHandler`] and
 //! writes its responses (`connection.rs`). It authenticates clients (`secured.rs`, `login.rs`,
 //! `authenticator.rs`). It decodes only SASL's requests and those that are too large to be held in
-//! memory (`oversized.rs`).
+//! memory (`oversized.rs`). Every response is encoded and checked in `response.rs`.
 //!
 //! # A connection
 //!
@@ -51,6 +51,7 @@ mod authenticator;
 mod backlog;
 mod budget;
 mod connection;
+mod error_codes;
 mod listener;
 mod login;
 mod oversized;
@@ -59,6 +60,7 @@ mod produce_parts;
 mod read_pause;
 mod refusal;
 mod request_clock;
+mod response;
 mod secured;
 mod session;
 
@@ -69,6 +71,9 @@ pub use listener::{BoundListener, ListenerError, NetConfig, listen};
 pub(crate) use read_pause::ReadPause;
 pub(crate) use refusal::refuse;
 pub(crate) use request_clock::count_errors;
+#[cfg(test)]
+pub(crate) use response::UNLISTED_REPORT;
+pub(crate) use response::encode_response;
 pub(crate) use session::LoginKind;
 pub use session::Session;
 

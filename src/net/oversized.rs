@@ -11,11 +11,11 @@ use super::pace::{Pace, TooSlow};
 use super::produce_parts::PartWriter;
 use super::refusal::{self, PREFIX_BYTES};
 use super::request_clock::RequestClock;
-use super::{Handled, Reply, RequestHandler};
+use super::{Handled, Reply, RequestHandler, encode_response};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rookery_base::memory::Held;
 use rookery_protocol::codec::{Decoder, SmolStr};
-use rookery_protocol::messages::{ApiKey, RequestHeader, response_frame};
+use rookery_protocol::messages::{ApiKey, RequestHeader};
 use rookery_protocol::versions;
 use std::io;
 use std::time::Duration;
@@ -59,7 +59,8 @@ pub(super) async fn handle(
     let cause = format!("the request has {} bytes; this broker takes at most {}", frame.length, budget.frame_max());
     let response =
         refusal::refuse(&limits.stalls, client.info, [start, rest].concat().into(), &cause).map_err(Ended::Refused)?;
-    let response = response_frame(&response, version, header.correlation_id).map_err(|error| frame.malformed(error))?;
+    let response =
+        encode_response(&response, version, header.correlation_id).map_err(|error| frame.malformed(error))?;
     frame.skip(frame.remaining()).await?;
     Ok((Handled::Reply(Reply { frame: response, held: None }), clock))
 }

@@ -24,7 +24,7 @@
 
 use super::connection::{Client, ConnectionLimits, Ended};
 use super::oversized::FrameStream;
-use super::{Handled, Reply, RequestBudget, RequestHandler, Session, count_errors, refusal};
+use super::{Handled, Reply, RequestBudget, RequestHandler, Session, count_errors, encode_response, refusal};
 use bytes::Buf;
 use rookery_base::memory::Held;
 use rookery_protocol::batch::RECORD_ERRORS_MAX;
@@ -34,9 +34,7 @@ use rookery_protocol::messages::header::read_response;
 use rookery_protocol::messages::produce::{
     NodeEndpoint, PartitionProduceData, PartitionProduceResponse, TopicProduceData, TopicProduceResponse,
 };
-use rookery_protocol::messages::{
-    ApiKey, ProduceRequest, ProduceResponse, RequestHeader, request_frame, response_frame,
-};
+use rookery_protocol::messages::{ApiKey, ProduceRequest, ProduceResponse, RequestHeader, request_frame};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::io::AsyncBufRead;
@@ -182,7 +180,7 @@ impl<'a, 'c> PartWriter<'a, 'c> {
             let failure = || Handled::Close("a produce request with acks=0 failed".to_owned());
             return Ok(if has_failed { failure() } else { Handled::NoReply });
         }
-        let response = response_frame(&self.results.into_response().into(), version, self.header.correlation_id);
+        let response = encode_response(&self.results.into_response().into(), version, self.header.correlation_id);
         let response = response.map_err(|error| frame.malformed(error))?;
         self.result_memory.keep(response.len());
         Ok(Handled::Reply(Reply { frame: response, held: Some(Box::new(self.result_memory)) }))

@@ -124,7 +124,7 @@ fn error_response(request: RequestKind, version: i16, message: &SmolStr) -> Opti
         R::Heartbeat(_) => whole!(HeartbeatResponse),
         R::InitProducerId(_) => whole!(InitProducerIdResponse),
         R::JoinGroup(_) => {
-            let protocol_name = Some(SmolStr::default());
+            let protocol_name = (version < 7).then(SmolStr::default);
             messages::JoinGroupResponse { error_code: code, protocol_name, ..Default::default() }.into()
         }
         R::LeaveGroup(_) => whole!(LeaveGroupResponse),
@@ -350,10 +350,19 @@ fn error_response(request: RequestKind, version: i16, message: &SmolStr) -> Opti
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::encode_response;
     use rookery_protocol::codec::Encoder;
-    use rookery_protocol::messages::response_frame;
     use rookery_protocol::messages::sample::Dice;
     use rookery_protocol::versions;
+
+    #[test]
+    fn a_refused_join_has_a_null_protocol_from_version_7() {
+        for (version, expected) in [(6, Some("")), (7, None)] {
+            let response = error_response(messages::JoinGroupRequest::default().into(), version, &"why".into());
+            let Some(ResponseKind::JoinGroup(response)) = response else { panic!("{response:?}") };
+            assert_eq!(response.protocol_name.as_deref(), expected);
+        }
+    }
 
     #[test]
     fn every_api_and_version_has_a_refusal_that_shows_an_error() {
@@ -374,7 +383,7 @@ mod tests {
                         let response = error_response(request, version, &"why".into());
                         assert_eq!(response.is_none(), is_silent, "{key:?} {version}");
                         let Some(response) = response else { continue };
-                        let sent = response_frame(&response, version, 0).unwrap().into_bytes();
+                        let sent = encode_response(&response, version, 0).unwrap().into_bytes();
                         let mut input = Decoder::new(sent.slice(4..));
                         messages::ResponseHeader::decode(key, version, &mut input).unwrap();
                         let text = format!("{:?}", ResponseKind::decode(key, version, &mut input).unwrap());

@@ -463,6 +463,9 @@ impl World {
             }
         }
         process.tick(self.now);
+        if let Some(report) = crate::net::UNLISTED_REPORT.take() {
+            panic!("{report}");
+        }
         if let Some(why) = process.failure().filter(|_| process.is_at(self.now)) {
             self.network.trace.note(|| format!("{} {} ends: {why}", self.now, machine.id));
             if why.contains("panicked") {

@@ -120,7 +120,9 @@ def main() -> None:
     check("rack-compacted", cluster.compacted)
     check("rack-failover", cluster.failover)
     check("rack-leader-only", cluster.leader_only)
-    cluster.script("clean")
+    cluster.script("stop")
+    # The next client reuses the folder, and `run` checks the logs at its end.
+    cluster.folder.rename(cluster.folder.with_name(f"racks-{os.getpid()}"))
 
 
 if __name__ == "__main__":

@@ -131,6 +131,18 @@ impl Processes {
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
+    /// Fails if a node has sent an error code that `src/net/error_codes.rs` lacks.
+    pub fn check_error_codes(&self) -> Result<()> {
+        for node in self.0.iter().filter(|node| node.log.exists()) {
+            let log = fs::read(&node.log)?;
+            let log = String::from_utf8_lossy(&log);
+            if let Some(line) = log.lines().find(|line| line.contains("response has an unlisted error code")) {
+                bail!("node {}: {line}", node.id);
+            }
+        }
+        Ok(())
+    }
+
     /// Write a line between those of a node.
     pub fn mark(&mut self, id: i32, text: &str) {
         use std::io::Write;

@@ -211,6 +211,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     run.start(arguments, &chosen, seed)?;
     run.faults(arguments, &mut schedule, &chosen)?;
     run.settle(is_tiered)?;
+    run.world.nodes.check_error_codes()?;
     let dir = run.dir.clone();
     let mut data = run.world.nodes.data();
     data.push(run.world.bucket.dir.clone());
