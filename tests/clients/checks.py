@@ -9,6 +9,10 @@ import time
 from collections import defaultdict
 
 BOOTSTRAP = os.environ["BOOTSTRAP"]
+BASE = {"bootstrap.servers": BOOTSTRAP, "log_level": 0}  # of every librdkafka client
+if os.environ.get("LIBRDKAFKA_CONFIG"):  # a file with the login for a secured cluster
+    with open(os.environ["LIBRDKAFKA_CONFIG"]) as properties:
+        BASE.update(line.strip().split("=", 1) for line in properties if "=" in line)
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 MAX_MESSAGE_BYTES = 1_048_588  # a topic's default
 LARGEST_VALUE = MAX_MESSAGE_BYTES - 72  # the rest is its batch, if it is alone there and has no key

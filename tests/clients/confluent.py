@@ -23,13 +23,9 @@ from confluent_kafka import (
 from confluent_kafka.admin import AclBinding, AclBindingFilter
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ConfigSource, NewPartitions, NewTopic, OffsetSpec
 
-from checks import BOOTSTRAP, CODECS, LARGEST_VALUE, check, check_others, command, compare, expect, kill_leader, records, wait_for
+from checks import BASE, CODECS, LARGEST_VALUE, check, check_others, command, compare, expect, kill_leader, records, wait_for
 from consumer_groups import check_consumer_groups
 
-BASE = {"bootstrap.servers": BOOTSTRAP, "log_level": 0}
-if os.environ.get("LIBRDKAFKA_CONFIG"):  # a file with the login for a secured cluster
-    with open(os.environ["LIBRDKAFKA_CONFIG"]) as properties:
-        BASE.update(line.strip().split("=", 1) for line in properties if "=" in line)
 admin = AdminClient(BASE)
 
 
@@ -80,7 +76,7 @@ def read_all(topic, partitions):
         got, deadline = {p: [] for p in partitions}, time.monotonic() + 60
         while any((got[p][-1].offset() + 1 if got[p] else 0) < ends[p] for p in partitions):
             expect(time.monotonic() < deadline, f"reading stops at { {p: len(m) for p, m in got.items()} } of {ends}")
-            for m in consumer.consume(500, 0.5):
+            for m in consumer.consume(500, 0.05):
                 expect(m.error() is None, f"reading: {m.error()}")
                 got[m.partition()].append(m)
         return got
@@ -199,9 +195,12 @@ def check_configs():
     admin.incremental_alter_configs([one])[one].result(15)
     # A broker that has not heard of the change yet answers with what was before.
     wait_for(10, "one more config", lambda: own() == {**before, "retention.ms": "123456789"})
-    whole = ConfigResource(topic.restype, topic.name, set_config={"retention.bytes": "987654321"})
+    # Leaving this config out would switch tiering off.
+    wanted = {name: value for name, value in before.items() if name == "remote.storage.enable"}
+    wanted["retention.bytes"] = "987654321"
+    whole = ConfigResource(topic.restype, topic.name, set_config=wanted)
     admin.alter_configs([whole])[whole].result(15)
-    wait_for(10, "one config instead of all", lambda: own() == {"retention.bytes": "987654321"})
+    wait_for(10, "one config instead of all", lambda: own() == wanted)
 
 
 def check_admin():

@@ -8,11 +8,10 @@ from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-from checks import BOOTSTRAP, check, expect, wait_for
+from checks import BASE, check, expect, wait_for
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-BASE = {"bootstrap.servers": BOOTSTRAP, "log_level": 0}
 CONSUMER = {"group.protocol": "consumer"}
 PARTITIONS = 6
 

@@ -56,8 +56,8 @@ def seconds(call, *args):
 class Cluster:
     home = None  # the node that is asked; by default any
 
-    def __init__(self, bootstrap):
-        self.base = {"bootstrap_servers": bootstrap.split(",")}
+    def __init__(self, bootstrap, **login):
+        self.base = {"bootstrap_servers": bootstrap.split(","), **login}
         self.admin = kafka.KafkaAdminClient(**self.base)
         # Each record is sent once: an error is what the broker said of it.
         self.producer = kafka.KafkaProducer(**self.base, enable_idempotence=False, retries=0, max_request_size=10_000_000, max_block_ms=10_000)

@@ -12,8 +12,8 @@ import aiokafka
 import confluent_kafka
 import kafka
 import share_program
+from checks import BASE, BOOTSTRAP
 
-BOOTSTRAP = os.environ["BOOTSTRAP"]
 PARTITIONS = 3
 # The settings of every consumer, as keyword arguments.
 CONSUMER = {
@@ -38,7 +38,7 @@ def should_commit(key: bytes) -> bool:
 def confluent_consumer(group: str, topic: str) -> confluent_kafka.Consumer:
     config = {name.replace("_", "."): value for name, value in CONSUMER.items()}
     config["client.rack"] = os.environ.get("CLIENT_RACK", "")
-    consumer = confluent_kafka.Consumer({**config, "group.id": group, "log_level": 0})
+    consumer = confluent_kafka.Consumer({**BASE, **config, "group.id": group})
     consumer.subscribe([topic])
     return consumer
 
@@ -58,7 +58,7 @@ def confluent_read(topic: str) -> None:
 
 
 def confluent_copy(name: str) -> None:
-    producer = confluent_kafka.Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": name, "log_level": 0})
+    producer = confluent_kafka.Producer({**BASE, "transactional.id": name})
     with closing(confluent_consumer(name, f"{name}-in")) as consumer:
         producer.init_transactions()
         message = confluent_poll(consumer)

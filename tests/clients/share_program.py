@@ -1,10 +1,10 @@
 """The `share` program of confluent-kafka; see queues/consumers.py."""
 
-import os
 import sys
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 
+from checks import BASE
 from confluent_kafka import AcknowledgeType, KafkaException, Message, ShareConsumer
 
 
@@ -17,7 +17,7 @@ def show(message: Message) -> str:
 
 class Member:
     def __init__(self, client_id: str) -> None:
-        self.config = {"bootstrap.servers": os.environ["BOOTSTRAP"], "client.id": client_id, "log_level": 0}
+        self.config = {**BASE, "client.id": client_id}
         self.thread = ThreadPoolExecutor(1)
 
     def execute(self, command: list[str]) -> str:

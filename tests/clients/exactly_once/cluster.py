@@ -18,6 +18,14 @@ from .program import PATIENCE, Row
 Records = list[tuple[str, str | None]]
 # FindCoordinator's key types.
 GROUP, TRANSACTION = 0, 1
+# kafka-python's names for the login settings of librdkafka.
+LOGIN_NAMES = {
+    "security.protocol": "security_protocol",
+    "ssl.ca.location": "ssl_cafile",
+    "sasl.mechanism": "sasl_mechanism",
+    "sasl.username": "sasl_plain_username",
+    "sasl.password": "sasl_plain_password",
+}
 
 
 def list_topics() -> dict[str, TopicMetadata]:
@@ -83,7 +91,7 @@ def committed_offset(group: str, topic: str) -> int:
 
 @contextmanager
 def raw_client(bootstrap: str = BOOTSTRAP) -> Iterator[Cluster]:
-    cluster = Cluster(bootstrap)
+    cluster = Cluster(bootstrap, **{LOGIN_NAMES[name]: BASE[name] for name in LOGIN_NAMES.keys() & BASE})
     with closing(cluster.admin), closing(cluster.producer):
         yield cluster
 

@@ -37,7 +37,8 @@ func main() {
 	if len(os.Args) == 4 {
 		runProgram(os.Args[1], os.Args[2], os.Args[3])
 	}
-	admin = kadm.NewClient(client())
+	// By default, a check that polls would see the same cached metadata for 5 s.
+	admin = kadm.NewClient(client(kgo.MetadataMinAge(100 * time.Millisecond)))
 	switch name := os.Args[1]; name {
 	case "franz":
 		checkFranz()

@@ -18,8 +18,7 @@ import (
 var codecs = []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()}
 
 func client(opts ...kgo.Opt) *kgo.Client {
-	base := []kgo.Opt{kgo.SeedBrokers(brokers...), kgo.RecordPartitioner(kgo.ManualPartitioner())}
-	cl, err := kgo.NewClient(append(base, opts...)...)
+	cl, err := kgo.NewClient(franzOptions(opts...)...)
 	if err != nil {
 		panic(err) // only wrong options end here
 	}
@@ -182,14 +181,25 @@ func checkPattern() error {
 // checkConfigs changes them in both ways: one by one, and all that a topic shall have.
 func checkConfigs() error {
 	type change = func(context.Context, []kadm.AlterConfig, ...string) (kadm.AlterConfigsResponses, error)
+	before, err := ownConfigs("franz-times")
+	if err != nil {
+		return err
+	}
+	// Leaving this config out would switch tiering off.
+	var kept []kadm.AlterConfig
+	tiered := ""
+	if slices.Contains(before, "remote.storage.enable=true") {
+		kept = []kadm.AlterConfig{{Name: "remote.storage.enable", Value: kadm.StringPtr("true")}}
+		tiered = "remote.storage.enable=true "
+	}
 	for _, step := range []struct {
 		change       change
 		name, expect string
 	}{
-		{admin.AlterTopicConfigs, "retention.ms", "min.insync.replicas=2 retention.ms=123456789"},
-		{admin.AlterTopicConfigsState, "retention.bytes", "retention.bytes=123456789"},
+		{admin.AlterTopicConfigs, "retention.ms", "min.insync.replicas=2 " + tiered + "retention.ms=123456789"},
+		{admin.AlterTopicConfigsState, "retention.bytes", tiered + "retention.bytes=123456789"},
 	} {
-		answers, err := step.change(ctx, []kadm.AlterConfig{{Name: step.name, Value: kadm.StringPtr("123456789")}}, "franz-times")
+		answers, err := step.change(ctx, append(kept, kadm.AlterConfig{Name: step.name, Value: kadm.StringPtr("123456789")}), "franz-times")
 		if err != nil || answers[0].Err != nil {
 			return errors.Join(err, answers[0].Err)
 		}

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -66,6 +67,22 @@ func (l login) produce(send func(topic string) error) error {
 		time.Sleep(100 * time.Millisecond)
 	}
 	return nil
+}
+
+// franzOptions adds the brokers, and the SCRAM-SHA-256 login in LIBRDKAFKA_CONFIG if that is set.
+func franzOptions(more ...kgo.Opt) []kgo.Opt {
+	options := []kgo.Opt{kgo.SeedBrokers(brokers...), kgo.RecordPartitioner(kgo.ManualPartitioner())}
+	if file := os.Getenv("LIBRDKAFKA_CONFIG"); file != "" {
+		config := map[string]string{}
+		for line := range strings.Lines(string(required(os.ReadFile(file)))) {
+			name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+			config[name] = value
+		}
+		trust := login{url.Values{"ca": {config["ssl.ca.location"]}}}.tls()
+		auth := scram.Auth{User: config["sasl.username"], Pass: config["sasl.password"]}
+		options = append(options, kgo.DialTLSConfig(trust), kgo.SASL(auth.AsSha256Mechanism()))
+	}
+	return append(options, more...)
 }
 
 func franzLogin(l login) ([]byte, error) {

@@ -59,10 +59,9 @@ func franzRead(topic string) error {
 
 // franzCopy uses a session, which adds the offsets when it commits and rewinds when it aborts.
 func franzCopy(name string) error {
-	session, err := kgo.NewGroupTransactSession(
-		kgo.SeedBrokers(brokers...), kgo.TransactionalID(name), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+	session, err := kgo.NewGroupTransactSession(franzOptions(kgo.TransactionalID(name),
 		kgo.ConsumerGroup(name), kgo.ConsumeTopics(name+"-in"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.SessionTimeout(copySession), kgo.HeartbeatInterval(copyHeartbeat), kgo.MetadataMinAge(copyHeartbeat))
+		kgo.SessionTimeout(copySession), kgo.HeartbeatInterval(copyHeartbeat), kgo.MetadataMinAge(copyHeartbeat))...)
 	if err != nil {
 		return err
 	}

@@ -1,3 +1,6 @@
+import java.io.FileInputStream;
+import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -151,8 +154,17 @@ public final class Checks {
         return new KafkaConsumer<>(p, new ByteArrayDeserializer(), new ByteArrayDeserializer());
     }
 
-    private static Properties properties(Object... config) {
+    /** Includes the login in the file CLIENT_PROPERTIES, if that is set. */
+    static Properties properties(Object... config) {
         Properties p = new Properties();
+        String login = System.getenv("CLIENT_PROPERTIES");
+        if (login != null) {
+            try (var file = new FileInputStream(login)) {
+                p.load(file);
+            } catch (IOException e) {
+                throw new UncheckedIOException(e);
+            }
+        }
         p.put("bootstrap.servers", BOOTSTRAP);
         for (int i = 0; i < config.length; i += 2) p.put(config[i], config[i + 1]);
         return p;
@@ -473,7 +485,7 @@ public final class Checks {
 
     /** A group that reads a topic takes its new partitions up, and they can be written to: the last, number 4, gets 100 records. */
     static void checkGrow(String topic, Runnable whileItReads) throws Exception {
-        create(topic, 2, 3, Map.of());
+        create(topic, 2, 3, Map.of("local.retention.ms", "-2")); // Its size on disk is checked.
         TopicPartition first = new TopicPartition(topic, 0), last = new TopicPartition(topic, 4);
         try (var consumer = consumer("group.id", topic, "metadata.max.age.ms", 500)) {
             consumer.subscribe(Set.of(topic));

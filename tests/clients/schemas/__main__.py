@@ -14,7 +14,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from checks import BOOTSTRAP, check, expect
+from checks import BASE, BOOTSTRAP, check, expect
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 
@@ -23,7 +23,9 @@ from .fixtures import CUSTOMER, DATA, FORMATS, ORDER, REFERENCE, order
 
 CLIENTS = Path(__file__).parent.parent
 SCRATCH = os.environ["SCRATCH"]
-URLS = [f"http://127.0.0.1:{int(os.environ['HTTP_PORT']) + node}" for node in range(3)]
+CA = BASE.get("ssl.ca.location")
+LOGIN = f"{BASE['sasl.username']}:{BASE['sasl.password']}@" if CA else ""
+URLS = [f"{'https' if CA else 'http'}://{LOGIN}127.0.0.1:{int(os.environ['HTTP_PORT']) + node}" for node in range(3)]
 HEADER = "__value_schema_id"
 
 
@@ -35,6 +37,8 @@ def output(*command, stdin=""):
 
 GO = output(CLIENTS / "setup", "schemas-go") + "/checks"
 NODE_PATH = output(CLIENTS / "setup", "schemas-js") + "/node_modules"
+if CA:
+    os.environ.update(SSL_CERT_FILE=CA, NODE_EXTRA_CA_CERTS=CA)
 PROGRAMS = {
     "python": [sys.executable, "-m", "schemas.serdes", URLS[0]],
     "javascript": ["env", f"NODE_PATH={NODE_PATH}", "node", CLIENTS / "node/schemas-js/serdes.js", URLS[1]],
@@ -44,14 +48,14 @@ PROGRAMS = {
 
 
 def rookery(*args, stdin=""):
-    addresses = f"ROOKERY_BOOTSTRAP={BOOTSTRAP}", f"ROOKERY_HTTP={URLS[1]}"
+    addresses = f"ROOKERY_BOOTSTRAP={BOOTSTRAP}", f"ROOKERY_HTTP={URLS[1].replace(LOGIN, '')}"
     return output("env", *addresses, os.environ["ROOKERY"], *args, stdin=stdin)
 
 
 class Topic:
     def __init__(self, kind):
         self.kind, self.name, self.values = kind, f"schemas-{kind.lower()}", []
-        self.producer = Producer({"bootstrap.servers": BOOTSTRAP, "compression.type": "lz4"})
+        self.producer = Producer({**BASE, "compression.type": "lz4"})
         self.registry = SchemaRegistryClient({"url": ",".join(URLS)})
         configs = "--config=confluent.value.schema.validation=true", "--config=rookery.schema.validation.payload=enforce"
         rookery("topic", "create", self.name, "--partitions=1", *configs)
@@ -69,7 +73,7 @@ class Topic:
         return errors[0]
 
     def records(self):
-        consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": self.name, "enable.auto.commit": False})
+        consumer = Consumer({**BASE, "group.id": self.name, "enable.auto.commit": False})
         consumer.assign([TopicPartition(self.name, 0, 0)])
         messages = consumer.consume(len(self.values), 30)
         consumer.close()

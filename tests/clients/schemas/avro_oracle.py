@@ -5,18 +5,21 @@ the first seed. No pair uses a name before its definition, or a name without a n
 a namespace: Java's releases differ there, and the registry accepts both.
 """
 
+import base64
 import copy
 import json
 import os
 import random
 import re
 import subprocess
-import urllib.error
-import urllib.request
+import threading
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 PRIMITIVES = {"null": None, "boolean": True, "int": 1, "long": 2**40, "float": 1.5, "double": 2}
 PRIMITIVES |= {"bytes": "ÿ", "string": ""}
@@ -189,29 +192,39 @@ def java_outcomes(pairs: list[list[str]]) -> list[Outcome]:
     return [Outcome(reader, writer, set(rules.split())) for reader, writer, rules in rows]
 
 
-def request(url: str, schema: str | None = None) -> dict:
-    body = schema and json.dumps({"schema": schema}).encode()
-    headers = {"Content-Type": "application/vnd.schemaregistry.v1+json"}
-    with urllib.request.urlopen(urllib.request.Request(url, body, headers), timeout=30) as response:
-        return json.load(response)
+class Registry(threading.local):
+    """Keeps one connection per thread, because a TLS handshake costs more than a request."""
+
+    def __init__(self, url: str) -> None:
+        parts = urlsplit(url)
+        connect = HTTPSConnection if parts.scheme == "https" else HTTPConnection
+        self.connection = connect(parts.hostname, parts.port, timeout=30)
+        self.headers = {"Content-Type": "application/vnd.schemaregistry.v1+json"}
+        if parts.username:
+            login = base64.b64encode(f"{parts.username}:{parts.password}".encode()).decode()
+            self.headers["Authorization"] = f"Basic {login}"
+
+    def request(self, path: str, schema: str | None = None, allowed: tuple[int, int] | None = None) -> dict:
+        """`allowed` is the status and code of an error that is returned instead of raised."""
+        body = schema and json.dumps({"schema": schema}).encode()
+        self.connection.request("POST" if body else "GET", path, body, self.headers)
+        response = self.connection.getresponse()
+        result = json.load(response)
+        if response.status != 200 and (response.status, result.get("error_code")) != allowed:
+            raise AssertionError(f"{path}: {response.status} {result}")
+        return result
+
+    def register(self, subject: str, schema: str) -> str:
+        """Returns the stored text, or an empty one if the schema is invalid."""
+        result = self.request(f"/subjects/{subject}/versions", schema, allowed=(422, 42201))
+        return "" if "error_code" in result else self.request(f"/schemas/ids/{result['id']}")["schema"]
 
 
-def register(url: str, subject: str, schema: str) -> str:
-    """Returns the stored text, or an empty one if the schema is invalid."""
-    try:
-        registered = request(f"{url}/subjects/{subject}/versions", schema)
-    except urllib.error.HTTPError as error:
-        if error.code == 422 and json.load(error)["error_code"] == 42201:
-            return ""
-        raise
-    return request(f"{url}/schemas/ids/{registered['id']}")["schema"]
-
-
-def registry_outcome(url: str, reader: str, writer: str) -> Outcome:
+def registry_outcome(registry: Registry, reader: str, writer: str) -> Outcome:
     subject = f"avro-oracle-{uuid.uuid4()}"
-    outcome = Outcome(register(url, f"{subject}-reader", reader), register(url, subject, writer), set())
+    outcome = Outcome(registry.register(f"{subject}-reader", reader), registry.register(subject, writer), set())
     if outcome.reader and outcome.writer:
-        result = request(f"{url}/compatibility/subjects/{subject}/versions/1?verbose=true", reader)
+        result = registry.request(f"/compatibility/subjects/{subject}/versions/1?verbose=true", reader)
         if not result["is_compatible"]:
             outcome.rules = set(RULES.findall(" ".join(result["messages"]))) or {"OTHER"}
     return outcome
@@ -232,7 +245,11 @@ def run(registry_url: str, pairs: int) -> None:
     """Raises AssertionError at the first disagreement. The global level must be BACKWARD."""
     first = int(os.environ.get("AVRO_SEED", "0"))
     texts = [Generator(seed).pair() for seed in range(first, first + pairs)]
-    for seed, (pair, java) in enumerate(zip(texts, java_outcomes(texts), strict=True), first):
-        ours = registry_outcome(registry_url.rstrip("/"), *pair)
+    registry = Registry(registry_url)
+    # Each registration waits for a replicated write, so several run at once.
+    with ThreadPoolExecutor(4) as pool:
+        expected = pool.submit(java_outcomes, texts)
+        found = list(pool.map(lambda pair: registry_outcome(registry, *pair), texts))
+    for seed, (pair, ours, java) in enumerate(zip(texts, found, expected.result(), strict=True), first):
         if not agree(ours, java):
             raise AssertionError(f"AVRO_SEED={seed}: the registry has {ours}, and Java has {java}, for {pair}")

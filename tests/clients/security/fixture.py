@@ -37,6 +37,13 @@ def complete(futures: dict[Any, Any]) -> list[Any]:
     return [future.result(60) for future in futures.values()]
 
 
+def create_truststore(ca: str) -> None:
+    store = ["-keystore", f"{ca}.p12", "-storepass", STORE_PASSWORD]
+    # With the default counts, every new Java client spends about 50 ms on opening the store.
+    iterations = [f"-J-Dkeystore.pkcs12.{kind}IterationCount=1" for kind in ("mac", "certPbe")]
+    run("keytool", "-J-XX:TieredStopAtLevel=1", *iterations, "-importcert", "-noprompt", "-file", ca, *store)
+
+
 class Fixture:
     def __init__(self, stack: ExitStack) -> None:
         self.stack = stack
@@ -180,5 +187,4 @@ class Fixture:
     def create_java_stores(self) -> None:
         pem = self.certificate
         run("openssl", "pkcs12", "-export", "-in", pem, "-out", f"{pem}.p12", "-passout", f"pass:{STORE_PASSWORD}")
-        store = ["-keystore", f"{self.ca}.p12", "-storepass", STORE_PASSWORD]
-        run("keytool", "-J-XX:TieredStopAtLevel=1", "-importcert", "-noprompt", "-file", self.ca, *store)
+        create_truststore(self.ca)

@@ -33,9 +33,8 @@ public final class ShareProgram {
     }
 
     static KafkaShareConsumer<String, String> subscribe(String group, String topic, Map<String, String> more) {
-        Map<String, Object> config = new HashMap<>(more);
-        config.put("bootstrap.servers", System.getenv("BOOTSTRAP"));
-        config.put("group.id", group);
+        var config = Checks.properties("group.id", group);
+        config.putAll(more);
         var consumer = new KafkaShareConsumer<>(config, new StringDeserializer(), new StringDeserializer());
         consumer.subscribe(List.of(topic));
         return consumer;

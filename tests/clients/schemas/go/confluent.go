@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"os"
+	"strings"
 
 	"github.com/confluentinc/confluent-kafka-go/v2/kafka"
 	"github.com/confluentinc/confluent-kafka-go/v2/schemaregistry"
@@ -31,8 +32,16 @@ func orderMessage(text []byte) proto.Message {
 	return message
 }
 
+func confluentClient(url string) schemaregistry.Client {
+	config := schemaregistry.NewConfig(url)
+	if strings.Contains(url, "@") {
+		config.BasicAuthCredentialsSource = "URL"
+	}
+	return must(schemaregistry.NewClient(config))
+}
+
 func confluentWrite(url string, j job) record {
-	client := must(schemaregistry.NewClient(schemaregistry.NewConfig(url)))
+	client := confluentClient(url)
 	var serializer serde.Serializer
 	var base *serde.BaseSerializer
 	var value any = parse[order](j.Value)
@@ -61,7 +70,7 @@ func confluentWrite(url string, j job) record {
 }
 
 func confluentRead(url string, j job) any {
-	client := must(schemaregistry.NewClient(schemaregistry.NewConfig(url)))
+	client := confluentClient(url)
 	var headers []kafka.Header
 	if j.Header != nil {
 		headers = []kafka.Header{{Key: "__value_schema_id", Value: j.Header}}
