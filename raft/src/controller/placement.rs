@@ -1,13 +1,28 @@
 //! Chooses the brokers of new partitions.
 //!
-//! The brokers form a ring in which racks alternate. A partition's first replica is the next broker
-//! in the ring. Its followers come in ring order, from a distance that grows with each round, so
-//! that a failed broker's load spreads over many others. No rack gets a second replica before every
-//! rack has one. An impaired broker is used only if there are too few healthy ones, and a fenced
-//! broker only if there are too few active ones.
+//! The healthy brokers form a ring in which racks alternate. An impaired broker is used only if
+//! there are too few healthy ones, and a fenced broker only if there are too few active ones.
+//!
+//! Without racks, a partition's first replica is the next broker in the ring. Its followers come in
+//! ring order, from a distance that grows with each round, so that a failed broker's load spreads
+//! over many others.
+//!
+//! With racks, `rack_load` chooses by what each broker holds of the topic, and the ring order
+//! breaks ties. These hold among the healthy brokers after every partition, also an added one:
+//!
+//! 1. No rack gets another replica of a partition while a rack with fewer has a free broker.
+//! 2. Brokers differ by at most one preferred leader.
+//! 3. If the racks are equal in size, brokers differ by at most one replica.
+//! 4. Where these leave a choice, a leader gets the followers that it has had least often.
+//!
+//! A reassignment or a change of the healthy brokers can break 2 and 3. Added partitions then go to
+//! the brokers that hold the least.
+
+mod rack_load;
 
 use crate::ids::NodeId;
 use crate::record::ReplicaList;
+use rack_load::RackLoad;
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,13 +48,15 @@ pub enum Fitness {
     Fit,
 }
 
-/// Places partitions on brokers.
+/// Places the partitions of one topic on brokers.
 pub struct Placement {
     /// The active brokers with the best fitness.
     ring: Vec<PlacementBroker>,
     /// The other brokers, grouped by descending fitness. Used only if `ring` is too small.
     others: Vec<Vec<PlacementBroker>>,
     next: usize,
+    /// `None` without racks.
+    load: Option<RackLoad>,
 }
 
 impl Placement {
@@ -57,7 +74,18 @@ impl Placement {
         let next = random.next_u32() as usize % best.len().max(1);
         let best = ring(best, random);
         let others = groups.into_values().rev().map(|brokers| ring(brokers, random)).collect();
-        Self { ring: best, others, next }
+        Self { load: RackLoad::new(&best), ring: best, others, next }
+    }
+
+    /// Takes the replicas of the topic's existing partitions into account.
+    pub(super) fn after(mut self, existing: impl IntoIterator<Item = ReplicaList>) -> Self {
+        let Some(load) = &mut self.load else { return self };
+        let position = |id: &NodeId| self.ring.iter().position(|broker| broker.id == *id);
+        for replicas in existing {
+            let followers: Vec<usize> = replicas.iter().skip(1).filter_map(position).collect();
+            load.add(replicas.first().and_then(position), &followers);
+        }
+        self
     }
 
     /// The number of brokers.
@@ -77,12 +105,22 @@ impl Placement {
         if brokers == 0 || replication_factor == 0 || replication_factor > self.len() {
             return None;
         }
-        let first = self.next % brokers;
         let turn = self.next / brokers;
+        let first = match &self.load {
+            None => self.next % brokers,
+            Some(load) if replication_factor >= brokers => load.leader(self.next % brokers),
+            // The last leaders of a round have little choice of followers, so they take turns.
+            Some(load) => load.leader((self.next + turn) % brokers),
+        };
         self.next += 1;
         // The followers start at a different distance from the first replica in each round.
         let shift = if brokers > 1 { turn % (brokers - 1) } else { 0 };
-        let followers = (0..brokers - 1).map(|i| (first + 1 + (shift + i) % (brokers - 1)) % brokers);
+        let mut followers: Vec<usize> =
+            (0..brokers - 1).map(|i| (first + 1 + (shift + i) % (brokers - 1)) % brokers).collect();
+        if let Some(load) = &mut self.load {
+            followers = load.followers(first, &followers, replication_factor - 1);
+            load.add(Some(first), &followers);
+        }
         let best = std::iter::once(first).chain(followers).map(|at| &self.ring[at]).collect();
         let others = self.others.iter().map(|group| group.iter().collect());
         Some(spread(std::iter::once(best).chain(others), replication_factor))
@@ -144,20 +182,90 @@ mod tests {
         racks.iter().map(broker).collect()
     }
 
-    #[test]
-    fn every_rack_holds_one_replica_and_load_is_even() {
-        let all = brokers(&[(1, "a", Fit), (2, "a", Fit), (3, "b", Fit), (4, "b", Fit), (5, "c", Fit), (6, "c", Fit)]);
-        for seed in 0..20 {
-            let mut placement = Placement::new(all.clone(), &mut StdRng::seed_from_u64(seed));
-            let mut leads: BTreeMap<NodeId, u32> = BTreeMap::new();
-            for _ in 0..60 {
-                let replicas = placement.place(3).expect("enough brokers");
-                let racks: BTreeSet<i32> = replicas.iter().map(|r| (r.0 - 1) / 2).collect();
-                assert_eq!(racks.len(), 3, "{replicas:?}");
-                *leads.entry(replicas[0]).or_default() += 1;
-            }
-            assert!(leads.values().all(|n| *n == 10), "{leads:?}");
+    /// A broker's rack is its id divided by 100.
+    fn in_racks(sizes: &[i32]) -> Vec<PlacementBroker> {
+        let ids = (0..).zip(sizes).flat_map(|(rack, size)| (0..*size).map(move |at| rack * 100 + at));
+        ids.map(|id: i32| PlacementBroker { id: NodeId(id), rack: Some((id / 100).to_string()), fitness: Fit })
+            .collect()
+    }
+
+    /// A topic that grows by `step` partitions at a time.
+    fn grown(all: &[PlacementBroker], factor: usize, partitions: usize, step: usize) -> Vec<ReplicaList> {
+        let mut random = StdRng::seed_from_u64((factor * step) as u64);
+        let mut topic = Vec::new();
+        while topic.len() < partitions {
+            let mut placement = Placement::new(all.to_vec(), &mut random).after(topic.clone());
+            topic.extend((0..step).map(|_| placement.place(factor).expect("enough brokers")));
         }
+        topic
+    }
+
+    /// The largest difference between two brokers after any partition, counting the first `ranks`
+    /// replicas of each.
+    fn worst_difference(all: &[PlacementBroker], topic: &[ReplicaList], ranks: usize) -> u32 {
+        let mut counts: BTreeMap<NodeId, u32> = all.iter().map(|broker| (broker.id, 0)).collect();
+        let differences = topic.iter().map(|replicas| {
+            replicas[..ranks].iter().for_each(|id| *counts.get_mut(id).unwrap() += 1);
+            counts.values().max().unwrap() - counts.values().min().unwrap()
+        });
+        differences.max().unwrap()
+    }
+
+    fn assert_spread_over_racks(sizes: &[i32], topic: &[ReplicaList]) {
+        for replicas in topic {
+            let mut used = vec![0; sizes.len()];
+            replicas.iter().for_each(|id| used[id.0 as usize / 100] += 1);
+            let most = *used.iter().max().unwrap();
+            assert!(used.iter().zip(sizes).all(|(used, size)| used == size || used + 1 >= most), "{replicas:?}");
+        }
+    }
+
+    #[test]
+    fn equal_racks_have_even_replicas_and_leaders_after_every_partition() {
+        for sizes in (1..=6).flat_map(|racks| (1..=4).map(move |size| vec![size; racks])) {
+            let all = in_racks(&sizes);
+            for factor in 1..=all.len().min(7) {
+                for step in [1, 5, 3 * all.len()] {
+                    let topic = grown(&all, factor, 3 * all.len(), step);
+                    assert_spread_over_racks(&sizes, &topic);
+                    assert!(worst_difference(&all, &topic, 1) <= 1, "leaders in {sizes:?}: {topic:?}");
+                    assert!(worst_difference(&all, &topic, factor) <= 1, "replicas in {sizes:?}: {topic:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn unequal_racks_are_all_used_and_have_even_leaders() {
+        for sizes in [&[1, 2][..], &[2, 5], &[2, 2, 1], &[1, 3, 4]] {
+            let all = in_racks(sizes);
+            for factor in 1..=all.len() {
+                let topic = grown(&all, factor, 30, 3);
+                assert_spread_over_racks(sizes, &topic);
+                assert_eq!(worst_difference(&all, &topic, 1), 1, "{topic:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_leaders_of_a_failed_broker_move_to_most_brokers_of_the_other_racks() {
+        for (racks, size, factor) in [(3, 1, 3), (3, 2, 2), (3, 2, 3), (3, 4, 3), (2, 3, 2), (2, 3, 3), (6, 1, 3)] {
+            let all = in_racks(&vec![size; racks]);
+            let partitions = 2 * all.len() * all.len();
+            let topic = grown(&all, factor, partitions, partitions);
+            for broker in &all {
+                let led = topic.iter().filter(|replicas| replicas[0] == broker.id);
+                let successors: BTreeSet<NodeId> = led.map(|replicas| replicas[1]).collect();
+                assert!(2 * successors.len() > all.len() - size as usize, "{racks}x{size}, {factor}: {successors:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn added_partitions_go_to_new_brokers_first() {
+        let topic = grown(&in_racks(&[1, 1, 1]), 3, 6, 6);
+        let mut placement = Placement::new(in_racks(&[2, 2, 2]), &mut StdRng::seed_from_u64(1)).after(topic);
+        assert!((0..6).flat_map(|_| placement.place(3).unwrap()).all(|id| id.0 % 100 == 1));
     }
 
     #[test]

@@ -156,12 +156,13 @@ impl TopicControl<'_> {
                 return Err(ControllerError::InvalidReplicationFactor(why.into()));
             }
         };
-        self.place(image, partitions, replication_factor)
+        self.place(image, [], partitions, replication_factor)
     }
 
     fn place(
         &mut self,
         image: &MetadataImage,
+        existing: impl IntoIterator<Item = ReplicaList>,
         partitions: i32,
         replication_factor: usize,
     ) -> Result<Vec<ReplicaList>, ControllerError> {
@@ -173,7 +174,7 @@ impl TopicControl<'_> {
             rack: b.record.rack.clone(),
             fitness: self.cluster.fitness(image, b),
         });
-        let mut placement = Placement::new(brokers.collect(), self.random);
+        let mut placement = Placement::new(brokers.collect(), self.random).after(existing);
         let available = placement.len();
         let placed: Option<Vec<ReplicaList>> = (0..partitions).map(|_| placement.place(replication_factor)).collect();
         placed.ok_or_else(|| {
@@ -344,7 +345,7 @@ impl TopicControl<'_> {
         check_budget(additional, *budget)?;
         let replication_factor = topic.partitions.first().map_or(1, |first| first.replication_factor());
         let replicas = match &request.assignments {
-            None => self.place(&image, additional, replication_factor)?,
+            None => self.place(&image, topic.partitions.iter().map(|p| p.target()), additional, replication_factor)?,
             Some(assignments) => {
                 let check = |list: &Vec<NodeId>| checked_replicas(&image, list, Some(replication_factor));
                 assignments.iter().map(check).collect::<Result<Vec<_>, _>>()?

@@ -150,6 +150,18 @@ fn replicas_of_brokers(image: &MetadataImage) -> Vec<usize> {
 }
 
 #[test]
+fn a_topic_stays_even_over_equal_racks_as_it_grows() {
+    let mut cluster = in_three_racks(6);
+    cluster.create(named("t", 1, 3)).expect("created");
+    for count in 2..=18 {
+        let topics = vec![NewPartitions { topic: "t".into(), count, assignments: None }];
+        let request = CreatePartitionsRequest { topics, validate_only: false };
+        cluster.ask(ControllerRequest::CreatePartitions(request)).expect("added");
+    }
+    assert_eq!(loads(&cluster.image).into_values().collect::<Vec<_>>(), [(9, 3); 6]);
+}
+
+#[test]
 fn every_partition_stays_in_three_racks_when_brokers_come_and_go() {
     let mut cluster = in_three_racks(6);
     cluster.create(named("t", 36, 3)).expect("created");

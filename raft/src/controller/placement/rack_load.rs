@@ -1,0 +1,108 @@
+//! Places a partition on brokers with racks, by what each already holds of the topic.
+//!
+//! The order of the criteria gives the invariants of [`super`]. They depend only on the counts, so
+//! a topic can be continued after any partition, on another ring.
+
+use super::PlacementBroker;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// What a broker or a rack holds of the topic.
+#[derive(Clone, Copy, Default)]
+struct Held {
+    replicas: u32,
+    leaders: u32,
+}
+
+/// How often one broker follows another.
+#[derive(Clone, Copy, Default)]
+struct Follows {
+    anywhere: u32,
+    /// As the first follower, which takes over when the leader fails.
+    first: u32,
+}
+
+/// One topic's load. Brokers are identified by their positions in the ring.
+pub(super) struct RackLoad {
+    /// Each broker's index in `racks`.
+    rack_of: Vec<usize>,
+    has_equal_racks: bool,
+    brokers: Vec<Held>,
+    racks: Vec<Held>,
+    /// By leader, then by follower. Empty for a broker that leads nothing.
+    follows: Vec<Vec<Follows>>,
+}
+
+impl RackLoad {
+    /// `None` if no broker has a rack. Otherwise the brokers without one form a rack.
+    pub(super) fn new(ring: &[PlacementBroker]) -> Option<Self> {
+        if ring.iter().all(|broker| broker.rack.is_none()) {
+            return None;
+        }
+        let mut members: BTreeMap<&Option<String>, Vec<usize>> = BTreeMap::new();
+        for (at, broker) in ring.iter().enumerate() {
+            members.entry(&broker.rack).or_default().push(at);
+        }
+        let mut rack_of = vec![0; ring.len()];
+        for (rack, brokers) in members.values().enumerate() {
+            brokers.iter().for_each(|at| rack_of[*at] = rack);
+        }
+        Some(Self {
+            rack_of,
+            has_equal_racks: members.values().all(|brokers| brokers.len() * members.len() == ring.len()),
+            brokers: vec![Held::default(); ring.len()],
+            racks: vec![Held::default(); members.len()],
+            follows: vec![Vec::new(); ring.len()],
+        })
+    }
+
+    /// Counts a partition. `leader` is `None` if its preferred leader is not in the ring.
+    pub(super) fn add(&mut self, leader: Option<usize>, followers: &[usize]) {
+        for &at in leader.iter().chain(followers) {
+            self.brokers[at].replicas += 1;
+            self.racks[self.rack_of[at]].replicas += 1;
+        }
+        let Some(leader) = leader else { return };
+        self.brokers[leader].leaders += 1;
+        self.racks[self.rack_of[leader]].leaders += 1;
+        self.follows[leader].resize(self.brokers.len(), Follows::default());
+        for (rank, &at) in followers.iter().enumerate() {
+            self.follows[leader][at].anywhere += 1;
+            self.follows[leader][at].first += u32::from(rank == 0);
+        }
+    }
+
+    /// The next preferred leader. Among equals, the first from `start` on.
+    pub(super) fn leader(&self, start: usize) -> usize {
+        let rank = |at: &usize| {
+            let broker = self.brokers[*at];
+            let rack = self.racks[self.rack_of[*at]];
+            // With unequal racks, these would favour the same brokers in every small topic.
+            (broker.leaders, self.has_equal_racks.then_some((broker.replicas, rack.replicas, rack.leaders)))
+        };
+        (start..self.brokers.len()).chain(0..start).min_by_key(rank).unwrap_or(start)
+    }
+
+    /// Up to `count` followers for `leader`. Among equals, the first of `candidates`.
+    pub(super) fn followers(&self, leader: usize, candidates: &[usize], count: usize) -> Vec<usize> {
+        let follows = |at: usize| self.follows[leader].get(at).copied().unwrap_or_default();
+        let mut in_rack = vec![0; self.racks.len()];
+        in_rack[self.rack_of[leader]] = 1;
+        let mut is_chosen = vec![false; self.brokers.len()];
+        for _ in 0..count {
+            let rank = |at: &usize| {
+                let broker = self.brokers[*at];
+                let rack = self.rack_of[*at];
+                let rack_replicas = self.has_equal_racks.then_some(self.racks[rack].replicas);
+                // A broker that has yet to lead in this round gets its next replica as a leader.
+                (in_rack[rack], broker.replicas, rack_replicas, Reverse(broker.leaders), follows(*at).anywhere)
+            };
+            let Some(best) = candidates.iter().copied().filter(|at| !is_chosen[*at]).min_by_key(rank) else { break };
+            is_chosen[best] = true;
+            in_rack[self.rack_of[best]] += 1;
+        }
+        let mut chosen: Vec<usize> = candidates.iter().copied().filter(|at| is_chosen[*at]).collect();
+        chosen.sort_by_key(|at| (self.rack_of[*at] == self.rack_of[leader], follows(*at).first));
+        chosen
+    }
+}
