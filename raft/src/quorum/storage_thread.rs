@@ -216,8 +216,18 @@ impl StorageThread {
 
     /// Writes `batch` and waits for it.
     pub(crate) async fn write(&self, batch: Vec<LogWrite>, durability: Durability) -> Result<(), QuorumStorageError> {
+        self.write_reserved(self.reserve().await?, batch, durability).await
+    }
+
+    /// Like [`Self::write`], but queues `batch` before it first yields.
+    pub(crate) async fn write_reserved(
+        &self,
+        place: Place<'_>,
+        batch: Vec<LogWrite>,
+        durability: Durability,
+    ) -> Result<(), QuorumStorageError> {
         let (tx, rx) = oneshot::channel();
-        self.reserve().await?.write(batch, durability, move |result| drop(tx.send(result)));
+        place.write(batch, durability, move |result| drop(tx.send(result)));
         self.unless_abandoned(rx).await?.map_err(|_| closed())?
     }
 
