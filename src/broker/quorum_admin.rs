@@ -25,6 +25,8 @@ const ELECTION_MAX: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(200);
 /// A voter that responds more slowly cannot take part in an election either.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// How long a voter that is added again may take to report its identity.
+const IDENTIFY_MAX: Duration = Duration::from_secs(20);
 /// What the controller answers when nothing had to be done.
 const KEPT: &[u8] = &[1];
 
@@ -147,7 +149,9 @@ impl QuorumAdmin {
 
     /// Polls every voter for its state.
     pub async fn voters(&self) -> BTreeMap<NodeId, VoterState> {
-        let Some(metadata) = self.metadata.get() else { return BTreeMap::new() };
+        if self.metadata.get().is_none() {
+            return BTreeMap::new();
+        }
         let image = self.metadata.image();
         let known = image.cluster.voters().iter();
         let mut members: Vec<(NodeId, Option<QuorumNodeId>, QuorumNode)> =
@@ -157,15 +161,17 @@ impl QuorumAdmin {
             members = self.listed.load().iter().map(|(id, node)| (*id, None, node.clone())).collect();
         }
         let asked = members.into_iter().map(|(node, expected, address)| async move {
-            let report = match metadata {
-                LocalMetadata::Voter { quorum, .. } if node == self.me => {
-                    Some(quorum.formation().borrow().report.clone())
-                }
-                _ => timeout(ANSWER_MAX, metadata.identify(node, &address)).await.ok().flatten(),
-            };
+            let report = self.report_of(node, &address).await;
             (node, state(expected, report.as_ref()))
         });
         join_all(asked).await.into_iter().collect()
+    }
+
+    async fn report_of(&self, node: NodeId, address: &QuorumNode) -> Option<Report> {
+        match self.metadata.get()? {
+            LocalMetadata::Voter { quorum, .. } if node == self.me => Some(quorum.formation().borrow().report.clone()),
+            metadata => timeout(ANSWER_MAX, metadata.identify(node, address)).await.ok().flatten(),
+        }
     }
 
     /// Probes `nodes` concurrently and returns those that do not respond.
@@ -181,7 +187,7 @@ impl QuorumAdmin {
     /// Changes the voters, retrying across controller failovers.
     pub async fn change_voters(&self, change: VoterChange) -> Result<Changed, QuorumChangeError> {
         let began = Instant::now();
-        let was_voter = self.metadata.image().cluster.voters().iter().any(|voter| change.names(voter.id));
+        let before = self.metadata.image().cluster.voters().iter().find(|voter| change.names(voter.id)).cloned();
         let (mut was_tried, mut without_controller) = (false, began);
         loop {
             match self.try_to_change(&change).await {
@@ -192,9 +198,15 @@ impl QuorumAdmin {
                 Err(QuorumChangeError::NoController(_)) if without_controller.elapsed() < ELECTION_MAX => {
                     sleep(RETRY).await;
                 }
-                // An earlier attempt succeeded, but its response was lost.
-                Ok(_) if was_tried => return Ok(Changed::Done),
-                Err(QuorumChangeError::NoVoter(_)) if was_tried && was_voter => return Ok(Changed::Done),
+                // An earlier attempt succeeded and its response was lost, unless the node still has
+                // the identity and the address with which it voted before.
+                Ok(Changed::NotNeeded) if was_tried => {
+                    let Some(voter) = before else { return Ok(Changed::Done) };
+                    let report = self.report_of(change.node(), &QuorumNode { address: voter.address }).await;
+                    let is_same = report.is_some_and(|report| report.id == voter.id);
+                    return Ok(if is_same { Changed::NotNeeded } else { Changed::Done });
+                }
+                Err(QuorumChangeError::NoVoter(_)) if was_tried && before.is_some() => return Ok(Changed::Done),
                 outcome => return outcome,
             }
         }
@@ -342,7 +354,18 @@ impl QuorumAdmin {
         place: QuorumNode,
     ) -> Result<bool, QuorumChangeError> {
         let node = asked.node_id;
-        let Some(report) = quorum.identify(node, &place).await else { return Err(no_answer(node, &place.address)) };
+        // Only the node knows whether it still has the listed directory, so even a voter must
+        // respond. A busy one may miss a request.
+        let change = VoterChange::Add(asked, None);
+        let is_listed = quorum.image().cluster.voters().iter().any(|voter| change.names(voter.id));
+        let began = Instant::now();
+        let report = loop {
+            match quorum.identify(node, &place).await {
+                Some(report) => break report,
+                None if is_listed && began.elapsed() < IDENTIFY_MAX => sleep(RETRY).await,
+                None => return Err(no_answer(node, &place.address)),
+            }
+        };
         if asked.directory_id != DirectoryId::NONE && report.id != asked {
             let why = format!("the node at {} is {}, not {asked}", place.address, report.id);
             return Err(QuorumChangeError::Failed(why));

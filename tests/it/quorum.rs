@@ -1,5 +1,6 @@
 //! The metadata quorum on real processes: how it comes into being, what it needs, and how a wiped voter comes back.
 
+mod repeated_add;
 mod rollbacks;
 
 use crate::harness::{Cluster, Role, agent, expected, free_ports};
