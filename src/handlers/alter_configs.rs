@@ -2,8 +2,7 @@
 
 use super::Handlers;
 use super::config_changes::{
-    OFFSETS_POLICY, Refusal, Wanted, change, check_group_bounds, check_offsets_policy, invalid, is_offsets_topic,
-    no_value,
+    OFFSETS_POLICY, Refusal, Wanted, change, check_offsets_policy, check_on_broker, invalid, is_offsets_topic, no_value,
 };
 use super::context::RequestContext;
 use rookery_protocol::messages::alter_configs::{AlterConfigsResource, AlterConfigsResourceResponse};
@@ -46,8 +45,8 @@ fn configs(handlers: &Handlers, resource: &AlterConfigsResource) -> Result<BTree
         let policy = configs.entry(OFFSETS_POLICY.0.to_owned()).or_insert_with(|| OFFSETS_POLICY.1.to_owned());
         check_offsets_policy(Some(policy)).map_err(|(code, why)| (code, why.to_owned()))?;
     }
-    let values: Vec<_> =
-        GROUP_CONFIGS.iter().map(|def| (def.name, configs.get(def.name).map(String::as_str))).collect();
-    check_group_bounds(handlers, resource.resource_type, &resource.resource_name, &values)?;
+    let set = configs.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
+    let deleted = GROUP_CONFIGS.iter().filter(|def| !configs.contains_key(def.name)).map(|def| (def.name, None));
+    check_on_broker(handlers, resource.resource_type, &resource.resource_name, set.chain(deleted))?;
     Ok(configs)
 }

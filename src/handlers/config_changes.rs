@@ -6,6 +6,7 @@ use super::Handlers;
 use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
 use super::request::bounded_timeout;
+use rookery_base::config::{ServerConfig, definitions};
 use rookery_broker::ChannelError;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -13,8 +14,8 @@ use rookery_protocol::topics::{GROUP_METADATA_TOPIC, is_legal_topic_name};
 use rookery_raft::controller::{
     CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
 };
+use rookery_raft::image::config_def::CORDONED_LOG_DIRS;
 use rookery_raft::record::{ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel};
-use rookery_share::policy::{OFFSET_RESET, OffsetReset};
 use std::collections::BTreeMap;
 
 // The requests have no time-out of their own; clients wait 30 s or more.
@@ -39,23 +40,52 @@ pub fn check_offsets_policy(value: Option<&str>) -> Result<(), (ErrorCode, &'sta
     }
 }
 
-/// Refuses group configs outside this broker's bounds. `None` deletes a value.
-pub fn check_group_bounds(
+/// The checks that need this broker's settings; the controller makes the others. `None` deletes a
+/// value. A value that is already stored passes, because AlterConfigs has to repeat it.
+pub fn check_on_broker<'c>(
     handlers: &Handlers,
     resource_type: i8,
     name: &str,
-    changes: &[(&str, Option<&str>)],
+    changes: impl Iterator<Item = (&'c str, Option<&'c str>)>,
 ) -> Result<(), Refusal> {
-    if u8::try_from(resource_type).ok().and_then(ConfigResourceType::from_id) != Some(ConfigResourceType::Group) {
+    let Some(kind) = u8::try_from(resource_type).ok().and_then(ConfigResourceType::from_id) else { return Ok(()) };
+    let image = handlers.broker.image();
+    let stored = image.configs.of(&ConfigResource { kind, name: name.to_owned() });
+    let mut changes =
+        changes.filter(|(config, value)| stored.and_then(|set| set.get(*config)).map(String::as_str) != *value);
+    match kind {
+        ConfigResourceType::Group => {
+            let checked =
+                handlers.groups.protocol_configs().validate_changes(&image, name, &changes.collect::<Vec<_>>());
+            checked.map_err(|why| (ErrorCode::InvalidConfig, why))
+        }
+        ConfigResourceType::Broker => changes.try_for_each(|(config, value)| {
+            value.map_or(Ok(()), |value| check_broker_config(&handlers.broker.config, config, value.trim()))
+        }),
+        ConfigResourceType::Topic | ConfigResourceType::ClientMetrics => Ok(()),
+    }
+}
+
+fn check_broker_config(config: &ServerConfig, name: &str, value: &str) -> Result<(), Refusal> {
+    if name == CORDONED_LOG_DIRS && !value.is_empty() {
+        let directories = config.log_dirs();
+        let is_own =
+            |item: &str| item == "*" || std::path::absolute(item).is_ok_and(|path| directories.contains(&path));
+        if !value.split(',').map(str::trim).all(is_own) {
+            return invalid(&format!("Invalid value for configuration {name}: must be `*` or entries of log.dirs"));
+        }
+    }
+    let of_listener = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
+    let plain = of_listener.map_or(name, |(_, plain)| plain);
+    if definitions::find(plain).is_none_or(|def| def.is_dynamic) {
         return Ok(());
     }
-    if let Some((_, Some(value))) = changes.iter().find(|(config, _)| *config == OFFSET_RESET)
-        && OffsetReset::parse(value).is_none()
-    {
-        tracing::warn!(group = ?name, "{OFFSET_RESET} has an invalid value, which acts as earliest");
-    }
-    let checked = handlers.groups.protocol_configs().validate_changes(&handlers.broker.image(), name, changes);
-    checked.map_err(|why| (ErrorCode::InvalidConfig, why))
+    let remedy = if ["ssl.keystore.", "ssl.truststore.", "ssl.key."].iter().any(|prefix| plain.starts_with(prefix)) {
+        "To renew a certificate, replace the file: the broker reloads it without a config change"
+    } else {
+        "Change the node's settings and restart it"
+    };
+    invalid(&format!("Cannot update these configs dynamically: [{name}]. {remedy}."))
 }
 
 /// One resource of a request.

@@ -3,6 +3,7 @@
 use super::Handlers;
 use super::config_changes::{OFFSETS_POLICY, check_offsets_policy};
 use super::context::RequestContext;
+use super::effective_configs;
 use super::errors::{channel_code, controller_code};
 use super::request::{bounded_timeout, named_twice, source_number};
 use super::throttling::mutations::{EXCEEDED, MutationQuota};
@@ -121,14 +122,16 @@ fn refused(topic: &CreatableTopic, error: ErrorCode, message: &str) -> Creatable
 fn created(handlers: &Handlers, topic: &CreatableTopic, new: &NewTopic, made: &TopicCreated) -> CreatableTopicResult {
     let image = handlers.broker.image();
     let effective = &handlers.broker.config.topic_configs;
+    let replicas = usize::try_from(made.replication_factor).unwrap_or(1);
     let configs = TOPIC_CONFIGS.iter().map(|def| {
         // The image here may not have the topic yet, so what it was created with is taken from the request.
         let own = new.configs.get(def.name).and_then(Option::as_deref);
         let own = own.map(|value| SourcedValue { source: ConfigSource::Topic, name: def.name, value });
         let found = own.or_else(|| effective.values(&image, &topic.name, def).next());
+        let applied = found.and_then(|found| effective_configs::of_topic(&image, &topic.name, replicas, &found));
         CreatableTopicConfigs {
             name: def.name.into(),
-            value: found.map(|found| SmolStr::new(def.normalize(found.value))),
+            value: applied.or_else(|| found.map(|found| def.normalize(found.value))).map(SmolStr::new),
             config_source: found.map_or(-1, |found| source_number(found.source)),
             ..Default::default()
         }

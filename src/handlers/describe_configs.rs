@@ -4,6 +4,7 @@ use super::Handlers;
 use super::broker_loggers::{self, BROKER_LOGGER};
 use super::config_changes::{Refusal, invalid};
 use super::context::RequestContext;
+use super::effective_configs;
 use super::request::source_number;
 use rookery_base::config::{Source, definitions};
 use rookery_base::secret::without_url_credentials;
@@ -15,7 +16,10 @@ use rookery_protocol::messages::describe_configs::{
 use rookery_protocol::messages::{ApiKey, DescribeConfigsRequest, DescribeConfigsResponse};
 use rookery_protocol::topics::is_legal_topic_name;
 use rookery_raft::image::MetadataImage;
-use rookery_raft::image::config_def::{ConfigDef, ConfigType, GROUP_CONFIGS, TOPIC_CONFIGS, is_cluster_wide};
+use rookery_raft::image::config_def::{
+    CORDONED_LOG_DIRS, ConfigDef, ConfigType, FOLLOWER_THROTTLED_RATE, GROUP_CONFIGS, TOPIC_CONFIGS,
+    topic_config_of_broker_config,
+};
 use rookery_raft::image::topic_configs::{ConfigSource, SourcedValue, TopicConfigs};
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use std::collections::BTreeMap;
@@ -24,6 +28,10 @@ use std::collections::BTreeMap;
 const BROKER_LOGGER_CONFIG: i8 = 6;
 const CLIENT_METRICS_CONFIG: i8 = 7;
 const GROUP_CONFIG: i8 = 8;
+
+/// Kafka describes these only while they are set, and tools wait for them to disappear.
+const THROTTLES: [&str; 3] =
+    [FOLLOWER_THROTTLED_RATE, "leader.replication.throttled.rate", "replica.alter.log.dirs.io.max.bytes.per.second"];
 
 pub async fn handle(
     handlers: &Handlers,
@@ -58,6 +66,8 @@ pub async fn handle(
                 described_so_far += configs.len();
                 result.configs = configs
                     .into_iter()
+                    // A client that requests documentation lists what can be set.
+                    .filter(|described| request.include_documentation || !described.is_unset_throttle())
                     .map(|Described { def, mut config }| {
                         if !request.include_synonyms {
                             config.synonyms.clear();
@@ -84,6 +94,21 @@ struct Described {
     config: DescribeConfigsResourceResult,
 }
 
+impl Described {
+    fn is_unset_throttle(&self) -> bool {
+        self.config.config_source == source_number(ConfigSource::Default)
+            && THROTTLES.contains(&self.config.name.as_str())
+    }
+
+    /// The synonyms keep the configured values.
+    fn with_effective(mut self, value: Option<String>) -> Self {
+        if let Some(value) = value {
+            self.config.value = Some(value.into());
+        }
+        self
+    }
+}
+
 type Outcome = Result<Vec<Described>, Refusal>;
 
 /// No keys are all keys.
@@ -93,18 +118,24 @@ fn is_asked(resource: &DescribeConfigsResource, name: &str) -> bool {
 
 fn topic(configs: &TopicConfigs, image: &MetadataImage, resource: &DescribeConfigsResource) -> Outcome {
     let name = resource.resource_name.as_str();
-    if image.topics.by_name(name).is_none() {
+    let Some(topic) = image.topics.by_name(name) else {
         let is_legal = is_legal_topic_name(name);
         let error = if is_legal { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::InvalidTopicException };
         return Err((error, error.message().to_owned()));
-    }
-    let asked = TOPIC_CONFIGS.iter().filter(|def| is_asked(resource, def.name));
-    Ok(asked.map(|def| entry(def, def.name, &configs.values(image, name, def).collect::<Vec<_>>())).collect())
+    };
+    let replicas = effective_configs::replication_factor(topic);
+    let described = TOPIC_CONFIGS.iter().filter(|def| is_asked(resource, def.name)).map(|def| {
+        let values: Vec<_> = configs.values(image, name, def).collect();
+        let effective = values.first().and_then(|first| effective_configs::of_topic(image, name, replicas, first));
+        entry(def, def.name, &values).with_effective(effective)
+    });
+    Ok(described.collect())
 }
 
 fn broker(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigsResource) -> Outcome {
     let name = resource.resource_name.as_str();
-    let me = handlers.broker.config.node_id;
+    let config = &handlers.broker.config;
+    let me = config.node_id;
     if !name.is_empty() && name.parse() != Ok(me.0) {
         return invalid(&match name.parse::<i32>() {
             Ok(_) => format!("Unexpected broker id, expected {me} or empty string, but received {name}"),
@@ -123,10 +154,18 @@ fn broker(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigs
     } else {
         dynamic(ConfigResource::broker(me), ConfigSource::DynamicBroker);
         dynamic(ConfigResource::cluster(), ConfigSource::DynamicCluster);
-        for (name, value, source) in handlers.broker.config.settings.iter() {
-            match definitions::find(name) {
-                // What the cluster decides is never a node's own, whatever its settings say.
-                Some(def) if is_cluster_wide(name) => put(name, def.default, ConfigSource::Default),
+        for (name, value, source) in config.settings.iter() {
+            match topic_config_of_broker_config(name) {
+                // As a topic inherits it: `log.retention.hours` counts, and a node's own value of a
+                // cluster-wide config does not.
+                Some(def) => {
+                    let inherited = config.topic_configs.values(image, "", def);
+                    for found in inherited.filter(|found| found.source >= ConfigSource::StaticBroker) {
+                        put(name, found.value, found.source);
+                    }
+                }
+                // It has no effect as a static setting.
+                _ if name == CORDONED_LOG_DIRS => put(name, "", ConfigSource::Default),
                 _ if *source == Source::Default => put(name, value, ConfigSource::Default),
                 _ => put(name, value, ConfigSource::StaticBroker),
             }
@@ -134,7 +173,8 @@ fn broker(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigs
     }
     let configs = values.into_iter().filter(|(name, _)| is_asked(resource, name)).filter_map(|(name, values)| {
         let def = definitions::find(name)?;
-        let mut described = entry(def, name, &values);
+        let mut described =
+            entry(def, name, &values).with_effective(effective_configs::of_broker(config, image, values.first()?));
         described.config.read_only = !def.is_dynamic;
         Some(described)
     });
@@ -172,7 +212,8 @@ fn group(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigsR
                 DescribeConfigsSynonym { name: def.name.into(), value: Some(own.into()), source: GROUP_CONFIG };
             config.synonyms = vec![synonym];
         }
-        described
+        let group = resource.resource_name.as_str();
+        described.with_effective(effective_configs::of_group(handlers.groups.protocol_configs(), image, group, def))
     });
     Ok(configs.collect())
 }

@@ -3,7 +3,7 @@
 use super::Handlers;
 use super::broker_loggers::{self, BROKER_LOGGER};
 use super::config_changes::{
-    OFFSETS_POLICY, Refusal, Wanted, change, check_group_bounds, check_offsets_policy, code_and_message, invalid,
+    OFFSETS_POLICY, Refusal, Wanted, change, check_offsets_policy, check_on_broker, code_and_message, invalid,
     is_offsets_topic, no_value, repeated,
 };
 use super::context::RequestContext;
@@ -47,11 +47,11 @@ pub async fn handle(
 fn bounded_changes(handlers: &Handlers, resource: &AlterConfigsResource) -> Result<Vec<ConfigChange>, Refusal> {
     let changes = changes(resource)?;
     let values = changes.iter().filter_map(|change| match &change.op {
-        ConfigOp::Set(value) => Some((change.name.as_str(), Some(value.as_str()))),
+        ConfigOp::Set(value) | ConfigOp::Append(value) => Some((change.name.as_str(), Some(value.as_str()))),
         ConfigOp::Delete => Some((change.name.as_str(), None)),
-        ConfigOp::Append(_) | ConfigOp::Subtract(_) => None,
+        ConfigOp::Subtract(_) => None,
     });
-    check_group_bounds(handlers, resource.resource_type, &resource.resource_name, &values.collect::<Vec<_>>())?;
+    check_on_broker(handlers, resource.resource_type, &resource.resource_name, values)?;
     Ok(changes)
 }
 

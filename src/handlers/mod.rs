@@ -12,6 +12,7 @@
 //! | `throttling/`, `auditing/` | charges quotas; records administrative requests |
 //! | `memory.rs` | the memory that requests and responses may hold |
 //! | `produce.rs`, `fetch.rs`, … | one handler each; they never import each other |
+//! | `effective_configs.rs` | the described values that differ from the configured ones |
 //! | `produce_config.rs`, `record_validation.rs` | typed topic configs, and the checks they set |
 //! | `transactions.rs` | the feature gate of transactions, and the verification of writes |
 //! | `produce_verification.rs` | verifies transactional batches with their coordinator |
@@ -40,7 +41,8 @@
 //! 2. In `apis.rs`, move it from `unsupported` to `deferred`, or to `in_order` if it changes the
 //!    session or a pipelined Produce must not overtake it. Give it a rule in
 //!    `authorization/table.rs`, and a case in `tests/it/authorization`.
-//! 3. Advertise its versions in [`rookery_protocol::versions::APIS`].
+//! 3. Advertise its versions in [`rookery_protocol::versions::APIS`], and list its error codes in
+//!    `net/error_codes.rs`.
 //! 4. If it changes nothing, add it to `only_reads` in `memory.rs`.
 //! 5. Send it in `tests.rs`, which fails until every advertised version is covered, and regenerate
 //!    `docs/reference/compatibility.md` (see `src/compatibility.rs`).
@@ -105,6 +107,7 @@ mod describe_topic_partitions;
 mod describe_transactions;
 mod describe_user_scram_credentials;
 mod dispatch;
+mod effective_configs;
 mod elect_leaders;
 mod end_txn;
 mod endpoints;

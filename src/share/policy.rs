@@ -2,10 +2,9 @@
 
 use rookery_coordinator::group::ProtocolConfigs;
 use rookery_raft::image::MetadataImage;
+pub use rookery_raft::image::config_def::{OFFSET_RESET, OffsetReset};
 use rookery_raft::record::{ConfigResource, ConfigResourceType, FeatureLevel};
 
-/// The name of the config that [`OffsetReset`] parses.
-pub const OFFSET_RESET: &str = "share.auto.offset.reset";
 /// Jitter lengthens a backoff by up to this fraction.
 const JITTER: f64 = 0.2;
 /// The default and maximum of waiting records in brokers that lack `metadata.version` 7.
@@ -49,15 +48,6 @@ pub struct Backoff {
     pub multiplier: f64,
 }
 
-/// Where a share-partition without stored state starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OffsetReset {
-    Earliest,
-    Latest,
-    /// This many milliseconds before the first fetch (KIP-1106).
-    ByDuration(i64),
-}
-
 impl SharePolicy {
     /// The group's configs, with this broker's defaults and within its bounds.
     pub fn resolve(configs: &ProtocolConfigs, image: &MetadataImage, group_id: &str) -> Self {
@@ -81,7 +71,7 @@ impl SharePolicy {
             delivery_limit: bounded("share.delivery.count.limit") as i16,
             renew_enabled: flag("share.renew.acknowledge.enable"),
             read_committed: text("share.isolation.level") == "read_committed",
-            // Any text has always been accepted here. The earliest offset skips no record.
+            // Releases up to 0.3.0 stored any text. The earliest offset skips no record.
             offset_reset: offset_reset.map(|value| OffsetReset::parse(value).unwrap_or(OffsetReset::Earliest)),
             dead_letter: (!topic.is_empty()).then(|| DeadLetterPolicy {
                 topic: topic.to_owned(),
@@ -111,35 +101,6 @@ impl Backoff {
         let base = self.initial_ms as f64 * self.multiplier.powi(i32::from(delivery_count) - 1);
         ((base * (1.0 + JITTER * random)).ceil() as i64).min(self.max_ms)
     }
-}
-
-impl OffsetReset {
-    /// Parses a value of [`OFFSET_RESET`].
-    pub fn parse(value: &str) -> Option<Self> {
-        match value.trim().to_ascii_lowercase().as_str() {
-            "earliest" => Some(Self::Earliest),
-            "latest" => Some(Self::Latest),
-            other => iso_duration_ms(other.strip_prefix("by_duration:")?).map(Self::ByDuration),
-        }
-    }
-}
-
-/// Parses an ISO 8601 duration of the form `PnDTnHnMn.nS`, in lower case.
-fn iso_duration_ms(text: &str) -> Option<i64> {
-    let text = text.strip_prefix('p').filter(|rest| !rest.is_empty() && !rest.ends_with('t'))?;
-    let (date, time) = text.split_once('t').unwrap_or((text, ""));
-    let sum = |mut rest: &str, units: &[(char, f64)]| {
-        let mut total = 0.0;
-        for &(unit, unit_ms) in units {
-            let Some((number, after)) = rest.split_once(unit) else { continue };
-            let is_plain = number.chars().all(|c| c.is_ascii_digit() || (c == '.' && unit == 's'));
-            total += number.parse::<f64>().ok().filter(|_| is_plain)? * unit_ms;
-            rest = after;
-        }
-        rest.is_empty().then_some(total)
-    };
-    let days = sum(date, &[('d', 86_400_000.0)])?;
-    Some((days + sum(time, &[('h', 3_600_000.0), ('m', 60_000.0), ('s', 1_000.0)])?).round() as i64)
 }
 
 #[cfg(test)]
@@ -179,6 +140,10 @@ mod tests {
             ("share.record.lock.duration.ms", "1000"),
             (OFFSET_RESET, "oldest"),
         ];
+        assert!(configure(&mut cluster, &set).unwrap_err().contains(OFFSET_RESET));
+        // Once it is stored, the invalid value blocks no other change.
+        let resource = ConfigResource { kind: ConfigResourceType::Group, name: "g".into() };
+        cluster.replay(&[MetadataRecord::Config { resource, name: OFFSET_RESET.into(), value: Some("oldest".into()) }]);
         configure(&mut cluster, &set).unwrap();
         let broker = ProtocolConfigs::new(NodeId(1), [("group.share.delivery.count.limit", "7")]);
         let expected = SharePolicy {
@@ -238,16 +203,5 @@ mod tests {
         let backoff = Backoff { initial_ms: 100, max_ms: 1_000, multiplier: 3.0 };
         assert_eq!([1, 2, 3, 4, i16::MAX].map(|count| backoff.delay_ms(count, 0.0)), [100, 300, 900, 1_000, 1_000]);
         assert_eq!([1, 3].map(|count| backoff.delay_ms(count, 0.99)), [120, 1_000]);
-    }
-
-    #[test]
-    fn reset_durations_are_iso_8601() {
-        let parse = |duration: &str| OffsetReset::parse(&format!("by_duration:{duration}"));
-        for (duration, ms) in [("P2D", 172_800_000), ("PT1H30M", 5_400_000), ("p1dt0.25s", 86_400_250)] {
-            assert_eq!(parse(duration), Some(OffsetReset::ByDuration(ms)), "{duration}");
-        }
-        for duration in ["", "P", "PT", "P1H", "PT-1S", "PT1S1M", "PT1.5H", "PT1e3S", "1h"] {
-            assert_eq!(parse(duration), None, "{duration}");
-        }
     }
 }

@@ -24,8 +24,7 @@ fn start(log_format: &str) -> Cluster {
     cluster.rookery(&["topic", "create", "t", "--partitions", "1"], "");
     cluster.produce("t", 0..1);
     cluster.rookery(&["group", "reset", TEXT, "t", "--to", "earliest"], "");
-    cluster
-        .rookery(&["config", "set", "broker", "all", &format!("errors.deadletterqueue.topic.name.prefix={TEXT}")], "");
+    cluster.rookery(&["config", "set", "group", "g", &format!("streams.rack.aware.assignment.tags={TEXT}")], "");
     let join = JoinGroupRequest {
         group_id: TEXT.into(),
         group_instance_id: Some(TEXT.into()),
@@ -56,7 +55,7 @@ fn commands_metrics_and_the_log_escape_text_from_clients() {
         (&["group", "describe", TEXT, &http], 0),
         (&["why", "group", TEXT, &http], 0),
         (&["events", &http], 0),
-        (&["config", "get", "broker", "all", &kafka], 0),
+        (&["config", "get", "group", "g", &kafka], 0),
         (&["config", "get", "group", TEXT, &kafka], 0),
         (&["config", "set", "topic", "t", &format!("retention.ms={TEXT}"), &kafka], 1),
         (&["group", "reset", TEXT, "t", "--to=latest", "--dry-run", &kafka], 0),

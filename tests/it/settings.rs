@@ -1,6 +1,8 @@
 //! Settings that are defaults of topics' configs: a node's own, and those that the cluster decides. Configs change while
 //! it runs.
 
+mod values;
+
 use crate::harness::{Cluster, Role, ask, expected};
 use rookery_protocol::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
 use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};

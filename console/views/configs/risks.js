@@ -14,7 +14,7 @@ export function riskOf(name, before, after) {
     after.toLowerCase().includes(word) && !before.toLowerCase().includes(word);
   const shrinks = limit(after) < limit(before);
   const amount = withUnit(name, after) ?? after;
-  // The reported values ignore log.retention.hours and may differ by broker, so none is trusted.
+  // The reported values may differ by broker, so none is trusted.
   if (name.startsWith("log.retention.")) {
     return "Topics without their own retention will permanently delete the records beyond the new limit.";
   }

@@ -9,6 +9,8 @@ use std::ops::RangeInclusive;
 
 const MIN_LAG: &str = "log.cleaner.min.compaction.lag.ms";
 const MAX_LAG: &str = "log.cleaner.max.compaction.lag.ms";
+const SELECTOR: &str = "replica.selector.class";
+const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 const USABLE: &[(&str, RangeInclusive<i64>)] = &[
     ("broker.session.timeout.ms", 100..=i64::MAX),
@@ -41,6 +43,7 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
     super::formerly_ignored::reset_invalid(s);
     super::group_protocols::adjust(s)?;
     check_compaction_lags(s);
+    check_replica_selector(s);
     // A session must survive two lost heartbeats.
     let session: i64 = s.number("broker.session.timeout.ms")?;
     clamp(s, "broker.heartbeat.interval.ms", &(10..=session / 3))
@@ -53,6 +56,14 @@ fn check_compaction_lags(s: &mut Settings) {
         && min > max
     {
         s.warn(format!("{MIN_LAG} ({min}) exceeds {MAX_LAG} ({max}); the minimum takes precedence"));
+    }
+}
+
+/// A mistyped class turns follower fetching off. Earlier releases started with it.
+fn check_replica_selector(s: &mut Settings) {
+    if !matches!(s.text(SELECTOR), "" | "leader" | RACK_AWARE_SELECTOR) {
+        s.warn(format!("{SELECTOR} is neither `leader` nor {RACK_AWARE_SELECTOR}; this node uses `leader`"));
+        s.replace(SELECTOR, "leader");
     }
 }
 
@@ -95,6 +106,15 @@ mod tests {
                 apply(&mut settings).unwrap();
                 assert_eq!(settings.number::<i64>(name).is_ok(), is_reset, "{name}");
             }
+        }
+    }
+
+    #[test]
+    fn a_mistyped_replica_selector_gets_a_warning() {
+        for (given, used, warnings) in [("RackAware", "leader", 1), ("leader", "leader", 0), ("", "", 0)] {
+            let mut settings = Settings::of(&[(SELECTOR, given)]);
+            apply(&mut settings).unwrap();
+            assert_eq!((settings.text(SELECTOR), settings.warnings().len()), (used, warnings));
         }
     }
 

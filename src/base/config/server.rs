@@ -277,7 +277,7 @@ fn topic_defaults(s: &Settings) -> Result<BTreeMap<&'static str, String>, Config
     }
     // Kafka's older units of the same setting; the finest that is set counts.
     for (name, unit_ms) in [("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)] {
-        if !s.text(name).is_empty() {
+        if s.is_set(name) && !s.text(name).is_empty() {
             let units: i64 = s.number(name)?;
             let ms = if units < 0 { -1 } else { units * unit_ms };
             set.entry("log.retention.ms").or_insert(ms.to_string());

@@ -14,7 +14,7 @@ use rookery_client::check;
 use rookery_client::configs::{alter, describe, of_group};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
-use rookery_raft::image::config_def::definition;
+use rookery_raft::image::config_def::{definition, validate};
 use rookery_raft::mirror::{CoordinatorChange, CopiedEntry};
 use rookery_raft::record::ConfigResourceType;
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,7 +104,8 @@ pub async fn copy(run: &MirrorRun, groups: &Groups) -> Result<Vec<MirrorFinding>
     let mut changed = Vec::new();
     for (id, source) in &by_group {
         let owned = owned.remove(id).unwrap_or_default();
-        let (changes, kept) = compare(source, image.configs.of(&of_group(id)).unwrap_or(&Configs::new()), &owned);
+        let (mut changes, kept) = compare(source, image.configs.of(&of_group(id)).unwrap_or(&Configs::new()), &owned);
+        findings.extend(remove_invalid(id, &mut changes));
         for name in kept {
             let message = format!("{name} has another value on this cluster; delete it here to copy the source's");
             findings.push(problem("group", id, message));
@@ -168,9 +169,28 @@ fn compare(source: &Configs, local: &Configs, owned: &BTreeSet<String>) -> (Chan
     (changes, kept)
 }
 
+/// A source of an earlier release can hold an invalid value, which must not block the others.
+fn remove_invalid(group: &str, changes: &mut Changes) -> Vec<MirrorFinding> {
+    let mut findings = Vec::new();
+    changes.retain(|name, value| {
+        let Some(Err(why)) = value.as_ref().map(|value| validate(&of_group(group), name, value)) else { return true };
+        findings.push(problem("group", group, format!("cannot copy a config: {}", printable(why))));
+        false
+    });
+    findings
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_invalid_value_is_reported_and_the_others_are_copied() {
+        let source = [("share.auto.offset.reset", "oldest"), ("share.delivery.count.limit", "3")];
+        let mut changes = Changes::from(source.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))));
+        assert_eq!(remove_invalid("g", &mut changes).len(), 1);
+        assert_eq!(changes.into_keys().collect::<Vec<_>>(), ["share.delivery.count.limit"]);
+    }
 
     #[test]
     fn only_copied_configs_are_changed_or_removed() {

@@ -32,7 +32,7 @@ pub const GROUP_CONFIGS: &[ConfigDef] = &[
     does("rookery.share.retry.backoff.ms", Int(0, INT), "0", "wait before the first redelivery, in milliseconds; 0 disables backoff"),
     does("rookery.share.retry.backoff.multiplier", Double(1.0, 100.0), "2", "factor by which the wait grows with each redelivery"),
     does("share.assignment.interval.ms", Int(0, INT), "1000", "minimum time between two assignments of a large share group, in milliseconds"),
-    does("share.auto.offset.reset", Text, "latest", "where a share group starts: `latest`, `earliest` or `by_duration:PnDTnHnMnS`; any other value acts as `earliest`"),
+    does("share.auto.offset.reset", Text, "latest", "where a share group starts: `latest`, `earliest` or `by_duration:PnDTnHnMnS`, such as `by_duration:PT1H`"),
     does("share.delivery.count.limit", Int(2, 25), "5", "number of deliveries after which a record is archived or dead-lettered"),
     does("share.heartbeat.interval.ms", Int(1, INT), "5000", "heartbeat interval of a share group, in milliseconds"),
     does("share.isolation.level", OneOf(&["read_committed", "read_uncommitted"]), "read_uncommitted", "whether a share group receives the records of open and aborted transactions"),

@@ -11,21 +11,26 @@
 //! It determines which settings a node and the controller accept, what DescribeConfigs returns, and
 //! the content of `docs/reference/settings.md`. Most defaults are Kafka's, but
 //! `min.insync.replicas` is 2, because one copy does not make a write durable. Values are validated
-//! before they enter the log, so readers can trust them.
+//! before they enter the log, but not when it is read: a string that an earlier release stored may
+//! break the rules of `syntax`.
 
 mod balancer;
 mod broker;
 mod group;
 mod kind;
+mod offset_reset;
 mod saved_tails;
 mod slow_disk;
 pub(crate) mod state_limits;
+mod syntax;
 mod topic;
 pub mod units;
 
 pub(crate) use balancer::BALANCER_PREFIX;
 pub use group::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS};
 pub use kind::{ConfigType, address_counts, is_listed_replica};
+#[doc(hidden)]
+pub use offset_reset::{OFFSET_RESET, OffsetReset};
 #[doc(hidden)]
 pub use saved_tails::SAVED_TAIL_RETENTION;
 #[doc(hidden)]
@@ -34,7 +39,7 @@ pub use topic::TOPIC_CONFIGS;
 
 use crate::mirror::READ_ONLY;
 use crate::record::{ConfigResource, ConfigResourceType};
-use crate::schemas::{CONTEXT_NAME, SCHEMAS_TOPIC, VALIDATION_CONFIGS};
+use crate::schemas::{SCHEMAS_TOPIC, VALIDATION_CONFIGS};
 use crate::tiering::REMOTE_STORAGE_ENABLE;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -248,10 +253,8 @@ pub fn validate(resource: &ConfigResource, name: &str, value: &str) -> Result<()
     if is_internal && VALIDATION_CONFIGS.contains(&name) && value != def.default {
         return Err(Config(format!("the internal topic {} cannot have schema validation", resource.name)));
     }
-    if name == CONTEXT_NAME && (value.len() > 255 || value.trim_matches(':').contains([':', '*', '\n'])) {
-        return Err(Config(illegal("must be the name of one context, of at most 255 bytes".to_owned())));
-    }
-    def.kind.check(value).map_err(|why| match resource.kind {
+    let checked = def.kind.check(value).and_then(|()| syntax::check(name, value).map_err(str::to_owned));
+    checked.map_err(|why| match resource.kind {
         ConfigResourceType::Broker => Request(illegal(why)),
         ConfigResourceType::ClientMetrics if def.kind != ConfigType::ClientMatch => Request(illegal(why)),
         _ => Config(illegal(why)),
