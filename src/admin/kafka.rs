@@ -34,15 +34,18 @@ use rookery_raft::image::{BrokerRegistration, MetadataImage};
 use rookery_raft::record::{ConfigResource, ConfigResourceType, FeatureLevel, Listener, SecurityProtocol};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// Above the time-outs inside requests, below that of a whole HTTP request.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 const CONNECTIONS_MAX: usize = 16;
 /// Of a cluster that does not answer not every broker need be tried.
 const BROKERS_TRIED_MAX: usize = 3;
-/// Covers a failover. A longer outage gets status 503 before clients time out.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
+/// With several log directories, a new leader serves only after a few controller round trips.
+/// Commands wait 10 s for a response.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
+/// Covers a failover. A leader that is missing or unreachable for longer will not be back soon.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(50);
 const DISKS_MAX: Duration = Duration::from_secs(5);
 
@@ -76,15 +79,21 @@ pub struct Kafka {
     origin: Origin,
     brokers: Arc<Brokers>,
     retry_timeout: Duration,
+    outage_timeout: Duration,
 }
 
 impl Kafka {
     pub fn new(origin: Origin, brokers: Arc<Brokers>) -> Self {
-        Self { origin, brokers, retry_timeout: RETRY_TIMEOUT }
+        Self { origin, brokers, retry_timeout: RETRY_TIMEOUT, outage_timeout: OUTAGE_TIMEOUT }
     }
 
     pub fn with_retry_timeout(&self, retry_timeout: Duration) -> Self {
-        Self { origin: self.origin.clone(), brokers: self.brokers.clone(), retry_timeout }
+        Self {
+            origin: self.origin.clone(),
+            brokers: self.brokers.clone(),
+            retry_timeout,
+            outage_timeout: retry_timeout,
+        }
     }
 
     /// For diagnostics, which report a failure instead of waiting for its end.
@@ -105,8 +114,18 @@ impl Kafka {
         topic: Option<&str>,
         attempt: &Attempt<'_, T>,
     ) -> Result<T, ClientError> {
-        let allows = |error: &ClientError| may_retry(repeat, error, topic.is_some_and(|topic| self.knows(topic)));
+        let began = Instant::now();
+        let allows = |error: &ClientError| {
+            self.keeps_waiting(error, began) && may_retry(repeat, error, topic.is_some_and(|topic| self.knows(topic)))
+        };
         self.retries().run(&allows, attempt).await
+    }
+
+    /// Only a leader or a coordinator that is getting ready gets the whole retry timeout.
+    pub fn keeps_waiting(&self, error: &ClientError, began: Instant) -> bool {
+        began.elapsed() < self.outage_timeout
+            || Repeat::IfLeaderChanges.allows(error, true)
+            || matches!(error.kafka(), Some(ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress))
     }
 
     fn knows(&self, topic: &str) -> bool {
@@ -323,7 +342,9 @@ impl Kafka {
         attempt: impl Fn(Leader<'a>) -> F + Sync,
     ) -> Result<T, ClientError> {
         let exists = || self.image().topics.by_name(topic).is_some_and(|topic| topic.partition(partition).is_some());
-        let allows = |error: &ClientError| Repeat::Idempotent.allows(error, exists());
+        let began = Instant::now();
+        let allows =
+            |error: &ClientError| self.keeps_waiting(error, began) && Repeat::Idempotent.allows(error, exists());
         self.retries()
             .run(&allows, &|| {
                 Box::pin(async {

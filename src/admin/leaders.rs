@@ -11,7 +11,7 @@ use rookery_raft::ids::{NodeId, TopicIdPartition, TopicPartition};
 use rookery_raft::image::{MetadataImage, TopicImage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// A result for each partition, by default keyed by its number within one topic.
 pub type PartitionResults<T, K = i32> = BTreeMap<K, Result<T, ClientError>>;
@@ -60,11 +60,13 @@ impl<K: Ord + Clone> ByLeader<K> {
         send: &LeaderRequest<'_, T, K>,
     ) -> PartitionResults<T, K> {
         let mut results = PartitionResults::new();
+        let began = Instant::now();
         loop {
             results.append(&mut self.attempt(&kafka.image(), send).await);
             let image = kafka.image();
             self.0.retain(|key, id| {
-                matches!(results.get(key), Some(Err(error)) if may_retry(repeat, error, image.partition(*id).is_some()))
+                let Some(Err(error)) = results.get(key) else { return false };
+                kafka.keeps_waiting(error, began) && may_retry(repeat, error, image.partition(*id).is_some())
             });
             if self.0.is_empty() || !retries.back_off().await {
                 return results;
@@ -125,7 +127,6 @@ mod tests {
     use parking_lot::Mutex;
     use rookery_testing::scenario::Scenario;
     use std::sync::Arc;
-    use tokio::time::Instant;
 
     fn kafka(scenario: &Scenario) -> Kafka {
         let node = Arc::new(Fake { image: scenario.image.clone(), ..Fake::default() });
@@ -162,6 +163,19 @@ mod tests {
         assert_eq!(ids.map(|id| results[&id].is_ok()), [true, true, true, false]);
         assert_eq!(*sent.lock(), ["healthy", "opening", "stale", "opening", "stale"].map(first_of));
         assert!(began.elapsed() < VIEW_TIMEOUT / 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_is_getting_ready_is_awaited_for_longer_than_a_missing_one() {
+        let mut scenario = Scenario::with_brokers(1);
+        scenario.create("t", &[1]);
+        for (code, seconds) in [(ErrorCode::NotLeaderOrFollower, 8), (ErrorCode::LeaderNotAvailable, 3)] {
+            let send: &LeaderRequest<'_, i64, TopicPartition> =
+                &|_, _| Box::pin(std::future::ready(Err(refused(code))));
+            let began = Instant::now();
+            ByLeader::in_cluster(&scenario.image, [first_of("t")].iter()).request(&kafka(&scenario), send).await;
+            assert_eq!(began.elapsed().as_secs(), seconds);
+        }
     }
 
     #[tokio::test(start_paused = true)]
