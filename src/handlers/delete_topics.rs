@@ -18,7 +18,7 @@ pub async fn handle(
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
     let version = context.version;
-    let asked: Vec<DeleteTopicState> = if version >= 6 {
+    let mut asked: Vec<DeleteTopicState> = if version >= 6 {
         request.topics
     } else {
         let by_name = |name| DeleteTopicState { name: Some(name), ..Default::default() };
@@ -29,10 +29,7 @@ pub async fn handle(
         let responses = asked.iter().map(|t| refused(version, t, code, "Topic deletion is disabled.")).collect();
         return DeleteTopicsResponse { responses, ..Default::default() };
     }
-    let named = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
-    let twice = named_twice(asked.iter().map(named));
-    let is_clear = |t: &DeleteTopicState| t.name.is_some() == t.topic_id.is_nil() && !twice.contains(&named(t));
-    let (asked, unclear): (Vec<_>, Vec<_>) = asked.into_iter().partition(is_clear);
+    let invalid = take_invalid(&mut asked);
     let mut quota = MutationQuota::new(context);
     let image = handlers.broker.image();
     let (asked, throttled): (Vec<_>, Vec<_>) = asked.into_iter().partition(|topic: &DeleteTopicState| {
@@ -43,9 +40,22 @@ pub async fn handle(
         if asked.is_empty() { Vec::new() } else { delete(handlers, version, &asked, request.timeout_ms).await };
     quota.refund_failed(responses.iter().map(|response| response.error_code));
     responses.extend(throttled.iter().map(|topic| refused(version, topic, EXCEEDED, EXCEEDED.message())));
-    let message = "specify each topic once, either by name or by id";
-    responses.extend(unclear.iter().map(|topic| refused(version, topic, ErrorCode::InvalidRequest, message)));
+    responses.extend(invalid);
     DeleteTopicsResponse { responses, ..Default::default() }
+}
+
+/// Removes and refuses duplicates, and entries with both or neither of name and id.
+pub(super) fn take_invalid(topics: &mut Vec<DeleteTopicState>) -> Vec<DeletableTopicResult> {
+    let named = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
+    let twice = named_twice(topics.iter().map(named));
+    let is_clear = |t: &DeleteTopicState| t.name.is_some() == t.topic_id.is_nil() && !twice.contains(&named(t));
+    let refusal = |topic: DeleteTopicState| DeletableTopicResult {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        error_code: ErrorCode::InvalidRequest.code(),
+        error_message: Some("specify each topic once, either by name or by id".into()),
+    };
+    topics.extract_if(.., |topic| !is_clear(topic)).map(refusal).collect()
 }
 
 async fn delete(

@@ -105,6 +105,8 @@ pub(super) fn delete_topics(caller: &Caller<'_>, request: &mut DeleteTopicsReque
         return Ruling::Proceed;
     }
     let mut denied = take_denied(&mut request.topic_names, |name| deletion_refusal_by_name(caller, name));
+    // As in Kafka, an invalid entry is reported before its topic is looked up.
+    denied.extend(crate::handlers::delete_topics::take_invalid(&mut request.topics));
     denied.extend(take_denied(&mut request.topics, |topic| match &topic.name {
         Some(name) => deletion_refusal_by_name(caller, name),
         None => deletion_refusal_by_id(caller, TopicId(topic.topic_id)),
