@@ -44,6 +44,21 @@ nodes; Rookery's nodes use their own protocol.
 As in Kafka, bytes in a string that are not UTF-8 are read as U+FFFD. If such a string then exceeds 32,767 bytes, the
 broker closes the connection, because a response could not repeat it.
 
+### Metadata and error codes
+
+| difference | reason |
+|---|---|
+| Automatic topic creation returns LEADER_NOT_AVAILABLE, or INVALID_REPLICATION_FACTOR if there are too few brokers. \
+Kafka returns UNKNOWN_TOPIC_OR_PARTITION. | The broker waits for the controller, so it knows the result. |
+| Metadata 10 and 11 accept topic ids, and SyncGroup 5 may omit its protocol. | These requests are unambiguous. |
+| Produce 3 gets NOT_LEADER_OR_FOLLOWER for KAFKA_STORAGE_ERROR, and AddPartitionsToTxn 4 gets INVALID_TXN_STATE for \
+TRANSACTION_ABORTABLE. | The protocol adds each code in the next version. |
+| A waiting JoinGroup gets NOT_COORDINATOR when its group migrates or its member joins again. \
+| librdkafka reports Kafka's REBALANCE_IN_PROGRESS to the application. |
+
+A broker repeats a request to the controller after a failover. If the first attempt was committed, CreateTopics reports
+TOPIC_ALREADY_EXISTS for the topic that it has created. Kafka's forwarding can do the same.
+
 ### Produce
 
 | difference | reason |
@@ -82,6 +97,8 @@ above the start offset, if they precede the timely ones. | One delayed record ca
 | A dead letter has the key, value and headers by default. | It can be processed after the original is deleted. |
 | A record waits while its dead-letter topic is unwritable. | Kafka archives it, and the dead letter is lost. |
 | The fetch of a member that holds locks waits at most 250 ms. | franz-go cannot acknowledge while it prefetches. |
+| ShareFetch ignores `BatchSize`, so a response can have fewer, longer acquired ranges. \
+| In Kafka it only divides the same records into ranges. |
 | Responses do not name a new leader. | franz-go would follow an outdated hint to a dead broker, and stay there. |
 | The group configs `rookery.share.*` add [backoff, delays and key order](../develop/queues.md#configs). \
 | Kafka has none. |
@@ -120,6 +137,19 @@ clients. Each limit can be raised ([memory](../operate/memory.md)).
 | producer ids | `producer.state.max.bytes` | idle ids expire early; then NOT_ENOUGH_REPLICAS |
 | transactional ids | `transaction.state.max.bytes` | idle ids expire early; else COORDINATOR_LOAD_IN_PROGRESS |
 | one ListTransactions response | `transaction.state.max.bytes` | POLICY_VIOLATION |
+
+### Configs and features
+
+| difference | reason |
+|---|---|
+| Tools that map `metadata.version` to a Kafka release show level 7 as 3.3-IV3. \
+| The levels describe Rookery's metadata format. ApiVersions lists the supported requests. |
+| A keystore or truststore cannot be altered at run time. | The broker reloads the file when it is replaced. |
+| An unset replication throttle is described, as the largest long, if the request includes documentation. \
+| `rookery config` and the console list every config that can be set. |
+| Default replication factors and `min.insync.replicas` are \
+[described as capped](../operate/configuration.md#described-values). \
+| The same defaults work on one node and on many. |
 
 ### Internal topics
 
@@ -335,6 +365,7 @@ fn difference(key: ApiKey) -> &'static str {
             "with `require_stable`, a broker that is not the coordinator also marks each partition as unstable, \
              because librdkafka retries only then. A repeated partition is returned once, which bounds the response"
         }
+        ApiKey::Metadata => "see [error codes](#metadata-and-error-codes)",
         ApiKey::DescribeGroups => "a repeated group is returned once, which bounds the response",
         ApiKey::CreateTopics | ApiKey::CreatePartitions => "see [internal topics](#internal-topics)",
         ApiKey::AlterReplicaLogDirs => "after a restart of the broker, an unfinished copy starts over",
