@@ -455,6 +455,10 @@ mod switch {
         CaptureUncommittedOffsets,
         /// A restored coordinator serves clients before its import.
         ServeGroupsBeforeImport,
+        /// A coordinator below min ISR applies writes and expires sessions.
+        CoordinateBelowMinIsr,
+        /// A read-only coordinator accepts a heartbeat whose change it does not store.
+        DropHeartbeatChange,
         /// A coordinator imports groups after it has begun to serve clients.
         ImportGroupsLate,
         /// Restored positions are not lowered to the remote end.

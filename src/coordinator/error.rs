@@ -15,7 +15,7 @@ pub enum CoordinatorError {
     /// One commit is too large for the coordinators' buffers, or exceeds `group.state.max.bytes`.
     #[error("no memory for these offsets: commit fewer at a time, delete unused groups, or raise memory.budget")]
     InvalidCommitOffsetSize,
-    /// The new leader still replays its log.
+    /// The coordinator is replaying its log, lacks memory, or is below min ISR. Nothing changed.
     #[error("the coordinator is loading")]
     CoordinatorLoadInProgress,
     /// The log takes no records now, or they did not commit in time; whether they will is not known.

@@ -7,6 +7,12 @@
 //! | loading | [`EventLoop::load`] is given the log, batch by batch; no request is handled | [`EventLoop::loaded`] → active |
 //! | active | requests, timers, appends, high watermarks | [`EventLoop::end`] consumes it |
 //! | stopped | active, but no timer of the shard fires ([`EventLoop::set_standing`]); deadlines of deferred answers do | [`EventLoop::set_standing`] → active |
+//! | read-only | below min ISR: no timer fires, writes are refused | `set_read_only` → active |
+//!
+//! A read-only shard keeps its groups as they are, because no rebalance could finish. Its refusal
+//! is immediate, because a waiting commit delays the heartbeats of its connection. The code is
+//! COORDINATOR_LOAD_IN_PROGRESS: on COORDINATOR_NOT_AVAILABLE, clients drop that connection.
+//! Deadlines are not moved, so an ISR that keeps shrinking does not keep dead members.
 //!
 //! A record's way: *unwritten* (emitted by the shard, in order) → *appending* (handed out by
 //! [`EventLoop::next_append`], one batch at a time, so that order in the log = order of emission) → *in flight*
@@ -20,6 +26,8 @@
 //! - A shard hears with each event whether all that was loaded is committed ([`Output::is_settled`]).
 //! - A deferred answer is given as "yes" only at `committed_sequence >= its sequence`.
 //! - A request that writes is handled only if there is [memory](LoopLimits::memory) for it and for all that is not committed.
+//! - A shard that holds shared memory admits a write only if as much stays free as it then holds.
+//! - A read-only shard fires no timer and admits no write but leaves, so retries add no backlog.
 //! - Every request is answered exactly once: `outstanding` holds those that are not.
 //! - A batch ends only between events, or where the shard allows it ([`Output::allow_split`]).
 //! - An effect that does I/O starts only when all records emitted before it are committed.
@@ -51,6 +59,8 @@ use std::time::Duration;
 
 /// Bytes of records that a shard may have uncommitted whatever the others have: one whose log stands still does not stop them.
 const OWN_BYTES: usize = 16 << 10;
+/// After a read-only period, timers wait as long again, up to this, for refused clients to retry.
+const RETRY_GRACE_MAX: Duration = Duration::from_secs(10);
 
 /// Bounds of one shard.
 #[derive(Debug, Clone)]
@@ -140,6 +150,9 @@ pub struct EventLoop<S: CoordinatorShard> {
     /// (log start, sequence that must be committed before it).
     rewriting: Option<(i64, u64)>,
     unknown_records: u64,
+    read_only_since: Option<Duration>,
+    /// The end of the grace after a read-only period.
+    timers_from: Duration,
     /// Since when the shard's timers do not fire.
     stopped_at: Option<Duration>,
     coordinator_epoch: i32,
@@ -172,6 +185,8 @@ impl<S: CoordinatorShard> EventLoop<S> {
             live: LiveKeys::default(),
             rewriting: None,
             unknown_records: 0,
+            read_only_since: None,
+            timers_from: Duration::ZERO,
             stopped_at: None,
             coordinator_epoch: 0,
             computations: Vec::new(),
@@ -230,8 +245,15 @@ impl<S: CoordinatorShard> EventLoop<S> {
         if brought > total.min(RECORD_BYTES_MAX) {
             return Err(CoordinatorError::InvalidCommitOffsetSize);
         }
+        if self.is_read_only() {
+            return Err(CoordinatorError::CoordinatorLoadInProgress);
+        }
         let needed = (self.uncommitted_bytes + brought).saturating_sub(OWN_BYTES);
-        (needed <= total && self.held.try_grow_to(needed))
+        let limit = match self.held.bytes() {
+            0 => total,
+            held => (total.saturating_sub(self.limits.memory.in_use()) + held) / 2,
+        };
+        (needed <= limit && self.held.try_grow_to(needed))
             .then_some(())
             .ok_or(CoordinatorError::CoordinatorNotAvailable)
     }
@@ -249,9 +271,27 @@ impl<S: CoordinatorShard> EventLoop<S> {
         }
     }
 
-    /// Whether it was told to stand at last.
+    /// The last value of [`set_standing`](Self::set_standing).
     pub fn is_standing(&self) -> bool {
         self.stopped_at.is_none()
+    }
+
+    /// Sets whether the log is below min ISR.
+    pub(crate) fn set_read_only(&mut self, now: Now, is_read_only: bool) {
+        if is_read_only && !planted!(CoordinateBelowMinIsr) {
+            self.read_only_since.get_or_insert(now.monotonic);
+        } else if let Some(since) = self.read_only_since.take() {
+            let grace = now.monotonic.saturating_sub(since).min(RETRY_GRACE_MAX);
+            self.timers_from = self.timers_from.max(now.monotonic + grace);
+        }
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.read_only_since.is_some()
+    }
+
+    pub(crate) fn are_timers_paused(&self) -> bool {
+        !self.is_standing() || self.is_read_only()
     }
 
     /// Handles what is due.
@@ -272,7 +312,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
     }
 
     fn shard_deadline(&self) -> Option<Duration> {
-        self.shard.next_deadline().filter(|_| self.is_standing())
+        self.shard.next_deadline().filter(|_| !self.are_timers_paused()).map(|at| at.max(self.timers_from))
     }
 
     /// The next batch to append, if there is something to write and no append is under way.
@@ -378,8 +418,12 @@ impl<S: CoordinatorShard> EventLoop<S> {
     }
 
     fn run<T>(&mut self, now: Now, event: impl FnOnce(&mut S, &mut Output<S::Change, S::Response>) -> T) -> T {
-        let mut out =
-            Output { settled: self.is_settled(), coordinator_epoch: self.coordinator_epoch, ..Output::default() };
+        let mut out = Output {
+            settled: self.is_settled(),
+            is_read_only: self.is_read_only(),
+            coordinator_epoch: self.coordinator_epoch,
+            ..Output::default()
+        };
         let returned = event(&mut self.shard, &mut out);
         out.allow_split();
         for (written, may_split) in out.changes {

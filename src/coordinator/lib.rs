@@ -61,7 +61,8 @@
 //!    reloads from its log. Kafka reverts to in-memory snapshots instead; a reload needs no undo,
 //!    is rare, and reads a log that rewriting keeps short.
 //! 3. *The log definitely refuses* (too few in-sync replicas). The runtime retries the same batch.
-//!    The state is still the log plus the batches not yet appended, in order.
+//!    The state is still the log plus the batches not yet appended, in order. Below min ISR, the
+//!    shard refuses further writes before they take effect (`event_loop.rs`).
 //!
 //! A read of committed data must not see a write that may be discarded. So the shard sees each
 //! change twice: when it makes it, and in [`CoordinatorShard::committed`]. An offset keeps both

@@ -58,6 +58,12 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     /// it within the lease. A coordinator that was replaced without having heard of it tells nobody what it knows for longer.
     fn stands(&self, partition: i32, leader_epoch: LeaderEpoch) -> bool;
 
+    /// Whether the partition has too few in-sync replicas to accept an append.
+    #[doc(hidden)]
+    fn is_below_min_isr(&self, _partition: i32) -> bool {
+        false
+    }
+
     /// Appends one record batch (magic 2; base offset and leader epoch are set by the log). Resolves when the
     /// offsets are known and the batch is readable by [`read`](Self::read); commitment is told by the high watermark.
     fn append(

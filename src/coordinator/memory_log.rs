@@ -19,6 +19,7 @@ struct Partition {
     held: bool,
     /// Nobody has confirmed the leader lately.
     unconfirmed: bool,
+    is_below_min_isr: bool,
     next_append: Option<AppendError>,
 }
 
@@ -45,6 +46,7 @@ impl MemoryLog {
             high_watermark: watch::Sender::new(0),
             held: false,
             unconfirmed: false,
+            is_below_min_isr: false,
             next_append: None,
         });
         p.epoch = epoch;
@@ -79,6 +81,11 @@ impl MemoryLog {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn set_below_min_isr(&self, partition: i32, is_below: bool) {
+        self.partitions.lock().get_mut(&partition).unwrap().is_below_min_isr = is_below;
+    }
+
     /// The next append fails so.
     pub fn fail_next_append(&self, partition: i32, error: AppendError) {
         if let Some(p) = self.partitions.lock().get_mut(&partition) {
@@ -104,11 +111,18 @@ impl CoordinatorLog for MemoryLog {
         self.partitions.lock().get(&partition).is_some_and(|p| p.epoch == epoch && !p.unconfirmed)
     }
 
+    fn is_below_min_isr(&self, partition: i32) -> bool {
+        self.partitions.lock().get(&partition).is_some_and(|p| p.is_below_min_isr)
+    }
+
     async fn append(&self, partition: i32, epoch: LeaderEpoch, batch: Bytes) -> Result<Appended, AppendError> {
         let mut partitions = self.partitions.lock();
         let p = partitions.get_mut(&partition).filter(|p| p.epoch == epoch).ok_or(AppendError::NotLeader)?;
         if let Some(error) = p.next_append.take() {
             return Err(error);
+        }
+        if p.is_below_min_isr {
+            return Err(AppendError::Refused("too few in-sync replicas".to_owned()));
         }
         let decoded = decode_batches(&batch).map_err(|e| AppendError::Failed(e.to_string()))?;
         let [only] = decoded.as_slice() else {

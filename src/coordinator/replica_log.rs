@@ -76,6 +76,11 @@ impl CoordinatorLog for ReplicaLog {
         self.partition(partition).is_some_and(|partition| partition.stands_in(leader_epoch))
     }
 
+    fn is_below_min_isr(&self, partition: i32) -> bool {
+        let partition = self.partition(partition);
+        partition.and_then(|partition| partition.with_leader(|leader| leader.is_under_min_isr())).unwrap_or(false)
+    }
+
     async fn append(&self, partition: i32, leader_epoch: LeaderEpoch, batch: Bytes) -> Result<Appended, AppendError> {
         let partition = self.partition(partition).ok_or(AppendError::NotLeader)?;
         match partition.append_as_leader(batch, append_request(leader_epoch)) {

@@ -8,6 +8,7 @@
 //! | loading | COORDINATOR_LOAD_IN_PROGRESS | end of log reached → active; unreadable record → failed; resigned, or the log says "not leader" → not led |
 //! | active | the shard's | nobody confirms that this broker leads ([`CoordinatorLog::stands`]) → unconfirmed; append with unknown outcome, or a panic → loading, everyone waiting gets NOT_COORDINATOR; resigned → not led |
 //! | unconfirmed | to readers, heartbeats among them, NOT_COORDINATOR, and no timer of the shard fires; to writers the shard's, once the followers have it | confirmed → active: sessions begin anew, other timers go on ([`CoordinatorShard::resumed`]); else as active |
+//! | read-only | writes get COORDINATOR_LOAD_IN_PROGRESS | the ISR reaches min ISR → active |
 //! | failed | COORDINATOR_NOT_AVAILABLE | a new election: another version of this broker may be able to read the record |
 //!
 //! The task owns the [`EventLoop`]; requests reach it through one bounded queue, in which callers wait for room.

@@ -92,12 +92,13 @@ pub struct Output<C, R> {
     pub(super) changes: Vec<(Written<C>, bool)>,
     pub(super) answers: Vec<(RequestId, Result<R, CoordinatorError>, When)>,
     pub(super) settled: bool,
+    pub(super) is_read_only: bool,
     pub(super) coordinator_epoch: i32,
 }
 
 impl<C, R> Default for Output<C, R> {
     fn default() -> Self {
-        Self { changes: Vec::new(), answers: Vec::new(), settled: true, coordinator_epoch: 0 }
+        Self { changes: Vec::new(), answers: Vec::new(), settled: true, is_read_only: false, coordinator_epoch: 0 }
     }
 }
 
@@ -159,6 +160,11 @@ impl<C, R> Output<C, R> {
     /// been acknowledged by the coordinator before this one, whose high watermark was further on (as in KIP-207).
     pub fn is_settled(&self) -> bool {
         self.settled
+    }
+
+    /// Whether the log is below min ISR, so that a rebalance could not finish.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.is_read_only
     }
 
     /// How many changes this event made so far.

@@ -2,7 +2,7 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use super::groups::client_host;
+use super::groups::{client_host, heartbeat_interval};
 use rookery_coordinator::group::{GroupError, GroupType};
 use rookery_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
@@ -18,7 +18,11 @@ pub async fn handle(
     let access = context.session.access.clone();
     let response =
         handlers.groups.consumer_group_heartbeat(&request, context.version, context.client_id(), host, access);
-    response.await.unwrap_or_else(refusal)
+    let mut response = response.await.unwrap_or_else(refusal);
+    let config = "consumer.heartbeat.interval.ms";
+    response.heartbeat_interval_ms =
+        heartbeat_interval(handlers, context, &request.group_id, config, response.heartbeat_interval_ms);
+    response
 }
 
 fn refusal(error: GroupError) -> ConsumerGroupHeartbeatResponse {

@@ -27,6 +27,7 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
 
         let joined = f.ask_both(version, &join(group_id, member_id)).await;
         assert_eq!((joined.error_code, joined.member_epoch), (OK, 2));
+        assert_eq!(joined.heartbeat_interval_ms, 5000, "an unknown client may use it as a timeout");
         assert_eq!(joined.assignment.unwrap().topic_partitions[0].topic_id, TOPIC.0);
         let member_id = joined.member_id.unwrap();
         assert!(!member_id.is_empty());

@@ -1,6 +1,7 @@
 //! What the group handlers share: text between the wire's form and the coordinator's.
 
 use super::Handlers;
+use super::context::RequestContext;
 use crate::net::ConnectionInfo;
 use rookery_coordinator::CoordinatorError;
 use rookery_coordinator::group::{GroupError, GroupType};
@@ -8,6 +9,10 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// The software names (KIP-511) of the clients whose request timeouts do not depend on the
+/// heartbeat interval: Java and franz-go.
+const SHORT_INTERVAL_CLIENTS: [&str; 2] = ["apache-kafka-java", "kgo"];
 
 pub fn shared(text: &SmolStr) -> Arc<str> {
     text.as_str().into()
@@ -33,6 +38,25 @@ pub fn client_host(connection: &ConnectionInfo) -> Arc<str> {
 /// A coordinator's refusal as the wire says it.
 pub fn code_of(error: CoordinatorError) -> i16 {
     ErrorCode::from(error).code()
+}
+
+/// Restores the configured heartbeat interval, which the coordinator shortens after a change,
+/// unless the client is known to tolerate that. librdkafka, which has many names, uses the interval
+/// as the timeout of its next heartbeat. On a slow link it would never receive another response.
+pub(super) fn heartbeat_interval(
+    handlers: &Handlers,
+    context: &RequestContext,
+    group_id: &str,
+    config: &str,
+    proposed_ms: i32,
+) -> i32 {
+    let software = context.session.client_software.as_deref().and_then(|software| software.split_once('/'));
+    // Errors, and responses to a member that leaves, have no interval.
+    if proposed_ms == 0 || software.is_some_and(|(name, _)| SHORT_INTERVAL_CLIENTS.contains(&name)) {
+        return proposed_ms;
+    }
+    let configured = handlers.groups.protocol_configs().group_number(&handlers.broker.image(), group_id, config);
+    i32::try_from(configured).unwrap_or(i32::MAX)
 }
 
 /// Describes consumer, share or streams groups. `refused` builds the entry of a group from its id,

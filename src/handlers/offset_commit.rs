@@ -12,7 +12,7 @@ use rookery_protocol::messages::offset_commit::{
 use rookery_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::{MetadataImage, TopicImage};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub async fn handle(
@@ -61,23 +61,25 @@ pub async fn handle(
     response
 }
 
-/// Java's classic consumer commits before it gives up a deleted partition. It would retry Kafka's
-/// UNKNOWN_TOPIC_OR_PARTITION for `max.poll.interval.ms`, and read none of its topics meanwhile.
+/// Java's classic consumer would stall on UNKNOWN_TOPIC_OR_PARTITION, and acts on the first error
+/// of a response. The coordinator's `missing_partitions.rs` bounds the substitute.
 async fn send_classic_member_to_rebalance(
     handlers: &Handlers,
     request: &OffsetCommitRequest,
     response: &mut OffsetCommitResponse,
 ) {
     let is_unknown = |p: &OffsetCommitResponsePartition| p.error_code == ErrorCode::UnknownTopicOrPartition.code();
-    let refused = response.topics.iter().filter(|topic| topic.partitions.iter().any(is_unknown));
-    let topics: BTreeSet<_> = refused.map(|topic| shared(&topic.name)).collect();
-    if topics.is_empty() || request.member_id.is_empty() {
+    let mut missing = BTreeMap::<_, BTreeSet<_>>::new();
+    for topic in response.topics.iter().filter(|topic| topic.partitions.iter().any(is_unknown)) {
+        let partitions = topic.partitions.iter().filter(|partition| is_unknown(partition));
+        missing.entry(shared(&topic.name)).or_default().extend(partitions.map(|partition| partition.partition_index));
+    }
+    if missing.is_empty() || request.member_id.is_empty() {
         return;
     }
-    let subscribed =
-        handlers.groups.classic_subscriptions(shared(&request.group_id), shared(&request.member_id), topics).await;
-    for topic in response.topics.iter_mut().filter(|topic| subscribed.contains(&*topic.name)) {
-        for partition in topic.partitions.iter_mut().filter(|partition| is_unknown(partition)) {
+    if handlers.groups.should_rejoin(shared(&request.group_id), shared(&request.member_id), missing).await {
+        let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        for partition in partitions.filter(|partition| is_unknown(partition)) {
             partition.error_code = ErrorCode::RebalanceInProgress.code();
         }
     }

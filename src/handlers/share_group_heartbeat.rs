@@ -2,7 +2,7 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use super::groups::client_host;
+use super::groups::{client_host, heartbeat_interval};
 use rookery_coordinator::group::{GroupError, GroupType};
 use rookery_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
@@ -16,7 +16,11 @@ pub async fn handle(
     }
     let host = client_host(&context.connection);
     let response = handlers.groups.share_group_heartbeat(&request, context.client_id(), host);
-    response.await.unwrap_or_else(refusal)
+    let mut response = response.await.unwrap_or_else(refusal);
+    let config = "share.heartbeat.interval.ms";
+    response.heartbeat_interval_ms =
+        heartbeat_interval(handlers, context, &request.group_id, config, response.heartbeat_interval_ms);
+    response
 }
 
 fn refusal(error: GroupError) -> ShareGroupHeartbeatResponse {

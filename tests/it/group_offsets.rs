@@ -3,10 +3,12 @@
 use crate::harness::{Cluster, Role, ask, metadata};
 use crate::raw_clients::{Producer, join_consumer_group, send};
 use rookery_protocol::ErrorCode;
-use rookery_protocol::messages::data::ConsumerProtocolSubscription;
+use rookery_protocol::messages::data::assignment::TopicPartition;
+use rookery_protocol::messages::data::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
 use rookery_protocol::messages::join_group::JoinGroupRequestProtocol;
 use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use rookery_protocol::messages::sync_group::SyncGroupRequestAssignment;
 use rookery_protocol::messages::{
     FetchRequest, JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
 };
@@ -75,8 +77,15 @@ fn only_a_classic_member_is_sent_to_rebalance_by_a_commit_to_a_deleted_partition
         ..Default::default()
     };
     let member = send(&cluster, 3, &join, |r| r.error_code).member_id;
-    let sync =
-        SyncGroupRequest { group_id: "g".into(), generation_id: 1, member_id: member.clone(), ..Default::default() };
+    let assigned_partitions = vec![TopicPartition { topic: "deleted".into(), partitions: vec![0] }];
+    let assignment = ConsumerProtocolAssignment { assigned_partitions, user_data: None }.to_bytes(0).unwrap();
+    let sync = SyncGroupRequest {
+        group_id: "g".into(),
+        generation_id: 1,
+        member_id: member.clone(),
+        assignments: vec![SyncGroupRequestAssignment { member_id: member.clone(), assignment }],
+        ..Default::default()
+    };
     send(&cluster, 3, &sync, |r| r.error_code);
     cluster.rookery(&["topic", "delete", "deleted"], "");
 
@@ -96,7 +105,10 @@ fn only_a_classic_member_is_sent_to_rebalance_by_a_commit_to_a_deleted_partition
         topics.iter().map(|topic| ErrorCode::from_code(topic.partitions[0].error_code).unwrap()).collect::<Vec<_>>()
     };
     let [rebalance, unknown] = [ErrorCode::RebalanceInProgress, ErrorCode::UnknownTopicOrPartition];
-    assert_eq!(errors("g", &member), [ErrorCode::None, rebalance, rebalance, unknown]);
+    for expected in [rebalance, rebalance, rebalance, unknown] {
+        assert_eq!(errors("g", &member), [ErrorCode::None, expected, expected, expected]);
+        send(&cluster, 3, &sync, |r| r.error_code);
+    }
     assert_eq!(topics_with_offsets(&cluster), ["kept"]);
     assert_eq!(errors("g", "stranger")[1..], [unknown; 3]);
     assert_eq!(errors("modern", "member")[1..], [unknown; 3]);

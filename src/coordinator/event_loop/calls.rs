@@ -15,6 +15,9 @@ pub enum Access {
     StableRead,
     /// As `StableRead`. The call is refused unless there is memory for `bytes` of records.
     Write { bytes: usize },
+    /// As `Write`, but a read-only shard runs it too. There it may write only a member's leave. Any
+    /// other result is returned at once, and must not reveal state that may be uncommitted.
+    Heartbeat,
 }
 
 impl<S: CoordinatorShard> EventLoop<S> {
@@ -29,6 +32,12 @@ impl<S: CoordinatorShard> EventLoop<S> {
         let bytes = match access {
             Access::Read | Access::StableRead => None,
             Access::Write { bytes } => Some(bytes),
+            Access::Heartbeat => (!self.is_read_only()).then_some(0),
+        };
+        let is_immediate = match access {
+            Access::Read => self.is_settled(),
+            Access::Heartbeat => self.is_read_only(),
+            Access::StableRead | Access::Write { .. } => false,
         };
         if let Err(error) = self.admit(bytes) {
             let _ = reply.send(Err(error));
@@ -40,7 +49,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         let wrote = self.next_sequence > before;
         if !wrote && !self.is_standing() {
             let _ = reply.send(Err(CoordinatorError::NotCoordinator));
-        } else if !wrote && access == Access::Read && self.is_settled() {
+        } else if !wrote && is_immediate {
             let _ = reply.send(Ok(result));
         } else {
             self.reply_when_committed(now, result, reply);

@@ -68,7 +68,12 @@ impl GroupShard {
             // The Java client does not retry COORDINATOR_LOAD_IN_PROGRESS in a SyncGroup.
             None if !self.admit_sync(&sync) => out.refuse(request, CoordinatorError::CoordinatorNotAvailable),
             None => {
-                if self.with_group(now, &group_id, out, |group, cx| group.sync(cx, request, sync)).is_none() {
+                let image = self.image.clone();
+                let found = self.with_group(now, &group_id, out, |group, cx| {
+                    group.note_rejoin(&image, &sync.member_id);
+                    group.sync(cx, request, sync);
+                });
+                if found.is_none() {
                     out.refuse(request, CoordinatorError::UnknownMemberId);
                 }
             }

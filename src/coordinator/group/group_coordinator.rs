@@ -171,7 +171,12 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// SyncGroup: answered when the leader's assignment is committed.
     pub async fn sync_group(&self, request: SyncGroupRequest) -> Result<SyncGroupResponse, CoordinatorError> {
         let group_id = request.group_id.clone();
-        Ok(expect!(self.ask(&group_id, GroupRequest::Sync(request)).await?, GroupResponse::Sync(synced) => synced))
+        match self.ask(&group_id, GroupRequest::Sync(request)).await {
+            Ok(response) => Ok(expect!(response, GroupResponse::Sync(synced) => synced)),
+            // Java's `poll` throws on this code from SyncGroup, but retries it in JoinGroup.
+            Err(CoordinatorError::CoordinatorLoadInProgress) => Err(CoordinatorError::RebalanceInProgress),
+            Err(error) => Err(error),
+        }
     }
 
     /// Heartbeat. While the coordinator loads it is taken as good: the session begins anew anyway.

@@ -14,6 +14,7 @@
 //! | `offsets`, `offset_*` | offset commits and fetches |
 //! | `retention` | expires offsets and empty groups |
 //! | `deleted_topics` | deletes the offsets of deleted topics |
+//! | `missing_partitions` | the error of a classic member's commit to a deleted partition |
 //! | `transactional_offsets` | offsets that a transaction commits (KIP-447) |
 //! | `mirrored` | offsets that a mirror copies from another cluster |
 //! | `saved` | offsets and queue state in restore points |
@@ -59,6 +60,7 @@
 //! - An acknowledged offset commit is below the high watermark, so every later coordinator has it.
 //! - Every waiting request has a deadline: the join timer for JoinGroup, the sync or store timer
 //!   for SyncGroup, and the runtime's write timeout for a write.
+//! - Timers, including those, wait while the shard is read-only (`event_loop.rs`).
 //! - No session expires while the coordinator is unconfirmed, and all restart afterwards. A
 //!   rebalance waits for a member that stays silent only until its old session would have ended,
 //!   and at least 3 s from the confirmation. Member ids that are issued but unused end with it.
@@ -88,6 +90,7 @@ mod group_table;
 mod memory_ledger;
 #[doc(hidden)]
 pub mod mirrored;
+mod missing_partitions;
 mod modern;
 mod offset_calls;
 mod offset_rules;

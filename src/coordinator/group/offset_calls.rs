@@ -2,12 +2,9 @@
 
 use super::offsets::{FetchedOffsets, FetchingMember};
 use super::records::{self, GroupChange, OFFSET_BYTES};
-use super::types::{GroupId, MemberId};
 use super::{GroupCoordinator, OffsetCommitRequest, OffsetFetchRequest, PartitionErrors};
 use crate::{Access, CoordinatorError, CoordinatorLog};
 use rookery_protocol::error::ErrorCode;
-use rookery_raft::ids::TopicName;
-use std::collections::BTreeSet;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// OffsetCommit. Returns when the offsets are committed in the log.
@@ -20,23 +17,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         let group_id = commit.group_id.clone();
         let access = Access::Write { bytes: commit.record_bytes() };
         self.call(&group_id, access, move |shard, now, out| shard.apply_commit(now, commit, api_version, out)).await?
-    }
-
-    /// Those of `topics` that the group subscribes to, if the member uses the classic protocol.
-    /// Empty if the coordinator is unavailable.
-    #[doc(hidden)]
-    pub async fn classic_subscriptions(
-        &self,
-        group_id: GroupId,
-        member_id: MemberId,
-        mut topics: BTreeSet<TopicName>,
-    ) -> BTreeSet<TopicName> {
-        let key = group_id.clone();
-        let subscribed = self.call(&key, Access::Read, move |shard, _, _| {
-            topics.retain(|topic| shard.is_classic_subscriber(&group_id, &member_id, topic));
-            topics
-        });
-        subscribed.await.unwrap_or_default()
     }
 
     /// OffsetFetch for one group.

@@ -67,16 +67,6 @@ impl GroupShard {
         Ok(delete.topics.iter().map(|(topic, _)| !empty && group.is_subscribed_to(topic)).collect())
     }
 
-    /// Whether the member uses the classic protocol, in a group that subscribes to `topic`.
-    pub(super) fn is_classic_subscriber(&self, group_id: &str, member_id: &str, topic: &str) -> bool {
-        if let Some(group) = self.groups.modern(group_id) {
-            return group.has_classic_member(member_id) && group.uses_topic(topic);
-        }
-        self.groups
-            .get(group_id)
-            .is_some_and(|group| group.member(member_id).is_some() && group.is_subscribed_to(topic))
-    }
-
     /// Creates a group that has offsets but no members. `unix_ms` is `None` during replay.
     pub(super) fn create_simple_group(&mut self, group_id: &GroupId, unix_ms: Option<i64>) {
         let mut group = ClassicGroup::new(group_id.clone(), 0);

@@ -356,13 +356,13 @@ fn a_full_group_turns_newcomers_away() {
 }
 
 #[test]
-fn stalled_shards_share_one_limit_on_records() {
+fn a_stalled_shard_leaves_memory_for_the_others() {
     let limits = LoopLimits { memory: Pool::new("test", 100_000), ..LoopLimits::default() };
     let [mut stalled, mut other] = [1, 2].map(|seed| Bench::with(GroupConfig::default(), limits.clone(), seed));
     let large = || GroupRequest::CommitOffsets(commit(&"g".repeat(30_000), -1, "", "orders", 1));
     stalled.held = true;
-    let sent = [(); 4].map(|()| stalled.send(large()));
-    assert_eq!(sent.map(|id| stalled.take(id)), [None, None, None, Some(Err(CoordinatorNotAvailable))]);
+    let sent = [(); 3].map(|()| stalled.send(large()));
+    assert_eq!(sent.map(|id| stalled.take(id)), [None, None, Some(Err(CoordinatorNotAvailable))]);
     other.held = true;
     let sent = [(); 2].map(|()| other.send(large()));
     assert_eq!(sent.map(|id| other.take(id)), [None, Some(Err(CoordinatorNotAvailable))]);

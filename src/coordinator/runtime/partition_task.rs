@@ -33,8 +33,8 @@ const REWRITE_RETRY: Duration = Duration::from_millis(200);
 const FIRST_REWRITE: Duration = Duration::from_secs(3);
 /// First and longest pause before a load is tried again.
 const RELOAD_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
-/// Between two looks whether a coordinator is confirmed again.
-const UNCONFIRMED_LOOK: Duration = Duration::from_millis(100);
+/// How often an unconfirmed or read-only coordinator checks whether it can resume.
+const RESUME_CHECK: Duration = Duration::from_millis(100);
 /// Requests handled before the loop looks at its other events again.
 const REQUESTS_PER_TURN: usize = 256;
 
@@ -241,7 +241,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         let mut rewrite_at = Instant::now() + self.config.rewrite_interval.min(FIRST_REWRITE);
         let mut last_step = RewriteStep::Finished;
         loop {
-            self.look(&mut event_loop);
+            self.check_log(&mut event_loop);
             let committed = *high_watermark.borrow_and_update();
             event_loop.high_watermark(self.now(), committed);
             if let Some(log_start) = event_loop.log_start_due() {
@@ -256,9 +256,9 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                 return Err(End::OversizedEvent(bytes));
             }
             event_loop.take_effects().into_iter().for_each(|effect| effects.start(effect));
-            let look_at = (!event_loop.is_standing()).then(|| Instant::now() + UNCONFIRMED_LOOK);
+            let check_at = event_loop.are_timers_paused().then(|| Instant::now() + RESUME_CHECK);
             let due = event_loop.next_deadline().map(|at| self.started + at);
-            let tick = due.into_iter().chain(look_at).fold(rewrite_at, Instant::min);
+            let tick = due.into_iter().chain(check_at).fold(rewrite_at, Instant::min);
             tokio::select! {
                 appended = &mut append => event_loop.appended(self.now(), appended?),
                 changed = high_watermark.changed() => changed.map_err(|_| End::NotLeader)?,
@@ -272,7 +272,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                     }
                 }
                 () = tokio::time::sleep_until(tick) => {
-                    self.look(&mut event_loop);
+                    self.check_log(&mut event_loop);
                     event_loop.tick(self.now());
                     if rewrite_at <= Instant::now() {
                         last_step = self.rewrite(&mut event_loop).await?;
@@ -337,10 +337,11 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         Ok(step)
     }
 
-    /// Whether this coordinator may speak now. Looked at before every answer from what it knows alone, and before any timer.
-    fn look(&self, event_loop: &mut EventLoop<S>) -> bool {
+    /// Passes the state of the lease and of the ISR to the event loop. Precedes every request and
+    /// timer.
+    fn check_log(&self, event_loop: &mut EventLoop<S>) {
+        event_loop.set_read_only(self.now(), self.log.is_below_min_isr(self.partition));
         event_loop.set_standing(self.now(), self.log.stands(self.partition, self.epoch));
-        event_loop.is_standing()
     }
 
     fn publish_image(&mut self, event_loop: &mut EventLoop<S>) {
@@ -355,9 +356,10 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         if self.image.has_changed().unwrap_or(false) {
             self.publish_image(event_loop);
         }
+        self.check_log(event_loop);
         match command {
             Command::Request { request, reply } => {
-                if S::only_reads(&request) && !self.look(event_loop) {
+                if S::only_reads(&request) && !event_loop.is_standing() {
                     let _ = reply.send(Err(CoordinatorError::NotCoordinator));
                     return Ok(());
                 }
@@ -366,12 +368,8 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                 self.waiting.insert(id, reply);
                 event_loop.handle(self.now(), id, request);
             }
-            Command::Call(call) => {
-                self.look(event_loop);
-                call(Ok((event_loop, self.now())));
-            }
+            Command::Call(call) => call(Ok((event_loop, self.now()))),
             Command::DirectWrite(write) => {
-                self.look(event_loop);
                 self.flush(event_loop, append)?;
                 write(Ok((event_loop, self.now()))).map_err(End::Append)?;
             }

@@ -4,13 +4,14 @@ use super::super::group::{
     CommittedPartition, CommittedTopic, FetchTopic, HeartbeatRequest, JoinGroupRequest, JoinProtocol, MemberId,
     OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
 };
-use super::super::group::{GroupConfig, GroupRequest, GroupResponse, GroupShard};
+use super::super::group::{GroupConfig, GroupCoordinator, GroupRequest, GroupResponse, GroupShard};
 use super::super::{AppendError, CoordinatorRecord, MemoryLog, RewriteLimits};
 use super::*;
 use crate::batch::encode_batch;
 use bytes::Bytes;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rookery_base::planted::{Mistake, plant};
 use rookery_raft::ids::TopicId;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -164,17 +165,20 @@ async fn member(runtime: &Runtime) -> MemberId {
     };
     let Ok(GroupResponse::Join(joined)) = runtime.request(0, GroupRequest::Join(join)).await else { panic!() };
     assert_eq!((joined.error, joined.generation), (None, 1));
-    let sync = SyncGroupRequest {
+    runtime.request(0, GroupRequest::Sync(sync(&joined.member_id))).await.unwrap();
+    joined.member_id
+}
+
+fn sync(member: &MemberId) -> SyncGroupRequest {
+    SyncGroupRequest {
         group_id: "g".into(),
         generation: 1,
-        member_id: joined.member_id.clone(),
+        member_id: member.clone(),
         group_instance_id: None,
         protocol_type: None,
         protocol_name: None,
-        assignments: vec![(joined.member_id.clone(), Bytes::new())],
-    };
-    runtime.request(0, GroupRequest::Sync(sync)).await.unwrap();
-    joined.member_id
+        assignments: vec![(member.clone(), Bytes::new())],
+    }
 }
 
 async fn heartbeat(runtime: &Runtime, member: &MemberId) -> Result<GroupResponse, CoordinatorError> {
@@ -216,6 +220,42 @@ async fn a_write_is_given_up_in_time_while_nobody_confirms_the_coordinator() {
     let begun = Instant::now();
     assert_eq!(runtime.request(0, commit(1)).await, Err(CoordinatorError::CoordinatorNotAvailable));
     assert_eq!(begun.elapsed().as_secs(), LoopLimits::default().write_timeout.as_secs());
+}
+
+#[tokio::test(start_paused = true)]
+async fn below_min_isr_commits_fail_at_once_and_members_stay() {
+    for is_mutated in [false, true] {
+        let _mutation = is_mutated.then(|| plant(Mistake::CoordinateBelowMinIsr));
+        let (log, runtime) = runtime(|_| {});
+        log.lead(0, LeaderEpoch(1));
+        runtime.elected(&log, 0, LeaderEpoch(1));
+        assert_eq!(fetch(&runtime).await, Ok(-1));
+        let member = member(&runtime).await;
+        let GroupRequest::CommitOffsets(commit) = commit(1) else { unreachable!() };
+        let commit = OffsetCommitRequest { generation: 1, member_id: member.clone(), ..commit };
+        log.set_below_min_isr(0, true);
+        let begun = Instant::now();
+        runtime.request(0, GroupRequest::CommitOffsets(commit)).await.unwrap_err();
+        let failed_at_once = begun.elapsed().is_zero();
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        let is_member = heartbeat(&runtime, &member).await.is_ok();
+        log.set_below_min_isr(0, false);
+        tokio::time::sleep(Duration::from_secs(11)).await;
+        assert_eq!([failed_at_once, is_member, fetch(&runtime).await == Ok(-1)], [!is_mutated; 3]);
+        assert_eq!(heartbeat(&runtime, &member).await, Err(CoordinatorError::UnknownMemberId), "timers run again");
+    }
+}
+
+#[tokio::test]
+async fn a_sync_group_during_a_load_is_sent_to_rejoin() {
+    let log = Arc::new(MemoryLog::new());
+    log.lead(0, LeaderEpoch(1));
+    let unknown = CoordinatorRecord { key: Bytes::from_static(&[127, 0]), value: None };
+    log.append(0, LeaderEpoch(1), encode_batch([&unknown], 0)).await.unwrap();
+    let groups = GroupCoordinator::new(GroupConfig::default(), || 1);
+    groups.set_partitions(Some(1));
+    groups.elected(&log, 0, LeaderEpoch(1));
+    assert_eq!(groups.sync_group(sync(&"m".into())).await, Err(CoordinatorError::RebalanceInProgress));
 }
 
 #[tokio::test]

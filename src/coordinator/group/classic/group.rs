@@ -1,6 +1,7 @@
 //! A classic group: its members and what can be asked of them. Who moves it from state to state is in `rebalance`.
 
 use super::unassigned_topics::AssignmentCheck;
+use crate::group::missing_partitions::RejoinBudget;
 use crate::group::records::{GroupMetadata, StoredMember, subscribed_topics};
 use crate::group::types::{GroupId, JoinGroupRequest, JoinProtocol, JoinedMember, MemberId};
 use crate::{CoordinatorError, RequestId};
@@ -80,6 +81,7 @@ pub struct Member {
     /// Set while it has been silent since an outage: how long a rebalance waits for it, on the
     /// monotonic clock.
     pub awaited_until: Option<Duration>,
+    pub rejoin_budget: RejoinBudget,
 }
 
 impl Member {
@@ -271,6 +273,7 @@ impl ClassicGroup {
                 awaiting_join: None,
                 awaiting_sync: None,
                 awaited_until: None,
+                rejoin_budget: RejoinBudget::default(),
             });
         }
         group.leader = record.leader.clone().filter(|leader| group.members.contains_key(leader));

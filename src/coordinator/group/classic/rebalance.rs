@@ -155,6 +155,7 @@ impl ClassicGroup {
             awaiting_join: Some(request),
             awaiting_sync: None,
             awaited_until: None,
+            rejoin_budget: Default::default(),
         });
         // A new member has no id yet and sends no heartbeats; a client that went away must not stay for ever.
         cx.schedule(self.session_key(&id), cx.config.new_member_join_timeout);

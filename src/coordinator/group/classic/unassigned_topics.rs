@@ -80,7 +80,7 @@ impl ClassicGroup {
         member_id: &str,
         topics: &TopicsImage,
     ) -> Result<(), CoordinatorError> {
-        if self.state != GroupState::Stable || !self.is_leader(member_id) {
+        if self.state != GroupState::Stable || !self.is_leader(member_id) || cx.out.is_read_only() {
             return Ok(());
         }
         let (mut hasher, mut partitions) = (DefaultHasher::new(), 0);

@@ -179,6 +179,9 @@ impl ConsumerGroup {
         let id = &heartbeat.member_id;
         self.classic_sender(id, heartbeat.group_instance_id.as_deref(), heartbeat.generation)?;
         self.restart_session(cx, id);
+        if cx.out.is_read_only() {
+            return Ok(());
+        }
         self.advance(cx);
         let Member { current, target, classic_phase, .. } = self.member(id);
         // A rejoin may pause all its partitions, so it waits until its whole target is free.
@@ -188,6 +191,15 @@ impl ConsumerGroup {
                 .all(|partition| current.assigned.contains_key(partition) || !self.roster.is_held(*partition));
         let can_step = can_receive || current.epoch < self.assignment_epoch || !current.revoking.is_empty();
         if can_step || *classic_phase == ClassicPhase::Join { Err(self.request_rejoin(cx, id)) } else { Ok(()) }
+    }
+
+    /// Whether `id` is a classic member that must rejoin in any case, as after a topic's deletion.
+    pub(in crate::group) fn awaits_classic_join(&mut self, cx: &mut GroupContext<'_>, id: &str) -> bool {
+        if !self.sender(id, None).is_ok_and(|member| member.metadata.classic.is_some()) {
+            return false;
+        }
+        self.advance(cx);
+        self.member(id).current.epoch < self.epoch
     }
 
     fn classic_sender(

@@ -242,10 +242,6 @@ impl ModernGroup for ConsumerGroup {
         self.roster.members().is_empty()
     }
 
-    fn has_classic_member(&self, member_id: &str) -> bool {
-        self.sender(member_id, None).is_ok_and(|member| member.metadata.classic.is_some())
-    }
-
     fn uses_topic(&self, topic: &str) -> bool {
         self.roster.has_topic(topic) || self.roster.has_unresolved_pattern()
     }

@@ -9,6 +9,7 @@ use crate::group::types::MemberId;
 use crate::group::{GroupCoordinator, GroupShard, GroupState};
 use crate::{CoordinatorLog, Now, ShardOutput};
 use rand::RngExt;
+use rookery_base::planted::planted;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::consumer_group_heartbeat::{self as wire, TopicPartitions};
@@ -53,6 +54,15 @@ impl GroupShard {
                 return Err(GroupError::new(ErrorCode::UnsupportedAssignor, message));
             }
         }
+        if out.is_read_only() {
+            let id = &heartbeat.group_id;
+            let response =
+                self.with_consumer_group(now, id, out, |group, cx| group.read_only_heartbeat(cx, &heartbeat));
+            return response.flatten().ok_or_else(|| {
+                let message = "The group's partition of __consumer_offsets is below min.insync.replicas.";
+                GroupError::new(ErrorCode::CoordinatorLoadInProgress, message)
+            });
+        }
         if heartbeat.member_id.is_empty() {
             heartbeat.member_id = new_member_id(&mut self.random);
         }
@@ -95,6 +105,42 @@ impl ConsumerGroup {
         }
         let accepted = self.accept(cx, heartbeat)?;
         Ok(self.apply(cx, heartbeat, accepted))
+    }
+
+    /// Only repeats the member's own epoch. `None` if the heartbeat reports a change, because the
+    /// member would not report it again after a success.
+    fn read_only_heartbeat(
+        &mut self,
+        cx: &mut GroupContext<'_>,
+        heartbeat: &Heartbeat,
+    ) -> Option<ConsumerGroupHeartbeatResponse> {
+        let id = &heartbeat.member_id;
+        let member = self.sender(id, heartbeat.instance_id.as_deref()).ok()?;
+        if member.current.epoch == STATIC_LEAVE_EPOCH {
+            return None;
+        }
+        // Clients do not repeat a leave, and a static member's successor would fail without it.
+        if heartbeat.epoch == LEAVE_EPOCH || (heartbeat.epoch < 0 && member.metadata.instance_id.is_some()) {
+            return self.leave_by_heartbeat(cx, heartbeat).ok();
+        }
+        let owned = heartbeat.owned.as_ref();
+        let is_unchanged = heartbeat.applied_to(&member.metadata) == member.metadata
+            && (owned.is_none() || member.current.revoking.is_empty());
+        let is_current = heartbeat.epoch > 0 && heartbeat.epoch == member.current.epoch;
+        if !(is_current && (is_unchanged || planted!(DropHeartbeatChange))) {
+            return None;
+        }
+        if owned.is_some_and(|owned| owned.iter().eq(member.current.assigned.keys())) {
+            let delivery = member.delivery.after(heartbeat.epoch, owned, &member.current, false);
+            self.roster.set_delivery(id, delivery);
+        }
+        self.restart_session(cx, id);
+        Some(ConsumerGroupHeartbeatResponse {
+            member_id: Some(SmolStr::new(&heartbeat.member_id)),
+            member_epoch: heartbeat.epoch,
+            heartbeat_interval_ms: self.heartbeat_interval(cx),
+            ..Default::default()
+        })
     }
 
     /// Makes every check that can refuse a heartbeat.

@@ -93,7 +93,7 @@ impl GroupShard {
         let size_max = self.config().size_max;
         let result = self.with_consumer_group(now, &heartbeat.group_id, out, |group, cx| {
             group.classic_heartbeat(cx, heartbeat)?;
-            Ok(group.downgraded(cx, size_max))
+            Ok(if cx.out.is_read_only() { None } else { group.downgraded(cx, size_max) })
         })?;
         let Ok(Some((classic, record))) = result else { return Some(result.map(drop)) };
         let group_id = classic.group_id.clone();

@@ -35,10 +35,12 @@
 //!    since that epoch (KIP-1251).
 //! 5. The live records restore the group, except for its timers.
 //! 6. Each member has a session deadline, and each revocation a deadline of its own.
+//! 7. A read-only shard accepts only leaves and unchanged heartbeats, and returns no assignment.
 //!
 //! # Deliberate differences from Kafka
 //!
-//! - Heartbeats are more frequent after a change, and small groups are assigned at once.
+//! - Heartbeats are more frequent after a change, for the clients that `handlers/groups.rs` lists.
+//! - Small groups are assigned at once.
 //! - The heartbeat after a lost response need not have all fields.
 //! - A member gets up to 5 s to report a new partition before it can lose it again.
 //! - A static member may repeat its join, leave without its instance id, and return to a full

@@ -161,10 +161,6 @@ pub(super) trait ModernGroup: Any + Debug + Send + Sync {
         None
     }
 
-    fn has_classic_member(&self, _member_id: &str) -> bool {
-        false
-    }
-
     /// Checks the member and epoch of an OffsetCommit or TxnOffsetCommit.
     fn validate_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode>;
 
@@ -199,7 +195,7 @@ pub(super) trait ModernGroup: Any + Debug + Send + Sync {
 
 /// Even a heartbeat that writes nothing may repeat an assignment that is not committed yet.
 pub(super) fn heartbeat_access() -> Access {
-    if planted!(AssignBeforeCommit) { Access::Read } else { Access::Write { bytes: 0 } }
+    if planted!(AssignBeforeCommit) { Access::Read } else { Access::Heartbeat }
 }
 
 /// A hash of the ids and partition counts of the `topics` that exist, or 0 if none does (KIP-1101).

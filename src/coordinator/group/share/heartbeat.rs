@@ -92,6 +92,10 @@ impl GroupShard {
         heartbeat: &Heartbeat,
         out: &mut ShardOutput<Self>,
     ) -> HeartbeatResult {
+        // The delivery state is in the same log, so the member could not consume anyway.
+        if out.is_read_only() {
+            return Err(ErrorCode::CoordinatorLoadInProgress.into());
+        }
         let is_join = heartbeat.epoch == 0;
         self.with_share_group(now, &heartbeat.group_id, is_join, out, |group, cx| group.heartbeat(cx, heartbeat))
     }

@@ -52,7 +52,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     ) -> Result<HeartbeatOutcome, GroupError> {
         let beat = Heartbeat::new(request, version, client_id, client_host)?;
         let group_id = beat.request.group_id.clone();
-        let access = Access::Write { bytes: 0 };
+        let access = Access::Heartbeat;
         let outcome =
             self.call(&group_id, access, move |shard, now, out| shard.streams_heartbeat(now, beat, out)).await?;
         outcome.map(HeartbeatOutcome::with_endpoints)
@@ -77,6 +77,13 @@ impl GroupShard {
     ) -> Result<HeartbeatOutcome, GroupError> {
         self.check_enabled(GroupType::Streams)?;
         let id = beat.request.group_id.clone();
+        if out.is_read_only() {
+            // Clients do not repeat a leave, and a static member's successor would fail without it.
+            let member = self.modern::<StreamsGroup>(&id).and_then(|group| group.sender(&beat.request));
+            if beat.request.member_epoch >= 0 || !member.is_ok_and(|member| member.current.epoch >= 0) {
+                return Err(ErrorCode::CoordinatorLoadInProgress.into());
+            }
+        }
         let is_join = beat.is_join();
         let event = |group: &mut StreamsGroup, cx: &mut GroupContext<'_>| group.heartbeat(cx, beat);
         if is_join {

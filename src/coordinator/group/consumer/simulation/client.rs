@@ -191,7 +191,12 @@ impl Client {
                     self.assigned = partitions_in(assignment);
                 }
             }
-            Err(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::UnreleasedInstanceId) => {}
+            Err(
+                ErrorCode::NotCoordinator
+                | ErrorCode::CoordinatorNotAvailable
+                | ErrorCode::CoordinatorLoadInProgress
+                | ErrorCode::UnreleasedInstanceId,
+            ) => {}
             Err(code) => {
                 ensure(self.is_hung, "not_fenced", || format!("{code:?} for {self:?}"))?;
                 self.lose_partitions();

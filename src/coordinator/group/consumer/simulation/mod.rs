@@ -68,6 +68,8 @@ pub(crate) fn simulate_consumers(seed: u64) -> Result<Seen, Violation> {
             world.consumer_share = [0.0, 0.0, 0.5, 1.0][world.random.random_range(0..4)];
         }
         world.disturb()?;
+        let bench = &mut world.fixture.bench;
+        bench.event_loop.set_read_only(bench.now, seed % 4 == 3 && (300..420).contains(&step));
         world.step(0.15)?;
     }
     world.fixture.bench.effects_held = false;

@@ -4,6 +4,7 @@ mod administration;
 mod assignors;
 mod membership;
 mod migration;
+mod read_only;
 mod refusals;
 
 use super::fixture::{Fixture, GROUP, REBALANCE_TIMEOUT, Request, heartbeat, join, partitions_in};
