@@ -3,7 +3,7 @@
 //! Each `interface.txt` in `tests/fixtures` is the same list, taken from a released binary. Each
 //! line is `subject: name name ...`. Additions pass, and help texts are free to change.
 
-use super::{api_versions, command, fixtures, path_from};
+use super::{api_versions, bucket, bucket_arguments, command, fixtures, path_from, release_folder};
 use crate::harness::{BINARY, Cluster, Role, run};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,8 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-/// Commands whose JSON output is listed, run in this order on one node.
+/// Commands whose JSON output is listed, run in this order on one node. `$DIR` is a temporary
+/// directory, `$DATA` the data directory, and `$SOURCE` a cluster with the topic `m`.
 const SCRIPT: &[&str] = &[
     "topic create t --partitions 1 --bootstrap",
     "produce t --bootstrap",
@@ -56,10 +57,46 @@ const SCRIPT: &[&str] = &[
     "quota set --user u producer_byte_rate=1000 --bootstrap",
     "quota list --bootstrap",
     "quota delete --user u --bootstrap",
+    "topic search q record --http",
+    "queue receive q --wait 30s --http",
+    "queue inspect q --http",
+    "queue list --http",
+    "queue purge q --http",
+    "queue delete q --http",
+    "schema register s $DIR/int.avsc --http",
+    "schema check s $DIR/long.avsc --http",
+    "schema register s $DIR/long.avsc --http",
+    "schema get s --http",
+    "schema diff s --http",
+    "schema list --http",
+    "schema config s --compatibility FULL --http",
+    "schema status --http",
+    "schema delete s --http",
+    "schema release --http",
+    "schema adopt --http",
+    "schema skip-ids --http",
+    "mirror create m --source $SOURCE --http",
+    "mirror status m --wait --http",
+    "mirror list --http",
+    "mirror verify m --http",
+    "mirror alter m --throttle 5MB --http",
+    "mirror pause m --http",
+    "mirror resume m --http",
+    "mirror failover m --http",
+    "mirror delete m --http",
+    "config set topic m remote.storage.enable=true --bootstrap",
+    "tiering flush --http",
+    "tiering points --http",
+    "tiering status m --http",
+    "restore --topic m --as copy --http",
+    "backup --data-dir $DATA --to $DIR/backup",
+    "restore --from $DIR/backup --dry-run",
+    "restore --from $DIR/backup --data-dir $DIR/restored",
 ];
 
 /// Each release's list, and the entries of it that this build lacks on purpose.
-const RELEASES: &[(&str, &[&str])] = &[("interface.txt", WITHDRAWN), ("2dd6ccb2/interface.txt", &[])];
+const RELEASES: &[(&str, &[&str])] =
+    &[("interface.txt", WITHDRAWN), ("2dd6ccb2/interface.txt", &[]), ("717520e3/interface.txt", &[])];
 
 const WITHDRAWN: &[&str] = &[
     // Refused, so that a client with an unset plan does not rebalance the whole cluster.
@@ -78,16 +115,20 @@ impl Interface {
     fn of(binary: &Path, source: &Path) -> Self {
         let mut cluster = Cluster::planned(&[Role::Both]);
         cluster.binary = binary.into();
-        cluster.launch_with(0, &["--set", "offsets.topic.num.partitions=1"]);
+        let mirrored = Cluster::start(1);
+        command(&mirrored, "topic create m --partitions 1 --bootstrap");
+        mirrored.produce("m", 0..1);
+        fs::create_dir(bucket(&cluster)).unwrap();
+        let [url, key] = bucket_arguments(&cluster);
+        let sources = format!("--set=mirror.sources={}", mirrored.bootstrap());
+        cluster.launch_with(0, &["--set=offsets.topic.num.partitions=1", &url, &key, &sources]);
         cluster.wait_ready(0);
         let mut interface = Self::default();
         interface.add_command(binary, &[]);
         interface.add_settings(&cluster);
         interface.add_routes(&cluster.get(0, "/openapi.json").unwrap());
         interface.add_metrics(source);
-        for line in SCRIPT {
-            interface.add_fields(&format!("output of {line}"), "", &command(&cluster, line));
-        }
+        interface.add_outputs(&cluster, &mirrored);
         interface.add_fields("output of doctor", "", &doctor(&cluster));
         // This route has no schema.
         let scrub = cluster.until("the scrub status", || cluster.get(0, "/admin/v1/scrub"));
@@ -128,6 +169,20 @@ impl Interface {
         self.add(subject, [name]);
         self.add(subject, values.map(|value| format!("{name}={value}")));
         self.add(subject, between("[env: ", '='));
+    }
+
+    fn add_outputs(&mut self, cluster: &Cluster, mirrored: &Cluster) {
+        let directory = tempfile::tempdir().unwrap();
+        for schema in ["int", "long"] {
+            fs::write(directory.path().join(format!("{schema}.avsc")), format!("\"{schema}\"")).unwrap();
+        }
+        for line in SCRIPT {
+            let expanded = line
+                .replace("$DIR", directory.path().to_str().unwrap())
+                .replace("$DATA", cluster.data_dir(0).to_str().unwrap())
+                .replace("$SOURCE", &mirrored.bootstrap());
+            self.add_fields(&format!("output of {line}"), "", &command(cluster, &expanded));
+        }
     }
 
     fn add_settings(&mut self, cluster: &Cluster) {
@@ -250,7 +305,5 @@ fn generate() {
     for (subject, names) in Interface::of(&path_from("FIXTURE_BINARY"), &path_from("FIXTURE_SOURCE")).0 {
         writeln!(text, "{subject}: {}", Vec::from_iter(names).join(" ")).unwrap();
     }
-    let folder = fixtures().join(path_from("FIXTURE_RELEASE"));
-    fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join("interface.txt"), text).unwrap();
+    fs::write(release_folder().join("interface.txt"), text).unwrap();
 }

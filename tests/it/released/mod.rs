@@ -1,8 +1,8 @@
-//! Compatibility with the released commits, f83a2cd and 2dd6ccb2.
+//! Compatibility with the released commits, f83a2cd (0.1.0), 2dd6ccb2 (0.2.0) and 717520e3 (0.3.0).
 //!
 //! | file | what it checks |
 //! |---|---|
-//! | `data` | a data directory of each format opens with all its contents and accepts writes |
+//! | `data` | directories, backups and buckets open with all their contents and accept writes |
 //! | `interface` | commands, flags, settings, routes, JSON fields, metrics and API versions exist |
 //! | `rolling` | a rolling upgrade and rollback lose nothing (only in `make test-upgrade`) |
 //! | `rust_api` | public Rust items keep their paths and signatures |
@@ -27,6 +27,26 @@ fn fixtures() -> PathBuf {
 /// The path in a required environment variable.
 fn path_from(variable: &str) -> PathBuf {
     std::env::var_os(variable).unwrap_or_else(|| panic!("set {variable}: see tests/fixtures/README.md")).into()
+}
+
+/// Creates the folder of the release that is being recorded.
+fn release_folder() -> PathBuf {
+    let folder = fixtures().join(path_from("FIXTURE_RELEASE"));
+    std::fs::create_dir_all(&folder).unwrap();
+    folder
+}
+
+/// The directory that serves as a cluster's bucket.
+fn bucket(cluster: &Cluster) -> PathBuf {
+    cluster.data_dir(0).with_file_name("bucket")
+}
+
+/// Server arguments for [`bucket`]. The stored restore points are encrypted with this key.
+fn bucket_arguments(cluster: &Cluster) -> [String; 2] {
+    [
+        format!("--set=remote.storage.url=file://{}", bucket(cluster).display()),
+        "--set=remote.storage.restore.key=only-for-tests-0123456789abcdef0123".into(),
+    ]
 }
 
 /// Runs a command with `--output json` and returns its first value, or its error message.

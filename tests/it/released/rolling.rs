@@ -63,6 +63,9 @@ fn an_upgrade_a_rollback_and_a_finalized_upgrade_lose_nothing() {
         assert!(error.contains("version"), "{error}");
         test.launch(2, &new);
     }
+    test.cluster.until("nothing is left to finalize", || {
+        test.cluster.get(0, "/admin/v1/upgrade").filter(|upgrade| upgrade["state"] == "finalized")
+    });
     test.check();
 }
 

@@ -48,7 +48,7 @@ fn generate() {
     archive(&cluster.data_dir(0), &fixture);
 }
 
-fn restart(cluster: &mut Cluster, more: &[String]) {
+pub fn restart(cluster: &mut Cluster, more: &[String]) {
     assert!(cluster.terminate(0).success());
     launch(cluster, 0, more);
     cluster.wait_ready(0);
@@ -64,18 +64,23 @@ fn restart_and_add_user(cluster: &mut Cluster, user: &str) {
     }
 }
 
-/// Launches a node under a neutral host name, because RocksDB writes that name into its tables.
-/// Its clock is a century ahead, so that the stored producers and offsets never expire in a test.
+/// Runs a binary under a neutral host name, because RocksDB writes that name into its tables.
+pub fn neutral_command(binary: &Path) -> Command {
+    let mut command = Command::new("unshare");
+    command.args(["--map-root-user", "--uts", "sh", "-c", r#"hostname fixture && exec "$0" "$@""#]).arg(binary);
+    command
+}
+
+/// Launches a node whose clock is a century ahead, so that the stored producers and offsets never
+/// expire in a test.
 pub fn launch(cluster: &mut Cluster, i: usize, more: &[String]) {
     const CENTURY_NS: i64 = 100 * 365 * 86_400 * 1_000_000_000;
     let [shim, offset] = ["so", "clock"].map(|extension| cluster.log(i).with_extension(extension));
     let source = fixtures().join("../faults/clients/clock.c");
     assert!(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&shim, &source]).status().unwrap().success());
     fs::write(&offset, [CENTURY_NS, 0].map(i64::to_ne_bytes).concat()).unwrap();
-    let mut command = Command::new("unshare");
+    let mut command = neutral_command(&cluster.binary);
     command.env("LD_PRELOAD", shim).env("FAULTS_CLOCK", offset);
-    command.args(["--map-root-user", "--uts", "sh", "-c", r#"hostname fixture && exec "$0" "$@""#]);
-    command.arg(&cluster.binary);
     let arguments: Vec<&str> = more.iter().map(String::as_str).chain(SETTINGS.iter().copied()).collect();
     cluster.launch_by(i, &arguments, command);
 }
@@ -166,13 +171,19 @@ pub fn force_metadata_snapshot(cluster: &Cluster) {
 
 /// Archives a data directory without the files that describe this machine.
 pub fn archive(data: &Path, fixture: &Path) {
-    let file = fs::File::create_new(fixture).expect("a fixture is never replaced");
     // It holds the boot id. This is what a node writes on a system that reports none.
     fs::write(data.join("log.open"), "unknown").unwrap();
+    archive_without(&["LOG*", "OPTIONS-*", "quorum.old-*"], data, fixture);
+}
+
+/// Archives any directory, except the files that match `patterns`.
+pub fn archive_without(patterns: &[&str], directory: &Path, fixture: &Path) {
+    let file = fs::File::create_new(fixture).expect("a fixture is never replaced");
     let status = Command::new("tar")
         .args(["--create", "--gzip", "--sort=name", "--mtime=2020-01-01", "--owner=0", "--group=0", "--numeric-owner"])
-        .args(["--exclude=LOG*", "--exclude=OPTIONS-*", "--exclude=quorum.old-*", "."])
-        .current_dir(data)
+        .args(patterns.iter().map(|pattern| format!("--exclude={pattern}")))
+        .arg(".")
+        .current_dir(directory)
         .stdout(file)
         .status();
     assert!(status.unwrap().success());

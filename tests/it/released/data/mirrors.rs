@@ -5,13 +5,12 @@ use super::contents::{SETTINGS, TOPIC};
 use super::{extract, fetch, generator};
 use crate::harness::{Cluster, Role, expected};
 use crate::raw_clients::{Producer, send};
-use crate::released::{command, committed_offset, fixtures, path_from};
+use crate::released::{command, committed_offset, fixtures, path_from, release_folder};
 use rookery_protocol::batch::{RecordBatchBuilder, RecordBatches};
 use rookery_protocol::messages::ProduceRequest;
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use serde_json::json;
 
-const FIXTURE: &str = "mirrors-metadata-7.tar.gz";
 const MIRRORS: [&str; 2] = ["snapshot", "log"];
 
 fn topics(mirror: &str) -> [String; 2] {
@@ -26,7 +25,8 @@ fn generate() {
     target.binary = path_from("FIXTURE_BINARY");
     let address = source.bootstrap();
     generator::launch(&mut source, 0, &[]);
-    generator::launch(&mut target, 0, &[format!("--set=mirror.sources={address}")]);
+    let arguments = [format!("--set=mirror.sources={address}")];
+    generator::launch(&mut target, 0, &arguments);
     source.wait_ready(0);
     target.wait_ready(0);
     command(&target, &format!("topic create {TOPIC} --partitions 1 --bootstrap"));
@@ -45,10 +45,12 @@ fn generate() {
         target.until("the copy", || (fetch(&target, &mirrored, 0, 0).high_watermark == 2).then_some(()));
         if mirror == MIRRORS[0] {
             generator::force_metadata_snapshot(&target);
+            // This compresses the long metadata log into a table.
+            generator::restart(&mut target, &arguments);
         }
     }
     target.kill(0);
-    generator::archive(&target.data_dir(0), &fixtures().join(FIXTURE));
+    generator::archive(&target.data_dir(0), &release_folder().join("mirrors.tar.gz"));
 }
 
 /// Writes the second record with the producer id and sequence of the first, which was copied.
@@ -66,8 +68,17 @@ fn produce_colliding(cluster: &Cluster, topic: &str) {
 
 #[test]
 fn stored_mirrors_keep_their_states_offsets_and_open_transactions() {
+    check("mirrors-metadata-7.tar.gz");
+}
+
+#[test]
+fn the_mirrors_of_717520e3_keep_their_states_offsets_and_open_transactions() {
+    check("717520e3/mirrors.tar.gz");
+}
+
+fn check(fixture: &str) {
     // Without `mirror.sources`, the node does not contact the stored address.
-    let mut cluster = extract(&fixtures().join(FIXTURE));
+    let mut cluster = extract(&fixtures().join(fixture));
     cluster.launch_with(0, SETTINGS);
     cluster.wait_ready(0);
     for mirror in MIRRORS {

@@ -2,7 +2,8 @@
 //!
 //! A fixture is one node's directory after three runs, the last ended by kill -9. Its data is
 //! spread over RocksDB tables, a journal tail, a metadata snapshot and the metadata log after it.
-//! `generator` writes that data, and the other modules define it.
+//! `generator` writes that data, and the other modules define it. `mirrors` and `tiered` have
+//! fixtures of their own.
 
 mod access;
 mod contents;
@@ -13,7 +14,9 @@ mod generator;
 mod mirrors;
 mod queues;
 mod retained_offsets;
+mod schemas;
 mod security;
+mod tiered;
 
 use super::{command, committed_offset, fixtures, metadata_version};
 use crate::harness::{Cluster, Role, ask, expected, refused, server_args};
@@ -38,10 +41,13 @@ fn archives() -> Vec<PathBuf> {
 
 fn extract(archive: &Path) -> Cluster {
     let cluster = Cluster::planned(&[Role::Both]);
-    let data = cluster.data_dir(0);
-    fs::create_dir(&data).unwrap();
-    assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(data).status().unwrap().success());
+    extract_to(archive, &cluster.data_dir(0));
     cluster
+}
+
+fn extract_to(archive: &Path, directory: &Path) {
+    fs::create_dir(directory).unwrap();
+    assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(directory).status().unwrap().success());
 }
 
 #[test]
@@ -59,53 +65,81 @@ fn every_format_has_a_fixture() {
     }
 }
 
-#[test]
-fn every_fixture_opens_with_all_its_contents_and_accepts_writes() {
-    for archive in archives() {
-        eprintln!("opening {}", archive.display());
-        let mut cluster = extract(&archive);
+/// Gives each archive its own test, so that they run in parallel.
+macro_rules! test_archives {
+    ($($name:ident: $file:literal,)*) => {
+        mod opens_with_all_its_contents_and_accepts_writes {
+            $(#[test]
+            fn $name() {
+                super::check_archive($file);
+            })*
+        }
 
-        let stored = RUNS * BATCHES_PER_RUN;
-        let batches = start_and_check(&mut cluster, stored);
-        let has_transactions = metadata_version(&cluster, 0) >= exactly_once::METADATA_VERSION;
-        let has_extents = metadata_version(&cluster, 0) >= extents::METADATA_VERSION;
-        let has_queues = metadata_version(&cluster, 0) >= queues::METADATA_VERSION;
-        if metadata_version(&cluster, 0) >= deleted_topics::METADATA_VERSION {
-            (0..RUNS).for_each(|run| deleted_topics::check(&cluster, run));
+        #[test]
+        fn every_fixture_has_a_test() {
+            for archive in archives() {
+                assert!([$($file),*].iter().any(|file| archive.ends_with(file)), "{} has no test", archive.display());
+            }
         }
-        if metadata_version(&cluster, 0) >= retained_offsets::METADATA_VERSION {
-            (0..RUNS).for_each(|run| retained_offsets::check(&cluster, run));
-        }
-        if has_transactions {
-            exactly_once::check_groups(&cluster);
-        }
-        if has_queues {
-            queues::check_member(&cluster, RUNS - 1);
-        } else {
-            assert_eq!(contents::fixture_for(&cluster), archive, "a format was raised before finalization");
-            command(&cluster, "cluster finalize-upgrade --http");
-            queues::write(&cluster, 0);
-        }
-        if !has_transactions {
-            exactly_once::write(&cluster, 0);
-        }
-        if has_extents {
-            extents::check(&cluster);
-        }
-        let producer_id = contents::new_producer_id(&cluster);
-        assert!(batches.iter().all(|batch| batch.header().producer_id != producer_id), "a producer id is reused");
-        contents::produce(&cluster, stored, producer_id);
-        command(&cluster, "topic create new --partitions 1 --bootstrap");
-        cluster.produce("new", 0..10);
-        command(&cluster, "group reset new new --to 5 --bootstrap");
+    };
+}
 
-        cluster.kill(0);
-        start_and_check(&mut cluster, stored + 1);
-        assert_eq!(cluster.consume("new"), expected(10));
-        assert_eq!(committed_offset(&cluster, "new"), 5);
-        (0..if has_transactions { RUNS } else { 1 }).for_each(|run| exactly_once::check_and_commit(&cluster, run));
-        (0..if has_queues { RUNS } else { 1 }).for_each(|run| queues::check(&cluster, run));
+test_archives! {
+    metadata_1: "directory-2-metadata-1.tar.gz",
+    metadata_2: "directory-2-metadata-2.tar.gz",
+    metadata_3: "directory-3-metadata-3.tar.gz",
+    metadata_4: "directory-3-metadata-4.tar.gz",
+    metadata_5: "directory-3-metadata-5.tar.gz",
+    metadata_6: "directory-3-metadata-6.tar.gz",
+    metadata_7: "directory-4-metadata-7.tar.gz",
+    release_2dd6ccb2: "2dd6ccb2-directory-3-metadata-5.tar.gz",
+    release_717520e3: "717520e3-directory-4-metadata-7.tar.gz",
+}
+
+fn check_archive(file: &str) {
+    let archive = fixtures().join("data").join(file);
+    let mut cluster = extract(&archive);
+
+    let stored = RUNS * BATCHES_PER_RUN;
+    let batches = start_and_check(&mut cluster, stored);
+    let has_transactions = metadata_version(&cluster, 0) >= exactly_once::METADATA_VERSION;
+    let has_extents = metadata_version(&cluster, 0) >= extents::METADATA_VERSION;
+    let has_queues = metadata_version(&cluster, 0) >= queues::METADATA_VERSION;
+    if metadata_version(&cluster, 0) >= deleted_topics::METADATA_VERSION {
+        (0..RUNS).for_each(|run| deleted_topics::check(&cluster, run));
     }
+    if metadata_version(&cluster, 0) >= retained_offsets::METADATA_VERSION {
+        (0..RUNS).for_each(|run| retained_offsets::check(&cluster, run));
+    }
+    if has_transactions {
+        exactly_once::check_groups(&cluster);
+    }
+    if has_queues {
+        queues::check_member(&cluster, RUNS - 1);
+    } else {
+        assert_eq!(contents::fixture_for(&cluster), archive, "a format was raised before finalization");
+        command(&cluster, "cluster finalize-upgrade --http");
+        queues::write(&cluster, 0);
+    }
+    if !has_transactions {
+        exactly_once::write(&cluster, 0);
+    }
+    if has_extents {
+        extents::check(&cluster);
+    }
+    let producer_id = contents::new_producer_id(&cluster);
+    assert!(batches.iter().all(|batch| batch.header().producer_id != producer_id), "a producer id is reused");
+    contents::produce(&cluster, stored, producer_id);
+    command(&cluster, "topic create new --partitions 1 --bootstrap");
+    cluster.produce("new", 0..10);
+    command(&cluster, "group reset new new --to 5 --bootstrap");
+
+    cluster.kill(0);
+    start_and_check(&mut cluster, stored + 1);
+    assert_eq!(cluster.consume("new"), expected(10));
+    assert_eq!(committed_offset(&cluster, "new"), 5);
+    (0..if has_transactions { RUNS } else { 1 }).for_each(|run| exactly_once::check_and_commit(&cluster, run));
+    (0..if has_queues { RUNS } else { 1 }).for_each(|run| queues::check(&cluster, run));
 }
 
 #[test]
