@@ -4,7 +4,7 @@ import subprocess
 from pathlib import Path
 
 from checks import BOOTSTRAP, check, expect, wait_for
-from confluent import BASE, describe, error_of
+from confluent import BASE, error_of
 from confluent_kafka import Producer
 
 from . import cluster
@@ -98,7 +98,7 @@ def check_hanging() -> None:
     finally:
         cluster.start_node(2)
     try:
-        wait_for(PATIENCE, "an unclean election", lambda: getattr(describe(HANGING)[0].leader, "id", None) == 2)
+        wait_for(PATIENCE, "an unclean election", lambda: cluster.list_topics()[HANGING].partitions[0].leader == 2)
     finally:
         cluster.start_node(1)
     cluster.await_recovery()
