@@ -279,4 +279,6 @@ why=
 [ "$elected" = 0 ] || why+="status $elected; "
 grep -qE 'Partition: 0.Leader: 3' "$work/describe" || why+="partition 0 is not led by node 3; "
 report elect-all-preferred "${why:+$why$(cat "$work/back" "$work/describe")}"
+# KafkaJS cannot start while any partition is offline, so later checks need replicas of every topic.
+tool topics --delete --topic 'tools-(latency|lonely|move)' >"$work/delete" 2>&1
 exit 0
