@@ -62,6 +62,8 @@ impl FeatureLevel {
     pub const METADATA_6: Self = Self { name: METADATA_VERSION_FEATURE, level: 6, requires: &[] };
     /// Nodes detect rolled-back and copied disks, and a cluster can recover from a lost majority.
     pub const METADATA_7: Self = Self { name: METADATA_VERSION_FEATURE, level: 7, requires: &[] };
+    /// The formats for the evidence that nodes need before they delete or adopt data.
+    pub const METADATA_8: Self = Self { name: METADATA_VERSION_FEATURE, level: 8, requires: &[] };
 
     /// Every level that this build supports, each after its lower levels and those it requires.
     pub const ALL: &[Self] = &[
@@ -78,6 +80,7 @@ impl FeatureLevel {
         Self::METADATA_5,
         Self::METADATA_6,
         Self::METADATA_7,
+        Self::METADATA_8,
     ];
 
     /// The highest supported level of each feature.
