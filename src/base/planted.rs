@@ -469,6 +469,16 @@ mod switch {
         ForgetHighestSchemaId,
         /// The schema registry responds before the commit.
         RegisterBeforeCommit,
+        /// The log of a removed replica is deleted without a comparison with its leader.
+        DeleteRemovedUncompared,
+        /// A damaged log gives up although no other replica is in sync.
+        LastCopyGivesUp,
+        /// A leader adopts objects of another history that have its offsets and leader epochs.
+        AdoptByOffsetAndEpoch,
+        /// The sweep does not notice that an uploaded object is missing.
+        TrustUploadedObjects,
+        /// A node expires data by a clock that has jumped or that its peers contradict.
+        TrustOwnClock,
     }
 
     thread_local! {
