@@ -21,6 +21,7 @@
 //! | `balancing` | runs in which the balancer heals, and maintenance mode |
 //! | `rollback` | runs in which disks return to earlier states |
 //! | `recovery` | runs with undetectable rollbacks or a lost majority, and their remedies |
+//! | `irreversible` | runs in which a wrong guess would delete the last copy of a record |
 //! | `cloning` | a run in which a node exists twice |
 //! | `watch` | the invariants |
 //! | `tests` | the runs |
@@ -31,6 +32,7 @@ mod clients;
 pub(super) mod cloning;
 pub(super) mod directed;
 mod faults;
+pub(super) mod irreversible;
 mod kafka;
 pub(super) mod links;
 mod machine;
@@ -61,6 +63,7 @@ use rookery_base::clock::SIMULATED_UNIX_MS;
 use rookery_coordinator::REWRITE_EAGERLY;
 use rookery_raft::ids::{ClusterId, DirectoryId, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::quorum::seeded_runtime::seed_thread;
+use rookery_remote::testing::FaultyBucket;
 use rookery_replica::purgatory::DelayedProduce;
 use rookery_storage::{LogStore, Loss, MemoryStore, inline};
 use rookery_testing::invariants::{FencedLeader, OneCluster, OneHistory, PartitionInvariants, Violation, stuck};
@@ -127,6 +130,8 @@ struct World {
     peer_delays: PeerDelays,
     /// The bucket, if this run has one.
     tiered: Option<tiering::Tiered>,
+    /// The bucket of a run that checks only what clients can read.
+    unaudited_bucket: Option<FaultyBucket>,
     producers: Vec<Producer>,
     next_value: u64,
     next_life: u64,
@@ -205,6 +210,7 @@ impl World {
             network,
             peer_delays: PeerDelays::default(),
             tiered: None,
+            unaudited_bucket: None,
             producers: Vec::new(),
             next_value: PRODUCERS as u64,
             next_life: 0,
@@ -424,7 +430,10 @@ impl World {
             gossip: self.gossip,
             settings: self.settings.clone(),
             room: machine.room.clone(),
-            bucket: self.tiered.as_ref().map(|tiered| tiered.faults.connect(machine.id)),
+            bucket: match &self.tiered {
+                Some(tiered) => Some(tiered.faults.connect(machine.id)),
+                None => self.unaudited_bucket.as_ref().map(FaultyBucket::bucket),
+            },
         })
     }
 

@@ -14,6 +14,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rookery_base::clock::SIMULATED_UNIX_MS;
 use rookery_base::config::{ServerConfig, Settings, Source};
 use rookery_broker::{Metadata, MetadataQuorum, VoterChange};
 use rookery_gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile, Signatures};
@@ -76,6 +77,8 @@ pub(super) struct Process {
     lived: u64,
     /// ... and up to when it is awake for what has reached it.
     awake: u64,
+    /// How far its wall clock is ahead of the true time.
+    pub clock_error_ms: i64,
     pub node: Arc<SimulatedNode>,
     services: PeerServices,
     main: JoinHandle<()>,
@@ -89,7 +92,17 @@ impl Process {
         let node = Arc::new(runtime.block_on(SimulatedNode::start(&start)));
         let services = peer_services(&node.context);
         let main = runtime.spawn(node.clone().run(start));
-        Self { runtime, began, started, lived: started, awake: started + AWAKE, node, services, main }
+        Self {
+            runtime,
+            began,
+            started,
+            lived: started,
+            awake: started + AWAKE,
+            clock_error_ms: 0,
+            node,
+            services,
+            main,
+        }
     }
 
     pub fn identity(&self) -> PeerIdentity {
@@ -133,14 +146,14 @@ impl Process {
             self.lived = now;
             let until = self.began + Duration::from_millis(now - self.started);
             let _logs = self.logs_as_itself();
-            self.runtime.block_on(async { tokio::time::sleep_until(until).await });
+            self.with_own_clock(|| self.runtime.block_on(async { tokio::time::sleep_until(until).await }));
         }
     }
 
     /// Was stopped: its clock has gone on, and it learns that all at once.
     pub fn wake_up(&mut self, now: u64) {
         let stopped = Duration::from_millis(now - self.lived);
-        self.runtime.block_on(async { tokio::time::advance(stopped).await });
+        self.with_own_clock(|| self.runtime.block_on(async { tokio::time::advance(stopped).await }));
         (self.lived, self.awake) = (now, now + AWAKE);
     }
 
@@ -148,7 +161,15 @@ impl Process {
     pub fn within<T>(&self, act: impl FnOnce() -> T) -> T {
         let _entered = self.runtime.enter();
         let _logs = self.logs_as_itself();
-        act()
+        self.with_own_clock(act)
+    }
+
+    fn with_own_clock<T>(&self, act: impl FnOnce() -> T) -> T {
+        let true_ms = SIMULATED_UNIX_MS.get();
+        SIMULATED_UNIX_MS.set(true_ms.map(|true_ms| true_ms + self.clock_error_ms));
+        let result = act();
+        SIMULATED_UNIX_MS.set(true_ms);
+        result
     }
 
     fn logs_as_itself(&self) -> tracing::span::EnteredSpan {

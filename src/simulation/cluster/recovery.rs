@@ -190,7 +190,7 @@ impl World {
     pub(super) fn command(&mut self, command: &ControllerCommand) -> Result<(), Violation> {
         let mut result = None;
         for _ in 0..20 {
-            let mut processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
+            let mut processes = self.machines.iter_mut().filter_map(Machine::running);
             let task = processes.find_map(|process| {
                 let quorum = process.quorum().filter(|quorum| quorum.is_active())?.clone();
                 let command = command.clone();

@@ -34,7 +34,7 @@ use rookery_testing::seeds;
 use std::sync::Arc;
 
 const RESTORE_KEY: &str = "the-restore-key-of-the-simulated-cluster";
-const SETTINGS: [(&str, &str); 9] = [
+pub(super) const SETTINGS: [(&str, &str); 9] = [
     // Never opened: each process gets a handle to the in-memory bucket.
     ("remote.storage.url", "file:///simulated"),
     ("remote.storage.restore.key", RESTORE_KEY),
