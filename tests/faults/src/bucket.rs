@@ -107,6 +107,23 @@ fn unread_bytes(line: &str, node: i32) -> Option<u64> {
     u64::from_str_radix(queues.split_once(':')?.1, 16).ok().filter(|_| is_match)
 }
 
+/// The first 1,000 keys in a folder of the cluster.
+pub fn list(lab: &Lab, folder: &str) -> Result<Vec<String>> {
+    let xml = request(lab, "GET", &format!("?prefix=cluster/{folder}/").replace('/', "%2F"))?;
+    Ok(xml.split("<Key>").skip(1).filter_map(|rest| Some(rest.split_once("</Key>")?.0.to_owned())).collect())
+}
+
+/// Deletes an object that [`list`] has returned.
+pub fn delete(lab: &Lab, key: &str) -> Result<()> {
+    request(lab, "DELETE", &format!("/{key}")).map(drop)
+}
+
+fn request(lab: &Lab, method: &str, path: &str) -> Result<String> {
+    let output = lab.command(HOST, SCRIPT).args([method, &format!("faults{path}"), &port().to_string()]).output()?;
+    ensure!(output.status.success(), "{method} {path}: {}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(String::from_utf8(output.stdout)?)
+}
+
 /// The status of tiered storage, with the partitions of `topic`.
 pub fn status(node: i32, topic: &str) -> Result<Value> {
     json(http::get(admin(node), &format!("/admin/v1/tiering?topic={topic}"), PATIENCE)?)

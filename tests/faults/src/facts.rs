@@ -130,6 +130,8 @@ pub struct Facts<'a> {
     pub topics: Option<(Time, HashSet<&'a str>)>,
     /// Partitions as read after healing.
     pub reads: Vec<Read<'a>>,
+    /// The fate of the records that faults wrote to their own topics.
+    pub accounts: Vec<(Time, &'a crate::faults::Account)>,
     /// What had to become true.
     pub awaited: Vec<Awaited<'a>>,
     /// Errors that clients told of.
@@ -201,6 +203,7 @@ impl<'a> Facts<'a> {
                 Op::ExactlyOnce(event) => facts.ledger.add(t, by, event),
                 Op::Queue(event) => facts.queue.add(t, by, event),
                 Op::Administration(event) => facts.administration.add(t, event),
+                Op::Account(account) => facts.accounts.push((t, account)),
                 Op::Phase { name } => facts.phases.push((t, *name)),
                 Op::Awaited { what, reached, detail, .. } => {
                     facts.awaited.push(Awaited { t, what, reached: *reached, detail });

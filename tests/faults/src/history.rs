@@ -114,6 +114,8 @@ pub enum Op {
     Queue(crate::queue::Event),
     /// An event of the administration workload.
     Administration(crate::administration::Event),
+    /// The fate of the records that a fault wrote to its own topic.
+    Account(crate::faults::Account),
     /// A client told of an error that it goes on after.
     Trouble { error: String },
     /// A client's library told of something that it mends by itself.

@@ -373,12 +373,17 @@ pub fn metrics<const N: usize>(id: i32, names: [&str; N]) -> Result<[Option<u64>
 
 /// Run a command of an operator's.
 pub fn operate(binary: &Path, arguments: &[&str]) -> Result<()> {
+    output_of(binary, arguments).map(drop)
+}
+
+/// Runs such a command, and returns its standard output.
+pub fn output_of(binary: &Path, arguments: &[&str]) -> Result<String> {
     let login = security::credentials().map(|admin| ("ROOKERY_COMMAND_CONFIG", admin.properties("client")));
     let done = Command::new(binary).envs(login).args(arguments).output()?;
     if !done.status.success() {
         bail!("rookery {}: {}", arguments.join(" "), String::from_utf8_lossy(&done.stderr).trim());
     }
-    Ok(())
+    Ok(String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
 /// `add` or `remove` a voter through the node `ask`.

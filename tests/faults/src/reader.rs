@@ -2,10 +2,10 @@
 
 use crate::cluster::address;
 use crate::history::{Batch, Offset, Value};
-use crate::wire::{Wire, explain};
+use crate::wire::{Answer, Wire, explain};
 use anyhow::{Context, Result, bail};
 use rookery_protocol::SmolStr;
-use rookery_protocol::batch::{Record, RecordBatches};
+use rookery_protocol::batch::{Record, RecordBatch, RecordBatches};
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use rookery_protocol::messages::metadata::MetadataResponseTopic;
@@ -124,8 +124,23 @@ impl Leader {
         Ok(part.offset)
     }
 
+    /// Writes one batch with acks=all.
+    pub fn produce(&mut self, batch: RecordBatch) -> Result<Answer> {
+        Ok(self.wire.produce_batches(&self.topic, None, vec![(self.p, batch)], Instant::now() + ONE_ANSWER)?.remove(0))
+    }
+
     /// Sends one Fetch request.
     pub fn fetch(&mut self, offset: Offset, isolation: Isolation) -> Result<PartitionData> {
+        let p = self.p;
+        let part = self.fetch_unchecked(offset, isolation)?;
+        if part.error_code != 0 {
+            bail!("reading partition {p} at {offset}: {}", explain(part.error_code));
+        }
+        Ok(part)
+    }
+
+    /// The same, but leaves the error code to the caller.
+    pub fn fetch_unchecked(&mut self, offset: Offset, isolation: Isolation) -> Result<PartitionData> {
         let p = self.p;
         let request = FetchRequest {
             max_wait_ms: 500,
@@ -146,11 +161,7 @@ impl Leader {
         };
         let response = self.wire.ask(&request, FETCH, Instant::now() + ONE_ANSWER)?;
         let part = response.responses.into_iter().flat_map(|t| t.partitions).next();
-        let part = part.with_context(|| format!("the response lacks partition {p}"))?;
-        if part.error_code != 0 {
-            bail!("reading partition {p} at {offset}: {}", explain(part.error_code));
-        }
-        Ok(part)
+        part.with_context(|| format!("the response lacks partition {p}"))
     }
 
     /// From the log start to the high watermark.

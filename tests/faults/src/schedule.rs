@@ -217,7 +217,7 @@ mod tests {
         let turns = dealt(3, &["all+voters"], 2000);
         for kind in catalogue().iter().filter(|kind| kind.is_default() && kind.group != "voters") {
             let came = turns.iter().any(|(names, _)| names[0].starts_with("voters") && names[1] == kind.name);
-            assert_eq!(came, !["damage", "recovery"].contains(&kind.group), "{}", kind.name);
+            assert_eq!(came, !["damage", "recovery", "irreversible"].contains(&kind.group), "{}", kind.name);
         }
         assert!(Schedule::new(&catalogue(), &["voters+damage".to_owned()]).is_err());
     }

@@ -28,6 +28,7 @@ mod stories;
 mod stuck;
 mod stuck_txn;
 mod torn_txn;
+mod unaccounted_record;
 
 use crate::exactly_once::{Action, Write};
 use crate::facts::Facts;
@@ -60,6 +61,7 @@ const GENERAL: &[(&str, Checker)] = &[
     ("group-skip", group_skip::check),
     ("replica-divergence", replica_divergence::check),
     ("lost-topic", lost_topic::check),
+    ("unaccounted-record", unaccounted_record::check),
     ("stuck", stuck::check),
     ("stuck-txn", stuck_txn::check),
     ("queue-lost", queue::lost),

@@ -14,6 +14,7 @@ mod disk_full;
 mod disk_hang;
 mod disk_slow;
 mod filler;
+mod irreversible;
 mod journal;
 mod kill;
 mod later;
@@ -38,6 +39,7 @@ mod wiped;
 pub use clone::CLONE_HOST;
 pub use delay::{Delay, Order, Pump};
 pub use disk_slow::{end_repeated_marks, sweep as sweep_throttles};
+pub use irreversible::{Account, OLD_BACKUP, restore_old_backups};
 pub use later::LATER;
 pub use rollback::remove_snapshots;
 pub use shim::Shim;
@@ -233,7 +235,8 @@ impl Kind {
     pub fn goes_with(&self, other: &Kind) -> bool {
         // Of two voters, one that loses its disk takes the quorum with it for ever.
         let costs_a_vote = |kind: &Kind| [damage::GROUP, voters::GROUP].contains(&kind.group);
-        let comes_alone = [self, other].iter().any(|kind| kind.group == rollback::GROUP || !kind.is_default());
+        let needs_health = |kind: &Kind| [rollback::GROUP, irreversible::GROUP].contains(&kind.group);
+        let comes_alone = [self, other].iter().any(|kind| needs_health(kind) || !kind.is_default());
         self.group != other.group && !comes_alone && !(costs_a_vote(self) && costs_a_vote(other))
     }
 
@@ -245,7 +248,8 @@ impl Kind {
     /// Whether it works only on nodes with one log directory.
     pub fn assumes_one_directory(&self) -> bool {
         let uses_disk = [Need::Disks, Need::Throttle, Need::LargeDisks].contains(&self.need);
-        (uses_disk && self.group != "power") || [damage::GROUP, rollback::GROUP].contains(&self.group)
+        (uses_disk && self.group != "power")
+            || [damage::GROUP, rollback::GROUP, irreversible::GROUP].contains(&self.group)
     }
 
     /// Whether `mix` may deal it. Not those that need a healthy cluster for a long time, nor those
@@ -302,6 +306,7 @@ pub fn catalogue() -> Vec<Kind> {
         clone::kinds(),
         majority::kinds(),
         tiering::kinds(),
+        irreversible::kinds(),
     ]
     .into_iter()
     .flatten()

@@ -2,6 +2,7 @@
 //! a change that it is made.
 
 use super::{Active, World};
+use crate::history::{Clock, Journal, Op};
 use crate::lab::Stop;
 use anyhow::{Result, anyhow};
 use std::sync::Arc;
@@ -72,6 +73,16 @@ pub fn insist<T>(nodes: &[i32], stop: &Stop, once: impl Fn(i32) -> Result<T>) ->
         }
     }
     Err(anyhow!("there is no node to ask"))
+}
+
+/// Records in the history whether `check` succeeds in time.
+pub fn require(world: &World, journal: &Journal, what: &str, check: impl Fn(i32) -> Result<()>) -> Result<()> {
+    let since = Clock::now();
+    let error = insist(&world.free(), &world.stop, check).err();
+    world.stop.check()?;
+    let detail = error.as_ref().map(|error| format!("{error:#}")).unwrap_or_default();
+    journal.write(Op::Awaited { what: what.to_owned(), since, reached: error.is_none(), detail })?;
+    Ok(())
 }
 
 impl Active for ToAndFro {

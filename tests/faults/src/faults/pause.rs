@@ -39,7 +39,8 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-fn pause(world: &mut World, nodes: Vec<i32>) -> Result<Box<dyn Active>> {
+/// Stops these nodes until the fault is healed.
+pub fn pause(world: &mut World, nodes: Vec<i32>) -> Result<Box<dyn Active>> {
     let roles: Vec<String> = nodes.iter().map(|id| world.role(*id)).collect();
     for id in &nodes {
         world.nodes.mark(*id, "SIGSTOP");

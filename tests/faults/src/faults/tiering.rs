@@ -3,10 +3,11 @@
 //!
 //! Every partition must grow during an outage, and a complete restore point must follow it.
 
+use super::operator::require;
 use super::{Active, Kind, Need, Target, World, insist, kill, log_dirs, wiped};
 use crate::bucket::{self, URL};
 use crate::cluster::Cluster;
-use crate::history::{Clock, Journal, Op};
+use crate::history::Journal;
 use crate::lab::Port;
 use crate::nodes::{admin_url, change_voters, operate, peer};
 use crate::reader::Leader;
@@ -87,18 +88,6 @@ fn high_watermarks(node: i32) -> Result<Vec<i64>> {
     (0..PARTITIONS).map(|p| Ok(Leader::connect(&[node], TOPIC, p)?.offsets()?.end)).collect()
 }
 
-impl Outage {
-    /// Records in the history whether `check` succeeds in time.
-    fn require(&self, world: &World, what: &str, check: impl Fn(i32) -> Result<()>) -> Result<()> {
-        let since = Clock::now();
-        let error = insist(&world.free(), &world.stop, check).err();
-        world.stop.check()?;
-        let detail = error.as_ref().map(|error| format!("{error:#}")).unwrap_or_default();
-        self.journal.write(Op::Awaited { what: what.to_owned(), since, reached: error.is_none(), detail })?;
-        Ok(())
-    }
-}
-
 impl Active for Outage {
     fn detail(&self) -> String {
         "the S3 server".to_owned()
@@ -116,7 +105,7 @@ impl Active for Outage {
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
         let before = insist(&world.free(), &world.stop, high_watermarks)?;
-        self.require(world, "every partition grows without the bucket", |node| {
+        require(world, &self.journal, "every partition grows without the bucket", |node| {
             let now = high_watermarks(node)?;
             ensure!(before.iter().zip(&now).all(|(before, now)| before < now), "from {before:?} to {now:?}");
             Ok(())
@@ -125,7 +114,7 @@ impl Active for Outage {
             true => world.bucket.signal(Signal::CONT)?,
             false => world.bucket.start(&world.lab, &world.stop)?,
         }
-        self.require(world, "uploads resume", bucket::flush)
+        require(world, &self.journal, "uploads resume", bucket::flush)
     }
 }
 

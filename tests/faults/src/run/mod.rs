@@ -11,7 +11,7 @@ use crate::bucket::{self, Bucket};
 use crate::cluster::Cluster;
 use crate::disks::Disks;
 use crate::exactly_once::{self, OUTPUT_PREFIX, Workload};
-use crate::faults::{Active, Kind, LATER, Need, Shim, World, catalogue};
+use crate::faults::{Active, Kind, LATER, Need, OLD_BACKUP, Shim, World, catalogue, restore_old_backups};
 use crate::history::{Clock, FaultPhase, Header, History, Journal, Op, Phase, Time};
 use crate::lab::{Lab, Stop};
 use crate::nodes::{Nodes, Role as NodeRole, counter, rack};
@@ -211,6 +211,11 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     run.start(arguments, &chosen, seed)?;
     run.faults(arguments, &mut schedule, &chosen)?;
     run.settle(is_tiered)?;
+    if chosen.iter().any(|kind| kind.name == OLD_BACKUP) {
+        report::say("restoring every node from an old backup");
+        restore_old_backups(&mut run.world)?;
+    }
+    run.journal.write(Op::Phase { name: Phase::End })?;
     run.world.nodes.check_error_codes()?;
     let dir = run.dir.clone();
     let mut data = run.world.nodes.data();
@@ -578,7 +583,6 @@ impl Run {
         if is_tiered {
             self.restore_and_read(&groups)?;
         }
-        self.journal.write(Op::Phase { name: Phase::End })?;
         Ok(())
     }
 

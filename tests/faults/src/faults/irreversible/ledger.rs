@@ -1,0 +1,187 @@
+//! A topic of one partition that belongs to one fault, and the fate of its acknowledged records.
+
+use crate::cluster::Cluster;
+use crate::faults::{World, damage, insist};
+use crate::history::{Clock, Journal, Offset, Op, Value};
+use crate::nodes::{admin_url, operate, output_of};
+use crate::reader::{self, Isolation, Leader, RECORD_BYTES_MAX};
+use crate::run::{PATIENCE, create_topic};
+use crate::wire::{Answer, explain};
+use anyhow::{Context, Result, bail, ensure};
+use rookery_protocol::batch::{RecordBatchBuilder, RecordBatches};
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::metadata::MetadataResponsePartition;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+/// Where the records of a topic were found.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Account {
+    pub topic: String,
+    /// Without those that an operator has deleted or rolled back.
+    pub acknowledged: Vec<(Offset, Value)>,
+    pub readable: BTreeSet<(Offset, Value)>,
+    /// The records in the saved tails of all nodes.
+    pub saved: BTreeSet<(Offset, Value)>,
+    /// The offsets that the injected damage may have hit.
+    pub damaged: Range<Offset>,
+    /// The offsets at which a fetch returned CORRUPT_MESSAGE.
+    pub reported: BTreeSet<Offset>,
+    /// The error that ended the reads.
+    pub error: Option<String>,
+}
+
+impl Account {
+    /// Describes the records that are unaccounted for, if there are any.
+    pub fn loss(&self) -> Option<String> {
+        let mut lost = self.acknowledged.clone();
+        lost.retain(|record| !self.readable.contains(record) && !self.saved.contains(record));
+        lost.retain(|(offset, _)| !(self.damaged.contains(offset) && self.reported.contains(offset)));
+        let (first, _) = lost.first()?;
+        let error = self.error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+        Some(format!(
+            "{} lacks {} of {} records, from offset {first}{error}",
+            self.topic,
+            lost.len(),
+            self.acknowledged.len()
+        ))
+    }
+
+    fn read_log(&mut self, nodes: &[i32]) -> Result<()> {
+        let mut leader = Leader::connect(nodes, &self.topic, 0)?;
+        let Range { start: mut next, end } = leader.offsets()?;
+        while next < end {
+            let offset = next;
+            let data = leader.fetch_unchecked(offset, Isolation::Uncommitted)?;
+            if data.error_code == ErrorCode::CorruptMessage.code() {
+                self.reported.insert(offset);
+                next += 1;
+            }
+            for batch in RecordBatches::new(data.records.unwrap_or_default().into_bytes()).map_while(Result::ok) {
+                batch.check()?;
+                for record in batch.records(RECORD_BYTES_MAX)? {
+                    let record = record?;
+                    self.readable.insert((record.offset, reader::value(record.value.as_deref().unwrap_or_default())));
+                }
+                next = batch.next_offset();
+            }
+            ensure!(next > offset, "no records at offset {offset}: {}", explain(data.error_code));
+        }
+        Ok(())
+    }
+
+    fn read_saved_tails(&mut self, world: &World) -> Result<()> {
+        for folder in world.nodes.data().iter().map(|data| data.join("saved-tails")).filter(|folder| folder.exists()) {
+            for file in damage::paths(&folder, &["tail"])? {
+                // The export of a damaged tail fails, and then its records do not count.
+                let lines = output_of(&world.nodes.binary, &["saved-tails", "export", &file.to_string_lossy()]);
+                for line in lines.unwrap_or_default().lines() {
+                    let record: serde_json::Value = serde_json::from_str(line)?;
+                    if record["topic"] == self.topic {
+                        let value = reader::value(record["value"].as_str().unwrap_or_default().as_bytes());
+                        self.saved.insert((record["offset"].as_i64().context("the record has no offset")?, value));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+pub struct Ledger {
+    pub topic: String,
+    pub acknowledged: Vec<(Offset, Value)>,
+    journal: Journal,
+}
+
+impl Ledger {
+    pub fn create(world: &World, tag: &str, replicas: &[i32], configs: &[&str]) -> Result<Self> {
+        let topic = format!("ledger-{tag}");
+        create_topic(replicas, &topic, &[replicas.to_vec()], PATIENCE, &world.stop)?;
+        for config in configs {
+            insist(replicas, &world.stop, |_| world.nodes.configure(&topic, config))?;
+        }
+        Ok(Self { journal: Journal::create(&world.scratch, &topic)?, topic, acknowledged: Vec::new() })
+    }
+
+    /// Writes `count` batches of one record, whose value is a unique number padded to `bytes`.
+    pub fn write(&mut self, world: &World, count: usize, bytes: usize) -> Result<()> {
+        let mut remaining = count;
+        let deadline = Instant::now() + PATIENCE;
+        while let Err(error) = self.write_to_leader(world, &mut remaining, bytes) {
+            ensure!(Instant::now() < deadline, "cannot write to {}: {error:#}", self.topic);
+            world.stop.sleep(Duration::from_millis(100))?;
+        }
+        Ok(())
+    }
+
+    fn write_to_leader(&mut self, world: &World, remaining: &mut usize, bytes: usize) -> Result<()> {
+        let mut leader = Leader::connect(&world.free(), &self.topic, 0)?;
+        while *remaining > 0 {
+            let value = Value::try_from(Clock::now())?;
+            let mut padded = value.to_string().into_bytes();
+            padded.resize(bytes, b'.');
+            let mut batch = RecordBatchBuilder::new();
+            batch.push(i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?, None, Some(&padded), &[]);
+            match leader.produce(batch.build()?)? {
+                Answer::Written(offset) => self.acknowledged.push((offset, value)),
+                Answer::Refused(error) => bail!("{error}"),
+            }
+            *remaining -= 1;
+        }
+        Ok(())
+    }
+
+    /// Starts a reassignment.
+    pub fn reassign(&self, world: &World, replicas: &[i32]) -> Result<()> {
+        let to = replicas.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+        insist(&world.free(), &world.stop, |via| {
+            let arguments =
+                ["reassign", "move", &self.topic, "--to", &to, "--no-wait", "--yes", "--http", &admin_url(via)];
+            operate(&world.nodes.binary, &arguments)
+        })
+    }
+
+    pub fn until(&self, world: &World, what: &str, holds: impl Fn(&MetadataResponsePartition) -> bool) -> Result<()> {
+        insist(&world.free(), &world.stop, |via| {
+            let (_, topic) = reader::describe(&[via], &self.topic)?;
+            ensure!(topic.partitions.first().is_some_and(&holds), "waiting for {what}: {:?}", topic.partitions);
+            Ok(())
+        })
+    }
+
+    /// Records in the history whether `check` succeeds in time.
+    pub fn require(&self, world: &World, what: &str, check: impl Fn(i32) -> Result<()>) -> Result<()> {
+        crate::faults::operator::require(world, &self.journal, what, check)
+    }
+
+    /// Searches until it has found every record or the time is up, and records the result.
+    pub fn account(&self, world: &World, damaged: Range<Offset>) -> Result<Account> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let mut account = Account {
+                topic: self.topic.clone(),
+                acknowledged: self.acknowledged.clone(),
+                damaged: damaged.clone(),
+                ..Account::default()
+            };
+            account.error = account.read_log(&world.free()).err().map(|error| format!("{error:#}"));
+            if account.loss().is_some() {
+                account.read_saved_tails(world)?;
+            }
+            if account.loss().is_none() || Instant::now() > deadline {
+                self.journal.write(Op::Account(account.clone()))?;
+                return Ok(account);
+            }
+            world.stop.sleep(Duration::from_secs(2))?;
+        }
+    }
+
+    pub fn delete(self, world: &World) -> Result<()> {
+        insist(&world.free(), &world.stop, |via| {
+            reader::any(&[via], |wire, deadline| wire.delete_topic(&self.topic, deadline))
+        })
+    }
+}
