@@ -11,12 +11,14 @@
 //! | [`stalls`] | work that keeps failing, and its cause, for health and `why` |
 //! | [`secret`] | passwords and keys, which never print |
 //! | [`clock`] | the wall clock, which simulations can set |
+//! | [`clock_guard`] | whether a node may delete data by its wall clock |
 //! | [`text`], [`encoding`] | escapes text from clients for terminals and logs; byte-order marks |
 //! | [`untrusted_json`] | free-form JSON from the network, to a bounded depth |
 //! | [`varint`] | variable-length integers of stored formats |
 //! | [`mod@planted`] | mutations that the tests must catch |
 
 pub mod clock;
+pub mod clock_guard;
 pub mod config;
 pub mod encoding;
 pub mod memory;

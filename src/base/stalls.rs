@@ -14,6 +14,7 @@
 //! return it. It holds at most `ENTRIES_MAX` entries of each [`Kind`], and `TEXT_MAX` bytes of
 //! each text. Its lock is taken last, and never held during a call.
 
+use crate::clock_guard::ClockGuard;
 use crate::state_budget::StateBudget;
 use parking_lot::{Mutex, MutexGuard};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
@@ -153,6 +154,7 @@ struct Shared {
     /// Whether each kind may have entries, so that a success normally takes no lock.
     in_use: [AtomicBool; Kind::ALL.len()],
     guards: AtomicU64,
+    clock: ClockGuard,
 }
 
 #[derive(Debug, Default)]
@@ -244,6 +246,11 @@ impl Stalls {
     pub fn memory_warnings(&self) -> Vec<String> {
         let budgets = self.table().budgets.clone();
         budgets.iter().filter_map(StateBudget::warning).collect()
+    }
+
+    /// The node's clock guard. It is no stall, but every component that needs it has this handle.
+    pub fn clock(&self) -> &ClockGuard {
+        &self.0.clock
     }
 
     /// Brings the gauge up to date.

@@ -11,10 +11,12 @@
 //! - [`Lifecycle`]: registration, heartbeats and controlled shutdown
 //! - `links`, `connectivity`: partial network failures, and what an isolated broker advertises
 //! - `slow_disk`: detects that this broker's disk is much slower than its peers'
+//! - [`clock_monitor`]: compares this node's wall clock with its peers'
 //! - [`ProducerIds`]: blocks of producer ids
 //! - [`topics`]: internal topics and automatic topic creation
 
 mod channel;
+pub mod clock_monitor;
 mod connectivity;
 mod departures;
 mod failure_watch;

@@ -2,6 +2,7 @@
 
 use super::{CoordinatorError, Effects};
 use bytes::Bytes;
+use rookery_base::clock_guard::ClockGuard;
 use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
 use std::time::Duration;
@@ -253,6 +254,10 @@ pub trait CoordinatorShard: Send + 'static {
     fn awaits_import(_image: &MetadataImage) -> bool {
         false
     }
+
+    /// Passes the node's clock guard, before the load.
+    #[doc(hidden)]
+    fn set_clock_guard(&mut self, _guard: &ClockGuard) {}
 
     /// The shard's queue of effects, if it has one. The event loop empties it after every event.
     fn effects(&mut self) -> Option<&mut Effects<Self>>

@@ -18,6 +18,7 @@ pub const REPLACE_VOTER: u16 = 0x782;
 
 // `Lane::Probe`
 pub const FENCING_STATUS: u16 = 0x500;
+pub const WALL_CLOCK: u16 = 0x501;
 
 // `Lane::Replication`, the only lane that does not use the control runtime
 pub const FETCH: u16 = 1;

@@ -121,7 +121,7 @@ impl BrokerRole {
             replica_config,
             logs,
             others,
-            Arc::new(node.clock),
+            node.guarded_clock(),
             node.pool.clone(),
             rng.random(),
         );
@@ -238,8 +238,8 @@ impl BrokerRole {
         }
     }
 
-    /// Serves envelopes, and runs mirrors and uploads. All need current metadata, so call it after
-    /// [`Self::wait_until_registered`].
+    /// Serves envelopes, and runs the clock monitor, mirrors and uploads. All need current
+    /// metadata, so call it after [`Self::wait_until_registered`].
     pub fn serve_internally(&self, node: &NodeContext) {
         node.envelopes.open(EnvelopeDispatcher {
             handlers: Arc::downgrade(&self.handlers),
@@ -248,6 +248,7 @@ impl BrokerRole {
             tracker: node.tasks.group.tracker.clone(),
             stop: node.tasks.stop_token(),
         });
+        node.spawn_clock_monitor(std::future::ready(()));
         self.mirrors.spawn(node, self);
         if let Some(tiering) = node.tiering.clone() {
             node.tasks.spawn_endless("the uploader", tiering.run_broker(self.replicas.clone(), self.groups.clone()));

@@ -1,6 +1,7 @@
 //! The node's clock.
 
 use rookery_base::clock;
+use rookery_base::clock_guard::ClockGuard;
 use rookery_replica::Clock;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -30,5 +31,21 @@ impl Clock for NodeClock {
 
     fn wall_ms(&self) -> i64 {
         clock::unix_ms()
+    }
+}
+
+/// The clock for the timestamps from which stored data expires: see [`ClockGuard::not_behind`].
+pub(super) struct GuardedClock {
+    pub clock: NodeClock,
+    pub guard: ClockGuard,
+}
+
+impl Clock for GuardedClock {
+    fn now(&self) -> Duration {
+        self.clock.now()
+    }
+
+    fn wall_ms(&self) -> i64 {
+        self.guard.not_behind(self.clock.wall_ms())
     }
 }

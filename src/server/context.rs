@@ -1,6 +1,7 @@
 //! [`NodeContext`]: what the roles of a node share.
 
 use super::addresses::Addresses;
+use super::clock::GuardedClock;
 use super::tasks::Tasks;
 use super::{LatePublishers, NodeClock, settings};
 use rookery_admin::groups::rpc::GroupSummaries;
@@ -84,6 +85,7 @@ impl NodeContext {
             tasks.spawn(oidc.run(tasks.stop_token()));
         }
         let clock = NodeClock::start();
+        pool.stalls().clock().pause();
         let share_memory = config.limits.memory.share_groups();
         let config = Arc::new(config);
         let envelopes = Arc::new(EnvelopeService::default());
@@ -150,10 +152,23 @@ impl NodeContext {
             config: self.config.clone(),
             metadata: Arc::new(self.metadata.clone()),
             pool: self.pool.clone(),
-            clock: Arc::new(self.clock),
+            clock: self.guarded_clock(),
             settings,
             bucket,
         }));
+    }
+
+    pub(super) fn guarded_clock(&self) -> Arc<GuardedClock> {
+        Arc::new(GuardedClock { clock: self.clock, guard: self.pool.stalls().clock().clone() })
+    }
+
+    /// `caught_up` completes once the metadata is current. Nothing expires by time before that.
+    pub(super) fn spawn_clock_monitor(&self, caught_up: impl Future<Output = ()> + Send + 'static) {
+        let monitor = rookery_broker::clock_monitor::run(self.config.node_id, self.metadata.clone(), self.pool.clone());
+        self.tasks.spawn_endless("the clock monitor", async move {
+            caught_up.await;
+            monitor.await;
+        });
     }
 
     /// Call it once the cluster id is known. Neither a start nor a shutdown waits for the bucket.

@@ -1,7 +1,7 @@
 //! A voter without the broker role reports that, so that new topics do not wait for its broker.
 
 use super::context::NodeContext;
-use rookery_broker::Metadata;
+use rookery_broker::{ControllerChannel, Metadata};
 use rookery_raft::controller::ControllerCommand;
 use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
@@ -31,4 +31,11 @@ pub(super) fn spawn_report(node: &NodeContext) {
             tokio::time::sleep(RETRY).await;
         }
     });
+}
+
+/// Waits until the local metadata is current, which a broker learns from its registration.
+pub(super) async fn catch_up(channel: ControllerChannel) {
+    while !channel.catch_up(TIMEOUT).await {
+        tokio::time::sleep(RETRY).await;
+    }
 }

@@ -184,6 +184,7 @@ impl Node {
         } else {
             self.directory_lock = Some(directory);
             super::dedicated_controller::spawn_report(context);
+            context.spawn_clock_monitor(super::dedicated_controller::catch_up(context.controller_channel()));
         }
         security_tasks::spawn(context)?;
         // After the registration, so that a second process with this node id never gossips.

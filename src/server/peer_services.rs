@@ -5,7 +5,7 @@ use super::voter_admission::VoterAdmission;
 use super::{address_exchange, voter_healing};
 use rookery_admin::{audit, security, stalls};
 use rookery_broker::links::probe;
-use rookery_broker::{ControllerService, QuorumService, slow_disk};
+use rookery_broker::{ControllerService, QuorumService, clock_monitor, slow_disk};
 use rookery_peer::{Lane, PeerServices, kind};
 use std::sync::Arc;
 
@@ -35,6 +35,7 @@ fn services(node: &NodeContext) -> PeerServices {
         .with(Lane::Replication, kind::GROUP_SUMMARIES..=kind::GROUP_SUMMARIES, node.group_summaries.clone())
         .and(voter_healing::services(node))
         .and(probe::service(metadata.clone()))
+        .and(clock_monitor::service())
         .and(slow_disk::service(&node.config.data_dir))
         .and(security::status::service(node.security.clone()))
         .and(audit::rpc::service(node.security.audit.clone()))

@@ -52,6 +52,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
     /// Where the log start may move to, once: everything that replaces what lies below is committed.
     pub fn log_start_due(&mut self) -> Option<i64> {
         let (upto, sequence) = self.rewriting?;
+        // Evidence: the copies of all live records below `upto` are committed.
         if self.committed_sequence < sequence {
             return None;
         }

@@ -31,6 +31,7 @@ fn may_be_same(a: TopicId, b: TopicId) -> bool {
 }
 
 fn is_deleted(image: &MetadataImage, name: &str, id: TopicId) -> bool {
+    // Evidence: the committed metadata has no topic with this name and id.
     has_metadata(image) && !image.topics.id_of(name).is_some_and(|current| may_be_same(current, id))
 }
 

@@ -10,6 +10,7 @@
 //!
 //! # Invariants
 //! - These times are in the group's records, so a failover neither shortens nor extends them.
+//! - No offset expires while the node's clock guard distrusts the wall clock.
 //! - An open transaction keeps its offsets and their group (KAFKA-19163).
 //! - The retention of an offset that a mirror has copied starts after its topic's switch.
 //! - One step of a pass visits [`STEP_ENTRIES`] groups and offsets, and finishes its last group.
@@ -47,6 +48,8 @@ impl GroupShard {
     /// Runs one step, and schedules the next step or pass.
     pub(super) fn expire(&mut self, now: Now, out: &mut ShardOutput<Self>) {
         let mut pass = std::mem::take(&mut self.retention_pass);
+        // Evidence: the retention has passed, by a time that the clock guard confirms.
+        let may_expire = self.clock_guard.trusts(now.unix_ms);
         let mut visited = 0;
         while visited < STEP_ENTRIES {
             let removed = pass.removed_offsets + pass.removed_groups;
@@ -71,7 +74,7 @@ impl GroupShard {
                     if has_metadata(&self.image) && !is_mirrored(&self.image, value.topic_id) && !is_pending() {
                         switched.push((topic.clone(), partition, value.clone()));
                     }
-                } else if self.is_expired(now, &id, topic, value) && !is_pending() {
+                } else if may_expire && self.is_expired(now, &id, topic, value) && !is_pending() {
                     expired.push((topic.clone(), partition));
                 }
             }

@@ -15,6 +15,7 @@ use crate::{
     CoordinatorError, CoordinatorRecord, CoordinatorShard, DecodeError, Effects, Now, Output, RequestId, Timers,
 };
 use rand::rngs::StdRng;
+use rookery_base::clock_guard::ClockGuard;
 use rookery_base::state_budget::{StateAccount, StateBudget, StateKind};
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeSet;
@@ -44,6 +45,7 @@ pub struct GroupShard {
     pub(super) offsets: OffsetStore,
     pub(super) mirrors: MirrorState,
     pub(super) retention_pass: RetentionPass,
+    pub(super) clock_guard: ClockGuard,
     /// The groups without members and offsets, as of the last report of the usage.
     pub(super) disposable: BTreeSet<GroupId>,
     pub(super) account: StateAccount,
@@ -77,6 +79,7 @@ impl GroupShard {
             offsets,
             mirrors: MirrorState::default(),
             retention_pass: RetentionPass::default(),
+            clock_guard: ClockGuard::default(),
             disposable: BTreeSet::new(),
             account: budget.account(),
         }
@@ -170,6 +173,10 @@ impl CoordinatorShard for GroupShard {
     type Request = GroupRequest;
     type Response = GroupResponse;
     type Change = GroupChange;
+
+    fn set_clock_guard(&mut self, guard: &ClockGuard) {
+        self.clock_guard = guard.clone();
+    }
 
     fn only_reads(request: &GroupRequest) -> bool {
         use GroupRequest::*;

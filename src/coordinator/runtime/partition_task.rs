@@ -193,8 +193,9 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         let (topic, partition, epoch) = (self.config.topic, self.partition, self.epoch);
         let loading = self.loading.take().unwrap_or_else(|| self.loads.begin());
         let begun = Instant::now();
-        let mut event_loop =
-            EventLoop::new(self.factory.create(partition), self.config.limits.clone()).with_coordinator_epoch(epoch.0);
+        let mut shard = self.factory.create(partition);
+        shard.set_clock_guard(self.stalls.clock());
+        let mut event_loop = EventLoop::new(shard, self.config.limits.clone()).with_coordinator_epoch(epoch.0);
         let bounds = self.log.bounds(partition, epoch).await?;
         let high_watermark = self.log.high_watermark(partition, epoch)?;
         let mut from = bounds.start;
@@ -393,7 +394,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
     }
 
     fn now(&self) -> Now {
-        Now { monotonic: self.started.elapsed(), unix_ms: clock::unix_ms() }
+        Now { monotonic: self.started.elapsed(), unix_ms: self.stalls.clock().not_behind(clock::unix_ms()) }
     }
 }
 

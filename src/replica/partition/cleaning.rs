@@ -14,7 +14,8 @@ impl Partition {
     /// How much there is to clean. **Blocks** (may read).
     pub(crate) fn cleaner_backlog(&self, policy: &CleanerPolicy) -> Result<CleanerBacklog, StorageError> {
         let log = self.log();
-        log.cleaner_backlog(policy, self.cleaner_bounds(&log), self.context.clock.wall_ms())
+        let now_ms = self.context.clock.wall_ms();
+        log.cleaner_backlog(&self.policy_at(policy, now_ms), self.cleaner_bounds(&log), now_ms)
     }
 
     /// See [`PartitionLog::start_delete_retention`].
@@ -35,12 +36,25 @@ impl Partition {
         if self.role().0 == Role::Offline || !log.holds_basis() || self.is_diverged() {
             return Ok(None);
         }
+        let now_ms = self.context.clock.wall_ms();
         let mut pass =
-            log.begin_cleaning(policy, self.cleaner_bounds(&log), map_bytes, self.context.clock.wall_ms())?;
+            log.begin_cleaning(&self.policy_at(policy, now_ms), self.cleaner_bounds(&log), map_bytes, now_ms)?;
         if let (Some(pass), Some(prefix)) = (&mut pass, &self.compaction.lock().clean_prefix) {
             prefix.skip_in(pass);
         }
         Ok(pass)
+    }
+
+    /// While the clock guard distrusts `now_ms`, no tombstone expires and no minimum lag ends.
+    fn policy_at(&self, policy: &CleanerPolicy, now_ms: i64) -> CleanerPolicy {
+        let mut policy = *policy;
+        if !self.context.stalls.clock().trusts(now_ms) {
+            policy.delete_retention_ms = i64::MAX;
+            if policy.min_lag_ms > 0 {
+                policy.min_lag_ms = i64::MAX;
+            }
+        }
+        policy
     }
 
     fn cleaner_bounds(&self, log: &PartitionLog) -> CleanerBounds {

@@ -310,7 +310,9 @@ impl DivergedLogs {
             let image = self.table.image.load_full();
             let may_delete = self.reconciler.has_own_registration(&image) && !image.cluster.history().is_recovering();
             drop(image);
-            let now_ms = may_delete.then(|| self.context.clock.wall_ms());
+            // Evidence: the tail's retention has passed, by a time that the clock guard confirms.
+            let now_ms = self.context.clock.wall_ms();
+            let now_ms = (may_delete && self.context.stalls.clock().trusts(now_ms)).then_some(now_ms);
             let files = saved_tails(&self.logs);
             let expire_all = move || files.iter().map(|files| expire(files, now_ms)).collect::<io::Result<Vec<_>>>();
             let mut wait = EXPIRY_INTERVAL;

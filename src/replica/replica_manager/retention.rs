@@ -8,6 +8,8 @@
 //! bucket, the bucket is foreign, or the quorum is being recovered. A disk that is short of space
 //! loses all uploaded records. Once a leader has records only in the bucket, the uploader applies
 //! the total retention.
+//!
+//! While the node's clock guard distrusts the wall clock, only the limits by size apply.
 
 use super::local_store::LocalStore;
 use super::logs::{Logs, has_retention};
@@ -57,6 +59,10 @@ impl Retention {
         let image = self.table.image.load_full();
         self.traffic.forget_deleted(&image);
         let now_ms = self.context.clock.wall_ms();
+        // Evidence: the operator's limit, or else the longest of the brokers' defaults, and for an
+        // age, a time that the clock guard confirms.
+        let is_clock_trusted = self.context.stalls.clock().trusts(now_ms);
+        let age_limit = |ms: i64| if is_clock_trusted { ms } else { -1 };
         self.expire_producers();
         let retention_of = |topic_id| {
             if image.cluster.history().is_recovering() {
@@ -80,8 +86,10 @@ impl Retention {
             if !has_local_total_retention(partition) {
                 return None;
             }
-            let start =
-                partition.log().retention_candidate(now_ms, ms, bytes, partition.high_watermark()).transpose()?;
+            let start = partition
+                .log()
+                .retention_candidate(now_ms, age_limit(ms), bytes, partition.high_watermark())
+                .transpose()?;
             Some((partition, leader_epoch, start))
         });
         let mut results = advance_in_groups(
@@ -102,7 +110,7 @@ impl Retention {
             if retention_of(partition.id().topic_id) == Some((ms, bytes)) && has_local_total_retention(partition) {
                 return Ok(None);
             }
-            partition.log().retention_candidate(now_ms, ms, bytes, limit)
+            partition.log().retention_candidate(now_ms, age_limit(ms), bytes, limit)
         }));
         for (id, result) in &results {
             if let Err(error) = result {
@@ -169,7 +177,8 @@ impl Retention {
         let table = self.table.load_full();
         let expiration_ms = self.broker_configs.number(&self.table.image.load(), "producer.id.expiration.ms");
         let since_ms = now_ms.abs_diff(self.producers_expired_ms.load(Ordering::Relaxed));
-        if table.is_empty() || since_ms < expiration_ms.unsigned_abs() / EXPIRY_CHECKS {
+        let is_due = !table.is_empty() && since_ms >= expiration_ms.unsigned_abs() / EXPIRY_CHECKS;
+        if !is_due || !self.context.stalls.clock().trusts(now_ms) {
             return;
         }
         self.producers_expired_ms.store(now_ms, Ordering::Relaxed);

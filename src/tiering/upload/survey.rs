@@ -115,6 +115,10 @@ pub fn take(uploader: &Uploader, leader: &TieredLeader, previous: &Survey) -> Re
         let is_suspended = image.cluster.history().is_recovering() || partition.follows_source_retention();
         if local_start > offsets.log_start && !is_suspended && !survey.has_hole() {
             survey.retention = RetentionLimits::new(retention_ms, number("retention.bytes"));
+            // Evidence: an age counts only by a time that the clock guard confirms.
+            if !uploader.replicas.stalls().clock().trusts(survey.now_ms) {
+                survey.retention.ms = None;
+            }
         }
     }
 

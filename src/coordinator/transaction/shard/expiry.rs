@@ -84,6 +84,7 @@ impl TransactionShard {
     }
 
     pub(super) fn expire_due(&mut self, now: Now, out: &mut Out) {
+        // Evidence: the id is idle, and since the load its age has grown by the monotonic clock.
         let clock_ms = self.expiry.clock_ms(now);
         let cutoff_ms = clock_ms.saturating_sub(self.expiry.expiration_ms);
         let is_due = |shard: &Self| shard.next_expiry().is_some_and(|due| due <= now.monotonic);
