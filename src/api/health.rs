@@ -43,7 +43,7 @@ pub enum HealthStatus {
 pub struct HealthCheck {
     /// `node`, `voters`, `brokers`, `partitions`, `quorum size`, `internal topics`, `replication`,
     /// `min ISR`, `transactions`, `stalls`, `divergence`, `queues`, `recovery`, `balancer`,
-    /// `mirrors`, `tiering` or `schemas`.
+    /// `retention`, `mirrors`, `tiering` or `schemas`.
     pub name: String,
     /// The result.
     pub status: HealthStatus,

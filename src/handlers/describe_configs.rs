@@ -159,7 +159,7 @@ fn broker(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigs
                 // As a topic inherits it: `log.retention.hours` counts, and a node's own value of a
                 // cluster-wide config does not.
                 Some(def) => {
-                    let inherited = config.topic_configs.values(image, "", def);
+                    let inherited = config.topic_configs.own_values(image, "", def);
                     for found in inherited.filter(|found| found.source >= ConfigSource::StaticBroker) {
                         put(name, found.value, found.source);
                     }

@@ -8,7 +8,7 @@ use rookery_broker::LifecycleConfig;
 use rookery_coordinator::group::{GroupConfig, ProtocolConfigs};
 use rookery_raft::controller::{ControllerConfig, RegisterBrokerRequest};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, IncarnationId, NodeId, QuorumNodeId};
-use rookery_raft::image::{MetadataImage, config_def, supported_features};
+use rookery_raft::image::{MetadataImage, config_def, retention_defaults, supported_features};
 use rookery_raft::quorum::{QuorumConfig, QuorumNode};
 use rookery_raft::record::{Address, ConfigResourceType, FeatureLevel, Listener};
 use rookery_replica::fetcher::FetcherConfig;
@@ -131,6 +131,12 @@ pub fn registration(config: &ServerConfig, cluster_id: ClusterId, incarnation: I
     if let Some(range) = features.get_mut(FeatureLevel::METADATA_7.name).filter(|_| config.log_dirs().len() > 1) {
         range.min = FeatureLevel::METADATA_7.level;
     }
+    for def in retention_defaults::OF_RECORDS.into_iter().filter_map(config_def::topic_config_of_broker_config) {
+        let value = config.topic_configs.number(&MetadataImage::empty(), "", def.name);
+        features.extend([retention_defaults::declare(def.broker_name, value)]);
+    }
+    let minutes = i64::try_from(config.groups.offsets_retention.as_secs() / 60).unwrap_or(i64::MAX);
+    features.extend([retention_defaults::declare(retention_defaults::OF_OFFSETS, minutes)]);
     RegisterBrokerRequest {
         cluster_id,
         id: config.node_id,

@@ -6,7 +6,7 @@ use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::codec::Records;
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
-use rookery_protocol::messages::{ListOffsetsRequest, ProduceRequest};
+use rookery_protocol::messages::{ListOffsetsRequest, ProduceRequest, UnregisterBrokerRequest};
 use std::time::{Duration, Instant};
 
 const EARLIEST: i64 = -2;
@@ -109,4 +109,33 @@ fn a_new_leader_keeps_a_backfill_for_the_retention_time_and_then_deletes_it() {
     cluster.until("the record expires", || leader_and_log_start(&ports, "backfill").filter(|(_, start)| *start > 0));
     // The nodes count in whole milliseconds of another clock.
     assert!(began.elapsed() + Duration::from_millis(50) >= RETENTION, "deleted after {:?}", began.elapsed());
+}
+
+/// What a health check has found, if the node reports that check.
+fn finding(cluster: &Cluster, i: usize, check: &str) -> Option<String> {
+    let health = cluster.get(i, "/admin/v1/health")?;
+    Some(health["checks"].as_array()?.iter().find(|found| found["name"] == check)?["found"].to_string())
+}
+
+#[test]
+fn the_longest_default_applies_until_its_stopped_broker_is_removed() {
+    let mut cluster = Cluster::planned(&[Role::Both, Role::Broker]);
+    let port = cluster.nodes[0].kafka;
+    cluster.launch_with(0, &[&FREQUENT_CHECKS[..], &["--set=log.retention.ms=1"]].concat());
+    cluster.wait_ready(0);
+    cluster.rookery(&["topic", "create", "ledger", "--partitions", "1"], "");
+    create(&cluster, "short", 1);
+    cluster.launch_with(1, &["--set=log.retention.hours=-1", "--set=offsets.retention.minutes=20000"]);
+    cluster.wait_ready(1);
+    cluster.terminate(1);
+
+    backfill(&cluster, &[port], "ledger");
+    wait_for_a_check(&cluster, port, "short");
+    assert_eq!(cluster.consume("ledger"), ["old"]);
+    let found = finding(&cluster, 0, "retention").unwrap();
+    assert!(found.contains("-1 of broker 2") && found.contains("20000 of broker 2"), "{found}");
+
+    assert_eq!(ask(port, 0, &UnregisterBrokerRequest { broker_id: 2 }).error_code, 0);
+    cluster.until("the record expires", || leader_and_log_start(&[port], "ledger").filter(|(_, start)| *start > 0));
+    assert_eq!(finding(&cluster, 0, "retention"), None);
 }

@@ -19,6 +19,8 @@ pub mod events;
 mod features;
 mod logouts;
 mod replica_index;
+#[doc(hidden)]
+pub mod retention_defaults;
 mod security;
 mod snapshot;
 mod state_table;

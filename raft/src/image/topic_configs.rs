@@ -1,12 +1,14 @@
 //! Resolves a topic config on one broker: the metadata, then static settings, then the default.
 //!
 //! As in Kafka, most defaults of topic configs are per broker, and each leader applies its own.
+//! For retention, it applies the longest default of any registered broker.
 //! [Cluster-wide configs](config_def::is_cluster_wide), on which replicas must agree, come only
 //! from the [`MetadataImage`]. The node that forms the cluster supplies their first values
 //! ([`crate::controller::ControllerConfig`]).
 
 use super::MetadataImage;
 use super::config_def::{self, ConfigDef};
+use super::retention_defaults::LongestDefaults;
 use crate::ids::NodeId;
 use crate::record::ConfigResource;
 use std::collections::BTreeMap;
@@ -47,6 +49,7 @@ pub struct TopicConfigs {
     broker: ConfigResource,
     // By the broker config's name.
     settings: BTreeMap<&'static str, String>,
+    longest: LongestDefaults,
 }
 
 impl TopicConfigs {
@@ -56,11 +59,25 @@ impl TopicConfigs {
             let def = config_def::topic_config_of_broker_config(name)?;
             (!config_def::is_cluster_wide(def.broker_name)).then_some((def.broker_name, value))
         });
-        Self { broker: ConfigResource::broker(node), settings: kept.collect() }
+        Self { broker: ConfigResource::broker(node), settings: kept.collect(), longest: LongestDefaults::default() }
     }
 
     /// All values of a topic's config, in order of precedence.
     pub fn values<'a>(
+        &'a self,
+        image: &'a MetadataImage,
+        topic: &str,
+        def: &'static ConfigDef,
+    ) -> impl Iterator<Item = SourcedValue<'a>> + use<'a> {
+        let mut own = self.own_values(image, topic, def).peekable();
+        let of_topic = own.next_if(|first| first.source == ConfigSource::Topic);
+        let longer = own.peek().and_then(|default| self.longest.above(image, *default));
+        of_topic.into_iter().chain(longer).chain(own)
+    }
+
+    /// [`Self::values`] without the retention defaults of other brokers.
+    #[doc(hidden)]
+    pub fn own_values<'a>(
         &'a self,
         image: &'a MetadataImage,
         topic: &str,

@@ -12,6 +12,7 @@ mod divergence;
 mod memory;
 pub(super) mod queues;
 mod recovery;
+mod retention;
 mod schemas;
 mod stalls;
 pub(super) mod tiering;
@@ -54,7 +55,10 @@ fn assess(scene: &Scene, node: HealthCheck, partitions: HealthCheck, lagging_vot
     checks.extend(availability::slow_disks(scene));
     // A node without metadata would pass these checks for lack of topics.
     if is_formed {
-        let risks = tolerance::checks(scene).into_iter().chain(recovery::check(&scene.image));
+        let risks = tolerance::checks(scene)
+            .into_iter()
+            .chain(recovery::check(&scene.image))
+            .chain(retention::check(&scene.image));
         checks.extend(risks.map(|check| needing_controller(check, scene)));
     }
     let status = checks.iter().map(|check| check.status).fold(HealthStatus::Healthy, Ord::max);

@@ -5,7 +5,8 @@ use crate::why;
 use rookery_broker::VoterState;
 use rookery_gossip::Liveness;
 use rookery_raft::controller::{ControllerRequest, CreateTopicsRequest, EnsureInternalTopicRequest, NewTopic};
-use rookery_raft::image::MetadataImage;
+use rookery_raft::image::topic_configs::TopicConfigs;
+use rookery_raft::image::{MetadataImage, retention_defaults};
 use rookery_raft::record::{Cause, ConfigResource, Finding, MetadataRecord, Observation, Provenance};
 use rookery_testing::scenario::Scenario;
 use std::collections::BTreeMap;
@@ -190,5 +191,28 @@ fn a_majority_without_a_controller_has_a_remedy() {
     let scene = Scene { controller: None, ..scenario.scene(&[]) };
     for why in [why::broker(&scene, NodeId(3)), why::partition(&scene, "t", 0)] {
         assert!(why.unwrap().what_to_do.unwrap().contains("start all voters"));
+    }
+}
+
+#[test]
+fn the_longest_retention_default_applies_and_is_reported_until_one_is_cluster_wide() {
+    const NAME: &str = "log.retention.bytes";
+    assert_eq!(retention_defaults::declare(NAME, -1).0, "setting:log.retention.bytes=-1", "a stored format");
+    let configs = TopicConfigs::new(NodeId(1), []);
+    let mut scenario = Scenario::with_brokers(2);
+    scenario.create("t", &[1]);
+    let broker = |id| ConfigResource::broker(NodeId(id));
+    for (resource, name, value, applied, is_reported) in [
+        (broker(1), NAME, "10", 10, false),
+        (broker(3), NAME, "30", 10, false),
+        (broker(2), NAME, "5", 10, true),
+        (broker(2), NAME, "-1", -1, true),
+        (ConfigResource::cluster(), NAME, "7", 10, false),
+        (ConfigResource::topic("t"), "retention.bytes", "1", 1, false),
+    ] {
+        scenario.replay(&[MetadataRecord::Config { resource, name: name.into(), value: Some(value.into()) }]);
+        let image = scenario.scene(&[]).image;
+        assert_eq!(configs.number(&image, "t", "retention.bytes"), applied, "{value}");
+        assert_eq!(retention::check(&image).is_some(), is_reported, "{value}");
     }
 }

@@ -23,6 +23,7 @@ use super::shard::GroupShard;
 use super::timer_key::TimerKey;
 use super::types::GroupId;
 use crate::{Now, ShardOutput};
+use rookery_raft::image::retention_defaults::{self, OF_OFFSETS};
 use std::time::Duration;
 
 /// The time that the only subscriber of a topic has for a restart, if the retention is longer. A
@@ -50,6 +51,7 @@ impl GroupShard {
         let mut pass = std::mem::take(&mut self.retention_pass);
         // Evidence: the retention has passed, by a time that the clock guard confirms.
         let may_expire = self.clock_guard.trusts(now.unix_ms);
+        let retention = self.retention_ms();
         let mut visited = 0;
         while visited < STEP_ENTRIES {
             let removed = pass.removed_offsets + pass.removed_groups;
@@ -74,7 +76,7 @@ impl GroupShard {
                     if has_metadata(&self.image) && !is_mirrored(&self.image, value.topic_id) && !is_pending() {
                         switched.push((topic.clone(), partition, value.clone()));
                     }
-                } else if may_expire && self.is_expired(now, &id, topic, value) && !is_pending() {
+                } else if may_expire && self.is_expired(now, retention, &id, topic, value) && !is_pending() {
                     expired.push((topic.clone(), partition));
                 }
             }
@@ -99,8 +101,14 @@ impl GroupShard {
         self.timers.schedule(TimerKey::Retention, now.monotonic + STEP_PAUSE);
     }
 
-    fn is_expired(&self, now: Now, group_id: &str, topic: &str, value: &OffsetAndMetadata) -> bool {
-        let retention = i64::try_from(self.config().offsets_retention.as_millis()).unwrap_or(i64::MAX);
+    /// The longest `offsets.retention.minutes` of any registered broker.
+    fn retention_ms(&self) -> i64 {
+        let declared =
+            retention_defaults::limits(&self.image, OF_OFFSETS).map(|(_, minutes)| u128::from(minutes) * 60_000);
+        i64::try_from(declared.fold(self.config().offsets_retention.as_millis(), u128::max)).unwrap_or(i64::MAX)
+    }
+
+    fn is_expired(&self, now: Now, retention: i64, group_id: &str, topic: &str, value: &OffsetAndMetadata) -> bool {
         if now.unix_ms < value.expire_unix_ms.unwrap_or(value.commit_unix_ms.saturating_add(retention)) {
             return false;
         }
