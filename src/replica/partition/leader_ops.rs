@@ -280,8 +280,7 @@ impl Partition {
             let log_start = log.offsets().log_start;
             return Err(ReplicaError::OffsetOutOfRange { offset, log_start, end: high_watermark });
         }
-        self.context.note_deleted(log.advance_log_start_with(offset, reads)?);
-        Ok(())
+        Ok(self.delete_before(log, offset, reads)?)
     }
 
     /// Sends events, so the caller must hold no lock.

@@ -94,7 +94,7 @@ impl Partition {
         {
             let _truncation = self.truncation.lock();
             let log = self.log_in(leader_epoch)?;
-            self.context.note_deleted(log.advance_log_start(offset.min(self.high_watermark()))?);
+            self.delete_before(&log, offset.min(self.high_watermark()), Default::default())?;
         }
         self.log_start_moved();
         Ok(())

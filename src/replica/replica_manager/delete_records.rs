@@ -74,6 +74,7 @@ impl RecordDeleter {
                 Some(partition.log().read_for_log_start(offset))
             },
             |(id, offset), reads| {
+                // Evidence: an authorized client has named this offset.
                 let deletion = self.deletable(id)?.begin_deletion(offset, reads)?;
                 if deletion.is_awaited() {
                     followers.extend(followers_of(&self.table.image.load(), id, self.node));
