@@ -24,11 +24,11 @@ fn create(cluster: &Cluster, topic: &str) {
     cluster.rookery(&["topic", "create", topic, "--partitions", "1", "--replication-factor", "1"], "");
 }
 
-fn commit(cluster: &Cluster, topic: &str) {
+pub fn commit(cluster: &Cluster, topic: &str) {
     cluster.until("the commit succeeds", || (cluster.commit_offset(0, topic, 5) == "NONE").then_some(()));
 }
 
-fn topics_with_offsets(cluster: &Cluster) -> Vec<String> {
+pub fn topics_with_offsets(cluster: &Cluster) -> Vec<String> {
     let request = OffsetFetchRequest { group_id: "g".into(), topics: None, ..Default::default() };
     send(cluster, 7, &request, |r| r.error_code).topics.iter().map(|topic| topic.name.to_string()).collect()
 }

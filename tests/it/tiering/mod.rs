@@ -7,6 +7,7 @@ mod reading;
 mod restore;
 mod s3;
 mod upkeep;
+mod wrong_clock;
 
 use crate::harness::{Cluster, Role, expected};
 use crate::mirroring::{assert_contains, attempt, await_text, exits, run};
