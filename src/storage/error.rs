@@ -46,7 +46,8 @@ pub enum StorageError {
         /// The log end offset.
         log_end: i64,
     },
-    /// Data read from disk differs from what was written.
+    /// Data read from disk differs from what was written. Damage that fails a whole store reaches
+    /// its logs as [`Offline`](Self::Offline).
     #[error("corrupt data on disk: {0}")]
     Corrupt(Arc<str>),
     /// Like [`Corrupt`](Self::Corrupt), and no replica has an intact copy.

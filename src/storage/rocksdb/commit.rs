@@ -15,6 +15,9 @@
 //! | open | closing | `close` is called: new writes are refused, queued ones are committed, and the thread exits |
 //! | open, closing | failed, permanently | a commit fails: every queued write is completed with the error |
 //!
+//! **The queue never reports damage.** A commit can meet damage in any log, so callers receive only
+//! [`StoreFailure::for_callers`].
+//!
 //! While the thread is idle, a caller that may block can commit in its place: see `by_caller`.
 //!
 //! The queue's lock guards its state; it is never held during a write or a completion.
@@ -23,6 +26,7 @@ pub(super) mod by_caller;
 
 use super::super::error::StorageError;
 use super::super::log_store::{ExtendedWrite, WriteCompletion};
+use super::errors::StoreFailure;
 use super::open_mark::OpenMark;
 use super::writer::Writer;
 use crate::shared_gauge::SharedGauge;
@@ -66,7 +70,7 @@ struct State {
     writes: VecDeque<QueuedWrite>,
     bytes: usize,
     closing: bool,
-    failed: Option<StorageError>,
+    failed: Option<StoreFailure>,
     /// Present while no thread commits.
     committer: Option<Box<Committer>>,
     /// When the sleeping commit thread wakes by itself.
@@ -85,7 +89,7 @@ impl State {
     }
 
     fn failure(&self) -> Option<StorageError> {
-        self.failed.clone().or_else(|| self.closing.then_some(StorageError::Closed))
+        self.failed.as_ref().map(StoreFailure::for_callers).or_else(|| self.closing.then_some(StorageError::Closed))
     }
 }
 
@@ -150,7 +154,7 @@ impl CommitQueue {
             let result = chore(writer);
             let failure = result.as_ref().err().cloned();
             // Cannot fail: the caller is waiting.
-            let _ = tell.send(result);
+            let _ = tell.send(result.map_err(|cause| StoreFailure::new(cause).for_callers()));
             failure.map_or(Ok(()), Err)
         })?;
         told.recv().unwrap_or_else(|_| Err(self.failure().unwrap_or(StorageError::Closed)))
@@ -182,13 +186,18 @@ impl CommitQueue {
         self.state.lock().failure()
     }
 
+    /// The damage that has failed the queue, if any has.
+    pub fn damage(&self) -> Option<String> {
+        self.state.lock().failed.as_ref()?.damage().map(str::to_owned)
+    }
+
     /// Waits until everything that is queued now is on disk.
     pub fn settle(&self) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         let queued = state.queued;
         while state.completed < queued {
-            if let Some(error) = &state.failed {
-                return Err(error.clone());
+            if let Some(failure) = &state.failed {
+                return Err(failure.for_callers());
             }
             self.wake.notify_one();
             self.done.wait(&mut state);
@@ -251,9 +260,9 @@ impl CommitQueue {
     }
 
     /// Marks the queue failed, and returns the writes that were still queued.
-    fn fail(&self, error: &StorageError) -> Vec<QueuedWrite> {
+    fn fail(&self, failure: StoreFailure) -> Vec<QueuedWrite> {
         let mut state = self.state.lock();
-        state.failed.get_or_insert_with(|| error.clone());
+        state.failed.get_or_insert(failure);
         state.bytes = 0;
         state.chores.clear();
         self.done.notify_all();
@@ -300,9 +309,10 @@ impl CommitThread {
             }
         };
         tracing::error!(%error, "a commit failed: the store is offline until it is reopened");
+        let failure = StoreFailure::new(error);
+        let result = Err(failure.for_callers());
         // Fail the queue before notifying waiters, so that none of them can queue another write.
-        let abandoned = self.queue.fail(&error);
-        let result = Err(error);
+        let abandoned = self.queue.fail(failure);
         for queued in group.iter().chain(&abandoned) {
             queued.done.complete(queued.ticket, &result);
         }
@@ -378,7 +388,7 @@ impl Drop for FailOnPanic {
         if std::thread::panicking() {
             // Completing the queued writes could hit the same broken invariant. Their logs see the
             // failure in the store's health instead.
-            self.0.fail(&StorageError::Offline("the commit thread panicked".into()));
+            self.0.fail(StoreFailure::new(StorageError::Offline("the commit thread panicked".into())));
         }
     }
 }

@@ -185,7 +185,10 @@ fn a_table_that_compaction_cannot_read_leaves_the_directory_online() {
         other.when_synced(other.offsets().log_end).blocking_recv().unwrap()
     });
     let failed = failed.take(10_000).find_map(Result::err).expect("it meets the damage");
-    assert!(matches!(failed, StorageError::Corrupt(_)), "{failed}");
+    let read = store.partitions().map(drop).unwrap_err();
+    for error in [failed, read].into_iter().chain(other.failure()) {
+        assert!(matches!(&error, StorageError::Offline(cause) if cause.contains(".sst")), "blames a log: {error}");
+    }
 
     for _ in 0..2 {
         store.reopen().unwrap();

@@ -21,7 +21,7 @@
 
 use super::changes::{Changes, FamilyId};
 use super::database::{Database, class_family, time_index};
-use super::errors::store_error;
+use super::errors::{StoreFailure, store_error};
 use super::ffi::unwrapped;
 use super::keys::{COMMIT, JOURNAL_END};
 use super::properties;
@@ -64,10 +64,8 @@ impl Index {
     /// The database, with all commits so far. **Blocks.**
     pub fn current(&self) -> Result<&Arc<Database>, StorageError> {
         let Err(error) = self.apply() else { return Ok(&self.db) };
-        // A reader would take `Corrupt` for damage in the keys that it wanted.
-        let offline = StorageError::Offline(error.to_string().into());
-        (self.on_failure)(error);
-        Err(offline)
+        (self.on_failure)(error.clone());
+        Err(StoreFailure::new(error).for_callers())
     }
 
     /// Adds the changes of the next commit, which the journal has up to `end`. **Blocks.**

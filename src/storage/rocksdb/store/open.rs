@@ -138,8 +138,8 @@ impl RocksDbStore {
         let Some(open) = self.open.write().take() else { return Ok(()) };
         match open.queue.failure() {
             Some(error) if error != StorageError::Closed => {
-                if let StorageError::Corrupt(what) = &error {
-                    self.note_damage_met_by_compaction(&open.engine.index, what);
+                if let Some(what) = open.queue.damage() {
+                    self.note_damage_met_by_compaction(&open.engine.index, &what);
                 }
                 Err(error)
             }
