@@ -80,6 +80,7 @@ const REPEAT_FOR: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
     Counted,
+    FoundDamage,
     Copied,
     Swapped,
     Removed,

@@ -10,7 +10,8 @@
 //!    leaves a file that nothing points into.
 //! 2. **A swap counts only if its range has not changed since before it was read** (`edits`).
 //! 3. **A swap replaces consecutive entries, whole**, so no other key lies in its range.
-//! 4. **Damage is copied as it is.** A batch keeps the checksum of its old location.
+//! 4. **Damage is copied as it is, but only if a second read returns the same bytes.** Otherwise
+//!    the source stays. A batch keeps the checksum of its old location.
 
 use super::census::COMMIT_BYTES;
 use super::{MIB, Pass, Step, reach};
@@ -18,16 +19,20 @@ use crate::error::StorageError;
 use crate::fs::io_error;
 use crate::io_budget::{IoClass, IoCost};
 use crate::journal::extent::{self, Extent, LocatedBatch};
-use crate::journal::{Appender, Buffer, Location, SEGMENT_BYTES, SegmentId};
+use crate::journal::{Appender, Buffer, Location, SEGMENT_BYTES, SegmentId, matches_its_crc};
 use crate::log_class::LogClass;
 use crate::rocksdb::changes::Changes;
 use crate::rocksdb::edits::LogRange;
 use crate::rocksdb::keys::{LogKey, offset_key};
 use crate::rocksdb::store::reads;
 use crate::rocksdb::writer::Swap;
+use bytes::Bytes;
 use rookery_base::planted::planted;
+use rookery_protocol::batch::RecordBatchHeader;
 use smallvec::smallvec;
 use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// Bytes of one request to the disk. A commit may have to wait for it: 2 ms at 125 MB/s.
@@ -190,48 +195,64 @@ impl Pass<'_> {
     }
 
     /// Returns the batches one after another. Bytes beyond the end of a file read as zeros.
+    ///
+    /// Evidence: the source is freed later, so each copy matches its CRC and its index entry, or
+    /// two reads agree on its damage. RocksDB has checked the batches that were in the index.
     fn read(&mut self, chunk: &[Entry], inline: &[u8], rewrite: &Rewrite) -> Result<Buffer, StorageError> {
         let mut end = 0;
         let mut places = Vec::new();
         for batch in chunk.iter().flat_map(|entry| &entry.batches) {
-            places.push((batch.location, end));
+            places.push((batch, end));
             end += batch.location.length as usize;
         }
-        places.sort_unstable_by_key(|(from, _)| (from.segment, from.offset));
+        places.sort_unstable_by_key(|(from, _)| (from.location.segment, from.location.offset));
         let mut content = Buffer::new(end);
         let mut rest = &places[..];
         while let Some(((first, _), later)) = rest.split_first() {
-            let start = first.range().start;
-            let is_near = |from: &Location| from.segment == first.segment && from.range().end <= start + PIECE;
+            let segment = first.location.segment;
+            let start = first.location.range().start;
+            let is_near = |from: Location| from.segment == segment && from.range().end <= start + PIECE;
             let piece;
-            (piece, rest) = rest.split_at(1 + later.iter().take_while(|(from, _)| is_near(from)).count());
-            let end = piece.iter().map(|(from, _)| from.range().end).fold(start, u64::max);
+            (piece, rest) = rest.split_at(1 + later.iter().take_while(|(from, _)| is_near(from.location)).count());
+            let end = piece.iter().map(|(from, _)| from.location.range().end).fold(start, u64::max);
             let mut distribute = |source: &[u8]| {
                 for (from, to) in piece {
-                    let found = source.get((from.range().start - start) as usize..).unwrap_or_default();
-                    let length = found.len().min(from.length as usize);
+                    let found = source.get((from.location.range().start - start) as usize..).unwrap_or_default();
+                    let length = found.len().min(from.location.length as usize);
                     content[*to..][..length].copy_from_slice(&found[..length]);
                 }
             };
-            if first.segment == SegmentId::INDEX {
+            if segment == SegmentId::INDEX {
                 distribute(&inline[start as usize..]);
                 continue;
             }
-            self.wait_for_turn(rewrite)?;
-            let begin = Instant::now();
-            let source = self
-                .engine
-                .segments
-                .read_uncached(first.segment, start..end, RETRY_AFTER)
-                .map_err(io_error)
-                .inspect_err(|_| {
-                self.history.retry_at.insert(first.segment, Instant::now() + RETRY_AFTER);
-            })?;
-            let cost = IoCost { operations: 1, bytes: end - start };
-            IoClass::Reclaim.run(|| self.engine.budget.record_read(cost, source.len(), begin.elapsed()));
+            let source = self.read_piece(segment, start..end, rewrite)?;
             distribute(&source);
+            if piece.iter().all(|(from, to)| is_intact(from, &content[*to..][..from.location.length as usize])) {
+                continue;
+            }
+            reach(Step::FoundDamage);
+            if self.read_piece(segment, start..end, rewrite)? != source {
+                let cause = format!("two reads of {} differ; check the disk and the memory", segment.name());
+                return Err(self.postpone_segment(segment, io::Error::other(cause)));
+            }
         }
         Ok(content)
+    }
+
+    fn read_piece(&mut self, segment: SegmentId, range: Range<u64>, rewrite: &Rewrite) -> Result<Bytes, StorageError> {
+        self.wait_for_turn(rewrite)?;
+        let begin = Instant::now();
+        let cost = IoCost { operations: 1, bytes: range.end - range.start };
+        let source = self.engine.segments.read_uncached(segment, range, RETRY_AFTER);
+        let source = source.map_err(|error| self.postpone_segment(segment, error))?;
+        IoClass::Reclaim.run(|| self.engine.budget.record_read(cost, source.len(), begin.elapsed()));
+        Ok(source)
+    }
+
+    fn postpone_segment(&mut self, segment: SegmentId, cause: io::Error) -> StorageError {
+        self.history.retry_at.insert(segment, Instant::now() + RETRY_AFTER);
+        io_error(cause)
     }
 
     fn write(&self, file: &mut Appender, content: &[u8], rewrite: &Rewrite) -> Result<(), StorageError> {
@@ -315,4 +336,13 @@ impl Pass<'_> {
         let offsets = batches[0].last_offset..last.last().last_offset + 1;
         (Swap { range: LogRange { log, offsets }, changes }, count)
     }
+}
+
+/// Covers all of a batch but its leader epoch, which only its log knows.
+fn is_intact(indexed: &LocatedBatch, copy: &[u8]) -> bool {
+    let fits = |header: RecordBatchHeader| {
+        header.size() == copy.len()
+            && header.base_offset.checked_add(header.last_offset_delta.into()) == Some(indexed.last_offset)
+    };
+    indexed.location.means(copy) && matches_its_crc(copy) && RecordBatchHeader::parse(copy).is_ok_and(fits)
 }

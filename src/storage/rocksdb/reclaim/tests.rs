@@ -216,6 +216,23 @@ fn a_damaged_batch_is_relocated_as_it_is_and_mended_afterwards() {
 }
 
 #[test]
+fn a_misread_batch_does_not_replace_its_source() {
+    let shared = Shared::new();
+    let intact = fs::read(files_ending(shared.temp.path(), "journal").first().unwrap()).unwrap()[50_000];
+    let file = shared.file();
+    file.write_all_at(&[!intact], 50_000).unwrap();
+    file.set_modified(clock::now() - AGE_MIN).unwrap();
+    let after_first_read = move |step| {
+        if matches!(step, Step::FoundDamage | Step::Copied) {
+            file.write_all_at(&[intact], 50_000).unwrap();
+        }
+    };
+    extent_model::with_hook(after_first_read, || shared.store.reclaim().unwrap());
+    shared.assert_all_is_kept();
+    assert!(shared.store.reclaim_failure().unwrap().contains("two reads"));
+}
+
+#[test]
 fn an_index_is_rewritten_once_a_fifth_of_it_is_deleted() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
