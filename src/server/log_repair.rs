@@ -45,6 +45,7 @@ pub async fn open_log(node: &NodeContext, disk: &Disk, directory: &mut DataDirec
     if voters.is_none() {
         return Err(cannot_open(directory, &error.into()));
     }
+    // Evidence: the other voters have a majority without this one, and the old log is kept.
     let rebuilt = block_in_place(|| quorum_rebuild::rebuild_locked(directory, voters))
         .map_err(|cause| StartError::Metadata(format!("{error}; cannot rebuild it: {cause}")))?;
     tracing::warn!(

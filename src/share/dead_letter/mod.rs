@@ -132,6 +132,8 @@ impl Call for AppendDeadLetters {
             last = Some(partition.append_as_leader(batch.into_bytes(), how)?);
             local.replicas.traffic().received(topic_id, &header);
         }
+        // Evidence: the source records are finished only after this `acks=all`. That deletes none
+        // of them, so a topic with fewer replicas than the source is accepted.
         if let Some(append) = last {
             append.acknowledged().await?;
         }

@@ -134,7 +134,7 @@ impl<'a> Acquisition<'a> {
                     chunk
                 }
             };
-            // An empty read is never taken for a gap: only the batch after a gap proves it.
+            // Evidence: only the batch after a gap proves it. An empty read proves nothing.
             let batch = chunk.batch_at(from).ok_or(ErrorCode::OffsetNotAvailable)?;
             self.take_batch(from, batch, None, chunk.hides(batch), space).await?;
             current = Some(chunk);

@@ -173,6 +173,8 @@ async fn plan(
 }
 
 /// Names another group that consumes `topic` or writes its dead letters there.
+///
+/// Evidence: a topic counts as unused only if every coordinator has listed its consumers.
 async fn other_user(api: &Api, scope: &Scope, queue: &str, topic: &str) -> Result<Option<String>, Problem> {
     let mut users = groups::consumers_of(api, &scope.caller, topic).await?;
     for (resource, set) in scope.image.configs.iter() {

@@ -43,6 +43,8 @@ impl TargetKind {
     }
 
     /// Returns what an interrupted run has left beside the marker. Fails if there is anything else.
+    ///
+    /// Evidence: the marker shows that an interrupted run wrote these files. No flag overrides it.
     fn leftovers(self, path: &Path) -> io::Result<Vec<String>> {
         let mut names = if_present(names_in(path))?.unwrap_or_default();
         names.retain(|name| name != self.marker() && !is_stray(name.as_ref()));

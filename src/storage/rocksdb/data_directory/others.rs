@@ -80,6 +80,8 @@ impl DataDirectory {
         node_id: NodeId,
         known: Option<DirectoryId>,
     ) -> Result<Result<Self, UnavailableDirectory>, DirectoryError> {
+        // Evidence: only an empty directory is formatted. A known one also needs the operator's
+        // marker, because its replicas then count as lost.
         let marker = path.join(REPLACED);
         if let Some(id) = known
             && !path.join(PROPERTIES).exists()
