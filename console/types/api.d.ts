@@ -2082,7 +2082,7 @@ interface Schemas {
   FaultyPartition: { partition: number; topic: string };
   FaultyPartitions: { count: number; examples: Array<Schemas["FaultyPartition"]> };
   FeatureStatus: { finalized: number; latest: number; name: string };
-  FinishRecovery: { without_brokers?: Array<number> };
+  FinishRecovery: { listing_id?: string | null; without_brokers?: Array<number> };
   FoundData: { data: string; size: number; type: string };
   FoundHeader: { name: string; value?: Schemas["FoundData"] | null };
   FoundRecord: {
@@ -2886,6 +2886,7 @@ interface Schemas {
   RecordsError: { error: Schemas["Problem"]; partition_id: number };
   RecoveryStatus: {
     in_progress: boolean;
+    listing_id?: string | null;
     offline_partitions: number;
     unchecked_brokers: Array<number>;
     unknown_logs: Array<Schemas["UnknownLogs"]>;

@@ -64,8 +64,11 @@ pub struct RecoveryStatus {
     pub in_progress: bool,
     /// The logs that the metadata does not assign to their brokers, by topic.
     pub unknown_logs: Vec<UnknownLogs>,
-    /// The brokers that did not list their logs.
+    /// The brokers that did not respond, or have an offline log directory.
     pub unchecked_brokers: Vec<i32>,
+    /// Identifies the unknown logs, for the request that finishes the recovery.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listing_id: Option<String>,
     /// The number of partitions without a leader.
     pub offline_partitions: usize,
 }
@@ -98,9 +101,12 @@ pub struct LogsToAdopt {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FinishRecovery {
-    /// The brokers that need not respond. They delete their unknown logs if they return.
+    /// The brokers that need not list all their logs. They still delete the unknown ones.
     #[serde(default)]
     pub without_brokers: Vec<i32>,
+    /// From the recovery's status. The request fails if the unknown logs have changed since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listing_id: Option<String>,
 }
 
 impl FinishRecovery {
@@ -111,8 +117,9 @@ impl FinishRecovery {
         }
         let brokers = unchecked.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         Err(format!(
-            "brokers {brokers} did not list their logs, and would delete those that the metadata lacks: start them, \
-             or accept that with `rookery quorum recover --finish --without-brokers {brokers}`"
+            "brokers {brokers} did not list all their logs, and would delete those that the metadata lacks: start \
+             them with all their log directories online, or accept that with `rookery quorum recover --finish \
+             --without-brokers {brokers}`"
         ))
     }
 }

@@ -361,3 +361,24 @@ fn commands_and_routes_wait_for_the_leaders_of_a_new_topic() {
     let errors = String::from_utf8_lossy(&missing.stderr);
     assert!(missing.status.code() == Some(3) && !errors.contains("retrying"), "{errors}");
 }
+
+#[test]
+fn a_recovery_is_finished_only_with_a_current_listing_of_all_directories() {
+    let (mut cluster, paths) = start(1, &[]);
+    assert!(cluster.terminate(0).success());
+    crate::quorum_recover::recover(&paths[0], &[]).unwrap();
+    fs::rename(&paths[1], paths[1].with_extension("unmounted")).unwrap();
+    launch(&mut cluster, 0, &paths);
+    cluster.until("the other directory is in service", || {
+        (cluster.get(0, "/admin/v1/quorum/recovery")?["offline_partitions"] == 2).then_some(())
+    });
+    let (is_done, said) = cluster.admin(&["quorum", "recover", "--finish"]);
+    assert!(!is_done && said.contains("log directories online"), "{said}");
+    let url = cluster.url(0, "/admin/v1/quorum/recovery/finish");
+    for body in ["{}", r#"{"without_brokers": [1], "listing_id": "1-00000000"}"#] {
+        let response = cluster.agent().post(&url).header("content-type", "application/json").send(body);
+        assert!(matches!(response, Err(ureq::Error::StatusCode(409))), "{body}: {response:?}");
+    }
+    let said = cluster.admin_well(&["quorum", "recover", "--finish", "--without-brokers=1"]);
+    assert!(said.contains("are not listed"), "{said}");
+}

@@ -1,13 +1,15 @@
-//! What a quorum recovery reads from running nodes: their state, metadata and unknown logs.
+//! What a quorum recovery reads from running nodes: their state, metadata and unknown logs. A drain
+//! reads the same listing of logs.
 //!
 //! No request changes anything or needs a controller. An older node responds with an error.
 
+use crate::Caller;
 use bytes::Bytes;
 use rookery_broker::{LocalMetadata, Metadata, MetadataCell};
 use rookery_client::recovery::{CHUNK_BYTES, ChunkRequest, IMAGE, MetadataState, STATE};
 use rookery_peer::message::refusal;
 use rookery_peer::rpc::{NO_BODY, Raw, Rpc};
-use rookery_peer::{Lane, PeerError, PeerPool, PeerServices, kind};
+use rookery_peer::{Lane, PeerError, PeerServices, kind};
 use rookery_raft::ids::{NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::write_snapshot;
 use rookery_replica::ReplicaLane;
@@ -15,6 +17,7 @@ use rookery_storage::blocking;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::time::timeout;
 
 const UNKNOWN_LOGS: Rpc<Raw, LogListing> = Rpc::repeatable(Lane::Replication, kind::UNKNOWN_LOGS);
 
@@ -22,20 +25,38 @@ const LOGS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A log that the metadata does not assign to the broker that has it.
 #[derive(Serialize, Deserialize)]
-pub(super) struct UnknownLog {
+pub(crate) struct UnknownLog {
     pub id: TopicIdPartition,
     pub bytes: u64,
 }
 
+/// Version 0.3.0 sends only the first two fields, and ignores the others.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct LogListing {
+pub(crate) struct LogListing {
     pub unknown: Vec<UnknownLog>,
     /// The topics that are not tiered, although only the bucket has the start of a log.
     pub offloaded: BTreeSet<TopicId>,
+    /// Whether a log directory is offline, so that its logs are missing here.
+    #[serde(default)]
+    pub is_partial: bool,
+    /// The number of logs that the broker's own metadata assigns to it.
+    #[serde(default)]
+    pub assigned: usize,
+    /// The partitions that have saved tails. `None` stands for unreadable files.
+    #[serde(default)]
+    pub saved_tails: BTreeSet<Option<TopicIdPartition>>,
 }
 
-pub(super) async fn unknown_logs(peers: &PeerPool, node: NodeId) -> Result<LogListing, PeerError> {
-    UNKNOWN_LOGS.call(peers, node, &NO_BODY, LOGS_TIMEOUT).await
+/// `None` if the broker does not respond.
+pub(crate) async fn list_logs(caller: &Caller, broker: NodeId) -> Option<LogListing> {
+    let mut listing = match broker == caller.node_id() {
+        true => timeout(LOGS_TIMEOUT, caller.recovery().ok()?.unknown_logs()).await.ok()?.ok()?,
+        false => UNKNOWN_LOGS.call(caller.peers().ok()?, broker, &NO_BODY, LOGS_TIMEOUT).await.ok()?,
+    };
+    // An older broker reports offline directories only to the controller.
+    let image = caller.image();
+    listing.is_partial |= image.cluster.broker(broker)?.record.directories.iter().any(|it| !it.state.is_usable());
+    Some(listing)
 }
 
 /// Serves these requests.
@@ -61,20 +82,32 @@ impl RecoveryService {
         MetadataState { is_active_controller: is_active, ..MetadataState::of(&image) }
     }
 
-    pub(super) async fn unknown_logs(&self) -> Result<LogListing, PeerError> {
+    async fn unknown_logs(&self) -> Result<LogListing, PeerError> {
         let replicas = self.replicas.manager().filter(|replicas| replicas.knows_its_life());
-        let directories = replicas.ok_or_else(|| refusal("the broker is not registered"))?.directories();
+        let replicas = replicas.ok_or_else(|| refusal("the broker is not registered"))?;
+        let online = replicas.stores().iter().flatten().filter(|store| store.is_online());
+        let directories: Vec<_> = online.map(|store| store.logs()).collect();
+        let is_partial = directories.len() < replicas.stores().len();
         let image = self.metadata.image();
         let node = self.node;
         let listed = blocking(move || {
-            let mut listing = LogListing::default();
+            let mut listing = LogListing { is_partial, ..LogListing::default() };
             for log in directories.iter().flat_map(|directory| directory.logs()) {
                 let id = log.topic_id_partition();
                 if image.partition(id).is_none_or(|partition| !partition.replicas.contains(&node)) {
                     listing.unknown.push(UnknownLog { id, bytes: log.size_bytes() });
+                } else {
+                    listing.assigned += 1;
                 }
                 if !image.is_tiered(id.topic_id) && log.local_start() > log.offsets().log_start {
                     listing.offloaded.insert(id.topic_id);
+                }
+            }
+            // After the logs, because a log is saved before it is deleted.
+            for files in directories.iter().filter_map(|directory| directory.store().saved_tails()) {
+                match files.list() {
+                    Ok(tails) => listing.saved_tails.extend(tails.map(|(_, header)| header.ok().map(|it| it.id))),
+                    Err(_) => listing.saved_tails.extend([None]),
                 }
             }
             listing

@@ -67,7 +67,7 @@ pub struct QuorumRecoverArguments {
     /// End the recovery, and delete the logs that the recovered metadata lacks
     #[arg(long)]
     finish: bool,
-    /// Finish although these brokers do not respond; they delete such logs if they return
+    /// Finish although these brokers or their disks are offline; they delete such logs on return
     #[arg(long, value_name = "ID,...", value_delimiter = ',', conflicts_with_all = ["data_dir", "adopt"])]
     without_brokers: Vec<i32>,
     /// Only show what would be lost

@@ -22,8 +22,9 @@ pub fn finish(arguments: &QuorumRecoverArguments) -> Result<()> {
     if !status.in_progress {
         return output.show(&status, || "no recovery is in progress: nothing to do".to_owned());
     }
-    let request = FinishRecovery { without_brokers: arguments.without_brokers.clone() };
-    // The node checks too, but would accept a broker that returns after the logs were listed.
+    let request =
+        FinishRecovery { without_brokers: arguments.without_brokers.clone(), listing_id: status.listing_id.clone() };
+    // The node checks too, but only after the prompt.
     let checked = request.check(&status.unchecked_brokers);
     if *dry_run {
         let mut lines = effects(&status);
@@ -42,6 +43,7 @@ fn effects(status: &RecoveryStatus) -> Vec<String> {
         "finishing resumes retention, compaction and the balancer".to_owned(),
         "it deletes the records that are past retention.ms by now: after restoring old data, raise that first"
             .to_owned(),
+        "a broker that `rookery broker list` lacks deletes its unknown logs when it joins: start it first".to_owned(),
     ];
     lines.extend(status.unknown_logs.iter().map(|logs| {
         format!(
@@ -59,7 +61,10 @@ fn effects(status: &RecoveryStatus) -> Vec<String> {
     }
     if !status.unchecked_brokers.is_empty() {
         let brokers = list(&status.unchecked_brokers);
-        lines.push(format!("brokers {brokers} did not respond; they delete their unknown logs when they return"));
+        lines.push(format!(
+            "brokers {brokers} are down or have an offline log directory; the unknown logs there are not listed, and \
+             are deleted when they return"
+        ));
     }
     if status.offline_partitions > 0 {
         let partitions = counted(status.offline_partitions, "partition");

@@ -60,7 +60,7 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
         ("POST", "quorum/add") => change(&["node_id", "peer_address"]),
         ("POST", "quorum/remove") => change(&["node_id"]),
         ("POST", "quorum/transfer") => Recording::Change(Fields { request: &[], done: &["node_id"], refused: None }),
-        ("POST", "quorum/recovery/finish") => change(&["without_brokers"]),
+        ("POST", "quorum/recovery/finish") => change(&["without_brokers", "listing_id"]),
         ("POST", "quorum/recovery/adopt") => change(&["topic", "topic_id"]),
         ("POST", "leaders/elect") => Recording::Change(Fields {
             request: &["topic", "partition", "unclean", "broker"],
