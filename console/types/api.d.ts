@@ -2045,7 +2045,7 @@ interface Schemas {
   DeletedAcls: { data: Array<Schemas["AclData"]> };
   DeletionBoundary: { before_offset: Int64; partition_id: number };
   DirectoryPart: { after?: string | null; before?: string | null; id: string };
-  Drain: { begun: number; broker_id: number; replicas: number };
+  Drain: { begun: number; broker_id: number; replicas: number; warnings?: Array<string> };
   DrainToBegin: { bytes_per_second?: Int64 | null };
   EffectiveAccess: {
     allows_without_acl: boolean;

@@ -69,8 +69,12 @@ pub struct PartitionToMove {
 #[derive(Serialize, Deserialize, ToSchema)]
 pub struct Drain {
     pub broker_id: i32,
-    /// The number of replicas still on the broker. At 0 it can be stopped and removed.
+    /// The number of replicas still on the broker, or else of their logs that it has not deleted
+    /// yet. At 0 it can be stopped and removed.
     pub replicas: usize,
     /// The number of partition reassignments that this request started.
     pub begun: usize,
+    /// What discarding the broker's disks could lose, once all replicas are reassigned.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }

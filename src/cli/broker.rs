@@ -11,9 +11,11 @@ use clap::{Args, Subcommand};
 use rookery_api::{BrokerState, BrokerSummary, Drain, QuorumInfo, StorageView};
 use serde_json::json;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const POLL: Duration = Duration::from_millis(500);
+/// A drain does not mention the logs that the broker compares and deletes within this time.
+const USUAL_DELETION_TIME: Duration = Duration::from_secs(10);
 
 /// List, drain and remove brokers, and show their disk usage
 #[derive(Args)]
@@ -120,9 +122,9 @@ pub fn run(arguments: &BrokerArguments) -> Result<()> {
         BrokerCommand::CanStop { id, output } => maintenance::can_stop(http, id, output),
         BrokerCommand::Maintenance(ref arguments) => maintenance::run(http, arguments),
         BrokerCommand::Drain { id, no_wait, throttle, output } => {
-            let left = drain(http, id, throttle, !no_wait)?;
-            let status = if left > 0 { "draining" } else { "drained" };
-            output.tell(&json!({ "node_id": id, "status": status, "replicas": left }))
+            let Drain { replicas, warnings, .. } = drain(http, id, throttle, !no_wait)?;
+            let status = if replicas > 0 { "draining" } else { "drained" };
+            output.tell(&json!({ "node_id": id, "status": status, "replicas": replicas, "warnings": warnings }))
         }
         BrokerCommand::Restore { id, output } => {
             http.post(&format!("/admin/v1/brokers/{id}/restore"), &json!({}), super::http::ANSWER_MAX)?;
@@ -146,8 +148,8 @@ fn confirm_removal(http: &HttpAddress, id: i32, confirm: Confirm) -> Result<()> 
         return Ok(());
     }
     let loss = format!(
-        "removing broker {id} deletes its registration and leaves {} broker(s); it has no replicas, so no records \
-         are lost",
+        "removing broker {id} deletes its registration and leaves {} broker(s); its disks are not checked, and may \
+         hold records that the leaders lack: keep them unless `rookery broker drain {id}` finished without a warning",
         brokers.len() - 1
     );
     confirm.ask([loss], &format!("Remove broker {id}?"))
@@ -209,36 +211,44 @@ fn tell_of_vote(http: &HttpAddress, id: i32) {
     }
 }
 
-/// How many replicas are left: none, if it is waited for.
-fn drain(http: &HttpAddress, id: i32, throttle: Option<u64>, wait: bool) -> Result<u64> {
-    let asked = json!({ "bytes_per_second": throttle });
+/// Returns the last response.
+fn drain(http: &HttpAddress, id: i32, throttle: Option<u64>, wait: bool) -> Result<Drain> {
+    let body = json!({ "bytes_per_second": throttle });
     let path = format!("/admin/v1/brokers/{id}/drain");
-    let ask = || Typed::<Drain>::parse(http.post(&path, &asked, super::http::CHANGE_MAX)?);
-    let all = ask()?.replicas as u64;
+    let request = || Typed::<Drain>::parse(http.post(&path, &body, super::http::CHANGE_MAX)?);
+    let mut drain = request()?.body;
+    let all = drain.replicas as u64;
     if !wait && all > 0 {
         say(format_args!("moving {all} replicas off broker {id}: `rookery broker list` shows how many are left"));
+        say("repeat this command before you stop the broker, to check its disks");
         if throttle.is_some() {
             say(format_args!("the throttle stays until `rookery reassign wait` removes it"));
         }
-        return Ok(all);
+        return Ok(drain);
     }
     let bar = progress(all, format!("replicas of broker {id} moved"));
-    let mut left = all;
     let mut notices = StallNotices::new();
-    while left > 0 {
+    let mut unwarned_at = Instant::now();
+    while drain.replicas > 0 {
         sleep(POLL);
-        notices.show(&bar, || moving(http).map(|moving| stalls(&moving.moves)).unwrap_or_default());
+        if drain.warnings.is_empty() {
+            unwarned_at = Instant::now();
+            notices.show(&bar, || moving(http).map(|moving| stalls(&moving.moves)).unwrap_or_default());
+        } else if unwarned_at.elapsed() > USUAL_DELETION_TIME {
+            notices.show(&bar, || vec![drain.warnings.join("; ")]);
+        }
         // What was created a moment before it was cordoned moves, too.
-        left = across_restarts(ask)?.replicas as u64;
-        bar.set_position(all.saturating_sub(left));
+        drain = across_restarts(request)?.body;
+        bar.set_position(all.saturating_sub(drain.replicas as u64));
     }
     bar.finish_and_clear();
     if throttle.is_some() {
         super::reassign::remove_throttle(http)?;
     }
     say(format_args!("broker {id} has no replicas left: stop it if it is running, then `rookery broker remove {id}`"));
+    drain.warnings.iter().for_each(|warning| say(format_args!("warning: {warning}")));
     tell_of_vote(http, id);
-    Ok(0)
+    Ok(drain)
 }
 
 #[cfg(test)]

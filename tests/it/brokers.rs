@@ -60,7 +60,8 @@ fn brokers_come_and_go_under_load() {
     // One is emptied, gets nothing new, and comes back.
     let (is_done, said) = cluster.admin(&["broker", "remove", "2"]);
     assert!(!is_done && said.contains("drain it first"), "{said}");
-    cluster.admin_well(&["broker", "drain", "2"]);
+    let said = cluster.admin_well(&["broker", "drain", "2"]);
+    assert!(!said.contains("warning"), "{said}");
     cluster.rookery(&["topic", "create", "v", "--partitions", "4"], "");
     assert_eq!(cluster.replicas()[1], (2, 0));
     let (is_done, said) = cluster.admin(&["broker", "remove", "2"]);
@@ -73,8 +74,10 @@ fn brokers_come_and_go_under_load() {
     // One dies for good: what it had is made anew from the others.
     cluster.kill(3);
     cluster.until("it is fenced", || cluster.admin_well(&["broker", "list"]).contains("fenced").then_some(()));
-    cluster.admin_well(&["broker", "drain", "4"]);
+    let said = cluster.admin_well(&["broker", "drain", "4"]);
+    assert!(said.contains("warning: broker 4 does not respond"), "{said}");
     let said = cluster.admin_well(&["broker", "remove", "4"]);
+    assert!(said.contains("its disks are not checked"), "{said}");
     assert!(said.contains("deletes its registration and leaves 3 broker(s)"), "{said}");
     assert_eq!(cluster.replicas(), [(1, 16), (2, 16), (3, 16)]);
     cluster.wait_in_sync(0);

@@ -31,8 +31,8 @@ fn start(cluster: &mut Cluster, node: usize) {
     cluster.wait_ready(node);
 }
 
-#[test]
-fn a_complete_replica_holds_until_a_side_is_chosen_and_the_other_side_can_be_produced_again() {
+/// The rolled-back replicas lead and have new records. The broker with the complete ones is down.
+fn with_rolled_back_leader() -> Cluster {
     let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker, Role::Broker]);
     cluster.launch_all();
     for topic in TOPICS {
@@ -56,7 +56,29 @@ fn a_complete_replica_holds_until_a_side_is_chosen_and_the_other_side_can_be_pro
     fs::rename(&snapshot, &data).unwrap();
     start(&mut cluster, ROLLED_BACK);
     TOPICS.iter().for_each(|topic| cluster.produce(topic, 50..60));
+    cluster
+}
 
+#[test]
+fn a_drain_fails_while_the_broker_holds_records_and_then_names_their_saved_tails() {
+    let mut cluster = with_rolled_back_leader();
+    for topic in TOPICS {
+        cluster.admin_well(&["reassign", "replication-factor", "1", "--topic", topic]);
+    }
+    start(&mut cluster, COMPLETE);
+    let drain = ["broker", "drain", "3"];
+    let (is_done, said) = cluster.admin(&drain);
+    assert!(!is_done && said.contains("offsets 10 to 49"), "{said}");
+    for topic in TOPICS {
+        cluster.rookery(&["topic", "elect", topic, "0", "--unclean", "--broker", "2", "--accept-data-loss"], "");
+    }
+    let (_, said) = cluster.until("the drain ends", || Some(cluster.admin(&drain)).filter(|(is_done, _)| *is_done));
+    assert!(["has saved tails of", "held-0", "leader-0"].iter().all(|part| said.contains(part)), "{said}");
+}
+
+#[test]
+fn a_complete_replica_holds_until_a_side_is_chosen_and_the_other_side_can_be_produced_again() {
+    let mut cluster = with_rolled_back_leader();
     for is_restart in [false, true] {
         if is_restart {
             cluster.kill(COMPLETE);

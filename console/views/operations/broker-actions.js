@@ -136,7 +136,9 @@ async function restore({ node_id: broker }) {
 function unregister({ node_id: broker }) {
   return confirmDestructive({
     title: `Unregister broker ${broker}`,
-    loses: `This deletes the registration of broker ${broker}. It has no replicas, so no records are lost.`,
+    loses:
+      `This deletes the registration of broker ${broker}. Its disks may hold records that the leaders lack. ` +
+      `Keep them unless "rookery broker drain ${broker}" finished without a warning.`,
     action: "Unregister broker",
     async onConfirm() {
       await api.delete("/admin/v1/brokers/{broker}", { path: { broker } });

@@ -103,7 +103,7 @@ async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
 }
 
 /// The first [`NAMED_MAX`] items and the number of the others.
-fn list(items: &[impl Display]) -> String {
+pub(crate) fn list(items: &[impl Display]) -> String {
     let named = items.iter().take(NAMED_MAX).map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match items.len().saturating_sub(NAMED_MAX) {
         0 => named,

@@ -3,6 +3,7 @@
 //! A drain first cordons the broker (`cordoned.log.dirs`, KIP-1066), so that it gets no new
 //! replicas while the others leave. Every step is safe to repeat.
 
+use super::leftovers::Leftovers;
 use super::requests::rate;
 use crate::extract::{JsonBody, NoQuery, Path};
 use crate::kafka::Kafka;
@@ -44,7 +45,8 @@ struct DrainToBegin {
 
 /// Drain a broker
 ///
-/// Cordons the broker and reassigns all its replicas. Repeat the request until `replicas` is 0.
+/// Cordons the broker and reassigns all its replicas. Repeat the request until `replicas` is 0,
+/// then read `warnings`. It fails with 409 if the broker holds records that a leader lacks.
 #[utoipa::path(
     post,
     path = "/admin/v1/brokers/{broker}/drain",
@@ -71,7 +73,13 @@ async fn drain_broker(
     }
     let image = caller.image();
     let planned = planned(&image)?;
-    let drain = Drain { broker_id: id.0, replicas: replicas_on(&image, id), begun: planned.len() };
+    let assigned = replicas_on(&image, id);
+    // Evidence: the broker itself reports that it has no logs left. Otherwise a warning says so.
+    let Leftovers { logs, warnings } =
+        if assigned == 0 { Leftovers::of(&caller, id).await? } else { Leftovers::default() };
+    // A fenced broker may never delete them.
+    let awaited = if broker.fenced { 0 } else { logs };
+    let drain = Drain { broker_id: id.0, replicas: assigned + awaited, begun: planned.len(), warnings };
     Executor::new(caller.kafka()).start(image, planned, rate, OnFailure::KeepStarted).await?;
     Ok(Json(drain))
 }
@@ -89,6 +97,9 @@ async fn restore_broker(caller: Caller, Path(id): Path<String>) -> Result<Status
 }
 
 /// Unregister a stopped broker that has no replicas
+///
+/// This deletes no file, and cannot check the broker's disks. Keep them unless a drain has finished
+/// without warnings.
 #[utoipa::path(
     delete,
     path = "/admin/v1/brokers/{broker}",
@@ -107,6 +118,7 @@ async fn remove_broker(caller: Caller, id: Result<Path<String>, Problem>) -> Res
             "broker {id} is still running: stop it first, or it will register again"
         )));
     }
+    // Evidence: none is needed, because the disks stay and the broker can register again.
     let answer = caller.kafka().ask_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
     check(answer.error_code, answer.error_message.as_ref())?;
     Ok(StatusCode::NO_CONTENT)

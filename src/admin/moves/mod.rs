@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `routes` | list, start, throttle and cancel reassignments |
 //! | `brokers` | drain, restore and unregister a broker |
+//! | `leftovers` | what a drained broker still has on its disks |
 //! | `requests` | request bodies, their validation and their plans |
 //! | `responses` | response bodies, and the status of each executor error |
 //! | `copies` | the bytes that new replicas have copied |
@@ -22,6 +23,7 @@
 mod brokers;
 mod cluster_admin;
 mod copies;
+mod leftovers;
 mod requests;
 mod responses;
 mod routes;
