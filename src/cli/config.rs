@@ -194,6 +194,7 @@ async fn change(
     if dry_run {
         losses.iter().for_each(say);
     } else if !losses.is_empty() {
+        // Evidence: the operator has requested the change, and is shown what it deletes.
         confirm.ask(losses, "Apply the change?")?;
     }
     let request = configs::alter(&resource, changes, dry_run);
@@ -203,7 +204,7 @@ async fn change(
     output.tell(&json!({ "kind": owner.kind, "name": owner.name, "dry_run": dry_run, "configs": changed }))
 }
 
-/// The records that retention would delete because of the changes.
+/// The records that retention or compaction would delete because of the changes.
 async fn losses(
     client: &mut KafkaClient,
     owner: &Owner,
@@ -226,9 +227,7 @@ async fn losses(
             current.iter().find(|config| config.name == "cleanup.policy").and_then(|config| config.value.as_deref())
         }
     };
-    if policy.is_some_and(|policy| !retention::deletes(policy)) {
-        return Ok(Vec::new());
-    }
+    let takes_effect = |name: &str| !name.starts_with("retention.") || policy.is_none_or(retention::deletes);
     let loss = |(name, value): &(SmolStr, Option<SmolStr>)| {
         let config = current.iter().find(|config| config.name == *name);
         let new = match value {
@@ -238,5 +237,5 @@ async fn losses(
         let loss = retention::loss(name, config.and_then(|config| config.value.as_deref()), new.as_deref())?;
         Some(format!("{scope}: {loss}"))
     };
-    Ok(changes.iter().filter_map(loss).collect())
+    Ok(changes.iter().filter(|(name, _)| takes_effect(name)).filter_map(loss).collect())
 }

@@ -1,4 +1,4 @@
-//! Detects config changes after which retention deletes records that it keeps now.
+//! Detects config changes after which retention or compaction deletes records that are kept now.
 
 use rookery_protocol::messages::describe_configs::DescribeConfigsResourceResult as Config;
 use rookery_raft::image::config_def::units;
@@ -20,6 +20,9 @@ pub fn loss(name: &str, old: Option<&str>, new: Option<&str>) -> Option<String> 
         "retention.bytes" if lowers(|text| units::bytes(text).map(u128::from)) => {
             "the oldest records of larger partitions"
         }
+        "cleanup.policy" if !old.is_some_and(compacts) && new.is_some_and(compacts) => {
+            "all but the latest record of each key"
+        }
         "cleanup.policy" if !old.is_some_and(deletes) && new.is_none_or(deletes) => {
             "records beyond the retention limits"
         }
@@ -34,6 +37,10 @@ pub fn loss(name: &str, old: Option<&str>, new: Option<&str>) -> Option<String> 
 /// Whether retention applies under a `cleanup.policy`.
 pub fn deletes(policy: &str) -> bool {
     policy.split(',').any(|item| item.trim().eq_ignore_ascii_case("delete"))
+}
+
+fn compacts(policy: &str) -> bool {
+    policy.split(',').any(|item| item.trim().eq_ignore_ascii_case("compact"))
 }
 
 /// The value that applies once the config's current value is unset, in the config's own unit.
@@ -64,6 +71,8 @@ mod tests {
             ("log.retention.ms", None, Some("-1"), false),
             ("log.retention.bytes", Some("-1"), None, true),
             ("cleanup.policy", Some("compact"), Some("compact, delete"), true),
+            ("cleanup.policy", Some("delete"), Some("compact"), true),
+            ("cleanup.policy", Some("compact,delete"), Some("compact"), false),
             ("cleanup.policy", Some("delete"), None, false),
             ("remote.storage.enable", Some("true"), None, true),
             ("remote.storage.enable", Some("false"), Some("true"), false),

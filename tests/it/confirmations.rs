@@ -30,8 +30,9 @@ fn records_are_deleted_on_a_terminal_only_after_confirmation() {
     expect(&cluster, "config unset topic t retention.ms", None, 0, "");
     expect(&cluster, "config set topic t retention.ms=-1", None, 0, "");
     expect(&cluster, "config unset topic t retention.ms", Some("y\n"), 0, "from -1 to 604800000 deletes records");
+    expect(&cluster, "config set topic t cleanup.policy=compact", Some("n\n"), 1, "all but the latest record");
+    cluster.rookery(&["config", "set", "topic", "t", "cleanup.policy=compact", "retention.ms=2h"], "");
     // Retention does not apply to a topic that is only compacted.
-    expect(&cluster, "config set topic t cleanup.policy=compact retention.ms=2h", None, 0, "");
     expect(&cluster, "config set topic t retention.ms=1h", None, 0, "");
     expect(&cluster, "config set topic t cleanup.policy=delete", Some("y\n"), 0, "beyond the retention limits");
 
