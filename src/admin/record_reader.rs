@@ -21,7 +21,7 @@ use rookery_protocol::codec::Records;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::FetchRequest;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
-use rookery_raft::ids::TopicPartition;
+use rookery_raft::ids::{LeaderEpoch, TopicPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_replica::Unpackers;
 use std::ops::Range;
@@ -215,6 +215,8 @@ pub struct RecordPage {
     /// Never empty.
     pub offsets: Range<i64>,
     pub records: Vec<Record>,
+    /// The leader epoch of the last fetched batch.
+    pub last_epoch: Option<LeaderEpoch>,
 }
 
 /// Reads records below the high watermark, as `read_uncommitted`.
@@ -255,17 +257,22 @@ impl<'a> RecordReader<'a> {
             fetch(self.api, self.kafka, id, Some(offset), READER_FETCH_BYTES, IsolationLevel::ReadUncommitted).await?;
         // A small record keeps its whole batch in memory.
         let stored_bytes = fetched.records.as_ref().map_or(0, Records::len);
-        let decompress =
-            move |bytes: usize| unpack_fetched(fetched, offset, usize::MAX, RECORD_BYTES_MAX.min(bytes / SHOWN_COST));
+        let decompress = move |bytes: usize| {
+            let batches = RecordBatches::new(fetched.records.clone().unwrap_or_default().into_bytes());
+            let last_epoch =
+                batches.map_while(Result::ok).last().map(|it| LeaderEpoch(it.header().partition_leader_epoch));
+            let records = unpack_fetched(fetched, offset, usize::MAX, RECORD_BYTES_MAX.min(bytes / SHOWN_COST));
+            records.map(|records| (records, last_epoch))
+        };
         let decompressed = self.api.unpackers.run(decompress, BatchError::is_beyond_limit).await;
-        let Unpacked { records, next_offset } = decoded(decompressed, offset)?;
+        let (Unpacked { records, next_offset }, last_epoch) = decoded(decompressed, offset)?;
         if next_offset <= offset {
             // The high watermark of a new leader lags, so this does not show that a record is gone.
             return Err(Problem::unavailable(format!("the leader of {id} does not serve offset {offset} yet: retry")));
         }
         let bytes = stored_bytes.max(records.iter().map(size_in_memory).sum::<usize>() * SHOWN_COST);
         self.memory.grow_to(self.kept_bytes + bytes)?;
-        Ok((RecordPage { offsets: offset..next_offset, records }, bytes))
+        Ok((RecordPage { offsets: offset..next_offset, records, last_epoch }, bytes))
     }
 
     /// The record at `offset`, unless it was deleted. Neighbouring offsets share one fetch.

@@ -1,7 +1,8 @@
 //! Redrive: its cursor, shared dead-letter topics, and source records that are gone.
 
 use super::{Queues, values};
-use crate::harness::ask;
+use crate::harness::{Cluster, Role, ask};
+use crate::http::Api;
 use rookery_protocol::messages::DeleteRecordsRequest;
 use rookery_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use serde_json::json;
@@ -115,4 +116,34 @@ fn the_cursor_does_not_pass_a_record_that_is_not_archived_yet() {
     queues.run("queue redrive q");
     assert_eq!(queues.finish("q", 1, "accept"), ["a"]);
     assert_eq!(queues.lag("q"), 0);
+}
+
+#[test]
+fn dead_letters_that_reuse_truncated_offsets_are_redriven() {
+    let mut cluster = Cluster::planned(&[Role::Both, Role::Broker]);
+    cluster.launch(0);
+    cluster.wait_ready(0);
+    let mut queues = Queues { api: Api::of(&cluster, 0), cluster };
+    // Only the dead-letter topic is on the broker that loses its disk.
+    queues.run("queue create q --partitions 1");
+    queues.cluster.launch(1);
+    queues.cluster.wait_ready(1);
+    let plan = queues.cluster.data_dir(0).with_extension("json");
+    let moves = json!({ "version": 1, "partitions": [{ "topic": "dlq.q", "partition": 0, "replicas": [2] }] });
+    std::fs::write(&plan, moves.to_string()).unwrap();
+    queues.cluster.admin_well(&["reassign", "apply", plan.to_str().unwrap()]);
+    queues.run("config set topic dlq.q unclean.leader.election.enable=true");
+    queues.run("queue send q a b");
+    queues.reject_all("q", 2);
+    assert_eq!(queues.json("queue redrive q --skip")["skipped"], 2);
+
+    queues.cluster.kill(1);
+    queues.cluster.wipe(1);
+    queues.cluster.launch(1);
+    queues.cluster.wait_ready(1);
+    queues.run("queue send q c d e");
+    queues.reject_all("q", 3);
+    assert_eq!(queues.dead_letters("q"), ["c", "d", "e"]);
+    assert_eq!(queues.json("queue redrive q -n 1")["redriven"], 1);
+    assert_eq!(queues.dead_letters("q"), ["d", "e"]);
 }

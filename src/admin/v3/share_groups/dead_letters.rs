@@ -1,10 +1,9 @@
 //! The dead letters of one group that were not redriven yet.
 //!
 //! Each group has its own cursor in each partition of its dead-letter topic, and ignores the dead
-//! letters of other groups. The cursors are the start offsets of the share group `__redrive.GROUP`,
-//! which nothing consumes. Unlike committed offsets, those do not expire. The node reads and writes
-//! them, so callers need no ACL for that group.
+//! letters of other groups.
 
+use super::cursor::Cursors;
 use super::{List, Page, RECORDS_MAX, Scope, authorize_read, existing_group, group_path};
 use crate::blocking::off_runtime;
 use crate::extract::Query;
@@ -17,11 +16,11 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use rookery_api::{Data, DeadLetterData, DeadLetterSource, DecodedRecord, RecordHeaderData, rfc3339};
-use rookery_client::share_groups::{self, CURSOR_PREFIX, WITHOUT_LAG};
 use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST};
 use rookery_protocol::batch::Record;
-use rookery_raft::ids::TopicPartition;
+use rookery_raft::ids::{LeaderEpoch, TopicPartition};
 use rookery_raft::image::TopicImage;
 use rookery_share::dead_letter::Origin;
 use std::fmt;
@@ -35,6 +34,8 @@ const FETCHES_MAX: usize = 16;
 pub struct Pending {
     pub id: TopicPartition,
     pub offsets: Range<i64>,
+    /// A leader epoch in which the log reached the start of `offsets`, once a redrive has read it.
+    pub epoch: Option<LeaderEpoch>,
 }
 
 /// A record of the dead-letter topic.
@@ -55,34 +56,24 @@ impl Letter {
 }
 
 /// One entry for each partition of `topic`, in order.
-pub async fn pending(caller: &Caller, group: &str, topic: &TopicImage) -> Result<Vec<Pending>, ClientError> {
+pub async fn pending(caller: &Caller, group: &str, topic: &TopicImage) -> Result<Vec<Pending>, Problem> {
     let node = caller.acting_as_node();
     let kafka = node.kafka();
     let ids: Vec<_> =
         topic.iter().map(|(partition, _)| TopicPartition { topic: topic.name.clone(), partition }).collect();
-    let cursors =
-        share_groups::start_offsets(kafka.share_offsets(&format!("{CURSOR_PREFIX}{group}"), WITHOUT_LAG).await?)?;
+    let cursors = Cursors::read(caller, group).await?;
     let mut starts = list_offsets(kafka, ids.iter(), EARLIEST, IsolationLevel::ReadUncommitted).await?;
     let mut ends = list_offsets(kafka, ids.iter(), LATEST, IsolationLevel::ReadUncommitted).await?;
-    let pending = ids.into_iter().map(|id| {
+    let mut pending = Vec::new();
+    for id in ids {
         let (start, end) = starts.remove(&id).zip(ends.remove(&id)).ok_or_else(|| ClientError::nothing_said_of(&id))?;
-        Ok(Pending { offsets: start?.max(cursors.get(&id).copied().unwrap_or(0))..end?, id })
-    });
-    pending.collect()
-}
-
-/// Stores the start of `pending` as the group's cursor, unless a redrive on another node is ahead.
-pub async fn store_cursor(caller: &Caller, group: &str, pending: &Pending) -> Result<(), ClientError> {
-    let node = caller.acting_as_node();
-    let kafka = node.kafka();
-    let owner = format!("{CURSOR_PREFIX}{group}");
-    let stored = share_groups::start_offsets(kafka.share_offsets(&owner, WITHOUT_LAG).await?)?;
-    if stored.get(&pending.id) >= Some(&pending.offsets.start) {
-        return Ok(());
+        let cursors = &cursors;
+        pending.push(async move {
+            let start = cursors.next_offset(&id, start?).await?;
+            Ok::<_, Problem>(Pending { offsets: start..end?, id, epoch: None })
+        });
     }
-    let request =
-        share_groups::alter_offsets(&owner, &pending.id.topic, &[(pending.id.partition, pending.offsets.start)]);
-    kafka.ask_coordinator(&owner, &request, i16::MAX, |response| share_groups::altered(&response)).await
+    try_join_all(pending).await
 }
 
 /// Where a page starts.
@@ -139,7 +130,8 @@ pub async fn list_dead_letters(
     let mut data = Vec::new();
     let mut reader = RecordReader::new(&api, kafka);
     for _ in 0..FETCHES_MAX {
-        let Some(Pending { id, offsets }) = partitions.iter_mut().find(|pending| !pending.offsets.is_empty()) else {
+        let Some(Pending { id, offsets, .. }) = partitions.iter_mut().find(|pending| !pending.offsets.is_empty())
+        else {
             break;
         };
         // Releases the previous page, which had no dead letter of this group.

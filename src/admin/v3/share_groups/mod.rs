@@ -12,6 +12,7 @@
 
 mod acknowledge;
 mod create;
+mod cursor;
 mod dead_letters;
 mod delete;
 mod inspect;

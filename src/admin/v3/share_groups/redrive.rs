@@ -12,7 +12,8 @@
 //! 3. A redrive ends where the topic ended at its first step, so failing records do not loop.
 //! 4. The dead-letter topic is only read.
 
-use super::dead_letters::{Letter, Pending, pending, store_cursor};
+use super::cursor::Cursors;
+use super::dead_letters::{Letter, Pending, pending};
 use super::{RECORDS_MAX, Scope, authorize_read, existing_group, in_range};
 use crate::extract::JsonBody;
 use crate::producers::NewRecord;
@@ -25,6 +26,7 @@ use axum::http::StatusCode;
 use rookery_api::RedriveResponse;
 use rookery_client::share_groups::{self, DEAD_LETTER_TOPIC, WITHOUT_LAG};
 use rookery_client::{now_ms, partition_of_key};
+use rookery_coordinator::group::share::StateEnd;
 use rookery_raft::ids::{TopicIdPartition, TopicPartition};
 use rookery_raft::image::TopicImage;
 use rookery_raft::record::AclOperation;
@@ -151,7 +153,8 @@ impl Step {
                 let cursor = pending.offsets.start;
                 self.response.blocked = self.advance(pending).await.err().map(Into::into);
                 if pending.offsets.start > cursor {
-                    store_cursor(&self.caller, &self.group, pending).await?;
+                    let end = StateEnd { offset: pending.offsets.start, epoch: pending.epoch };
+                    Cursors::read(&self.caller, &self.group).await?.store(&pending.id, end).await?;
                 }
             }
         }
@@ -172,6 +175,7 @@ impl Step {
     async fn advance(&mut self, pending: &mut Pending) -> Result<(), Problem> {
         let mut reader = RecordReader::new(&self.api, self.caller.kafka());
         let page = reader.page(&pending.id, pending.offsets.start).await?;
+        pending.epoch = page.last_epoch;
         let mut end = page.offsets.end.min(pending.offsets.end);
         let mut runs: Vec<(Action, Vec<Letter>)> = Vec::new();
         let letters: Vec<_> =
