@@ -139,11 +139,10 @@ pub async fn delete(arguments: DeleteArguments) -> Result<()> {
     let offsets = before.offsets.iter().map(|(partition, offset)| format!("{partition}: offset {offset}"));
     confirm.ask(abridged(offsets), &format!("Delete group {group}?"))?;
     let request = DeleteGroupsRequest { groups_names: vec![SmolStr::new(&group)] };
-    let mut was_sent = false;
+    let deletion = groups::GroupDeletion::default();
     let deleted = client.patiently(async |client| {
         let coordinator = find_coordinator(client, &group).await?;
-        let is_retry = std::mem::replace(&mut was_sent, true);
-        Ok(groups::deleted(&client.cluster().ask_node(coordinator, &request, i16::MAX).await?, is_retry)?)
+        Ok(deletion.result(client.cluster().ask_node(coordinator, &request, i16::MAX).await)?)
     });
     deleted.await?;
     output.tell(&json!({ "group": group, "status": "deleted" }))

@@ -1,11 +1,13 @@
 //! The committed offsets and the deletion of one group: requests, and the content of responses.
 
+use super::retry::Repeat;
 use super::{ClientError, check};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::offset_fetch::OffsetFetchRequestGroup;
 use rookery_protocol::messages::{DeleteGroupsResponse, OffsetFetchRequest, OffsetFetchResponse};
 use rookery_raft::ids::TopicPartition;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The last version of OffsetFetch and OffsetCommit that names topics; later ones use ids.
 pub const NAMED_TOPICS_VERSION_MAX: i16 = 9;
@@ -31,13 +33,44 @@ pub fn committed(response: OffsetFetchResponse) -> Result<BTreeMap<TopicPartitio
     Ok(committed)
 }
 
-/// The error in a response to the deletion of one group. A retry that finds no group succeeds,
-/// because an earlier attempt may have deleted it.
+/// The attempts to delete one group.
 #[doc(hidden)]
-pub fn deleted(response: &DeleteGroupsResponse, is_retry: bool) -> Result<(), ClientError> {
-    let result = response.results.first().ok_or_else(|| ClientError::nothing_said_of("the group"))?;
-    if is_retry && result.error_code == ErrorCode::GroupIdNotFound.code() {
-        return Ok(());
+#[derive(Default)]
+pub struct GroupDeletion {
+    may_be_applied: AtomicBool,
+}
+
+impl GroupDeletion {
+    /// The result of an attempt. A missing group is a success only after an attempt with an unknown
+    /// outcome, which may have deleted it.
+    pub fn result(&self, response: Result<DeleteGroupsResponse, ClientError>) -> Result<(), ClientError> {
+        let checked = response.and_then(|response| {
+            let result = response.results.first().ok_or_else(|| ClientError::nothing_said_of("the group"))?;
+            check(result.error_code, result.error_message.as_ref())
+        });
+        let Err(error) = checked else { return Ok(()) };
+        let is_unknown = !Repeat::IfNotApplied.allows(&error, false);
+        let may_be_applied = self.may_be_applied.fetch_or(is_unknown, Ordering::Relaxed);
+        if may_be_applied && error.kafka() == Some(ErrorCode::GroupIdNotFound) { Ok(()) } else { Err(error) }
     }
-    check(result.error_code, result.error_message.as_ref())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_group_counts_as_deleted_only_after_an_unknown_outcome() {
+        let refused = |code: ErrorCode| check(code.code(), None).unwrap_err();
+        for (earlier, is_deleted) in [
+            (refused(ErrorCode::CoordinatorLoadInProgress), false),
+            (ClientError::Unreachable(String::new()), false),
+            (refused(ErrorCode::NotCoordinator), true),
+            (ClientError::Interrupted(String::new()), true),
+        ] {
+            let deletion = GroupDeletion::default();
+            assert_eq!(deletion.result(Err(earlier.clone())), Err(earlier));
+            assert_eq!(deletion.result(Err(refused(ErrorCode::GroupIdNotFound))).is_ok(), is_deleted);
+        }
+    }
 }

@@ -31,7 +31,6 @@ use rookery_raft::record::AclOperation;
 use rookery_security::acl::Action;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -102,11 +101,10 @@ async fn delete_group(caller: Caller, id: Result<Path<String>, Problem>, _: NoQu
 pub(super) async fn delete(caller: &Caller, id: &str) -> Result<StatusCode, Problem> {
     let request = DeleteGroupsRequest { groups_names: vec![id.into()] };
     let kafka = caller.kafka();
-    let was_sent = AtomicBool::new(false);
+    let deletion = groups::GroupDeletion::default();
     let attempt = || async {
         let coordinator = kafka.coordinator(id)?;
-        let is_retry = was_sent.swap(true, Ordering::Relaxed);
-        groups::deleted(&kafka.ask_once(coordinator, &request, i16::MAX).await?, is_retry)
+        deletion.result(kafka.ask_once(coordinator, &request, i16::MAX).await)
     };
     kafka.retry(Repeat::Idempotent, None, &|| Box::pin(attempt())).await?;
     Ok(StatusCode::NO_CONTENT)
