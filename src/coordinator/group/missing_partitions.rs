@@ -125,18 +125,12 @@ mod tests {
     use super::*;
     use crate::group::modern::Partitions;
     use crate::group::modern::fixture::{Fixture, GROUP};
-    use crate::group::{GroupRequest, JoinGroupResponse, bench};
+    use crate::group::{GroupRequest, bench};
     use bytes::Bytes;
     use rookery_protocol::messages::ConsumerGroupHeartbeatRequest;
 
-    fn join(f: &mut Fixture, member: &str) -> JoinGroupResponse {
-        let request = f.bench.send(GroupRequest::Join(f.classic_join(member, &["a"], &Partitions::new())));
-        f.bench.pass(Duration::from_secs(1));
-        f.bench.joined(request)
-    }
-
     fn rebalance(f: &mut Fixture, member: &str, assignment: &Bytes) -> MemberId {
-        let joined = join(f, member);
+        let joined = f.complete_join(member);
         let assignments = vec![(joined.member_id.clone(), assignment.clone())];
         f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, &joined, assignments))).unwrap();
         joined.member_id
@@ -197,10 +191,10 @@ mod tests {
             ..Default::default()
         };
         f.send(&modern).unwrap();
-        let member = join(f, "").member_id;
+        let member = f.complete_join("").member_id;
         f.delete_topic("a");
         assert!(should_rejoin(f, &member) && !should_rejoin(f, &"modern".into()));
-        join(f, &member);
+        f.complete_join(&member);
         assert!(!should_rejoin(f, &member));
     }
 }

@@ -132,7 +132,6 @@ impl ClassicGroup {
 #[cfg(test)]
 mod tests {
     use crate::CoordinatorError;
-    use crate::group::modern::Partitions;
     use crate::group::modern::fixture::{Fixture, GROUP};
     use crate::group::{GroupRequest, JoinGroupResponse, bench};
     use rand::rngs::StdRng;
@@ -140,12 +139,6 @@ mod tests {
     use rookery_raft::ids::LeaderEpoch;
     use rookery_raft::record::MetadataRecord;
     use std::time::Duration;
-
-    fn join(f: &mut Fixture, member: &str) -> JoinGroupResponse {
-        let request = f.bench.send(GroupRequest::Join(f.classic_join(member, &["a"], &Partitions::new())));
-        f.bench.pass(Duration::from_secs(1));
-        f.bench.joined(request)
-    }
 
     fn assign(f: &mut Fixture, leader: &JoinGroupResponse, topics: &[&str]) {
         let assignment = (leader.member_id.clone(), f.classic_assignment(&f.partitions(topics), None));
@@ -170,7 +163,7 @@ mod tests {
     #[test]
     fn a_member_rejoins_exactly_when_its_topic_exists_and_is_not_assigned() {
         let (f, mut random) = (&mut Fixture::new(&[]), StdRng::seed_from_u64(1));
-        let mut member = join(f, "");
+        let mut member = f.complete_join("");
         assign(f, &member, &["a"]);
         let (mut exists, mut is_assigned, mut repairs) = (true, true, 0);
         for _ in 0..500 {
@@ -193,7 +186,7 @@ mod tests {
                         }
                         repairs += 1;
                     }
-                    member = join(f, &member.member_id);
+                    member = f.complete_join(&member.member_id);
                     is_assigned = exists;
                     if !exists && random.random() {
                         f.grow("a", 1);
@@ -210,13 +203,13 @@ mod tests {
     #[test]
     fn an_assignor_that_omits_a_topic_is_asked_twice_until_it_assigns_it() {
         let f = &mut Fixture::new(&[]);
-        let mut member = join(f, "");
+        let mut member = f.complete_join("");
         let rounds: [(&[&str], _); 5] = [(&[], true), (&[], true), (&[], false), (&["a"], false), (&[], true)];
         for (round, (topics, is_asked)) in rounds.into_iter().enumerate() {
             assign(f, &member, topics);
             f.grow(&format!("unrelated-{round}"), 1);
             assert_eq!(must_rejoin(f, &member), is_asked, "round {round}");
-            member = join(f, &member.member_id);
+            member = f.complete_join(&member.member_id);
         }
     }
 
@@ -238,7 +231,7 @@ mod tests {
         ];
         for (case, (epoch, minutes, change, is_asked)) in cases.into_iter().enumerate() {
             let f = &mut Fixture::new(&[]);
-            let member = join(f, "");
+            let member = f.complete_join("");
             assign(f, &member, &["a"]);
             assert!((0..minutes).all(|_| !must_rejoin(f, &member)));
             change(f);
@@ -248,7 +241,7 @@ mod tests {
             let partition = topic.partitions.len() as i32;
             f.publish(&[MetadataRecord::Partition { topic_id: topic.id, partition, registration }]);
             assert_eq!(must_rejoin(f, &member), is_asked, "case {case}");
-            let member = join(f, &member.member_id);
+            let member = f.complete_join(&member.member_id);
             assign(f, &member, &["a"]);
             assert!(!must_rejoin(f, &member));
         }
@@ -257,7 +250,7 @@ mod tests {
     #[test]
     fn only_a_valid_heartbeat_after_the_delay_acts_on_an_assignment_of_no_bytes() {
         let f = &mut Fixture::new(&[]);
-        let member = join(f, "");
+        let member = f.complete_join("");
         f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, &member, vec![]))).unwrap();
         assert!(!is_rebalancing(f, &member));
         f.bench.pass(super::DELAYS[0]);

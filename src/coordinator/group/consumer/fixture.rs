@@ -5,7 +5,7 @@ use super::member::{Partitions, by_topic, of_topic};
 use super::request::Heartbeat;
 use crate::group::bench;
 use crate::group::offset_rules::Committer;
-use crate::group::{JoinGroupRequest, JoinProtocol};
+use crate::group::{GroupRequest, JoinGroupRequest, JoinGroupResponse, JoinProtocol};
 use bytes::Bytes;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -44,6 +44,13 @@ impl Fixture {
             api_version: 9,
             commit: &commit,
         })
+    }
+
+    /// Joins with the classic protocol and the topic `a`, and waits for the response.
+    pub fn complete_join(&mut self, member: &str) -> JoinGroupResponse {
+        let request = self.bench.send(GroupRequest::Join(self.classic_join(member, &["a"], &Partitions::new())));
+        self.bench.pass(Duration::from_secs(1));
+        self.bench.joined(request)
     }
 
     fn by_name(&self, partitions: &Partitions) -> impl Iterator<Item = (SmolStr, Vec<i32>)> {
