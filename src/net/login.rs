@@ -19,6 +19,9 @@ use tokio::io::{AsyncBufRead, AsyncReadExt, AsyncWrite};
 /// For the TLS handshake and SASL together. A JVM with little CPU can need over 10 s, and would
 /// start again each time. Eviction, not this limit, keeps stalled logins from locking others out.
 pub(super) const LOGIN_TIME_MAX: Duration = Duration::from_secs(60);
+/// How long a refused client has to close first. kafka-python discards a response that it reads
+/// together with the end of the stream, and would report a lost connection instead of the reason.
+const CLOSE_DELAY: Duration = Duration::from_millis(500);
 /// The record type and major version with which a TLS handshake begins.
 const TLS_PREFIX: [u8; 2] = [0x16, 0x03];
 
@@ -73,8 +76,12 @@ impl Login {
             Ok(Ok(None)) => return Some(Client { info, session, authenticator: Some(authenticator) }),
             Ok(Ok(Some((failure, clock)))) => {
                 let response = authenticator.fail(failure);
-                let _ =
-                    pending.bound(async { write_response(output, response.await, &clock, LOGIN_TIME_MAX).await }).await;
+                let refusal = async {
+                    if write_response(output, response.await, &clock, LOGIN_TIME_MAX).await.is_ok() {
+                        let _ = tokio::time::timeout(CLOSE_DELAY, input.read_u8()).await;
+                    }
+                };
+                let _ = pending.bound(refusal).await;
             }
             // Port probes and version checks end here.
             Ok(Err(Ended::Io(error))) if !authenticator.has_begun() => {

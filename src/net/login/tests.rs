@@ -274,3 +274,13 @@ async fn no_sequence_of_damaged_frames_authenticates() {
         client.assert_closed().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_client_reads_the_reason_before_its_connection_closes() {
+    let f = Fixture::new(&[]).unwrap();
+    let mut client = connect(&f);
+    assert_eq!(client.plain(2, "user", "wrong").await.error_code, ErrorCode::SaslAuthenticationFailed.code());
+    let refused_at = Instant::now();
+    assert!(client.stream.read_u8().await.is_err());
+    assert_eq!(refused_at.elapsed(), CLOSE_DELAY);
+}
