@@ -87,7 +87,7 @@ pub use error::ControllerError;
 pub use feature_control::{UpgradeBlockers, VoterFeatures};
 pub use partition_change_builder::{BuiltChange, PartitionChangeBuilder};
 pub use placement::{Fitness, Placement, PlacementBroker};
-pub use producer_id_control::PRODUCER_ID_BLOCK;
+pub use producer_id_control::{PRODUCER_ID_BLOCK, PRODUCER_ID_MIN};
 pub use request::*;
 pub use stamp_control::StampedRequest;
 
@@ -132,6 +132,7 @@ pub struct Controller {
     random: StdRng,
     /// A term's id is its number plus this random value.
     term_id_base: u64,
+    producer_ids: ProducerIdControl,
     last_rebalance: Duration,
     last_relief: Duration,
     /// Whether the partitions without a leader were examined since the activation.
@@ -148,6 +149,7 @@ impl Controller {
             active_term: None,
             random: StdRng::from_seed(seed),
             term_id_base: StdRng::from_seed(seed.map(|byte| !byte)).random(),
+            producer_ids: ProducerIdControl::default(),
             last_rebalance: Duration::ZERO,
             last_relief: Duration::ZERO,
             has_checked_leaders: false,
@@ -159,6 +161,7 @@ impl Controller {
     pub fn activate(&mut self, term: u64, image: &MetadataImage, now: Duration) {
         tracing::info!(term, offset = %image.offset, "this node is the active controller");
         self.active_term = Some(term);
+        self.producer_ids = ProducerIdControl::new(self.term_id_base.wrapping_add(term));
         self.last_rebalance = now;
         self.has_checked_leaders = false;
         self.cluster.restart(image, now);
@@ -277,7 +280,7 @@ impl Controller {
             ControllerRequest::UpdateFeatures(request) => FeatureControl::new(voters).update(batch, request),
             ControllerRequest::DescribeQuorum => Ok(self.cluster.describe_brokers(batch.image(), now)),
             ControllerRequest::AllocateProducerIds { broker, epoch } => {
-                ProducerIdControl::allocate(batch, *broker, *epoch)
+                self.producer_ids.allocate(batch, *broker, *epoch)
             }
         }
     }

@@ -1049,14 +1049,33 @@ fn requests_of_one_batch_see_each_other() {
     let blocks: Vec<Answer> =
         [&allocate, &allocate].map(|r| cluster.controller.handle(&mut batch, r, cluster.now)).into();
     let block = |first| Ok(ControllerResponse::ProducerIds { first, count: PRODUCER_ID_BLOCK });
-    assert_eq!(blocks, [block(0), block(1000)]);
     let again = cluster.registration(4, &[(directory(4, 0), DirectoryState::Online)]);
     let again = ControllerRequest::RegisterBroker(again);
     assert!(cluster.controller.handle(&mut batch, &again, cluster.now).is_ok());
     let twice = cluster.controller.handle(&mut batch, &again, cluster.now);
     assert!(matches!(twice, Err(ControllerError::NotReady(_))), "one epoch, one life: {twice:?}");
     cluster.commit(batch.into_records());
-    assert_eq!(cluster.image.next_producer_id, 2000);
+    let next = cluster.image.next_producer_id;
+    assert_eq!(blocks, [block(next - 2000), block(next - 1000)]);
+}
+
+#[test]
+fn other_clusters_and_other_continuations_of_a_backup_get_distant_producer_ids() {
+    for shared_terms in [0, 1] {
+        let mut ids = [1, 2, 3, 4].map(|own_seed| {
+            let mut cluster = Cluster::with_brokers(1);
+            for seed in std::iter::repeat_n(0, shared_terms).chain([own_seed]) {
+                cluster.controller = Controller::new(ControllerConfig::default(), [seed; 32]);
+                cluster.controller.activate(1, &cluster.image, cluster.now);
+                let epoch = cluster.epochs[&NodeId(1)];
+                cluster.ask(ControllerRequest::AllocateProducerIds { broker: NodeId(1), epoch }).unwrap();
+            }
+            cluster.image.next_producer_id
+        });
+        ids.sort_unstable();
+        assert!(ids[0] > PRODUCER_ID_MIN && ids[3] < 1 << 53, "{ids:?}");
+        assert!(ids.windows(2).all(|pair| pair[1] - pair[0] > 1_000_000), "{ids:?}");
+    }
 }
 
 #[test]
