@@ -107,7 +107,7 @@ impl Copier {
     pub fn receive(
         &mut self,
         data: PartitionData,
-        is_first: bool,
+        is_alone: bool,
         image: &MetadataImage,
         now: Duration,
     ) -> Result<Outcome, Setback> {
@@ -116,7 +116,7 @@ impl Copier {
             _ => Setback::Source(format!("the source returned {error}")),
         })?;
         let records = data.records.unwrap_or_default().into_bytes();
-        let fetched = Fetched { records, high_watermark: data.high_watermark, is_first };
+        let fetched = Fetched { records, high_watermark: data.high_watermark, is_alone };
         let rules = self.rules(image);
         let mut outcome = Outcome::default();
         let was_validated = self.cursor.source_end().is_some();
@@ -128,16 +128,16 @@ impl Copier {
         if let Step::Skip(offset) = step {
             let from = self.cursor.log_end();
             self.skip(offset)?;
-            if from > 0 && !rules.is_purged {
-                let topic = &*self.led.topic;
-                let partition = self.led.id.partition;
-                tracing::warn!(topic, partition, from, to = offset, "skipped records that the source has deleted");
-            }
+            self.log_skip(from, "deleted", from == 0 || rules.is_purged);
             step = self.cursor.fetched(&fetched, rules, now)?;
         }
         match step {
             Step::Nothing | Step::Skip(_) => {}
-            Step::Fill(end) => self.fill(end)?,
+            Step::Fill(end) => {
+                let from = self.cursor.log_end();
+                self.fill(end)?;
+                self.log_skip(from, "compacted", false);
+            }
             Step::Append(prefix) => {
                 self.served_at = now;
                 outcome = self.append_prefix(fetched.records, prefix, now)?;
@@ -195,6 +195,7 @@ impl Copier {
     }
 
     /// The end of the committed records that the source has deleted, if any are still here.
+    /// Evidence: the log start in a fetch response of a validated source.
     pub fn due_log_start(&self) -> Option<i64> {
         if self.link.spec.local_retention || self.cursor.source_end().is_none() {
             return None;
@@ -215,6 +216,18 @@ impl Copier {
         Err(Setback::Stop(StopCause::TombstonesMissed, why.to_owned()))
     }
 
+    fn log_skip(&self, from: i64, how: &str, is_expected: bool) {
+        let topic = &*self.led.topic;
+        let partition = self.led.id.partition;
+        let to = self.cursor.log_end();
+        if is_expected {
+            tracing::info!(topic, partition, from, to, "skipped records that the source has {how}");
+        } else {
+            tracing::warn!(topic, partition, from, to, "skipped records that the source has {how}");
+        }
+    }
+
+    /// Evidence: the source reported `offset` as its log start, and then served a fetch there.
     fn skip(&mut self, offset: i64) -> Result<(), Setback> {
         let local = self.led.replica.log().offsets();
         if self.link.spec.local_retention && local.log_start < local.log_end {

@@ -64,8 +64,10 @@ pub struct Rules<'a> {
 pub struct Fetched {
     pub records: Bytes,
     pub high_watermark: i64,
-    /// No partition before it had records, so it gets a whole batch of any size (KIP-74).
-    pub is_first: bool,
+    /// The request named no other partition, and was not throttled. Only then must the source
+    /// return a whole batch (KIP-74): Kafka charges another partition's pending remote read to the
+    /// response's limit, even if that read returns nothing.
+    pub is_alone: bool,
 }
 
 #[derive(Debug, PartialEq)]
@@ -210,12 +212,12 @@ impl Cursor {
             return Ok(if offset > self.log_end { Step::Skip(offset) } else { Step::Nothing });
         }
         if fetched.records.is_empty() {
-            let is_gap = fetched.is_first && self.gap.confirms(now, CONFIRM_AFTER);
+            let is_gap = fetched.is_alone && self.gap.confirms(now, CONFIRM_AFTER);
             return if is_gap { self.pass_gap(offset, end, rules) } else { Ok(Step::Nothing) };
         }
         let first = match whole_batch(&fetched.records) {
             Ok(first) => first,
-            Err(BatchError::Truncated { .. }) if !fetched.is_first => return Ok(Step::Nothing),
+            Err(BatchError::Truncated { .. }) if !fetched.is_alone => return Ok(Step::Nothing),
             Err(error) => return Err(self.invalid_batch(error)),
         };
         // The CRC does not cover the base offset.
@@ -273,6 +275,7 @@ impl Cursor {
         Ok(())
     }
 
+    /// Evidence: repeated fetches of this partition alone found no batch below one high watermark.
     fn pass_gap(&mut self, offset: i64, end: i64, rules: Rules<'_>) -> Result<Step, Setback> {
         // Slow tiered storage also returns nothing, but compacted topics are always read from disk.
         if !rules.is_compacted {

@@ -25,6 +25,18 @@ pub struct Wanted {
     pub max_bytes: i32,
 }
 
+impl Wanted {
+    fn request(&self, partition: i32) -> FetchPartition {
+        FetchPartition {
+            partition,
+            current_leader_epoch: self.leader_epoch,
+            fetch_offset: self.offset,
+            partition_max_bytes: self.max_bytes,
+            ..Default::default()
+        }
+    }
+}
+
 #[derive(Default)]
 pub struct FetchSession {
     id: i32,
@@ -101,13 +113,7 @@ impl FetchSession {
                 request.forgotten_topics_data.push(ForgottenTopic { topic, topic_id, partitions: vec![id.partition] });
                 continue;
             };
-            let partition = FetchPartition {
-                partition: id.partition,
-                current_leader_epoch: wanted.leader_epoch,
-                fetch_offset: wanted.offset,
-                partition_max_bytes: wanted.max_bytes,
-                ..Default::default()
-            };
+            let partition = wanted.request(id.partition);
             match request.topics.last_mut() {
                 Some(last) if last.topic == topic => last.partitions.push(partition),
                 _ => request.topics.push(FetchTopic { topic, topic_id, partitions: vec![partition] }),
@@ -115,6 +121,14 @@ impl FetchSession {
         }
         self.changed.clear();
         (request, order)
+    }
+
+    /// A request for one of the session's partitions, which leaves the session unchanged.
+    pub fn request_alone(&self, id: TopicIdPartition) -> FetchRequest {
+        let partitions = vec![self.wanted[&id].request(id.partition)];
+        let SourceTopic { name: topic, id: topic_id } = self.topics[&id.topic_id].clone();
+        let topics = vec![FetchTopic { topic, topic_id, partitions }];
+        FetchRequest { session_id: 0, session_epoch: -1, topics, ..Default::default() }
     }
 
     /// `session_id` is 0 if the source keeps no session.

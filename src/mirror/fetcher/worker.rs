@@ -2,8 +2,12 @@
 //!
 //! Each partition is in the fetch session, is due for validation, or waits: for a backoff, a report
 //! or its high watermark. Appends only queue their writes, so the next fetch overlaps the sync.
+//!
+//! A partition that is behind and gets no batch in its turn is fetched alone, between two fetches
+//! of the session. Only such a response shows that the source has no batch for it.
 
 use super::LedPartition;
+use super::batches::whole_batch;
 use super::copier::{Copier, Outcome, Wait, follow_log_starts, local_log};
 use super::cursor::Setback;
 use super::pacing::{Backoff, FetchLimit, Window, fetch_bytes};
@@ -49,6 +53,8 @@ struct Worker {
     copiers: BTreeMap<TopicIdPartition, Copier>,
     session: FetchSession,
     unvalidated: BTreeSet<TopicIdPartition>,
+    /// The partitions that are due for a fetch of their own.
+    unserved: Vec<TopicIdPartition>,
     waits: FuturesUnordered<BoxFuture<'static, (TopicIdPartition, Result<(), String>)>>,
     uncommitted: Window,
     backoff: Backoff,
@@ -72,6 +78,7 @@ pub(super) async fn run(link: Arc<Link>, broker: i32, assigned: Assigned) {
         copiers: BTreeMap::new(),
         session: FetchSession::default(),
         unvalidated: BTreeSet::new(),
+        unserved: Vec::new(),
         waits: FuturesUnordered::new(),
         uncommitted: Window::default(),
         backoff: Backoff::default(),
@@ -110,7 +117,10 @@ impl Worker {
             }
             self.validate(&mut connection).await?;
             if !self.session.is_empty() {
-                self.fetch(&mut connection).await?;
+                self.fetch(&mut connection, None).await?;
+                if let Some(id) = self.unserved.pop() {
+                    self.fetch(&mut connection, Some(id)).await?;
+                }
             } else if self.unvalidated.is_empty() {
                 tokio::select! {
                     biased;
@@ -218,13 +228,24 @@ impl Worker {
         Ok(())
     }
 
-    async fn fetch(&mut self, connection: &mut Connection<Stream>) -> Result<(), MirrorError> {
+    /// Fetches the session's partitions, or only `alone`.
+    async fn fetch(
+        &mut self,
+        connection: &mut Connection<Stream>,
+        alone: Option<TopicIdPartition>,
+    ) -> Result<(), MirrorError> {
+        if alone.is_some_and(|id| !self.session.contains(id) || self.copiers[&id].cursor.is_caught_up()) {
+            return Ok(());
+        }
         let share_bytes = self.link.ctx.sources.fetches.total() / self.link.worker_count.load(Ordering::Relaxed);
         let max_bytes = self.limit.begin(fetch_bytes(share_bytes, self.link.spec.throttle, self.round_trip));
         self.uncommitted.shrink_to(2 * max_bytes).await;
         let sent_at = self.now();
-        let (mut request, order) = self.session.request(|id| self.copiers[id].served_at);
-        request.max_wait_ms = self.poll_time(sent_at).as_millis() as i32;
+        let (mut request, order) = match alone {
+            Some(id) => (self.session.request_alone(id), vec![id]),
+            None => self.session.request(|id| self.copiers[id].served_at),
+        };
+        request.max_wait_ms = if alone.is_some() { POLL_MAX } else { self.poll_time(sent_at) }.as_millis() as i32;
         request.min_bytes = 1;
         request.max_bytes = max_bytes as i32;
         let version_max = if self.session.has_topic_ids() { i16::MAX } else { NAMED_TOPICS_VERSION_MAX };
@@ -240,18 +261,20 @@ impl Worker {
             return Ok(());
         }
         rookery_client::check(response.error_code, None)?;
-        self.session.responded(response.session_id);
+        if alone.is_none() {
+            self.session.responded(response.session_id);
+        }
         self.backoff = Backoff::default();
         let quota_pause = Duration::from_millis(response.throttle_time_ms.clamp(0, QUOTA_PAUSE_MAX_MS) as u64);
         let had_backlog = std::mem::take(&mut self.has_backlog);
         // A throttled response may be empty although the source has records.
         let is_withheld =
             !quota_pause.is_zero() && !response.responses.iter().flat_map(|topic| &topic.partitions).any(has_records);
-        let appended = self.receive(response, if is_withheld { &[] } else { &order[..] }, sent_at);
+        let appended = self.receive(response, if is_withheld { &[] } else { &order[..] }, alone.is_some(), sent_at);
         if had_backlog && self.has_backlog {
             self.round_trip = elapsed;
         }
-        if !is_withheld && sent_at >= self.swept_at + POLL_MAX {
+        if alone.is_none() && !is_withheld && sent_at >= self.swept_at + POLL_MAX {
             self.sweep(sent_at);
         }
         let interval = if self.has_backlog { Duration::ZERO } else { FETCH_INTERVAL.saturating_sub(elapsed) };
@@ -266,7 +289,7 @@ impl Worker {
 
     /// A poll cannot be interrupted, so it is short while a partition may soon need a fetch.
     fn poll_time(&self, now: Duration) -> Duration {
-        if !self.unvalidated.is_empty() {
+        if !self.unvalidated.is_empty() || !self.unserved.is_empty() {
             POLL_MIN
         } else if self.waits.is_empty() {
             POLL_MAX
@@ -276,7 +299,13 @@ impl Worker {
     }
 
     /// Returns the appended bytes. `order` is the one in which the source has read, if it is known.
-    fn receive(&mut self, response: FetchResponse, order: &[TopicIdPartition], sent_at: Duration) -> usize {
+    fn receive(
+        &mut self,
+        response: FetchResponse,
+        order: &[TopicIdPartition],
+        is_alone: bool,
+        sent_at: Duration,
+    ) -> usize {
         let mut received: BTreeMap<TopicIdPartition, PartitionData> = BTreeMap::new();
         for topic in response.responses {
             let Some(topic_id) = self.session.local_topic(&topic) else { continue };
@@ -288,21 +317,31 @@ impl Worker {
             }
         }
         let first_served = order.iter().position(|id| received.get(id).is_some_and(has_records));
-        let firsts: BTreeSet<_> = order[..first_served.map_or(order.len(), |index| index + 1)].iter().collect();
+        if !is_alone && self.unserved.is_empty() {
+            let in_turn = &order[..first_served.map_or(order.len(), |index| index + 1)];
+            let is_unserved = |id: &TopicIdPartition| {
+                received.get(id).zip(self.copiers[id].wanted()).is_some_and(|(data, wanted)| {
+                    let records = data.records.clone().unwrap_or_default().into_bytes();
+                    data.high_watermark > wanted.offset && whole_batch(&records).is_err()
+                })
+            };
+            self.unserved = in_turn.iter().rev().copied().filter(is_unserved).collect();
+        }
         let image = self.link.ctx.image();
         let now = self.now();
         let mut appended = 0;
         for (id, data) in received {
             let Some(copier) = self.copiers.get_mut(&id) else { continue };
             let sent_at = (data.error_code == 0).then_some(sent_at);
-            let result = copier.receive(data, firsts.contains(&id), &image, now).map(|Outcome { append, wait }| {
-                if let Some(append) = append {
-                    appended += append.bytes;
-                    self.has_backlog |= !copier.cursor.is_caught_up();
-                    self.uncommitted.push(append);
-                }
-                wait
-            });
+            let result =
+                copier.receive(data, is_alone && order == [id], &image, now).map(|Outcome { append, wait }| {
+                    if let Some(append) = append {
+                        appended += append.bytes;
+                        self.has_backlog |= !copier.cursor.is_caught_up();
+                        self.uncommitted.push(append);
+                    }
+                    wait
+                });
             self.schedule(id, result, sent_at);
         }
         appended

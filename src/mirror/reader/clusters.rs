@@ -123,7 +123,8 @@ impl Log for ClusterLog<'_> {
     }
 
     fn may_end_with_gap(&self) -> bool {
-        self.side == Side::Source
+        // A slow remote tier also returns nothing, but Kafka reads compacted topics from its disks.
+        self.side == Side::Source && self.readers.run.ctx.image().is_compacted(&self.partition.topic)
     }
 }
 

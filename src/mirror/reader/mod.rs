@@ -1,7 +1,7 @@
 //! Reads a range of one partition's log, batch by batch, from either cluster.
 //!
 //! A reader holds one fetch response. It skips offsets only on evidence that they are gone: a later
-//! log start, or a later batch. Only on a source do repeated empty responses count as evidence.
+//! log start, or a later batch. Repeated empty responses count only for a source's compacted topic.
 
 mod clusters;
 #[cfg(test)]

@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::harness::expected;
+use rookery_protocol::messages::header::{RequestHeader, read_response, response_frame};
+use rookery_protocol::messages::{ApiKey, FetchResponse};
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -122,46 +124,83 @@ fn a_local_topic_with_the_same_name_is_left_alone() {
 
 const FRAGILE: &str = "fragile";
 
-/// Forwards to `port`. While `is_damaging`, it flips a bit of [`FRAGILE`] in each response.
-fn start_proxy(port: u16, is_damaging: Arc<AtomicBool>) -> String {
+type EditFetch = Arc<dyn Fn(&mut FetchResponse) + Send + Sync>;
+
+/// A source, a target, and the address of the proxy between them, which edits each fetch response.
+fn proxied_pair(edit: EditFetch) -> (Cluster, Cluster, String) {
+    let [mut source, mut target] = planned_pair();
+    let port = source.nodes[0].kafka;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+    let proxy = listener.local_addr().unwrap().to_string();
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { continue };
-            let [mut from, mut to] = [&client, &server].map(|stream| stream.try_clone().unwrap());
-            thread::spawn(move || io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Both)));
-            let is_damaging = is_damaging.clone();
-            thread::spawn(move || {
-                forward_responses(&server, &client, &is_damaging).or(client.shutdown(Shutdown::Both))
-            });
+            let edit = edit.clone();
+            thread::spawn(move || forward(client, server, &edit));
         }
     });
-    address
+    launch(&mut source, 0, &target.bootstrap(), &[&format!("--set=advertised.listeners=PLAINTEXT://{proxy}")]);
+    launch(&mut target, 0, &proxy, &[]);
+    source.wait_ready(0);
+    target.wait_ready(0);
+    (source, target, proxy)
 }
 
-fn forward_responses(mut server: &TcpStream, mut client: &TcpStream, is_damaging: &AtomicBool) -> io::Result<()> {
+/// Includes the length.
+fn read_frame(stream: &mut TcpStream) -> io::Result<bytes::Bytes> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let mut body = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut body)?;
+    Ok([&length[..], &body[..]].concat().into())
+}
+
+fn forward(mut client: TcpStream, mut server: TcpStream, edit: &EditFetch) -> io::Result<()> {
     loop {
-        let mut length = [0; 4];
-        server.read_exact(&mut length)?;
-        let mut body = vec![0; u32::from_be_bytes(length) as usize];
-        server.read_exact(&mut body)?;
-        if let Some(at) = body.windows(FRAGILE.len()).position(|bytes| bytes == FRAGILE.as_bytes()) {
-            body[at] ^= u8::from(is_damaging.load(Ordering::Relaxed));
+        let request = read_frame(&mut client)?;
+        server.write_all(&request)?;
+        let mut frame = read_frame(&mut server)?;
+        let header = RequestHeader::peek(&request[4..]).unwrap();
+        if header.api_key == ApiKey::Fetch as i16 {
+            let (_, mut response) = read_response::<FetchRequest>(frame.slice(4..), header.api_version).unwrap();
+            edit(&mut response);
+            frame = response_frame(&response.into(), header.api_version, header.correlation_id).unwrap().into_bytes();
         }
-        client.write_all(&[&length[..], &body[..]].concat())?;
+        client.write_all(&frame)?;
+    }
+}
+
+/// Kafka does that while another partition of the request waits for its remote tier.
+#[test]
+fn a_compacted_topic_is_copied_whole_from_a_source_that_withholds_records_in_a_session() {
+    let (source, target, proxy) = proxied_pair(Arc::new(|response| {
+        let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
+        partitions.filter(|_| response.session_id != 0).for_each(|data| data.records = None);
+    }));
+    for topic in ["a", "b"] {
+        run(&source, &format!("topic create {topic} --partitions 1 --config cleanup.policy=compact"));
+        source.rookery(&["produce", topic, "--key-separator", "="], "x=1\ny=2\n");
+    }
+    run(&target, &format!("mirror create old --source {proxy}"));
+    for topic in ["a", "b"] {
+        await_end(&target, topic, 2);
+        assert_same_batches(&source, &target, topic);
     }
 }
 
 #[test]
 fn a_damaged_batch_stops_its_topic_and_is_not_stored() {
-    let [mut source, mut target] = planned_pair();
     let is_damaging = Arc::new(AtomicBool::new(true));
-    let proxy = start_proxy(source.nodes[0].kafka, is_damaging.clone());
-    launch(&mut source, 0, &target.bootstrap(), &[&format!("--set=advertised.listeners=PLAINTEXT://{proxy}")]);
-    launch(&mut target, 0, &proxy, &[]);
-    source.wait_ready(0);
-    target.wait_ready(0);
+    let flips_bit = is_damaging.clone();
+    let (source, target, proxy) = proxied_pair(Arc::new(move |response| {
+        for data in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            let mut records = data.records.take().unwrap_or_default().into_bytes().to_vec();
+            if let Some(at) = records.windows(FRAGILE.len()).position(|bytes| bytes == FRAGILE.as_bytes()) {
+                records[at] ^= u8::from(flips_bit.load(Ordering::Relaxed));
+            }
+            data.records = Some(bytes::Bytes::from(records).into());
+        }
+    }));
     create_topic(&source, "orders");
     run(&target, &format!("mirror create old --source {proxy}"));
     await_end(&target, "orders", 3);
