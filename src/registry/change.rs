@@ -45,6 +45,10 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug)]
 pub struct Conditions {
     pub id_epoch: Uuid,
+    /// The writer's metadata offset.
+    pub metadata_offset: i64,
+    /// The metadata offset at which the writer's process registered.
+    pub registered_at: i64,
     pub now_ms: i64,
     pub bytes_max: usize,
 }

@@ -64,6 +64,8 @@ impl Registry {
 
     async fn dry_run(&self, route: Option<Route>, catalog: Arc<Catalog>, change: Arc<Change>) -> Result<DryRun> {
         let conditions = Conditions {
+            metadata_offset: 0,
+            registered_at: 0,
             id_epoch: route.and_then(|route| route.id_epoch).unwrap_or_default(),
             now_ms: self.parts.clock.wall_ms(),
             bytes_max: self.parts.bytes_max,

@@ -45,6 +45,12 @@ pub(crate) struct Marker {
     pub highest: BTreeMap<String, i32>,
     /// The same for all other contexts.
     pub floor: i32,
+    /// The writer's, when it last skipped ids. Version 0.3.0 ignores this field and the next.
+    #[serde(default)]
+    pub metadata_offset: i64,
+    /// This marker without the skips after restarts, which cover no ids of another registry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub foreign: Option<Box<Marker>>,
 }
 
 /// Binds an id to its schema, also after a hard deletion.

@@ -115,7 +115,15 @@ async fn write(registry: &Registry, request: WriteChange) -> Result<Result<Writt
         }));
     };
     let catalog = reached.ok_or_else(|| refusal(MOVED))?.map_err(refusal)?;
-    let conditions = Conditions { id_epoch, now_ms: parts.clock.wall_ms(), bytes_max: parts.bytes_max };
+    let image = parts.image();
+    let registered_at = image.cluster.broker(parts.node).ok_or_else(|| refusal(MOVED))?.registered_at.0;
+    let conditions = Conditions {
+        id_epoch,
+        metadata_offset: image.offset.0,
+        registered_at,
+        now_ms: parts.clock.wall_ms(),
+        bytes_max: parts.bytes_max,
+    };
     let decide = move || {
         catalog.decide(&change, &conditions).map(|(records, outcome)| (batches(records, conditions.now_ms), outcome))
     };

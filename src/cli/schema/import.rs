@@ -4,12 +4,13 @@
 //! order and only where they differ, so it can be repeated.
 
 use super::archive::{Archive, RegistryReader, with_retries};
+use super::import_versions::write_versions;
 use super::source::{SourceFlags, SourceRegistry};
 use super::{LATEST, if_present, parse_json, qualify, qualify_beside, read_text, setting_path, split_context};
 use crate::exit::WrongUsage;
-use crate::http::{CHANGE_MAX, HttpAddress, Typed};
-use crate::output::{OutputArgument, Results, counted, progress, say};
-use anyhow::{Context, Result};
+use crate::http::HttpAddress;
+use crate::output::{OutputArgument, Results, counted, say};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use rookery_api::{ImportedSchemas, SchemaBody};
 use rookery_base::text::escape;
@@ -19,13 +20,12 @@ use std::io::{BufWriter, Write};
 use std::path::Path;
 
 const FILE_BYTES_MAX: u64 = 1 << 30;
-/// Well below the node's limit for a request. A larger version is sent alone.
-const BATCH_BYTES: usize = 256 << 10;
 
 /// Copy another registry or an exported file, with the same ids and versions
 #[derive(Args)]
 #[command(after_help = "\
-Repeat the command to copy what was added since. An id or a version that has another schema here is an error.
+Repeat the command to copy what was added since. A version whose number is taken here gets a new number, and is
+soft-deleted. An id that has another schema here is an error, and the other versions are still copied.
 
   rookery schema import http://registry:8081
   rookery schema import https://registry:8081 --source-user KEY --source-password-file secret.txt
@@ -50,7 +50,18 @@ pub fn export(http: &HttpAddress) -> Result<()> {
 pub fn import(arguments: &ImportArguments, http: &HttpAddress, output: OutputArgument) -> Result<()> {
     http.discover()?;
     let archive = load(arguments)?;
-    let ImportedSchemas { imported, unchanged } = write_versions(http, &references_first(&archive.schemas)?)?;
+    let (ImportedSchemas { imported, unchanged }, refused) =
+        write_versions(http, &references_first(&archive.schemas)?)?;
+    for ((subject, version), reason) in &refused {
+        say(format_args!("version {version} of subject {subject} is refused: {reason}"));
+    }
+    // This may be the wrong source, and a read-only mode would block the next attempt.
+    ensure!(
+        refused.is_empty(),
+        "{} imported, {} refused; configs and modes are not copied",
+        counted(imported, "version"),
+        counted(refused.len(), "version")
+    );
     let mut settings = 0;
     for (scope, config) in archive.configs {
         settings += usize::from(write_setting(http, "config", &scope, config)?);
@@ -122,29 +133,6 @@ fn references_first(schemas: &[SchemaBody]) -> Result<Vec<&SchemaBody>> {
         }
     }
     Ok(ordered)
-}
-
-fn write_versions(http: &HttpAddress, mut remaining: &[&SchemaBody]) -> Result<ImportedSchemas> {
-    let bar = progress(remaining.len() as u64, "versions written".to_owned());
-    let mut total = ImportedSchemas::default();
-    while !remaining.is_empty() {
-        let mut bytes = 0;
-        let fitting = remaining.iter().take_while(|body| {
-            bytes += json!(body).to_string().len();
-            bytes <= BATCH_BYTES
-        });
-        let (batch, rest) = remaining.split_at(fitting.count().max(1));
-        let request = json!({ "schemas": batch });
-        let response = with_retries(&|| http.post("/admin/v1/schemas/import", &request, CHANGE_MAX))
-            .with_context(|| format!("stopped with {} imported", counted(total.imported, "version")))?;
-        let done = Typed::<ImportedSchemas>::parse(response)?;
-        total.imported += done.imported;
-        total.unchanged += done.unchanged;
-        bar.inc(batch.len() as u64);
-        remaining = rest;
-    }
-    bar.finish_and_clear();
-    Ok(total)
 }
 
 /// Returns whether it differed.

@@ -12,6 +12,7 @@ mod decode;
 mod encode;
 mod fetch;
 mod import;
+mod import_versions;
 mod register;
 mod settings;
 mod source;

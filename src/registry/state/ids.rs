@@ -7,6 +7,9 @@
 //!   of the last write, that is the same in all backups of an epoch, however they are compacted.
 //!   If a marker is itself lost, as when one backup is restored twice, only the seconds separate
 //!   the two ranges: the first must have used at most one id per second.
+//! - **A writer that has restarted since the last marker writes another**, with [`RESTART_GAP`] and
+//!   the seconds. It cannot know whether all nodes started from snapshots. The gap is small, so
+//!   that a restore still skips the ids after many lost restarts.
 //! - **An import leaves a gap** of [`IMPORT_GAP`] ids, which its source may have hard-deleted or
 //!   may still assign.
 //! - **If another registry gave an id several schemas**, each version keeps its own. The id serves
@@ -26,6 +29,7 @@ use uuid::Uuid;
 const SKIPPED_IDS: i32 = 100_000;
 /// Well below [`SKIPPED_IDS`], so that a restore also skips the ids after a lost gap.
 const IMPORT_GAP: i32 = 10_000;
+const RESTART_GAP: i32 = 1_000;
 /// About 16 years. It keeps a wrong clock from using up all ids.
 const SKIPPED_SECONDS_MAX: i64 = 500_000_000;
 /// 2026-01-01, from which an empty log counts seconds.
@@ -55,6 +59,15 @@ fn guid_key(schema: &StoredSchema) -> GuidKey {
 /// The highest id that `marker` has skipped.
 fn skipped(context: &str, marker: Option<&Marker>) -> i32 {
     marker.map_or(0, |marker| marker.highest.get(context).copied().unwrap_or(marker.floor))
+}
+
+fn skip_to(marker: &mut Marker, context: &str, id: i32) {
+    let end = id.max(skipped(context, Some(marker)));
+    if marker.highest.len() < MARKER_CONTEXTS || marker.highest.contains_key(context) {
+        marker.highest.insert(context.to_owned(), end);
+    } else {
+        marker.floor = end;
+    }
 }
 
 #[derive(Default)]
@@ -100,9 +113,10 @@ impl Ids {
         self.entry(schema.context(), schema.id).is_some_and(|entry| entry.schemas.len() > 1)
     }
 
-    /// Whether the id precedes the last skip, as all imported and adopted ones do.
+    /// Whether the id precedes the last id epoch or import, as all foreign ones do.
     pub fn may_be_foreign(&self, schema: &StoredSchema) -> bool {
-        self.marker.is_none() || schema.id <= skipped(schema.context(), self.marker.as_ref())
+        let marker = self.marker.as_ref().map(|marker| marker.foreign.as_deref().unwrap_or(marker));
+        marker.is_none() || schema.id <= skipped(schema.context(), marker)
     }
 
     /// The stored schema with the same context and identity.
@@ -137,17 +151,20 @@ impl Ids {
 
     /// The marker that must precede the next write.
     pub fn due_marker(&self, conditions: &Conditions) -> Option<Marker> {
-        let Conditions { id_epoch, now_ms, .. } = *conditions;
+        let Conditions { id_epoch, metadata_offset, registered_at, now_ms, .. } = *conditions;
         let previous = self.marker.as_ref();
+        let same_epoch = previous.filter(|marker| marker.id_epoch == id_epoch);
         let since_ms = match previous {
-            Some(marker) if marker.id_epoch == id_epoch => return None,
+            // Evidence: a rollback needs a restart, and this process has run since the marker.
+            Some(marker) if marker.id_epoch == id_epoch && registered_at <= marker.metadata_offset => return None,
             Some(marker) => marker.time_ms,
-            None if id_epoch.is_nil() => return Some(Marker { time_ms: now_ms, ..Marker::default() }),
+            None if id_epoch.is_nil() => return Some(Marker { time_ms: now_ms, metadata_offset, ..Marker::default() }),
             None if self.last_write_ms > 0 => self.last_write_ms,
             None => ORIGIN_MS,
         };
         let seconds = (now_ms.saturating_sub(since_ms) / 1000).clamp(0, SKIPPED_SECONDS_MAX) as i32;
-        let skip = if planted!(ReuseLostSchemaIds) { 0 } else { SKIPPED_IDS + seconds };
+        let gap = if same_epoch.is_some() { RESTART_GAP } else { SKIPPED_IDS };
+        let skip = if planted!(ReuseLostSchemaIds) { 0 } else { gap + seconds };
 
         let listed = previous.into_iter().flat_map(|marker| marker.highest.keys().map(String::as_str));
         let names = self.contexts.keys().map(|name| &**name).chain(listed);
@@ -156,18 +173,20 @@ impl Ids {
         let top = descending.by_ref().take(MARKER_CONTEXTS);
         let highest = top.map(|(id, name)| (name.to_owned(), id.saturating_add(skip))).collect();
         let floor = descending.next().map_or(0, |(id, _)| id).max(previous.map_or(0, |marker| marker.floor));
-        Some(Marker { id_epoch, time_ms: now_ms, highest, floor: floor.saturating_add(skip) })
+        // A start with an unset clock must not make the next restart skip decades.
+        let time_ms = same_epoch.filter(|_| now_ms < ORIGIN_MS).map_or(now_ms, |marker| marker.time_ms.max(now_ms));
+        let foreign = same_epoch.map(|marker| Box::new(marker.foreign.as_deref().unwrap_or(marker).clone()));
+        Some(Marker { id_epoch, time_ms, highest, floor: floor.saturating_add(skip), metadata_offset, foreign })
     }
 
     /// Like [`Self::due_marker`], with a gap above the ids of `imported`.
     pub fn import_marker(&self, imported: &Self, conditions: &Conditions) -> Option<Marker> {
         let mut marker = self.due_marker(conditions).or_else(|| self.marker.clone())?;
         for context in imported.contexts() {
-            let end = imported.highest(context).saturating_add(IMPORT_GAP).max(skipped(context, Some(&marker)));
-            if marker.highest.len() < MARKER_CONTEXTS || marker.highest.contains_key(context) {
-                marker.highest.insert(context.to_owned(), end);
-            } else {
-                marker.floor = end;
+            let end = imported.highest(context).saturating_add(IMPORT_GAP);
+            skip_to(&mut marker, context, end);
+            if let Some(foreign) = &mut marker.foreign {
+                skip_to(foreign, context, end);
             }
         }
         (self.marker.as_ref() != Some(&marker)).then_some(marker)

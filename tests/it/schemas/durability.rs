@@ -1,6 +1,6 @@
 //! An id keeps its schema through restarts, compaction, failover, restore, mirroring and adoption.
 
-use super::{avro, refused, register};
+use super::{avro, referencing, refused, register};
 use crate::backup::{back_up, restore_args, succeed};
 use crate::harness::{Cluster, Role};
 use crate::http_security::Client;
@@ -75,7 +75,59 @@ fn a_deleted_id_is_not_reused_after_compaction_and_a_crash() {
     let client = start(&mut cluster, &[]);
     assert_eq!(client.get("/subjects?deleted=true"), json!(["kept"]));
     refused(&client, "GET /schemas/ids/2", "", 40403);
-    assert_eq!(["kept", "next"].map(|name| add(&client, name)), [1, 3]);
+    assert_eq!(add(&client, "kept"), 1);
+    assert!((1003..SKIPPED).contains(&add(&client, "next")));
+}
+
+#[test]
+fn a_start_from_a_snapshot_reuses_no_id_and_an_import_returns_the_lost_ones() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    let client = start(&mut cluster, &[]);
+    add(&client, "kept");
+    let snapshot = cluster.data_dir(0).with_extension("snapshot");
+    cluster.pause(0);
+    let copied = std::process::Command::new("cp").arg("-a").arg(cluster.data_dir(0)).arg(&snapshot).status();
+    assert!(copied.unwrap().success());
+    cluster.resume(0);
+    let names = ["changed", "repeated", "untouched"];
+    let lost = names.map(|name| add(&client, name));
+    let second = register(&client, "repeated", "AVRO", &avro(&["repeated", "more?"]));
+    for name in names {
+        client.ok("POST", &format!("/subjects/uses-{name}/versions"), referencing("Outer", "Order", name));
+    }
+    let export = run(&cluster, "schema export", "");
+
+    cluster.kill(0);
+    std::fs::remove_dir_all(cluster.data_dir(0)).unwrap();
+    std::fs::rename(snapshot, cluster.data_dir(0)).unwrap();
+    let client = start(&mut cluster, &[]);
+    assert!(add(&client, "repeated") > 1000);
+    let current = register(&client, "changed", "AVRO", &avro(&["other"]));
+    for expected in ["imported 7 versions", "imported 0 versions"] {
+        let output = run(&cluster, "schema import -", &export);
+        assert!(output.contains(expected), "{output}");
+        assert_eq!(lost.map(|id| name_of(&client, id)), names);
+    }
+    let latest = |subject: &str| client.get(&format!("/subjects/{subject}/versions/latest"));
+    assert_eq!(["changed", "repeated"].map(|name| latest(name)["id"].clone()), [current, second]);
+    assert_eq!(names.map(|name| latest(&format!("uses-{name}"))["references"][0]["version"].clone()), [2, 1, 1]);
+}
+
+#[test]
+fn a_conflict_in_an_import_holds_back_only_the_versions_that_reference_it() {
+    let cluster = Cluster::start(1);
+    let client = Client::plain(&cluster, 0);
+    add(&client, "a");
+    let outer = referencing("Outer", "Order", "a");
+    let export = json!({ "schemas": [
+        { "subject": "a", "version": 1, "id": 1, "schema": avro(&["other"]) },
+        { "subject": "b", "version": 1, "id": 2, "schema": outer["schema"], "references": outer["references"] },
+        { "subject": "c", "version": 1, "id": 3, "schema": avro(&["c"]) },
+    ] });
+    let output = cluster.rookery_fallible(&["schema", "import", "-"], &export.to_string());
+    assert_eq!(output.status.code(), Some(1));
+    assert_eq!(client.get("/subjects"), json!(["a", "c"]));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("2 versions refused"), "{output:?}");
 }
 
 #[test]

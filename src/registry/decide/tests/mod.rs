@@ -67,7 +67,13 @@ fn registration(subject: &str, body: SchemaBody) -> Change {
 
 impl Fixture {
     fn new() -> Self {
-        let conditions = Conditions { id_epoch: Uuid::nil(), now_ms: START_MS, bytes_max: usize::MAX };
+        let conditions = Conditions {
+            id_epoch: Uuid::nil(),
+            metadata_offset: 0,
+            registered_at: 0,
+            now_ms: START_MS,
+            bytes_max: usize::MAX,
+        };
         Self { catalog: replay(&[]), log: Vec::new(), conditions }
     }
 

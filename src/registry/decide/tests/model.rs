@@ -72,6 +72,10 @@ fn run(seed: u64) {
                 let state = registry.catalog.read();
                 lost.extend(seen.keys().filter(|(context, id)| state.ids.pin(context, *id).is_none()).map(|key| key.1));
             }
+            6 => {
+                registry.conditions.metadata_offset += 1;
+                registry.conditions.registered_at += 1;
+            }
             2..6 => {
                 let expected = observe(&registry.catalog, &conditions);
                 let (read, unread) = registry.log.split_at(rng.random_range(0..=registry.log.len()));
@@ -124,6 +128,20 @@ fn two_restores_of_one_backup_skip_to_different_ids_in_every_context() {
         registry.compact_and_restart();
         assert_eq!(registry.register(":.new:a", avro(1)), Ok((first_id, 1)));
     }
+}
+
+#[test]
+fn a_restarted_writer_skips_once_and_keeps_its_own_schemas_distinct() {
+    let mut registry = Fixture::new();
+    registry.register("a", avro(0)).unwrap();
+    registry.conditions.now_ms += 60_000;
+    registry.conditions.metadata_offset = 9;
+    registry.conditions.registered_at = 7;
+    assert_eq!(registry.register("a", avro(1)), Ok((1_062, 2)));
+    registry.compact_and_restart();
+    assert_eq!(registry.register("a", avro(2)), Ok((1_063, 3)));
+    let state = registry.catalog.read();
+    assert!(!state.ids.may_be_foreign(state.ids.get(".", 1).unwrap()));
 }
 
 #[test]
