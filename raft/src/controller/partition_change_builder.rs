@@ -12,8 +12,8 @@
 //!   only the log's tail; then, once a disk was wiped, the other assigned replicas; last the wiped
 //!   ones, in the order of wiping. An empty disk must not beat a replica that merely lags.
 //! - **A replica whose log is marked failed** has the directory [`DirectoryId::LOST`], and cannot
-//!   be elected, until it reports a new log. Otherwise it would be elected, fail to lead, report
-//!   the loss and be elected again, in a loop.
+//!   be elected, until it reports a new or resumed log. Otherwise it would be elected, fail to
+//!   lead, report the loss and be elected again, in a loop.
 //! - **The leader epoch** increases when the leader changes or is lost, when the same leader must
 //!   reset its state, and when a replica is removed. An ISR change alone bumps only the partition
 //!   epoch, which is enough for replicas to notice it.

@@ -57,6 +57,7 @@ impl PartitionControl<'_> {
         else {
             return Ok(None);
         };
+        // Evidence: the ISR and ELR members that remain have every committed record.
         check_copies(old, &built.change.applied_to(old), rules.min_insync_replicas)?;
         Ok(Some(built.change))
     }

@@ -152,6 +152,7 @@ impl Partition {
         let offsets = role.log.offsets();
         // A log without an epoch has no records either: it consists of a gap that compaction left.
         let empty = offsets.log_start == offsets.log_end || asked.epoch == LeaderEpoch::NONE;
+        // Evidence: the leader has deleted every offset that this log has.
         if leader_log_start > offsets.log_end || (empty && leader_log_start != offsets.log_end) {
             let size = role.log.size_bytes();
             let restart = || role.log.truncate_fully_and_start_at(leader_log_start, asked);

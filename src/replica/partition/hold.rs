@@ -71,6 +71,7 @@ impl Partition {
         let is_committed = from < high_watermark;
         // The leader's log start may have passed the divergence since the hold began.
         let from = held_from.filter(|_| is_committed).map_or(from, |held| held.min(from)).max(offsets.log_start);
+        // Evidence: a member of the ISR differs from its leader only in uncommitted records.
         if from >= end.offset || (role.is_in_isr && !is_committed) {
             return Ok(remove()?);
         }
@@ -92,6 +93,7 @@ impl Partition {
             self.context.diverged.add(self.id);
             return Err(REMOVAL_DEFERRED);
         }
+        // Evidence: the leader's epochs show that it lacks these records, and they are saved.
         let removed = remove()?;
         *self.pending_tail.lock() = None;
         if is_committed {

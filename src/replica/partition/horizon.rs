@@ -132,6 +132,7 @@ impl Partition {
             let role = self.role.read();
             let own = compaction.state_as_leader(&role)?.clean_offset;
             let slowest = self.least_cleaned_follower().filter(|_| !planted!(HorizonIgnoresFollowers));
+            // Evidence: every replica has reported that it has cleaned up to this offset.
             let cleaned_by_all = slowest.map_or(own, |(_, clean_offset)| clean_offset.min(own));
             role.log.update_compaction_state(|state, _| state.horizon = state.horizon.max(cleaned_by_all))?;
         }
@@ -212,6 +213,7 @@ impl Partition {
         // A log that has been copied again can end at the same place, but not in the same state.
         if role.log.compaction_state() == reported {
             let size = role.log.size_bytes();
+            // Evidence: the leader requests a restart only if it finds no records to truncate.
             self.remove_if_permitted(&role, asked, None, || role.log.truncate_fully_and_start_at(log_start, asked))?;
             self.context.note_deleted(size);
             self.activate().high_watermark.follow(log_start, log_start, log_start);

@@ -137,6 +137,7 @@ impl LogCopy {
 
     /// Queues the last write. Fails unless the copy has all of the source.
     pub fn seal(&mut self) -> Result<(), StorageError> {
+        // Evidence: each batch was checked as it was read, and the copy is used only once synced.
         let (meta, producer_snapshots, log_end) = {
             let state = self.source.state.lock();
             state.check_online()?;

@@ -68,6 +68,8 @@ impl PartitionControl<'_> {
         }
         let to = ReplicaList::from_slice(&proposed.target);
         let mark = MoveMark { state, reason: proposed.reason, from: partition.target(), to };
+        // Evidence: the partition epoch of the plan is current. A move deletes nothing by itself:
+        // the broker of a removed replica needs its own proof.
         self.check_move(image, id, &mark)?;
         Ok(mark)
     }

@@ -118,6 +118,8 @@ impl ClusterControl {
 
     /// Applies the failure watcher's decision, unless the broker has a new epoch or is fenced.
     pub fn fence_on_evidence(&mut self, batch: &mut Batch, id: NodeId, epoch: BrokerEpoch, why: Conviction) -> Answer {
+        // Evidence: only silence. That suffices, because a fenced broker keeps its logs, and stays
+        // in the ELR while it is needed.
         let target = batch.image().cluster.broker(id).filter(|b| b.epoch() == epoch && !b.fenced);
         if target.is_none() {
             return Ok(ControllerResponse::Fenced(vec![]));

@@ -152,7 +152,7 @@ impl ClusterControl {
         self.change_listed(image, broker, lost, |_, builder| Some(builder.given_up(broker)))
     }
 
-    /// Gives lost replicas a directory again, after they have started an empty log.
+    /// Gives lost replicas a directory again, after they have replaced or resumed their log.
     fn renew_replicas(
         &self,
         image: &MetadataImage,

@@ -88,6 +88,8 @@ impl<'a> Poll<'a> {
     pub fn winner(&self, election: Election) -> Winner {
         let comparison = &self.comparison;
         let partition = comparison.partition;
+        // Evidence: the reported logs. A silent replica that has more records holds or saves them
+        // when it returns.
         if let Some(member) = comparison.trusted() {
             return Winner::Elr(member);
         }
