@@ -177,18 +177,18 @@ impl Partition {
     /// Corruption is permanent, so it fails the log at once. An I/O error does so only after
     /// `replica.lag.time.max.ms`; until then the log is unchanged, may become readable, and can be
     /// elected. Nothing happens if the whole store has failed, because it is reopened with all its
-    /// logs.
+    /// logs, or if the log may be the last copy.
     pub fn give_up_unreadable(&self, error: &ReplicaError, stuck: Duration) -> bool {
         let what = match error {
             ReplicaError::Storage(StorageError::Corrupt(what)) => what,
             ReplicaError::Storage(StorageError::Offline(what)) if stuck > self.context.config.lag_max => what,
             _ => return false,
         };
-        let is_alone = self.log().is_store_online();
-        if is_alone {
+        let gives_up = self.log().is_store_online() && self.may_give_up();
+        if gives_up {
             self.give_up(what);
         }
-        is_alone
+        gives_up
     }
 
     /// The current fetch position. Fails unless this replica follows in `leader_epoch`.

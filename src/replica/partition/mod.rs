@@ -12,6 +12,7 @@
 //! | `remote_read` | reads from the bucket |
 //! | `follower_read` | when a follower may serve consumers |
 //! | `idle` | when periodic work may skip this replica |
+//! | `last_copy` | when a damaged log may be marked failed, and when it resumes |
 //! | `links` | reactions to partial network failures |
 //! | `log_report` | what the controller compares to elect a leader |
 //! | `log_starts` | advances the log starts of many partitions together |
@@ -77,6 +78,7 @@ mod follower_read;
 pub(super) mod hold;
 pub(super) mod horizon;
 mod idle;
+pub(super) mod last_copy;
 pub mod leader_ops;
 mod links;
 mod log_report;
@@ -596,7 +598,7 @@ impl Partition {
     }
 
     /// Marks the log as failed, because its damage cannot be repaired batch by batch. The replica
-    /// is offline until the log is replaced.
+    /// is offline until the log is replaced or resumed.
     pub fn give_up(&self, what: &str) {
         let mut role = self.role.write();
         if role.given_up.is_some() {

@@ -6,20 +6,22 @@
 //! - A partition has at most one copy in progress, and no fetch stream waits for it.
 //! - Copies take turns step by step, so a long tail does not delay short ones. Their buffers count
 //!   against the budget for fetch responses.
-//! - A log that was unassigned while its broker was down is compared before it is deleted.
+//! - The work on a partition does not end while it has a retired log (`retired.rs`).
 //! - A held log outlives its assignment. After an unclean election it is saved, then deleted.
+
+mod retirement;
 
 use super::leader_epochs::LeaderEpochs;
 use super::logs::Logs;
 use super::reconcile::Reconciler;
 use super::repair::Repair;
 use super::reused_epochs::{ComparisonError, ContentComparison};
-use super::strays::{Stray, stray};
 use crate::context::ReplicaContext;
 use crate::partition::Partition;
-use crate::partition::hold::{awaits_election, is_loss_accepted, tail_header};
+use crate::partition::hold::awaits_election;
 use crate::table::PartitionTable;
 use parking_lot::Mutex;
+use retirement::Retirement;
 use rookery_base::stalls::{Kind, SavedTailNote, StallGuard, Work};
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::TopicIdPartition;
@@ -113,7 +115,7 @@ impl DivergedLogs {
     async fn resolve(&self, id: TopicIdPartition) {
         let guard = |action: &'static str| self.context.stalls.guard(Work::new(Kind::Storage, action).on(id));
         let mut unsaved = guard("save the diverged tail of");
-        let mut unchecked = guard("check the unassigned log of");
+        let mut retirement = Retirement::new(guard("check the unused log of"));
         let mut untruncated = guard("apply a mirror's truncation to");
         let mut hold = None;
         let mut unreadable_since = None;
@@ -123,14 +125,14 @@ impl DivergedLogs {
             let partition = self.table.get(id);
             let started = Instant::now();
             if let Some(partition) = &partition
-                && let Some(tail) = partition.tail_to_save()
+                && let Some(tail) = partition.tail_to_save().filter(|_| partition.given_up().is_none())
             {
                 if let Err(error) = self.save_and_resume(partition, &tail).await {
                     unsaved.failed(format_args!("{error}; the replica keeps its log and does not follow"));
                     if let TailCopyError::Log(error) = error {
                         partition.give_up_unreadable(&error.into(), unreadable_since.get_or_insert(started).elapsed());
                     }
-                    sleep(retry_pause(started)).await;
+                    self.pause(id, retry_pause(started)).await;
                 }
             } else if let Some(partition) = partition.as_ref().filter(|it| it.pending_truncation().is_some()) {
                 if let Err(error) = self.truncate_for_resync(partition.clone()).await {
@@ -140,28 +142,32 @@ impl DivergedLogs {
                 }
             } else if let Some(partition) = partition.filter(|it| it.uncompared_leader().is_some()) {
                 self.compare(&partition).await;
-            } else if hold.is_none() && self.is_unassigned(id) {
-                match self.compare_unassigned(&log).await {
-                    Ok(true) => return self.allow_deletion(id),
-                    Ok(false) => {}
-                    Err(error) => {
-                        unchecked.failed(&error);
-                        let is_costly = matches!(error, ComparisonError::Save(_));
-                        sleep(if is_costly { retry_pause(started) } else { PAUSE }).await;
-                    }
-                }
-            } else if log.held_from().is_some() {
+            } else if !self.retire_logs(id, &mut retirement, &mut unsaved).await {
                 // A topic's deletion does not name the replicas that were unassigned before.
                 if self.table.image.load().partition(id).is_none() {
                     self.reconciler.unfinished.lock().strays = true;
                 }
-                unsaved.succeeded();
-                unchecked.succeeded();
+                if log.held_from().is_none() {
+                    return;
+                }
                 sleep(PAUSE).await;
-            } else {
-                return;
             }
         }
+    }
+
+    /// Waits after a failed copy, but not past a change that can make the copy needless.
+    async fn pause(&self, id: TopicIdPartition, time: Duration) {
+        let state =
+            || (self.table.image.load().partition(id).map(|state| state.leader_epoch), self.tail_retention_ms());
+        let before = state();
+        let end = Instant::now() + time;
+        while Instant::now() < end && state() == before {
+            sleep(PAUSE).await;
+        }
+    }
+
+    fn tail_retention_ms(&self) -> i64 {
+        self.configs.number(&self.table.image.load(), SAVED_TAIL_RETENTION)
     }
 
     async fn save_and_resume(&self, partition: &Partition, tail: &TailHeader) -> Result<(), TailCopyError> {
@@ -180,40 +186,8 @@ impl DivergedLogs {
         storage::blocking(step).await.unwrap_or(Err(StorageError::Closed))
     }
 
-    fn is_unassigned(&self, id: TopicIdPartition) -> bool {
-        stray(&self.table.image.load(), self.context.node, id) == Some(Stray::NoReplica)
-    }
-
-    /// Holds the log, or saves the records that the leader lacks. Returns whether to delete it.
-    async fn compare_unassigned(&self, log: &Arc<PartitionLog>) -> Result<bool, ComparisonError> {
-        let turn = self.requests.acquire().await;
-        let image = self.table.image.load_full();
-        let end = log.end();
-        let missing = self.leader_of(log, &image).first_missing(log).await?;
-        drop(turn);
-        // The log changes only if it was assigned again, and then its fetches decide.
-        if log.end() != end {
-            return Ok(false);
-        }
-        let Some(from) = missing.into_iter().chain(log.held_from()).min() else { return Ok(true) };
-        let high_watermark = log.stored_high_watermark();
-        if from < high_watermark && !is_loss_accepted(&image, log, high_watermark) {
-            log.hold(from, high_watermark).map_err(TailCopyError::from)?;
-            return Ok(false);
-        }
-        self.save(log, &tail_header(&image, log, from, high_watermark)).await?;
-        log.release();
-        Ok(true)
-    }
-
     fn leader_of(&self, log: &PartitionLog, image: &MetadataImage) -> LeaderEpochs<'_> {
         LeaderEpochs::new(&self.reconciler.streams.surroundings.pool, image, log.topic_id_partition())
-    }
-
-    fn allow_deletion(&self, id: TopicIdPartition) {
-        let mut unfinished = self.reconciler.unfinished.lock();
-        unfinished.compared_strays.insert(id);
-        unfinished.strays = true;
     }
 
     async fn compare(&self, partition: &Arc<Partition>) {
@@ -270,7 +244,7 @@ impl DivergedLogs {
     }
 
     async fn save(&self, log: &Arc<PartitionLog>, tail: &TailHeader) -> Result<(), TailCopyError> {
-        let retention_ms = Some(self.configs.number(&self.table.image.load(), SAVED_TAIL_RETENTION));
+        let retention_ms = Some(self.tail_retention_ms());
         let header = TailHeader { saved_ms: self.context.clock.wall_ms(), retention_ms, ..tail.clone() };
         let copy = Arc::new(Mutex::new(TailCopy::new(log.clone(), header)?));
         if let Err(error) = self.copy(&copy).await {

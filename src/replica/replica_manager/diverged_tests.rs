@@ -1,6 +1,7 @@
 //! Two brokers with their background tasks. [`ME`] has committed records that [`OTHER`] lacks.
 
 mod mirrored;
+mod retired;
 mod tiered;
 
 use super::*;
@@ -397,18 +398,6 @@ async fn a_compacted_log_holds_instead_of_restarting_and_is_not_cleaned() {
     pair.elect(OTHER, LeaderRecoveryState::Recovering);
     pair.until(|pair| pair.log(ME) == "ab").await;
     assert_eq!(pair.saved(ME), "acc");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_failed_log_is_not_replaced_while_it_is_held() {
-    let mut pair = Pair::holding().await;
-    pair.partition(ME).give_up("damaged");
-    for (state, is_kept) in [(LeaderRecoveryState::Recovered, true), (LeaderRecoveryState::Recovering, false)] {
-        pair.elect(OTHER, state);
-        pair.run_for(Duration::from_secs(10)).await;
-        assert_eq!((pair.partition(ME).given_up().is_some(), pair.reports_hold()), (is_kept, is_kept));
-    }
-    assert_eq!(pair.log(ME), "abX");
 }
 
 #[tokio::test(start_paused = true)]

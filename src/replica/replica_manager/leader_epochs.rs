@@ -1,4 +1,4 @@
-//! Compares a log with its leader's by epochs, without a fetch. Unassigned and held logs use this.
+//! Compares a log with its leader's by epochs, without a fetch. Retired and held logs use this.
 
 use super::ReplicaManager;
 use super::reused_epochs::ComparisonError;
@@ -33,7 +33,7 @@ enum Response {
         epoch: LeaderEpoch,
         end_offset: i64,
     },
-    /// The request is malformed, or this broker does not lead in that epoch.
+    /// The request is malformed, this broker does not lead in that epoch, or its copy is damaged.
     Refused,
 }
 
@@ -44,6 +44,12 @@ pub(crate) fn serve(manager: Option<&ReplicaManager>, body: &[u8]) -> Vec<Bytes>
         let log = partition.log_as_leader(request.leader_epoch).ok()?;
         let found = diverges(&log, request.end_offset, request.last_epoch);
         let found = found.filter(|_| request.end_offset >= log.offsets().log_start);
+        // The requester would delete what may be the only intact copy.
+        let is_damaged = log.unreadable().is_some()
+            || log.damaged().first().is_some_and(|damage| damage.last_offset < request.end_offset);
+        if is_damaged && found.is_none() && request.end_offset > log.offsets().log_start {
+            return None;
+        }
         // A former leader may have truncated meanwhile.
         partition.log_as_leader(request.leader_epoch).ok()?;
         Some(found.map_or(Response::Matches, |it| Response::Diverges { epoch: it.epoch, end_offset: it.end_offset }))
@@ -96,7 +102,7 @@ impl<'a> LeaderEpochs<'a> {
         match response.map_err(|_| ComparisonError::NoResponse)? {
             Response::Matches => Ok(None),
             Response::Diverges { epoch, end_offset } => Ok(Some(DivergingEpoch { epoch, end_offset })),
-            Response::Refused => Err(ComparisonError::Refused("NOT_LEADER_OR_FOLLOWER")),
+            Response::Refused => Err(ComparisonError::Unconfirmed),
         }
     }
 }

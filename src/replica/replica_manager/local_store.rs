@@ -3,7 +3,7 @@
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use rookery_base::stalls::StallGuard;
-use rookery_raft::ids::{DirectoryId, TopicIdPartition};
+use rookery_raft::ids::DirectoryId;
 use rookery_storage::{LogDirectory, StorageError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -47,11 +47,6 @@ impl LocalStore {
 
     pub fn is_online(&self) -> bool {
         self.failure.borrow().is_none()
-    }
-
-    /// Queues the deletion of a log.
-    pub(super) fn delete(&self, id: &TopicIdPartition) -> Result<(), StorageError> {
-        self.logs().delete(id).inspect(|()| self.request_reclaim())
     }
 
     /// Has the next maintenance tick reclaim the space of deleted logs.

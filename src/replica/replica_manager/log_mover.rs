@@ -108,8 +108,7 @@ impl LogMover {
                 self.context.stalls.failed(work(id), "the replica has diverged from its leader");
             }
             Some((_, target)) if target.logs().get(&id).is_some() => {
-                let cause =
-                    "the target keeps an earlier log until the replica is in sync and has its committed records";
+                let cause = "the target keeps an earlier log until the replica is in sync and has or saves its records";
                 self.context.stalls.failed(work(id), cause);
             }
             Some((source, target)) => {

@@ -1,6 +1,7 @@
-//! The open log directories, and how a topic's configs apply to its logs.
+//! The open log directories: finds, creates, configures and deletes their logs.
 
 use super::local_store::LocalStore;
+use super::retired::Proof;
 use crate::table::PartitionTable;
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::{DirectoryId, TopicIdPartition};
@@ -66,9 +67,34 @@ impl Logs {
         logs
     }
 
-    /// Queues the deletion of a partition's logs.
-    pub fn delete(&self, id: &TopicIdPartition) -> Result<(), StorageError> {
-        self.in_use().filter(|store| store.logs().get(id).is_some()).try_for_each(|store| store.delete(id))
+    /// A partition's logs in all directories.
+    pub fn copies(&self, id: TopicIdPartition) -> Vec<Arc<PartitionLog>> {
+        self.in_use().filter_map(|store| store.logs().get(&id)).collect()
+    }
+
+    /// False once the log is deleted, or its store is reopened.
+    pub fn contains(&self, log: &Arc<PartitionLog>) -> bool {
+        let current = self.store(log.directory_id()).and_then(|store| store.logs().get(&log.topic_id_partition()));
+        current.is_some_and(|current| Arc::ptr_eq(&current, log))
+    }
+
+    /// Queues the deletion of a log. **No other function deletes one** (invariant 16). Fails if the
+    /// log was reopened, replaced or changed after `proof` was obtained. The caller holds the
+    /// reconciler's `publishing` lock.
+    pub fn delete(&self, log: &Arc<PartitionLog>, proof: Proof) -> Result<(), StorageError> {
+        let id = log.topic_id_partition();
+        let store = self.store(log.directory_id()).filter(|_| self.contains(log)).ok_or(StorageError::Deleted)?;
+        let end = log.end();
+        if let Some(expected) = proof.end().filter(|expected| *expected != end) {
+            return Err(StorageError::EndMoved { expected, end });
+        }
+        let bytes = log.size_bytes();
+        // Evidence: `proof`.
+        store.logs().delete(&id)?;
+        store.request_reclaim();
+        let kind = if self.table.get(id).is_none() { "stray" } else { "superseded" };
+        tracing::info!(partition = %id, directory = %store.id, bytes, why = proof.as_str(), "deleted a {kind} log");
+        Ok(())
     }
 
     /// Gets or creates a replica's log in `directory`, and configures it.

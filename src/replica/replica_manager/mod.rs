@@ -8,7 +8,7 @@
 //! | `PartitionTable` | `../table.rs` | the local replicas and the applied image |
 //! | `Activity` | `../activity.rs` | the replicas that need periodic work |
 //! | `Reconciler` | `reconcile.rs`, `strays.rs` | applies metadata; the table's only writer |
-//! | `Logs` | `logs.rs` | the log directories; applies topic configs to logs |
+//! | `Logs` | `logs.rs`, `retired.rs` | the log directories; configures logs, and deletes them given a proof |
 //! | `LocalStore` | `local_store.rs` | the state of one directory |
 //! | `Placement`, `LogMover` | `placement.rs`, `log_mover.rs` | which of several directories a replica uses |
 //! | `FollowerStreams` | `../follower/streams.rs` | one fetch stream per leader broker |
@@ -17,7 +17,7 @@
 //! | `Maintenance` | `maintenance.rs` | the background task and its timers |
 //! | `Retention` | `retention.rs` | deletes expired data and reclaims space |
 //! | `Cleaner` | `cleaner/` | schedules log compaction |
-//! | `DivergedLogs` | `diverged.rs`, `leader_epochs.rs` | saves tails before a truncation; reports held logs |
+//! | `DivergedLogs` | `diverged.rs`, `leader_epochs.rs` | saves tails before a truncation or deletion; reports held logs |
 //! | `TieredLogs` | `tiered.rs` | rebuilds leaders and restarts followers from the bucket |
 //! | `ContentComparison` | `reused_epochs.rs` | finds divergence after a fork of the metadata |
 //! | `Scrub`, `Repair` | [`scrub`], [`repair`] | find damage; repair it from other replicas |
@@ -70,6 +70,7 @@ pub mod repair;
 #[cfg(test)]
 mod repair_tests;
 mod retention;
+mod retired;
 mod reused_epochs;
 mod rotation;
 pub mod scrub;

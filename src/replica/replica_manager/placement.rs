@@ -20,8 +20,8 @@
 //!    another partition epoch or broker epoch. A store that loses data changes the broker epoch.
 //! 3. **A replica changes to a log that may lack records only as [`AssignmentKind::Rebuilt`]**,
 //!    which removes it from the ISR and the ELR in the same record.
-//! 4. **A duplicate is deleted only while the replica is in sync**, is not suspended, and has the
-//!    records that the duplicate knows to be committed.
+//! 4. **A duplicate is deleted only while the replica is in sync** and is not suspended, and
+//!    after the records that the replica lacks are saved (`retired.rs`).
 //!
 //! Nothing here is stored. After a crash, the table above applies to whichever logs exist. Every
 //! change is made under the reconciler's `publishing` lock.
@@ -253,38 +253,4 @@ impl Placement {
         self.pending.remove(&id);
         self.suspended.remove(&id);
     }
-
-    /// Deletes the logs of local replicas that lie in other directories than the named one.
-    pub fn delete_duplicates(&mut self, image: &MetadataImage) {
-        if image.cluster.history().is_recovering() || !std::mem::take(&mut self.may_have_duplicates) {
-            return;
-        }
-        for store in self.logs.in_use() {
-            for log in store.logs().logs() {
-                let id = log.topic_id_partition();
-                let Some(registration) = image.partition(id) else { continue };
-                if registration.directory_of(self.context.node).is_none_or(|named| named == store.id) {
-                    continue;
-                }
-                let is_in_sync = registration.isr.contains(&self.context.node) && !self.suspended.contains(&id);
-                let is_covered = || self.logs.get(&id).is_some_and(|used| covers(&used, &log));
-                if is_in_sync && is_covered() && log.held_from().is_none() && store.delete(&id).is_ok() {
-                    tracing::info!(partition = %id, directory = %store.id, "deleted a log whose replica is in another directory");
-                } else {
-                    self.may_have_duplicates = true;
-                }
-            }
-        }
-    }
-}
-
-/// Whether `used` has, or has deleted, the last committed record of `duplicate`.
-fn covers(used: &PartitionLog, duplicate: &PartitionLog) -> bool {
-    if planted!(DeleteUncoveredDuplicate) {
-        return true;
-    }
-    let last = duplicate.stored_high_watermark().min(duplicate.offsets().log_end) - 1;
-    let offsets = used.offsets();
-    last < offsets.log_start.max(duplicate.offsets().log_start)
-        || (last < offsets.log_end && used.epoch_of(last) == duplicate.epoch_of(last))
 }

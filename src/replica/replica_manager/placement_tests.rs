@@ -285,7 +285,7 @@ fn lead_elsewhere(change: &mut PartitionChange) {
     change.isr = Some([OTHER].into_iter().collect());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_replica_is_rebuilt_only_from_a_leader_and_its_old_log_never_returns() {
     let mut broker = Broker::new();
     broker.create(topic("t", TOPIC, ME));
@@ -307,7 +307,9 @@ async fn a_replica_is_rebuilt_only_from_a_leader_and_its_old_log_never_returns()
     let mut broker = broker.after_power_loss();
     assert_eq!(broker.replica().log().directory_id(), B);
     broker.change(P, |change| change.isr = Some([ME, OTHER].into_iter().collect()));
-    assert_eq!(broker.tick(), [0, 1]);
+    assert_eq!(broker.tick(), [1, 1], "records above the stored high watermark may be acknowledged");
+    tokio::time::timeout(Duration::from_secs(1), broker.manager.maintenance.diverged.run()).await.unwrap_err();
+    assert_eq!((broker.tick(), broker.stores[0].saved_tails().unwrap().batches(P).len()), ([0, 1], 3));
 }
 
 #[tokio::test]
@@ -330,6 +332,23 @@ async fn a_damaged_log_is_replaced_in_its_directory() {
     assert_eq!((broker.replica().log().offsets().log_end, broker.tick()), (0, [1, 1]));
 }
 
+#[tokio::test]
+async fn a_failed_last_copy_requests_its_directory_again() {
+    let mut broker = Broker::new();
+    broker.create(topic("t", TOPIC, ME));
+    broker.write(1);
+    broker.replica().give_up("test");
+    broker.change(P, |change| {
+        change.leader = Some(NodeId::NONE);
+        change.isr = Some(Default::default());
+        change.directories.as_mut().unwrap()[0] = DirectoryId::LOST;
+    });
+    broker.manager.maintenance.repair.mend(&mut Default::default()).await;
+    assert_eq!(broker.assign(), [(A, AssignmentKind::Rebuilt)]);
+    assert!(broker.replica().log_report().unwrap().log.is_some());
+    assert_eq!(broker.replica().log().offsets().log_end, 3);
+}
+
 #[tokio::test(start_paused = true)]
 async fn recovered_metadata_that_lacks_a_move_finds_the_log() {
     let mut broker = Broker::new();
@@ -345,7 +364,7 @@ async fn recovered_metadata_that_lacks_a_move_finds_the_log() {
     assert!(recovered.contents() == broker.contents());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_complete_log_that_returns_is_kept_and_preferred_to_a_partial_rebuild() {
     let mut broker = Broker::new();
     broker.create(topic("t", TOPIC, ME));
@@ -363,6 +382,8 @@ async fn a_complete_log_that_returns_is_kept_and_preferred_to_a_partial_rebuild(
     broker.reopen(0);
     broker.change(P, |change| change.isr = Some([ME, OTHER].into_iter().collect()));
     assert_eq!(broker.tick(), [1, 1], "only the duplicate is complete");
+    tokio::time::timeout(Duration::from_secs(1), broker.manager.maintenance.diverged.run()).await.unwrap_err();
+    assert_eq!(broker.manager.directory().get(&P).unwrap().held_from(), Some(1));
     broker.change(P, |change| {
         change.leader = Some(NodeId::NONE);
         change.isr = Some(Default::default());

@@ -12,21 +12,20 @@
 //! - **An image's stamp is queued before the writes that it causes** (`storage::stamp`).
 //! - **An update never blocks on the disk.** Log creation is queued, and fetch tasks truncate.
 //! - **Work that the store refuses is retried** by the maintenance task ([`Unfinished`]).
-//!   [`super::strays`] explains which logs are deleted, and why that is safe.
+//!   [`super::strays`] and [`super::retired`] explain which logs are deleted, and why that is safe.
 
+mod deletions;
 mod directories;
 
 use super::logs::Logs;
 use super::placement::Placement;
 use super::signals::Signals;
 use super::store_failure::StoreFailure;
-use super::strays::{Stray, stray};
 use crate::context::ReplicaContext;
 use crate::error::ReplicaError;
 use crate::follower::streams::FollowerStreams;
 use crate::leader::state::{BrokerView, PartitionState};
 use crate::named_topic::NamedTopic;
-use crate::partition::hold::awaits_election;
 use crate::partition::refused::{EarlyRefusals, ProducerBatch};
 use crate::partition::{Applied, Partition, Role};
 use crate::replicas::LocalReplicas;
@@ -37,7 +36,7 @@ use rookery_base::stalls::{Kind, Work};
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::delta::{LocalReplicaChanges, MetadataDelta, ReplicaChange};
-use rookery_raft::ids::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, TopicIdPartition};
+use rookery_raft::ids::{BrokerEpoch, DirectoryId, NodeId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use rookery_raft::record::LeaderRecoveryState;
 use rookery_storage::{LogDirectory, PartitionLog, StorageError};
@@ -57,8 +56,6 @@ pub(super) struct Unfinished {
     configs: bool,
     /// The store may hold stray logs: it was just opened, or it refused a deletion.
     pub strays: bool,
-    /// Unassigned logs whose records the leader has, or that have saved their tail.
-    pub compared_strays: BTreeSet<TopicIdPartition>,
 }
 
 pub(super) struct Reconciler {
@@ -70,9 +67,6 @@ pub(super) struct Reconciler {
     /// Used only with several log directories.
     placement: Mutex<Placement>,
     store_failure: Arc<StoreFailure>,
-    /// Whether the store had a stamp at the start. If not, its strays may predate unclean elections
-    /// of which the metadata has no record.
-    compares_strays: bool,
     pub streams: FollowerStreams,
     /// The newest image, whether or not it was applied.
     publishing: Mutex<Arc<MetadataImage>>,
@@ -92,7 +86,6 @@ impl Reconciler {
         streams: FollowerStreams,
     ) -> Self {
         Self {
-            compares_strays: logs.stores.iter().any(|store| store.logs().stamp().synced().is_some()),
             placement: Mutex::new(Placement::new(context.clone(), logs.clone(), signals.clone())),
             context,
             table,
@@ -222,44 +215,6 @@ impl Reconciler {
         self.delete_strays(&image);
     }
 
-    /// Replaces failed logs with empty ones where `is_replaceable` allows it. It is given the last
-    /// leader epoch in which the failed log took part.
-    pub fn replace_failed_logs(&self, is_replaceable: impl Fn(&PartitionRegistration, LeaderEpoch) -> bool) {
-        if self.table.load().values().all(|partition| partition.given_up().is_none()) {
-            return;
-        }
-        let _publishing = self.publishing.lock();
-        let image = self.table.image.load_full();
-        for (id, partition) in self.table.load_full().iter() {
-            let (Some(since), Some(registration)) = (partition.given_up(), image.partition(*id)) else { continue };
-            // It may still be in a session, and report its position there.
-            self.streams.unfollow(*id, None);
-            if !is_replaceable(registration, since) || awaits_election(&image, &partition.log()) {
-                continue;
-            }
-            if self.is_suspended(*id) {
-                continue;
-            }
-            let store = self.logs.store(partition.log().directory_id()).map_or(self.logs.first(), Arc::as_ref);
-            match store.delete(id).and_then(|()| self.logs.open_in(&store.logs(), &image, *id)) {
-                Ok(log) => {
-                    tracing::warn!(partition = %id, leader = registration.leader.0, "replicating a damaged log again from the leader");
-                    metrics::counter!("rookery_replica_copied_anew_total").increment(1);
-                    if self.logs.has_several() {
-                        self.place_all(&image, vec![*id]);
-                    } else {
-                        partition.store_reopened(log);
-                        self.apply(&image, *id, registration);
-                    }
-                }
-                Err(error) => {
-                    tracing::warn!(partition = %id, %error, "failed to delete a damaged log; retrying");
-                    self.report("replace the damaged log of", *id, &error);
-                }
-            }
-        }
-    }
-
     pub fn refused_without_replica(&self, topic: NamedTopic, partition: i32, batch: &[u8], error: ReplicaError) {
         let Ok(header) = RecordBatchHeader::parse(batch) else { return };
         self.early_refusals.note(topic.clone(), partition, ProducerBatch::from(&header), error);
@@ -343,16 +298,6 @@ impl Reconciler {
                 self.streams.unfollow(*id, None);
                 partition.store_failed(); // fails the requests that wait on it
                 self.table.activity.remove(*id);
-                let is_reassigned = image.partition(*id).is_some();
-                if (is_reassigned && image.cluster.history().is_recovering()) || is_kept(image, &partition.log()) {
-                    self.unfinished.lock().strays = true;
-                    continue;
-                }
-                if let Err(error) = self.logs.delete(id) {
-                    tracing::warn!(partition = %id, %error, "failed to delete the log of a removed replica; retrying");
-                    self.unfinished.lock().strays = true;
-                }
-                tracing::info!(partition = %id, "replica deleted");
             }
         }
         let kept: Vec<(&TopicIdPartition, &ReplicaChange)> = changes.leaders.iter().chain(&changes.followers).collect();
@@ -377,6 +322,11 @@ impl Reconciler {
         }
         if let Cow::Owned(table) = table {
             self.table.store(table);
+        }
+        for (id, removed) in &changes.deleted {
+            if let Some(partition) = before.get(id) {
+                self.delete_removed(image, partition, &removed.old);
+            }
         }
         self.signals.leadership_changed();
         for changes in kept.chunks(CHANGES_PER_SIGNAL) {
@@ -427,43 +377,6 @@ impl Reconciler {
         }
     }
 
-    /// Deletes logs that belong to no local replica. `image` has been applied, and the caller holds
-    /// `publishing`.
-    fn delete_strays(&self, image: &MetadataImage) {
-        if !self.unfinished.lock().strays
-            || !self.has_own_registration(image)
-            || image.cluster.history().is_recovering()
-        {
-            return;
-        }
-        let compared = std::mem::take(&mut self.unfinished.lock().compared_strays);
-        let mut left = false;
-        for log in self.logs.all() {
-            let id = log.topic_id_partition();
-            let Some(why) = stray(image, self.context.node, id) else { continue };
-            if is_kept(image, &log) {
-                continue;
-            }
-            if self.compares_strays && why == Stray::NoReplica && !compared.contains(&id) {
-                self.context.diverged.add(id);
-                left = true;
-                continue;
-            }
-            let bytes = log.size_bytes();
-            match self.logs.store(log.directory_id()).map_or(Ok(()), |store| store.delete(&id)) {
-                Ok(()) => {
-                    tracing::info!(partition = %id, bytes, why = why.as_str(), "deleted a stray log");
-                }
-                Err(error) => {
-                    left = true;
-                    tracing::debug!(partition = %id, %error, "failed to delete a stray log");
-                    self.report("delete the log of", id, &error);
-                }
-            }
-        }
-        self.unfinished.lock().strays = left;
-    }
-
     /// Whether `image` holds this process's current broker epoch.
     pub fn has_own_registration(&self, image: &MetadataImage) -> bool {
         if planted!(ActOnEarlierLifesMetadata) {
@@ -505,8 +418,11 @@ impl Reconciler {
             Ok(Applied::StillLeader | Applied::Nothing) => {}
             Err(error) => tracing::error!(partition = %id, %error, "failed to apply a metadata change to the replica"),
         }
-        if registration.directory_of(self.context.node) == Some(DirectoryId::LOST) {
-            self.signals.damage_found.notify_one(); // the log may have been replaced
+        // The log may have been replaced, or another replica may now be in sync to replace it.
+        if registration.directory_of(self.context.node) == Some(DirectoryId::LOST)
+            || partition.log().unreadable().is_some()
+        {
+            self.signals.damage_found.notify_one();
         }
         partition.queue_tiered_step();
         !keeps_role
@@ -550,11 +466,6 @@ fn stamp(directory: &LogDirectory, image: &MetadataImage) {
         // The store refuses all later writes too, and gets the stamp when it is reopened.
         tracing::debug!(%error, "cannot store the metadata stamp");
     }
-}
-
-/// Whether a log stays although it is not assigned to this broker. `diverged.rs` ends that.
-fn is_kept(image: &MetadataImage, log: &PartitionLog) -> bool {
-    log.held_from().is_some() && image.partition(log.topic_id_partition()).is_some()
 }
 
 pub(crate) fn partition_state(

@@ -4,12 +4,12 @@
 //! |---|---|---|
 //! | a batch below the high watermark | any read, the scrub | fetch it from another replica and overwrite it |
 //! | an uncommitted batch on a follower | the same | wait until it is committed or truncated; removing it would retract a synced offset that the leader may have counted |
-//! | an uncommitted batch on a leader, not in memory | the same | **fail the log** after `replica.lag.time.max.ms`: followers cannot fetch past it, so another replica must lead |
+//! | an uncommitted batch on a leader, not in memory | the same | **fail the log** after `replica.lag.time.max.ms`: followers cannot fetch past it, so a member of the ISR or ELR must lead |
 //! | the last chunk, a producer snapshot, or the batch at a truncation point | opening or truncating the log | fail the log |
 //! | the same, on the only replica | the same | the replica stays offline until an operator acts |
 //! | an I/O error in a truncation or a change of log start, with the store still online | the follower's fetch, which is retried | fail the log after `replica.lag.time.max.ms`; until then it is unchanged and can be elected |
 //! | a batch of which no replica has an intact copy | requests to all replicas | report it in the log, health and metrics, and retry periodically; readers get CORRUPT_MESSAGE and can seek past it |
-//! | the keys or the structure of a table block | any read, the scrub | fail the log; on the only replica, readers get CORRUPT_MESSAGE |
+//! | the keys or the structure of a table block | any read, the scrub | fail the log; without another replica in sync, readers get CORRUPT_MESSAGE |
 //! | any table block | the same, or a RocksDB compaction | the store stops compacting that column family, and reports it |
 //! | a table's index or footer, or partition metadata | opening the store | none: the open fails, an operator moves the store away, and its replicas are copied again |
 //!
@@ -46,9 +46,9 @@
 //!    position that the old log reported, and every ISR proposal based on one.
 //! 4. The broker replaces the log with an empty one once the metadata has a **newer leader epoch**
 //!    than the log's last, another broker leads, and this replica is in neither ISR nor ELR. So
-//!    only the new log reports positions in that epoch. If no other replica can lead, the old log
-//!    stays, because it may be the last copy.
-//! 5. The broker reports the new log until the metadata assigns it a directory again. The replica
+//!    only the new log reports positions in that epoch. The old log is first compared with the
+//!    leader's (`retired.rs`). If it may be the last copy, it resumes (`partition/last_copy.rs`).
+//! 5. The broker reports that log until the metadata assigns it a directory again. The replica
 //!    rejoins the ISR when it has caught up.
 //!
 //! A broker registration also assigns the directory again, and treats the replica as having no
@@ -61,17 +61,18 @@
 
 use super::cleaner::Cleaner;
 use super::reconcile::Reconciler;
+use super::retired::is_replaceable;
 use super::signals::Signals;
 use crate::context::ReplicaContext;
 use crate::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE, ReplicaError};
 use crate::message::{BatchRequest, BatchResponse, CompactionStates};
+use crate::partition::last_copy::has_other_replicas;
 use crate::partition::{Partition, Role};
 use crate::table::PartitionTable;
 use bytes::Bytes;
 use rookery_base::stalls::{Kind, StallGuard, Work};
 use rookery_peer::{Lane, PeerPool};
 use rookery_raft::ids::{DirectoryId, LeaderEpoch, NodeId, TopicIdPartition};
-use rookery_raft::image::PartitionRegistration;
 use rookery_remote::RemoteError;
 use rookery_storage::{self as storage, PeerBatch, RepairError, Repaired, StorageError};
 use std::collections::BTreeMap;
@@ -133,7 +134,7 @@ struct Wait {
 pub struct LogNews {
     /// Replicas with a failed log that the controller or the leader may still rely on.
     pub lost: Vec<TopicIdPartition>,
-    /// Replicas that have a new log but are still marked as lost.
+    /// Replicas that have a new or resumed log but are still marked as lost.
     pub renewed: Vec<TopicIdPartition>,
 }
 
@@ -210,7 +211,7 @@ impl Repair {
         let mut unrepaired = BTreeMap::new();
         let unchecked = std::mem::take(&mut waiting.unchecked);
         for (id, partition) in table.iter() {
-            self.give_up_unreadable(partition);
+            Self::give_up_unreadable(partition);
             let now = self.context.clock.now();
             let begun = Wait { since: now, ..Wait::default() };
             let wait_of = |offset| waiting.batches.get(&(*id, offset)).copied().unwrap_or(begun);
@@ -268,7 +269,7 @@ impl Repair {
             let stall = waiting.stalls.entry(id).or_insert_with(guard);
             stall.failed(format_args!("the batch that ends at offset {offset} is damaged, and {cause}"));
         }
-        self.reconciler.replace_failed_logs(|registration, since| self.is_replaceable(registration, since));
+        self.reconciler.resume_or_replace_failed_logs();
         if !self.log_news().is_empty() {
             self.given_up.send_replace(());
             sooner(AGAIN);
@@ -292,15 +293,15 @@ impl Repair {
         has_noted || !matches!(step, Some(Ok(step)) if step.damaged > 0)
     }
 
-    /// Fails a log with an unreadable block, which cannot be repaired in place, unless it is the
-    /// only copy.
-    fn give_up_unreadable(&self, partition: &Partition) {
+    /// Fails a log with an unreadable block, which cannot be repaired in place, unless it may be
+    /// the last copy.
+    fn give_up_unreadable(partition: &Partition) {
         let log = partition.log();
         let Some(what) = log.unreadable() else { return };
-        if self.has_others(partition.id()) {
+        if partition.may_give_up() {
             partition.give_up(&what);
         } else if log.note_only_copy() {
-            tracing::error!(partition = %partition.id(), %what, "stored data is unreadable, and there is NO OTHER REPLICA to repair it from");
+            tracing::error!(partition = %partition.id(), %what, "stored data is unreadable, and NO OTHER REPLICA is in sync to repair it from");
         }
     }
 
@@ -321,7 +322,7 @@ impl Repair {
         }
         if last_offset >= partition.high_watermark() {
             let is_stuck = self.context.clock.now().saturating_sub(wait.since) > self.context.config.lag_max;
-            if role == Role::Leader && is_stuck && !log.is_cached(last_offset) && self.has_others(partition.id()) {
+            if role == Role::Leader && is_stuck && !log.is_cached(last_offset) && partition.has_successor() {
                 partition.give_up("an uncommitted batch is damaged");
             }
             return Mended::Later;
@@ -367,6 +368,7 @@ impl Repair {
         let now = self.context.clock.now();
         if incompatible.iter().any(is_in_sync)
             && now.saturating_sub(*wait.incompatible_since.get_or_insert(now)) > INCOMPATIBLE_MAX
+            && partition.may_give_up()
         {
             partition.give_up("a batch is damaged, and the other replicas have compacted it differently");
         }
@@ -432,16 +434,6 @@ impl Repair {
         sources
     }
 
-    fn has_others(&self, id: TopicIdPartition) -> bool {
-        self.table.image.load().partition(id).is_some_and(|registration| self.has_other_copies(registration))
-    }
-
-    /// Whether another replica has this log. One that is being added counts once it is in sync.
-    fn has_other_copies(&self, partition: &PartitionRegistration) -> bool {
-        let has_copy = |r: &NodeId| !partition.adding.contains(r) || partition.isr.contains(r);
-        partition.replicas.iter().any(|r| *r != self.context.node && has_copy(r))
-    }
-
     /// One committed batch for a replica whose own is damaged.
     /// The batch is empty if compaction has removed it.
     pub(crate) async fn batch_for(
@@ -489,7 +481,7 @@ impl Repair {
         let mut counts = DamageCounts::default();
         for (id, partition) in self.table.load().iter() {
             counts.given_up += usize::from(partition.given_up().is_some());
-            if let Some(what) = partition.log().unreadable().filter(|_| !self.has_others(*id)) {
+            if let Some(what) = partition.log().unreadable().filter(|_| !partition.has_in_sync_peer()) {
                 counts.batches += 1;
                 counts.nowhere_sound += 1;
                 counts.example.get_or_insert_with(|| what.to_string());
@@ -518,7 +510,7 @@ impl Repair {
     pub fn log_news(&self) -> LogNews {
         let (image, mut news) = (self.table.image.load(), LogNews::default());
         for (id, partition) in self.table.load().iter() {
-            let Some(registration) = image.partition(*id).filter(|p| self.has_other_copies(p)) else {
+            let Some(registration) = image.partition(*id).filter(|p| has_other_replicas(p, self.context.node)) else {
                 continue;
             };
             let is_marked = registration.directory_of(self.context.node) == Some(DirectoryId::LOST);
@@ -528,20 +520,14 @@ impl Repair {
                     news.lost.push(*id);
                 }
                 // A replaceable log needs no report, because it is about to be replaced.
-                Some(since) if !is_marked && !self.is_replaceable(registration, since) => news.lost.push(*id),
+                Some(since) if !is_marked && !is_replaceable(registration, self.context.node, since) => {
+                    news.lost.push(*id)
+                }
                 // With several directories, `placement.rs` reports the new log and its directory.
                 None if is_marked && !self.reconciler.logs.has_several() => news.renewed.push(*id),
                 _ => {}
             }
         }
         news
-    }
-
-    /// Whether another broker leads, and nothing relies on the positions that this replica reported
-    /// up to the leader epoch `since`.
-    fn is_replaceable(&self, registration: &PartitionRegistration, since: LeaderEpoch) -> bool {
-        let me = self.context.node;
-        let counts = registration.isr.contains(&me) || registration.elr.contains(&me) || registration.leader == me;
-        registration.has_leader() && registration.leader_epoch > since && !counts
     }
 }

@@ -381,6 +381,7 @@ async fn a_log_with_an_unreadable_key_is_replaced() {
     assert_eq!(pair.follower.manager.damage(), DamageCounts::default());
 
     // A leader's log fails too, so that another replica takes over.
+    pair.tell(&[isr(2, ME, &[ME, OTHER])]);
     pair.leader.store.corrupt_key(LocalPartitionId(0), LogClass::Hours256, 2);
     pair.leader.scrub().await;
     pair.leader.mend().await;

@@ -30,6 +30,8 @@ pub(super) enum ComparisonError {
     NoLeader,
     #[error("the leader does not respond")]
     NoResponse,
+    #[error("the leader is changing, or its own copy is damaged (docs/operate/divergence.md)")]
+    Unconfirmed,
     #[error("the leader responds with {0}")]
     Refused(&'static str),
     #[error(transparent)]

@@ -2,7 +2,8 @@
 //!
 //! If a topic is deleted or a replica is reassigned while this node is down, no incarnation of the
 //! broker sees that delta, and the log remains. So the logs are also compared with the whole image,
-//! after the store is opened and after a deletion fails.
+//! after the store is opened and after a deletion fails. If the partition still exists, its log is
+//! deleted only by the rules of `retired.rs`.
 //!
 //! # Why a missing partition is a deleted one
 //!
@@ -45,16 +46,6 @@ pub(super) enum Stray {
     TopicDeleted,
     /// The partition is not assigned to this broker.
     NoReplica,
-}
-
-impl Stray {
-    /// The reason, for log messages.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Stray::TopicDeleted => "its topic was deleted",
-            Stray::NoReplica => "the partition is not assigned to this broker",
-        }
-    }
 }
 
 /// Why the log of `id` on `node` is a stray according to `image`, or `None` if it is not.

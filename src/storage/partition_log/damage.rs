@@ -44,7 +44,7 @@ use super::super::log_store::{ExtendedOp, StoreOp};
 use super::super::partition_meta::ClassRange;
 use super::super::producer_state::ProducerState;
 use super::read::DiskBatch;
-use super::{AppendOrigin, LogState, PartitionLog, notify};
+use super::{AppendOrigin, LogState, PartitionLog};
 use bytes::Bytes;
 use rookery_base::planted::planted;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatchHeader};
@@ -377,12 +377,6 @@ impl PartitionLog {
             note.mending = true;
         }
         Ok(())
-    }
-
-    /// Marks the log failed because of unrepairable damage. All later reads and appends fail.
-    pub fn give_up(&self, what: &str) {
-        let failed = self.state.lock().fail(StorageError::corrupt(what));
-        notify(failed);
     }
 
     /// Whether a batch is in memory.

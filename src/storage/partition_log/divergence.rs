@@ -51,12 +51,14 @@ impl PartitionLog {
     }
 
     /// Queues the hold, with the high watermark that justifies it. A truncation to `from` or below
-    /// ends it. Needs `metadata.version` 7.
+    /// ends it. A failed log keeps it only in memory. Needs `metadata.version` 7.
     #[doc(hidden)]
     pub fn hold(self: &Arc<Self>, from: i64, high_watermark: i64) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         let meta = PartitionMeta { held_from: Some(from), high_watermark, ..self.meta(&state) };
-        self.sync_meta(&mut state, &meta, Vec::new())?;
+        if !state.has_failed_by_damage() {
+            self.sync_meta(&mut state, &meta, Vec::new())?;
+        }
         state.held_from = meta.held_from;
         state.high_watermark = high_watermark;
         Ok(())
@@ -129,8 +131,8 @@ impl TailCopy {
             let end = OffsetAndEpoch { offset: self.header.end_offset, epoch: self.header.last_epoch };
             self.log.state.lock().check_end(end)?;
             self.rest.start = self.rest.start.max(self.log.local_start());
-            match self.log.next_batches(&mut self.rest, max_bytes) {
-                Err(StorageError::Corrupt(_)) => {
+            match self.log.salvage_batches(&mut self.rest, max_bytes) {
+                Err(error) if self.is_damage(&error) => {
                     self.rest.start = self.end_of_damage()?;
                     vec![Bytes::from_static(UNREADABLE)]
                 }
@@ -152,6 +154,17 @@ impl TailCopy {
         Ok(is_last)
     }
 
+    /// Whether the copy skips what it could not read. An I/O error can be transient, so it counts
+    /// only once the replica has marked the log failed.
+    fn is_damage(&self, error: &StorageError) -> bool {
+        let is_permanent = match error {
+            StorageError::Corrupt(_) => true,
+            StorageError::Offline(_) => self.log.state.lock().has_failed_by_damage(),
+            _ => false,
+        };
+        is_permanent && self.log.is_store_online()
+    }
+
     /// The offset from which the store can read again. The damage can span millions of offsets, so
     /// the search doubles its steps. It can pass a short readable stretch between two damaged ones.
     fn end_of_damage(&self) -> Result<i64, StorageError> {
@@ -159,9 +172,9 @@ impl TailCopy {
         let mut readable = self.rest.end;
         while readable - unreadable > 1 {
             let from = unreadable + (unreadable - self.rest.start).clamp(1, (readable - unreadable) / 2);
-            match self.log.next_batches(&mut (from..self.rest.end), 1) {
+            match self.log.salvage_batches(&mut (from..self.rest.end), 1) {
                 Ok(_) => readable = from,
-                Err(StorageError::Corrupt(_)) => unreadable = from,
+                Err(error) if self.is_damage(&error) => unreadable = from,
                 Err(error) => return Err(error),
             }
         }

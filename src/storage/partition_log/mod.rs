@@ -16,9 +16,10 @@
 //! | state | becomes | when |
 //! |---|---|---|
 //! | online | failed | a commit fails, the store closes, loading finds unrecoverable damage, or the replica calls `give_up` |
+//! | failed by `give_up` alone | online | the replica calls `resume` |
 //! | online, or failed by damage | deleted | the directory deletes the log |
 //!
-//! A log never returns to online. Reopening the store and loading the directory creates a new
+//! No other log returns to online. Reopening the store and loading the directory creates a new
 //! `PartitionLog`.
 //!
 //! # Invariants
@@ -73,6 +74,7 @@ mod damage;
 mod damage_tests;
 mod divergence;
 mod export;
+mod failed;
 #[doc(hidden)]
 pub mod log_start;
 mod mirrored;
@@ -243,6 +245,8 @@ struct LogState {
     /// Damage to the index, which makes it impossible to list the affected batches.
     unreadable: Option<damage::Unreadable>,
     failed: Option<StorageError>,
+    /// Only `give_up` has failed the log, so this state still matches the store.
+    is_resumable: bool,
 }
 
 /// One partition's log. See the module's page for its invariants.
@@ -301,6 +305,7 @@ impl LogState {
             damaged: BTreeMap::new(),
             unreadable: None,
             failed: None,
+            is_resumable: false,
         }
     }
 
@@ -336,6 +341,7 @@ impl LogState {
 
     fn fail(&mut self, error: StorageError) -> Vec<Answered> {
         let failed = std::mem::take(&mut self.waiters).into_values().map(|w| (w, Err(error.clone()))).collect();
+        self.is_resumable = false;
         self.failed.get_or_insert(error);
         failed
     }

@@ -260,8 +260,20 @@ impl PartitionLog {
 
     /// One read from the start of `rest`, which moves past the batches or the gap that it finds.
     pub(super) fn next_batches(&self, rest: &mut Range<i64>, max_bytes: usize) -> Result<Vec<DiskBatch>, StorageError> {
+        self.state.lock().check_online()?;
+        self.salvage_batches(rest, max_bytes)
+    }
+
+    /// [`next_batches`](Self::next_batches), even if damage has failed the log.
+    pub(super) fn salvage_batches(
+        &self,
+        rest: &mut Range<i64>,
+        max_bytes: usize,
+    ) -> Result<Vec<DiskBatch>, StorageError> {
         let state = self.state.lock();
-        state.check_online()?;
+        if !state.has_failed_by_damage() {
+            state.check_online()?;
+        }
         if rest.start >= state.tail.start_offset() {
             let mut read = LogRead { next_offset: rest.start, ..LogRead::default() };
             state.read_tail(&mut read, rest.end, ReadLimit { max_bytes, at_least_one: true });

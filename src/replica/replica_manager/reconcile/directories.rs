@@ -83,7 +83,7 @@ impl Reconciler {
                 .filter(|store| !store.is_online())
                 .for_each(|store| self.suspend_replicas_in(store));
             self.place_suspended(&image);
-            self.placement.lock().delete_duplicates(&image);
+            self.delete_duplicates(&image);
         }
     }
 

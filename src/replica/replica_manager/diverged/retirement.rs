@@ -1,0 +1,120 @@
+//! Obtains the proof for a retired log: compares it, and holds it or saves its tail.
+
+use super::super::retired::{Proof, Retired, first_missing_in};
+use super::super::reused_epochs::ComparisonError;
+use super::{DivergedLogs, PAUSE, retry_pause};
+use crate::partition::hold::{awaits_election, is_loss_accepted, tail_header};
+use rookery_base::stalls::StallGuard;
+use rookery_raft::ids::TopicIdPartition;
+use rookery_storage::{self as storage, PartitionLog, StorageError};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The first request often reaches the leader before the metadata does.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+/// The lowest `log.saved.tail.retention.ms`. Such a file would expire before it could be read.
+const WAIVING_RETENTION_MS: i64 = 1000;
+
+/// The state of the attempts for one partition.
+pub(super) struct Retirement {
+    stall: StallGuard,
+    pause: Duration,
+}
+
+impl Retirement {
+    pub fn new(stall: StallGuard) -> Self {
+        Self { stall, pause: FIRST_PAUSE }
+    }
+}
+
+impl DivergedLogs {
+    /// Makes one attempt for each retired log of the partition. If there is none, returns false
+    /// without waiting.
+    pub(super) async fn retire_logs(
+        &self,
+        id: TopicIdPartition,
+        state: &mut Retirement,
+        unsaved: &mut StallGuard,
+    ) -> bool {
+        let mut has_retired = false;
+        let mut is_failing = false;
+        for log in self.logs.copies(id) {
+            let Some(why) = self.reconciler.retired(&self.table.image.load(), &log) else { continue };
+            has_retired = true;
+            let started = Instant::now();
+            match (self.retire(&log, &why).await, log.held_from()) {
+                // Other held logs can be elected, and are reported with that choice.
+                (Ok(false), Some(from)) if matches!(why, Retired::Duplicate { .. }) => {
+                    state.stall.failed(format_args!(
+                        "an earlier log in another directory has committed records from offset {from} that the leader \
+                     lacks; to save them to a file, name the leader in `rookery topic elect --unclean --broker`"
+                    ))
+                }
+                (Ok(_), _) => continue,
+                (Err(ComparisonError::Save(error)), _) => {
+                    state.stall.succeeded();
+                    unsaved.failed(format_args!("{error}; the broker keeps the log (docs/operate/divergence.md)"));
+                    self.pause(id, retry_pause(started)).await;
+                }
+                (Err(error), _) => state.stall.failed(format_args!("{error}; the broker keeps the log")),
+            }
+            is_failing = true;
+        }
+        if !is_failing {
+            state.stall.succeeded();
+            unsaved.succeeded();
+        }
+        if has_retired {
+            sleep(state.pause).await;
+            state.pause = PAUSE.min(state.pause * 2);
+        }
+        has_retired
+    }
+
+    /// Returns whether the log is deleted.
+    async fn retire(&self, log: &Arc<PartitionLog>, why: &Retired) -> Result<bool, ComparisonError> {
+        let Some(proof) = self.prove(log, why).await? else { return Ok(false) };
+        let reconciler = self.reconciler.clone();
+        let log = log.clone();
+        Ok(storage::blocking(move || reconciler.delete_retired(&log, proof)).await.ok_or(StorageError::Closed)??)
+    }
+
+    /// `None` if the log is held, or is in use again.
+    async fn prove(&self, log: &Arc<PartitionLog>, why: &Retired) -> Result<Option<Proof>, ComparisonError> {
+        let turn = self.requests.acquire().await;
+        let image = self.table.image.load_full();
+        if awaits_election(&image, log) {
+            return Ok(None);
+        }
+        if let Some(proof) = why.local_proof(&image, log) {
+            return Ok(Some(proof));
+        }
+        let end = log.end();
+        let missing = match why {
+            Retired::Duplicate { used } => first_missing_in(used, log),
+            Retired::Unassigned | Retired::Failed { .. } => self.leader_of(log, &image).first_missing(log).await?,
+        };
+        drop(turn);
+        if log.end() != end || self.reconciler.retired(&self.table.image.load(), log).is_none() {
+            return Ok(None);
+        }
+        // Evidence: by its leader epochs, the other log has every record below `from`.
+        let Some(from) = missing.into_iter().chain(log.held_from()).min() else {
+            return Ok(Some(Proof::Replicated(end)));
+        };
+        let high_watermark = match why {
+            Retired::Failed { high_watermark } => log.stored_high_watermark().max(*high_watermark),
+            Retired::Unassigned | Retired::Duplicate { .. } => log.stored_high_watermark(),
+        };
+        if from < high_watermark && !is_loss_accepted(&image, log, high_watermark) {
+            log.hold(from, high_watermark)?;
+            return Ok(None);
+        }
+        if self.tail_retention_ms() <= WAIVING_RETENTION_MS {
+            return Ok(Some(Proof::TailWaived(end)));
+        }
+        self.save(log, &tail_header(&image, log, from, high_watermark)).await?;
+        Ok(Some(Proof::TailSaved(end)))
+    }
+}

@@ -1,0 +1,157 @@
+//! Removed replicas and failed logs.
+
+use super::*;
+use crate::Role;
+use LeaderRecoveryState::{Recovered, Recovering};
+
+impl Pair {
+    /// [`ME`] leads with `abcde`, and [`OTHER`] has `ab`.
+    async fn ahead(bytes: usize) -> Self {
+        let pair = Self::new(FeatureLevel::METADATA_7).await;
+        pair.produce(ME, "cde", bytes);
+        pair
+    }
+
+    fn damage_index(&self, node: NodeId, offset: i64) {
+        self.brokers[&node].store.corrupt_key(LocalPartitionId(0), LogClass::Infinite, offset);
+        self.partition(node).log().scrub(offset, 1).unwrap_err();
+    }
+
+    fn has_failed(&self) -> bool {
+        self.partition(ME).given_up().is_some()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_broker_holds_or_saves_a_removed_replica() {
+    for election in [Recovered, Recovering] {
+        let mut pair = Pair::ahead(1).await;
+        pair.elect(OTHER, election);
+        pair.assign(&[OTHER]);
+        assert_eq!(pair.log(ME), "abcde");
+        if election == Recovered {
+            pair.assert_keeps_holding("abcde").await;
+            pair.elect(OTHER, Recovering);
+        }
+        pair.until(|pair| pair.log(ME) == "deleted").await;
+        assert_eq!(pair.saved(ME), "cde");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_is_deleted_at_once_only_if_it_was_in_sync_and_a_new_one_replaces_it() {
+    let both = &[ME, OTHER][..];
+    let rows = [(both, Some(OTHER), "deleted"), (both, None, "ab"), (&[ME], Some(OTHER), "ab"), (&[OTHER], None, "ab")];
+    for (isr, adding, log) in rows {
+        let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+        pair.change(|change| {
+            change.adding = Some(adding.into_iter().collect());
+            change.leader = Some(isr[0]);
+            change.isr = Some(isr.iter().copied().collect());
+        });
+        pair.change(|change| {
+            change.leader = Some(OTHER);
+            change.isr = Some([OTHER].into_iter().collect());
+            change.adding = Some(Default::default());
+            change.replicas = Some([OTHER].into_iter().collect());
+            change.directories = Some([DirectoryId::NONE].into_iter().collect());
+        });
+        assert_eq!(pair.log(ME), log);
+        pair.run_for(Duration::from_millis(100)).await;
+        assert_eq!([pair.log(ME), pair.saved(ME)], ["deleted", ""]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_operator_discards_the_tail_that_a_removed_replica_cannot_save() {
+    let name = "log.saved.tail.retention.ms".into();
+    let waiver = MetadataRecord::Config { resource: ConfigResource::broker(ME), name, value: Some("1000".into()) };
+    for decision in [waiver, MetadataRecord::RemoveTopic { topic_id: TOPIC }] {
+        let mut pair = Pair::ahead(3 << 20).await;
+        pair.manager(ME).set_disk_space(DiskSpace::Reserve);
+        pair.elect(OTHER, Recovering);
+        pair.assign(&[OTHER]);
+        pair.until(|pair| pair.reports(Kind::Storage)).await;
+        assert_eq!(pair.log(ME), "abcde");
+        pair.apply(&[decision]);
+        pair.until(|pair| pair.manager(ME).directory().log_count() == 0 && !pair.reports(Kind::Storage)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_replica_stays_while_the_leaders_copy_is_damaged() {
+    let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+    pair.run_for(Duration::from_secs(1)).await;
+    pair.elect(OTHER, Recovered);
+    pair.damage_index(OTHER, 0);
+    pair.assign(&[OTHER]);
+    pair.until(|pair| pair.reports(Kind::Storage)).await;
+    assert_eq!(pair.log(ME), "ab");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_log_serves_until_another_replica_is_in_sync() {
+    let mut pair = Pair::ahead(1).await;
+    pair.damage_index(ME, 0);
+    pair.run_for(Duration::from_secs(5)).await;
+    assert_eq!((pair.log(OTHER).as_str(), pair.manager(ME).damage().nowhere_sound), ("abcde", 1));
+    assert!(matches!(pair.partition(ME).log().scrub(0, 1), Err(StorageError::NowhereSound(_))));
+    pair.change(|change| change.isr = Some([ME, OTHER].into_iter().collect()));
+    pair.until(Pair::has_failed).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_log_saves_what_the_leader_lacks_before_it_is_replaced() {
+    for (fails_to_load, saved) in [(false, "c?e"), (true, "cde")] {
+        let mut pair = Pair::ahead(1).await;
+        if fails_to_load {
+            let store = pair.crash(ME);
+            // The offset delta of a batch that an open replays. It is saved as it was read.
+            [25, 26].into_iter().for_each(|at| store.rot(P, 3, at));
+            pair.start(ME, store);
+        } else {
+            // Empties the cache.
+            pair.restart(ME);
+            pair.damage_index(ME, 3);
+            pair.partition(ME).give_up("damaged");
+        }
+        assert!(pair.has_failed());
+        pair.elect(OTHER, Recovering);
+        pair.until(|pair| !pair.has_failed() && pair.log(ME) == "ab").await;
+        assert_eq!(pair.saved(ME), saved);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_log_with_committed_records_holds_and_either_side_can_be_elected() {
+    for (winner, loser, log, saved) in [(ME, OTHER, "abcde", "X"), (OTHER, ME, "abX", "cde")] {
+        let mut pair = Pair::ahead(1).await;
+        pair.partition(ME).give_up("damaged");
+        pair.elect(OTHER, Recovered);
+        pair.produce(OTHER, "X", 1);
+        pair.assert_keeps_holding("abcde").await;
+        pair.elect(winner, Recovering);
+        pair.until(|pair| pair.log(loser) == log).await;
+        assert_eq!(pair.saved(loser), saved);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_log_becomes_a_candidate_when_no_replica_is_in_sync() {
+    let mut pair = Pair::ahead(1).await;
+    pair.partition(ME).give_up("damaged");
+    pair.run_for(Duration::from_secs(2)).await;
+    assert_eq!(pair.manager(ME).log_news().lost, [P], "its resigned epoch must end");
+    pair.change(|change| {
+        change.leader = Some(NodeId::NONE);
+        change.isr = Some(Default::default());
+        change.directories = Some([DirectoryId::LOST, DirectoryId::NONE].into_iter().collect());
+    });
+    pair.until(|pair| pair.manager(ME).log_news().renewed == [P]).await;
+    assert!(pair.partition(ME).log_report().unwrap().log.is_some());
+    pair.assign(&[ME, OTHER]);
+    pair.elect(ME, Recovering);
+    assert_eq!(pair.partition(ME).role().0, Role::Leader);
+    pair.produce(ME, "f", 1);
+    pair.until(|pair| pair.log(OTHER) == "abcdef").await;
+}
