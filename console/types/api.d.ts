@@ -2966,7 +2966,14 @@ interface Schemas {
     resource_name: string;
     resource_type: string;
   };
-  RestorePointInfo: { cluster_id?: string; incomplete?: Int64 | null; name?: string; time_ms?: Int64 };
+  RestorePointInfo: {
+    cluster_id?: string;
+    deferred?: Int64 | null;
+    incomplete?: Int64 | null;
+    name?: string;
+    stale_coordinators?: Int64 | null;
+    time_ms?: Int64;
+  };
   RestorePointList: { points?: Array<Schemas["RestorePointInfo"]> };
   RestorePointStatus: {
     abandoned?: Schemas["RestorePointInfo"] | null;

@@ -165,6 +165,11 @@ pub struct RestorePointInfo {
     pub cluster_id: String,
     /// The number of partitions whose uploads had not reached `time_ms`. Absent in a listing.
     pub incomplete: Option<u64>,
+    /// How many of those the point did not wait for, because their topics delay or disable uploads,
+    /// or were tiered meanwhile. Only for a new point, like `stale_coordinators`.
+    pub deferred: Option<u64>,
+    /// The number of partitions of `__consumer_offsets` whose state is older, or missing.
+    pub stale_coordinators: Option<u64>,
 }
 
 /// The restore points in the bucket.

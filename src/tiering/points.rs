@@ -120,7 +120,7 @@ async fn step(tiering: &Arc<Tiering>) -> Result<(), TieringError> {
     tokio::select! {
         biased;
         () = requested => Ok(()),
-        published = round(tiering, tiering.settings.upload_interval) => published.map(drop),
+        published = round(tiering, false) => published.map(drop),
     }
 }
 
@@ -167,14 +167,14 @@ pub async fn publish(tiering: &Arc<Tiering>) -> Result<RestorePointInfo, Tiering
         }
         // In this order, no scheduled round can start between the two.
         let (_turn, ()) = join(points.turn.lock(), async { points.requested.notify_waiters() }).await;
-        round(tiering, REQUEST_WAIT).await
+        round(tiering, true).await
     };
     let late = |_| TieringError::Unavailable(format!("no restore point was published within {REQUEST_TIMEOUT:?}"));
     timeout(REQUEST_TIMEOUT, publishing).await.map_err(late)?
 }
 
-/// Waits at most `wait` for uploads.
-async fn round(tiering: &Arc<Tiering>, wait: Duration) -> Result<RestorePointInfo, TieringError> {
+async fn round(tiering: &Arc<Tiering>, is_requested: bool) -> Result<RestorePointInfo, TieringError> {
+    let wait = if is_requested { REQUEST_WAIT } else { tiering.settings.upload_interval };
     let started = Instant::now();
     catch_up(tiering).await?;
     check_writable(tiering)?;
@@ -184,22 +184,28 @@ async fn round(tiering: &Arc<Tiering>, wait: Duration) -> Result<RestorePointInf
     let keys = keys(tiering).await?;
     let groups = groups::capture(tiering, &keys, wait.min(STEP_WAIT)).await?;
     catch_up(tiering).await?;
-    let mut incomplete = flush::all(tiering, wait).await;
+    let mut flushed = flush::all(tiering, wait, is_requested).await;
 
     let (newest, kept) = list_as_owner(tiering).await?;
     catch_up(tiering).await?;
-    let image = flush::image_with_schemas(tiering, wait.min(STEP_WAIT), &mut incomplete).await;
+    let image = flushed.image_with_schemas(tiering, wait.min(STEP_WAIT)).await;
+    let late = flushed.late_partitions();
+    let incomplete = flushed.incomplete(&image);
     let name = PointName::next(newest.as_ref(), &image, tiering.clock.wall_ms())
         .ok_or_else(|| TieringError::Refused("restore points need metadata.version 7".to_owned()))?;
-    let info = describe(&name, Some(incomplete.len()));
+    let stale_coordinators = groups.values().filter(|saved| saved.is_stale).count() as u64;
+    let info = RestorePointInfo {
+        deferred: Some((incomplete.len() - late) as u64),
+        stale_coordinators: Some(stale_coordinators),
+        ..describe(&name, Some(incomplete.len()))
+    };
     let abandoned = abandoned(&kept, &image);
-    if !incomplete.is_empty() {
-        tracing::warn!(point = %name, partitions = incomplete.len(), "uploads did not finish for the restore point");
+    if late > 0 {
+        tracing::warn!(point = %name, partitions = late, "uploads did not finish for the restore point");
     }
 
     let page_bytes: usize = groups.values().flat_map(|saved| &saved.pages).map(|page| page.len()).sum();
     let partitions: usize = image.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let stale_coordinators = groups.values().filter(|saved| saved.is_stale).count() as u64;
     let _memory = tiering.memory.take(2 * page_bytes + partitions * PARTITION_BYTES).await;
     check_writable(tiering)?;
     let point = RestorePoint { time_ms: name.time_ms, image, groups, incomplete };
@@ -256,6 +262,7 @@ pub fn describe(name: &PointName, incomplete: Option<usize>) -> RestorePointInfo
         time_ms: name.time_ms,
         cluster_id: name.cluster_id.to_string(),
         incomplete: incomplete.map(|count| count as u64),
+        ..RestorePointInfo::default()
     }
 }
 

@@ -56,6 +56,9 @@ fn service<C: Call>(tiering: &Arc<Tiering>) -> PeerServices {
 #[derive(Serialize, Deserialize)]
 pub struct Flush {
     pub partitions: Vec<TopicIdPartition>,
+    /// Overrides `remote.copy.lag.*`. Version 0.3.0 ignores it, so its partitions stay incomplete.
+    #[serde(default)]
+    pub is_requested: bool,
 }
 
 /// What a partition's pointer must reach.
@@ -83,7 +86,7 @@ impl Call for Flush {
 
     async fn serve(self, on: Arc<Tiering>) -> Result<Self::Response, TieringError> {
         let broker = on.broker()?;
-        on_disk(move || broker.uploader.flush(&self.partitions)).await
+        on_disk(move || broker.uploader.flush(&self.partitions, self.is_requested)).await
     }
 }
 

@@ -79,8 +79,9 @@ function noBucket() {
 }
 
 async function publish() {
-  const { incomplete } = await api.post("/admin/v1/tiering/points");
+  const { incomplete, stale_coordinators } = await api.post("/admin/v1/tiering/points");
   if (incomplete) toast(`The restore point has ${format.plural(incomplete, "incomplete partition")}`, "bad");
+  else if (stale_coordinators) toast("The restore point lacks the latest offsets of some groups", "bad");
   else toast("Published a restore point");
   reloadAll();
 }

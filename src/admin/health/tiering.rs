@@ -153,7 +153,10 @@ fn restore_points(points: &RestorePointStatus, overdue_ms: u64) -> Vec<HealthChe
         all.push(risk(&found, &remedy));
     }
     let incomplete = points.newest.as_ref().and_then(|point| point.incomplete).unwrap_or(0);
-    for (count, what) in [(incomplete, "incomplete partitions"), (points.stale_coordinators, "stale coordinators")] {
+    // An operator has chosen the delay of these.
+    let deferred = points.newest.as_ref().and_then(|point| point.deferred).unwrap_or(0);
+    let late = incomplete.saturating_sub(deferred);
+    for (count, what) in [(late, "incomplete partitions"), (points.stale_coordinators, "stale coordinators")] {
         if count > 0 {
             let remedy = "run `rookery tiering flush` once every partition has a leader and uploads have caught up";
             all.push(risk(&format!("{what} in the newest restore point: {count}"), remedy));

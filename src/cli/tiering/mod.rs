@@ -84,10 +84,7 @@ pub fn run(arguments: &TieringArguments) -> Result<()> {
         TieringCommand::Flush => {
             let point = Typed::<RestorePointInfo>::parse(post("points")?)?;
             let shown = output.show(&point, || format!("published the restore point of {}", rfc3339(point.time_ms)));
-            let incomplete = point.incomplete.unwrap_or_default();
-            let partitions = counted(incomplete, "partition");
-            ensure!(incomplete == 0, "the restore point is incomplete for {partitions}: see `rookery why tiering`");
-            shown
+            expect_complete(&point).and(shown)
         }
         TieringCommand::TakeOver { confirm } => {
             let newest = points()?.points.last().map(|point| {
@@ -109,6 +106,22 @@ pub fn run(arguments: &TieringArguments) -> Result<()> {
             output.show(&json!({ "status": "released" }), || "released the bucket".to_owned())
         }
     }
+}
+
+fn expect_complete(point: &RestorePointInfo) -> Result<()> {
+    let deferred = point.deferred.unwrap_or_default();
+    let causes = [
+        (
+            point.incomplete.unwrap_or_default().saturating_sub(deferred),
+            "with late uploads (see `rookery why tiering`)",
+        ),
+        (deferred, "of topics that have remote.log.copy.disable or were tiered during the flush"),
+        (point.stale_coordinators.unwrap_or_default(), "of __consumer_offsets without an available coordinator"),
+    ];
+    let causes = causes.into_iter().filter(|(count, _)| *count > 0);
+    let causes: Vec<_> = causes.map(|(count, cause)| format!("{} {cause}", counted(count, "partition"))).collect();
+    ensure!(causes.is_empty(), "the restore point is incomplete for {}", causes.join(", and "));
+    Ok(())
 }
 
 /// Such as `2026-03-01T14:00:00.250Z (5 minutes ago)`.

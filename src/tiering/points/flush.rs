@@ -5,7 +5,7 @@ use crate::service::Tiering;
 use futures_util::future::join_all;
 use rookery_base::planted::planted;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicIdPartition};
-use rookery_raft::image::MetadataImage;
+use rookery_raft::image::{MetadataImage, TopicImage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,53 +18,95 @@ const PARTITIONS_PER_REQUEST: usize = 10_000;
 /// Each partition with its target, and the leader epoch in which that was requested.
 type Pending = BTreeMap<TopicIdPartition, Option<(LeaderEpoch, FlushTarget)>>;
 
-/// Returns the partitions whose uploads did not finish within `wait`.
-pub(super) async fn all(tiering: &Arc<Tiering>, wait: Duration) -> BTreeSet<TopicIdPartition> {
+/// The flush of one round.
+pub(super) struct Flushed {
+    /// The image in which the partitions were selected.
+    began: Arc<MetadataImage>,
+    is_requested: bool,
+    /// The partitions whose uploads did not finish in time.
+    late: BTreeSet<TopicIdPartition>,
+    /// The partitions whose configs delay or stop uploads. The round does not wait for them.
+    deferred: Pending,
+}
+
+/// Waits at most `wait`. An operator's request overrides `remote.copy.lag.*`.
+pub(super) async fn all(tiering: &Arc<Tiering>, wait: Duration, is_requested: bool) -> Flushed {
     let image = tiering.image();
     let mut pending = Pending::new();
-    for topic in image.topics.iter().filter(|topic| is_flushed(tiering, &image, topic.id)) {
-        pending.extend(topic.iter().map(|(partition, _)| (TopicIdPartition { topic_id: topic.id, partition }, None)));
+    let mut deferred = Pending::new();
+    for topic in image.topics.iter().filter(|topic| image.is_tiered(topic.id)) {
+        let set = if is_awaited(tiering, &image, topic.id, is_requested) { &mut pending } else { &mut deferred };
+        set.extend(partitions_of(topic).map(|id| (id, None)));
     }
-    finish(tiering, &mut pending, Instant::now() + wait).await;
-    pending.into_keys().collect()
+    request_targets(tiering, &image, &mut deferred, false).await;
+    finish(tiering, &mut pending, Instant::now() + wait, is_requested).await;
+    Flushed { began: image, is_requested, late: pending.into_keys().collect(), deferred }
 }
 
-/// An image whose `_schemas` has the schema of every record below its pointers. Those include
-/// records from after the flush, so the registry's high watermark is read after the image.
-pub(super) async fn image_with_schemas(
-    tiering: &Arc<Tiering>,
-    wait: Duration,
-    incomplete: &mut BTreeSet<TopicIdPartition>,
-) -> Arc<MetadataImage> {
-    let deadline = Instant::now() + wait;
-    loop {
-        let image = tiering.image();
-        let schemas = image.schema_registry().map(|claim| claim.partition());
-        let Some(id) = schemas.filter(|id| is_flushed(tiering, &image, id.topic_id)) else { return image };
-        let mut pending = Pending::from([(id, None)]);
-        request_targets(tiering, &image, &mut pending).await;
-        drop_covered(&image, &mut pending);
-        if pending.is_empty() {
-            incomplete.remove(&id);
-            return image;
+impl Flushed {
+    /// An image whose `_schemas` has the schema of every record below its pointers. Those include
+    /// records from after the flush, so the registry's high watermark is read after the image.
+    pub async fn image_with_schemas(&mut self, tiering: &Arc<Tiering>, wait: Duration) -> Arc<MetadataImage> {
+        let deadline = Instant::now() + wait;
+        loop {
+            let image = tiering.image();
+            let schemas = image.schema_registry().map(|claim| claim.partition());
+            let schemas = schemas.filter(|id| is_awaited(tiering, &image, id.topic_id, self.is_requested));
+            let Some(id) = schemas else { return image };
+            let mut pending = Pending::from([(id, None)]);
+            request_targets(tiering, &image, &mut pending, self.is_requested).await;
+            drop_covered(&image, &mut pending);
+            if pending.is_empty() {
+                self.late.remove(&id);
+                return image;
+            }
+            if Instant::now() >= deadline {
+                self.late.insert(id);
+                return image;
+            }
+            finish(tiering, &mut pending, deadline, self.is_requested).await;
         }
-        if Instant::now() >= deadline {
-            incomplete.insert(id);
-            return image;
+    }
+
+    pub fn late_partitions(&self) -> usize {
+        self.late.len()
+    }
+
+    /// The partitions of which `image` may lack committed records, including the late ones.
+    ///
+    /// Evidence: a partition is complete only if its pointer has reached a high watermark that its
+    /// leader reported in this round, or if it was created since.
+    pub fn incomplete(self, image: &MetadataImage) -> BTreeSet<TopicIdPartition> {
+        let mut incomplete = self.late;
+        for (id, requested) in self.deferred {
+            let end = image.remote_pointer(id).map_or(0, |pointer| pointer.end);
+            if image.is_tiered(id.topic_id) && requested.is_none_or(|(_, it)| end.max(it.log_start) < it.end) {
+                incomplete.insert(id);
+            }
         }
-        finish(tiering, &mut pending, deadline).await;
+        for topic in self.began.topics.iter() {
+            if image.tiered_since(topic.id) > self.began.tiered_since(topic.id) {
+                incomplete.extend(partitions_of(topic));
+            }
+        }
+        incomplete
     }
 }
 
-fn is_flushed(tiering: &Tiering, image: &MetadataImage, id: TopicId) -> bool {
+fn partitions_of(topic: &TopicImage) -> impl Iterator<Item = TopicIdPartition> {
+    topic.iter().map(move |(partition, _)| TopicIdPartition { topic_id: topic.id, partition })
+}
+
+/// A copy lag does not apply to a compacted topic.
+fn is_awaited(tiering: &Tiering, image: &MetadataImage, id: TopicId, is_requested: bool) -> bool {
     let config = tiering.config.topic_configs.tiering(image, id);
-    config.is_some_and(|config| !config.copy_disabled && !config.has_copy_lag())
+    config.is_some_and(|config| !config.copy_disabled && (is_requested || config.compacted || !config.has_copy_lag()))
 }
 
-async fn finish(tiering: &Arc<Tiering>, pending: &mut Pending, deadline: Instant) {
+async fn finish(tiering: &Arc<Tiering>, pending: &mut Pending, deadline: Instant, is_requested: bool) {
     let mut pause = POLL_MIN;
     while !pending.is_empty() && Instant::now() < deadline {
-        request_targets(tiering, &tiering.image(), pending).await;
+        request_targets(tiering, &tiering.image(), pending, is_requested).await;
         sleep_until(deadline.min(Instant::now() + pause)).await;
         pause = (pause * 2).min(POLL_MAX);
         drop_covered(&tiering.image(), pending);
@@ -79,7 +121,7 @@ fn drop_covered(image: &MetadataImage, pending: &mut Pending) {
 }
 
 /// A new leader's target replaces the old one, which an unclean election may put out of reach.
-async fn request_targets(tiering: &Arc<Tiering>, image: &MetadataImage, pending: &mut Pending) {
+async fn request_targets(tiering: &Arc<Tiering>, image: &MetadataImage, pending: &mut Pending, is_requested: bool) {
     let mut by_leader = BTreeMap::<NodeId, Vec<TopicIdPartition>>::new();
     for (&id, requested) in pending.iter() {
         if let Some(partition) = image.partition(id)
@@ -92,7 +134,7 @@ async fn request_targets(tiering: &Arc<Tiering>, image: &MetadataImage, pending:
     let mut calls = Vec::new();
     for (leader, partitions) in by_leader {
         for chunk in partitions.chunks(PARTITIONS_PER_REQUEST) {
-            calls.push(tiering.call(leader, Flush { partitions: chunk.to_vec() }));
+            calls.push(tiering.call(leader, Flush { partitions: chunk.to_vec(), is_requested }));
         }
     }
     for target in join_all(calls).await.into_iter().flatten().flatten() {

@@ -126,13 +126,18 @@ impl Uploader {
     }
 
     /// See [`Flush`](crate::rpc::Flush). **Blocks.**
-    pub fn flush(&self, partitions: &[TopicIdPartition]) -> Vec<FlushTarget> {
+    pub fn flush(&self, partitions: &[TopicIdPartition], is_requested: bool) -> Vec<FlushTarget> {
         let request = |&partition: &TopicIdPartition| {
             let leader = self.leader(partition)?;
             let log_start = leader.log.offsets().log_start;
             let end = leader.partition.latest_offset(leader.leader_epoch).ok()?.offset;
             let target = FlushTarget { partition, log_start, end };
-            self.with_led(&leader, |led| led.schedule.flush(target));
+            self.with_led(&leader, |led| {
+                led.schedule.flush(target);
+                if is_requested {
+                    led.schedule.requested_end = led.schedule.requested_end.max(end);
+                }
+            });
             Some(target)
         };
         let targets = partitions.iter().filter_map(request).collect();
@@ -196,7 +201,9 @@ impl Uploader {
         if led.leader_epoch < leader.leader_epoch {
             // The sender of a flush may have seen the new epoch first, and then sends no other.
             let target = led.schedule.target.filter(|target| target.end <= leader.log.offsets().log_end);
+            let requested_end = target.map_or(0, |_| led.schedule.requested_end);
             *led = new(led.is_busy);
+            led.schedule.requested_end = requested_end;
             led.schedule.target = target;
         }
         work(led)

@@ -45,6 +45,8 @@ struct Arrival {
 
 pub struct Schedule {
     pub target: Option<FlushTarget>,
+    /// An operator has flushed the records below it, so no copy lag delays them.
+    pub requested_end: i64,
     /// A reader has found it missing or damaged.
     pub damaged_manifest: Option<ObjectId>,
     arrivals: Vec<Arrival>,
@@ -61,6 +63,7 @@ impl Schedule {
     pub fn new(now: Instant) -> Self {
         Self {
             target: None,
+            requested_end: 0,
             damaged_manifest: None,
             arrivals: Vec::new(),
             succeeded_at: now,

@@ -134,7 +134,8 @@ pub fn take(uploader: &Uploader, leader: &TieredLeader, previous: &Survey) -> Re
                 log.retention_candidate(survey.now_ms, config.copy_lag_ms, config.copy_lag_bytes, survey.ready_end)?
             }
         };
-        survey.ready_end = end.unwrap_or(next).clamp(next, survey.ready_end);
+        let requested_end = uploader.with_led(leader, |led| led.schedule.requested_end);
+        survey.ready_end = end.unwrap_or(next).max(requested_end).clamp(next, survey.ready_end);
         survey.lag_applied.get_or_insert_with(Instant::now);
     } else if !config.has_copy_lag() && survey.ready_end < high_watermark.min(offsets.synced_end) {
         let since = previous.blocked_since.filter(|_| previous.ready_end == survey.ready_end);

@@ -1,6 +1,7 @@
 //! Kafka's topic configs for tiering.
 
 use super::*;
+use rookery_api::RestoredTopic;
 
 fn create(cluster: &Cluster, topic: &str, configs: &str) {
     run(cluster, &format!("topic create {topic} --partitions 1 --config remote.storage.enable=true"));
@@ -12,20 +13,35 @@ fn fill(cluster: &Cluster, topic: &str) {
     cluster.rookery(&["bench", "produce", "--topic", topic, "--records", "6000"], "");
 }
 
-/// After a restore point, which uploads all that may be uploaded.
-fn remote_end(cluster: &Cluster, topic: &str) -> i64 {
-    flush(cluster);
-    await_partition(cluster, topic, "the status", |_| true).remote_end.unwrap_or(0)
+/// The end of a topic in the newest restore point, once that lists it as incomplete.
+fn incomplete_end(cluster: &Cluster, topic: &str) -> i64 {
+    cluster.until("an incomplete restore point", || {
+        let output = attempt(cluster, &format!("restore --topic {topic} --as copy --dry-run --output json"));
+        let plan: RestoredTopic = serde_json::from_slice(&output.stdout).ok()?;
+        plan.partitions.first().filter(|it| it.incomplete).map(|it| it.end)
+    })
+}
+
+#[test]
+fn a_flush_overrides_the_copy_lag_for_the_records_before_it() {
+    let bucket = TestBucket::new(&[SHORT_INTERVAL]);
+    let cluster = bucket.start(1);
+    create(&cluster, "t", "remote.copy.lag.ms=3600000");
+    cluster.produce("t", 0..3);
+    flush(&cluster);
+    cluster.produce("t", 3..6);
+    assert_eq!(incomplete_end(&cluster, "t"), 3);
+    assert!(!run(&cluster, "why tiering").contains("incomplete"));
 }
 
 #[test]
 fn a_copy_lag_delays_uploads_until_either_limit() {
-    let bucket = TestBucket::new(&[]);
+    let bucket = TestBucket::new(&[SHORT_INTERVAL]);
     let cluster = bucket.start(1);
     for limit in ["ms", "bytes"] {
         create(&cluster, limit, "remote.copy.lag.ms=3600000 remote.copy.lag.bytes=1000000000");
         fill(&cluster, limit);
-        assert_eq!(remote_end(&cluster, limit), 0);
+        assert_eq!(incomplete_end(&cluster, limit), 0);
         run(&cluster, &format!("config set topic {limit} remote.copy.lag.{limit}=1"));
         await_partition(&cluster, limit, "the upload", |p| p.remote_end > Some(3000));
     }
@@ -40,7 +56,8 @@ fn uploaded_records_stay_readable_until_tiering_is_switched_off() {
     offload(&cluster, "t");
     run(&cluster, "config set topic t local.retention.ms=-2 remote.log.copy.disable=true");
     cluster.produce("t", 3..6);
-    assert_eq!(remote_end(&cluster, "t"), 3);
+    assert_contains(&exits(1, &cluster, "tiering flush"), &["1 partition", "remote.log.copy.disable"]);
+    assert_eq!(incomplete_end(&cluster, "t"), 3);
     assert_eq!(cluster.consume("t"), expected(6));
 
     let switch_off = "config set topic t remote.storage.enable=false";
@@ -66,11 +83,15 @@ fn local_retention_by_size_keeps_the_newest_records() {
 fn tiered_topics_follow_the_brokers_defaults() {
     for limit in ["ms", "bytes"] {
         let retention = format!("log.local.retention.{limit}=1");
-        let bucket = TestBucket::new(&["log.remote.copy.lag.ms=3600000", "log.remote.copy.lag.bytes=1000000000"]);
+        let bucket = TestBucket::new(&[
+            SHORT_INTERVAL,
+            "log.remote.copy.lag.ms=3600000",
+            "log.remote.copy.lag.bytes=1000000000",
+        ]);
         let cluster = bucket.start(1);
         create(&cluster, "t", "retention.ms=-1");
         fill(&cluster, "t");
-        assert_eq!(remote_end(&cluster, "t"), 0);
+        assert_eq!(incomplete_end(&cluster, "t"), 0);
         run(&cluster, &format!("config set broker all log.remote.copy.lag.{limit}=1 {retention}"));
         await_partition(&cluster, "t", "local retention", |p| p.local_start > 3000);
     }
