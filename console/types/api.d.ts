@@ -3110,6 +3110,7 @@ interface Schemas {
     paused_compaction?: Schemas["TieringProblems"];
     rebuilding?: Schemas["TieringProblems"];
     requests?: Schemas["BucketRequests"];
+    restore_key_fingerprint?: string | null;
     usage?: Schemas["TieringUsage"];
   };
   TieringProblem: { cause?: string | null; partition?: number; topic?: string };

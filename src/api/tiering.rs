@@ -29,6 +29,8 @@ pub struct TieringStatus {
 pub struct TieringNode {
     pub node_id: i32,
     pub access: BucketAccess,
+    /// Of the key with which a controller encrypts restore points, or `unreadable`.
+    pub restore_key_fingerprint: Option<String>,
     /// Of the partitions that this node leads.
     pub usage: TieringUsage,
     pub requests: BucketRequests,

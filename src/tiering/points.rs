@@ -70,6 +70,15 @@ impl Tiering {
     pub async fn restore_points(&self) -> Result<Vec<RestorePointInfo>, TieringError> {
         Ok(point::kept(&self.bucket).await?.iter().map(|name| describe(name, None)).collect())
     }
+
+    /// `None` on a node that never publishes a point. **Blocks.**
+    pub(crate) fn key_fingerprint(&self) -> Option<String> {
+        let cluster_id = self.metadata.cluster_id().filter(|_| self.config.is_controller)?;
+        match self.settings.restore_keys() {
+            Ok(secrets) => PointKeys::new(&secrets).fingerprint(cluster_id),
+            Err(_) => Some("unreadable".to_owned()),
+        }
+    }
 }
 
 /// Never returns. It is dropped when this node stops being the active controller.

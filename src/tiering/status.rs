@@ -43,7 +43,12 @@ impl Call for ReadStatus {
     type Response = NodeReport;
 
     async fn serve(self, on: Arc<Tiering>) -> Result<NodeReport, TieringError> {
-        on_disk(move || on.report(self.topic)).await
+        on_disk(move || {
+            let mut report = on.report(self.topic);
+            report.node.restore_key_fingerprint = on.key_fingerprint();
+            report
+        })
+        .await
     }
 }
 

@@ -82,6 +82,7 @@ pub fn findings(status: &TieringStatus, claim: Option<&BucketClaim>) -> Vec<Heal
     }
     let overdue_ms = status.upload_interval_ms.saturating_mul(OVERDUE_INTERVALS).max(OVERDUE_MS_MIN);
     all.extend(uploads(status, overdue_ms));
+    all.extend(restore_keys(status));
     if let Some(points) = status.points.as_ref().filter(|_| claim.pending_groups.is_none()) {
         all.extend(restore_points(points, overdue_ms));
     }
@@ -133,6 +134,16 @@ fn uploads(status: &TieringStatus, overdue_ms: u64) -> Vec<HealthCheck> {
     let remedy = "compaction resumes with the uploads; check the topic's remote.log.copy.disable";
     all.extend(of_partitions(status, |node| &node.paused_compaction, "paused compactions", remedy));
     all
+}
+
+fn restore_keys(status: &TieringStatus) -> Option<HealthCheck> {
+    let keys = status.nodes.iter().filter_map(|node| Some((node.node_id, node.restore_key_fingerprint.as_deref()?)));
+    let distinct: BTreeSet<&str> = keys.clone().map(|(_, key)| key).collect();
+    let nodes: Vec<_> = keys.map(|(node, key)| format!("node {node}: {key}")).collect();
+    let found = format!("the controllers have different restore keys ({})", nodes.join(", "));
+    let remedy = "give all of them the same remote.storage.restore.key, and run `rookery tiering flush`; list the \
+                  other keys after it until their restore points have expired";
+    (distinct.len() > 1).then(|| risk(&found, remedy))
 }
 
 fn restore_points(points: &RestorePointStatus, overdue_ms: u64) -> Vec<HealthCheck> {

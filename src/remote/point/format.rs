@@ -17,7 +17,7 @@ use aws_lc_rs::hkdf;
 use bytes::Bytes;
 use rookery_base::secret::Secret;
 use rookery_protocol::checksum::crc32c;
-use rookery_raft::ids::TopicIdPartition;
+use rookery_raft::ids::{ClusterId, TopicIdPartition};
 use rookery_raft::image::{read_snapshot, write_snapshot};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +43,12 @@ pub struct PointKeys(Arc<[Secret]>);
 impl PointKeys {
     pub fn new(secrets: &[Secret]) -> Self {
         Self(secrets.into())
+    }
+
+    /// Identifies the encrypting key within one cluster. It reveals less than a point's header.
+    pub fn fingerprint(&self, cluster_id: ClusterId) -> Option<String> {
+        let key = ObjectKey::derive(self.0.first()?, cluster_id.0.as_bytes()).ok()?;
+        Some(format!("{:08x}", u32::from_be_bytes(*key.check.first_chunk()?)))
     }
 }
 

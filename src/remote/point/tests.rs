@@ -40,6 +40,13 @@ fn version_1_is_read_and_written_again_under_the_first_key() {
 }
 
 #[test]
+fn the_fingerprint_is_pinned_and_identifies_the_first_key() {
+    let of = |secrets: &[&str]| keys_of(secrets).fingerprint(ClusterId(Uuid::from_u128(2))).unwrap();
+    assert_eq!(of(&["old", "new"]), "bde9cdad");
+    assert_ne!(of(&["new", "old"]), of(&["old"]));
+}
+
+#[test]
 fn a_changed_truncated_or_renamed_point_is_damaged() {
     let is_damaged = |time_ms, object| {
         let opened = format::open(&keys_of(&["old"]), &name(1, 7, time_ms, 2), object);

@@ -229,6 +229,16 @@ fn dry_runs_and_refusals_change_neither_the_bucket_nor_the_directory() {
 }
 
 #[test]
+fn health_compares_the_restore_keys_of_the_controllers() {
+    let bucket = TestBucket::new(&[]);
+    let mut cluster = bucket.start(2);
+    assert!(!run(&cluster, "why tiering").contains("restore keys"));
+    cluster.kill(1);
+    cluster.launch_with(1, &["--config", &bucket.config(), "--set", WRONG_KEY.trim_start_matches("--set ")]);
+    await_text(&cluster, "why tiering", "different restore keys");
+}
+
+#[test]
 fn an_offline_restore_ignores_the_variables_of_clients() {
     let bucket = TestBucket::new(&[]);
     for name in ["ROOKERY_HTTP", "ROOKERY_BOOTSTRAP", "ROOKERY_COMMAND_CONFIG"] {
