@@ -17,10 +17,10 @@ use rookery_raft::image::events::Happening;
 use rookery_raft::image::{MetadataImage, TopicImage};
 use rookery_raft::record::ConfigResource;
 use rookery_raft::tiering::{RemotePointer, RestoredPartition, RestoredTopic, TieringCommand, TieringResponse};
-use rookery_remote::RemoteError;
 use rookery_remote::manifest::Manifest;
 use rookery_remote::plan::{PartitionPlan, plan_topic};
 use rookery_remote::point::{self, PointName, RestorePoint};
+use rookery_remote::{Bucket, RemoteError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -30,6 +30,10 @@ const PARALLEL_PARTITIONS: usize = 8;
 const RETRY_MIN: Duration = Duration::from_millis(500);
 /// A step fails once its pause would exceed this.
 const RETRY_MAX: Duration = Duration::from_secs(40);
+/// How long one request of a copy is repeated.
+const COPY_PATIENCE: Duration = Duration::from_secs(600);
+/// The same for the plan, for which a client waits.
+const PLAN_PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub struct TopicRestores(Mutex<State>);
@@ -83,7 +87,8 @@ pub async fn restore(tiering: &Arc<Tiering>, request: RestoreTopic) -> Result<ap
         return Err(TieringError::Refused(format!("topic {name} exists: choose a new name")));
     }
     let _turn = tiering.points.search_turn.lock().await;
-    let (point_name, point) = find_point(tiering, &topic, at_ms).await?;
+    let bucket = tiering.bucket.patient(PLAN_PATIENCE, |_| ());
+    let (point_name, point) = find_point(tiering, &bucket, &topic, at_ms).await?;
     let Some(source) = point.image.topics.by_name(&topic).cloned() else {
         return Err(TieringError::NotFound(format!("topic {topic} did not exist at that restore point")));
     };
@@ -112,23 +117,24 @@ pub async fn restore(tiering: &Arc<Tiering>, request: RestoreTopic) -> Result<ap
 /// The point for `at_ms`, or else the newest one that has the topic.
 async fn find_point(
     tiering: &Arc<Tiering>,
+    bucket: &Bucket,
     topic: &str,
     at_ms: Option<i64>,
 ) -> Result<(PointName, RestorePoint), TieringError> {
     let keys = points::keys(tiering).await?;
     if at_ms.is_some() {
-        let chosen = point::choose(&tiering.bucket, at_ms).await?;
+        let chosen = point::choose(bucket, at_ms).await?;
         let name = chosen.ok_or_else(|| TieringError::NotFound("no restore point is that old".to_owned()))?;
-        return Ok((name, point::read(&tiering.bucket, &keys, &name).await?));
+        return Ok((name, point::read(bucket, &keys, &name).await?));
     }
-    let mut names = point::kept(&tiering.bucket).await?;
+    let mut names = point::kept(bucket).await?;
     let mut image = tiering.image();
     loop {
         if let Some(since) = absent_since(&image, topic) {
             names.retain(|name| name.offset < since || !name.is_in_history_of(&image));
         }
         let name = names.pop().ok_or_else(|| TieringError::NotFound(format!("no restore point has topic {topic}")))?;
-        let point = point::read(&tiering.bucket, &keys, &name).await?;
+        let point = point::read(bucket, &keys, &name).await?;
         if point.image.topics.by_name(topic).is_some() {
             return Ok((name, point));
         }
@@ -147,7 +153,7 @@ fn absent_since(image: &MetadataImage, topic: &str) -> Option<MetadataOffset> {
 }
 
 /// Runs the requested restores until it is dropped.
-pub async fn run(tiering: &Tiering) {
+pub async fn run(tiering: &Arc<Tiering>) {
     let restores = &tiering.points.topic_restores;
     let (sender, mut jobs) = mpsc::channel(1);
     *restores.0.lock() = State { jobs: Some(sender), last: None };
@@ -170,13 +176,17 @@ pub async fn run(tiering: &Tiering) {
     }
 }
 
-async fn execute(tiering: &Tiering, job: &Job) -> Result<(), TieringError> {
+async fn execute(tiering: &Arc<Tiering>, job: &Job) -> Result<(), TieringError> {
     let reserved = retry(tiering, || tiering.command(TieringCommand::ReserveTopic)).await?;
     let CommandResponse::Tiering(TieringResponse::Reserved(id)) = reserved else {
         return Err(TieringError::Refused("the controller did not reserve a topic id".to_owned()));
     };
+    let node = tiering.clone();
+    let bucket = tiering.bucket.patient(COPY_PATIENCE, move |error| {
+        node.points.topic_restores.update(|status| status.error = Some(error.to_string()));
+    });
     let mut copies = stream::iter(0..job.source.partitions.len() as i32)
-        .map(|partition| restore_partition(tiering, job, id, partition))
+        .map(|partition| restore_partition(tiering, &bucket, job, id, partition))
         .buffered(PARALLEL_PARTITIONS);
     let mut partitions = Vec::new();
     while let Some(partition) = copies.next().await {
@@ -199,6 +209,7 @@ async fn execute(tiering: &Tiering, job: &Job) -> Result<(), TieringError> {
 
 async fn restore_partition(
     tiering: &Tiering,
+    bucket: &Bucket,
     job: &Job,
     topic_id: TopicId,
     partition: i32,
@@ -206,7 +217,7 @@ async fn restore_partition(
     let source = TopicIdPartition { topic_id: job.source.id, partition };
     let target = TopicIdPartition { topic_id, partition };
     let pointer = match job.image.remote_pointer(source) {
-        Some(&pointer) => Some(retry(tiering, || copy(tiering, source, pointer, target)).await?),
+        Some(&pointer) => Some(retry(tiering, || copy(tiering, bucket, source, pointer, target)).await?),
         None => None,
     };
     tiering.points.topic_restores.update(|status| {
@@ -219,6 +230,7 @@ async fn restore_partition(
 
 async fn copy(
     tiering: &Tiering,
+    bucket: &Bucket,
     source: TopicIdPartition,
     pointer: RemotePointer,
     target: TopicIdPartition,
@@ -229,12 +241,10 @@ async fn copy(
     if image.bucket_claim().and_then(|claim| claim.reserved_topic) != Some(target.topic_id) {
         return Err(TieringError::Unavailable("the new topic's id is not reserved".to_owned()));
     }
-    let failed = |error: RemoteError| match error {
-        RemoteError::Unavailable(_) => TieringError::Unavailable(error.to_string()),
-        _ => TieringError::Refused(error.to_string()),
-    };
-    let manifest = Manifest::read(&tiering.bucket, source, pointer.manifest).await.map_err(failed)?;
-    let copied = manifest.copy_to(&tiering.bucket, target, image.next_generation(target)).await.map_err(failed)?;
+    // The request has been repeated already. Another attempt would copy every segment again.
+    let failed = |error: RemoteError| TieringError::Refused(error.to_string());
+    let manifest = Manifest::read(bucket, source, pointer.manifest).await.map_err(failed)?;
+    let copied = manifest.copy_to(bucket, target, image.next_generation(target)).await.map_err(failed)?;
     // A pointer's log start can be above its manifest's.
     Ok(RemotePointer { log_start: pointer.log_start.max(copied.log_start), ..copied })
 }

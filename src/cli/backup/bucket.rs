@@ -28,10 +28,14 @@ use rookery_remote::{Bucket, RemoteError, probe};
 use rookery_storage::backup::{self, ClusterSeed, RestoredNode};
 use serde_json::json;
 use std::path::PathBuf;
+use std::sync::Once;
+use std::time::Duration;
 
 /// Any of these shows that the settings determine the node's peer address.
 const PEER_SETTINGS: [&str; 4] =
     ["controller.quorum.voters", "controller.listener.names", "peer.listener", "advertised.peer.listener"];
+/// How long one request is repeated.
+const PATIENCE: Duration = Duration::from_secs(120);
 
 struct FirstVoter {
     data_dir: PathBuf,
@@ -49,6 +53,9 @@ pub async fn restore(arguments: &RestoreArguments, url: &str) -> Result<()> {
     let keys = PointKeys::new(&settings.restore_keys()?);
     let bucket = Bucket::open(&settings)?;
     let owner = read_owner(&bucket).await?;
+    // Only now, so that a wrong URL fails at once.
+    let reported = Once::new();
+    let bucket = bucket.patient(PATIENCE, move |error| reported.call_once(|| say(format_args!("{error}; retrying"))));
     let names = point::kept(&bucket).await?;
     let name = choose(arguments, &names)?;
     let newest = *names.last().unwrap_or(&name);

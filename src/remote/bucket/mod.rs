@@ -2,6 +2,7 @@
 //!
 //! A key never changes its content, so every request can be repeated. Retries here only bridge a
 //! closed connection or a throttled request; the caller reports a longer outage and backs off.
+//! Work that would have to start over uses a [`Bucket::patient`] handle instead.
 //! Dropping a call cancels its request. Callers count the buffers against their own pools.
 
 #[cfg(test)]
@@ -32,6 +33,9 @@ const SLOWEST_BYTES_PER_SECOND: u64 = 128 << 10;
 /// The size whose timeout applies to work inside the store: copies, bulk deletes, folder lists.
 const BULK_BYTES: u64 = 8 << 20;
 const RETRY_DELAYS_MS: [u64; 3] = [25, 100, 400];
+/// The first and the longest further delay of a patient handle. Jitter adds as much again.
+const PATIENT_DELAY_MIN_MS: u64 = 500;
+const PATIENT_DELAY_MAX_MS: u64 = 4000;
 /// S3's limit for a page of a list, and for a bulk delete.
 const KEYS_PER_REQUEST: usize = 1000;
 const COPY_POLLS: usize = 60;
@@ -70,7 +74,15 @@ impl ListedObject {
 
 /// A cheap handle to one prefix of a bucket.
 #[derive(Clone)]
-pub struct Bucket(Arc<Shared>);
+pub struct Bucket {
+    shared: Arc<Shared>,
+    patience: Option<Arc<Patience>>,
+}
+
+struct Patience {
+    limit: Duration,
+    report: Box<dyn Fn(&RemoteError) + Send + Sync>,
+}
 
 struct Shared {
     url: String,
@@ -95,20 +107,27 @@ impl Bucket {
 
     pub(crate) fn new(url: &str, backend: Backend, seed: u64) -> Self {
         let random = Mutex::new(StdRng::seed_from_u64(seed));
-        Self(Arc::new(Shared { url: url.to_owned(), backend, random, stats: Mutex::default() }))
+        let shared = Arc::new(Shared { url: url.to_owned(), backend, random, stats: Mutex::default() });
+        Self { shared, patience: None }
+    }
+
+    /// A handle that repeats each request for up to `limit` while the store throttles or is down.
+    /// `report` gets the failures that outlast the usual retries.
+    pub fn patient(&self, limit: Duration, report: impl Fn(&RemoteError) + Send + Sync + 'static) -> Self {
+        Self { shared: self.shared.clone(), patience: Some(Arc::new(Patience { limit, report: Box::new(report) })) }
     }
 
     pub fn url(&self) -> &str {
-        &self.0.url
+        &self.shared.url
     }
 
     pub fn stats(&self) -> BucketStats {
-        self.0.stats.lock().clone()
+        self.shared.stats.lock().clone()
     }
 
     /// A random number for a new key. It is reproducible in a simulation.
     pub fn unique(&self) -> u64 {
-        self.0.random.lock().random()
+        self.shared.random.lock().random()
     }
 
     /// Durably writes the concatenation of `parts`. No other content may ever have this key.
@@ -135,7 +154,7 @@ impl Bucket {
             Box::pin(async move { within(&path, bytes, store.put_opts(&path, payload, mode.into())).await })
         })
         .await?;
-        self.0.stats.lock().bytes_written += bytes;
+        self.shared.stats.lock().bytes_written += bytes;
         metrics::counter!("rookery_remote_written_bytes_total").increment(bytes);
         Ok(())
     }
@@ -167,7 +186,7 @@ impl Bucket {
             })
         });
         let content: Bytes = request.await?;
-        self.0.stats.lock().bytes_read += content.len() as u64;
+        self.shared.stats.lock().bytes_read += content.len() as u64;
         metrics::counter!("rookery_remote_read_bytes_total").increment(content.len() as u64);
         Ok(content)
     }
@@ -262,7 +281,7 @@ impl Bucket {
 
     /// In a directory, removes the staging files of crashed writers, and `folder` if it is empty.
     pub async fn tidy(&self, folder: &str) -> Result<(), RemoteError> {
-        match &self.0.backend {
+        match &self.shared.backend {
             Backend::Real(provider) => provider.tidy(folder).await,
             #[cfg(any(test, feature = "testing"))]
             Backend::Faulty(_) => Ok(()),
@@ -276,29 +295,37 @@ impl Bucket {
         attempt: impl FnOnce(Store, Path) -> Attempt<T> + Clone + Send + 'static,
     ) -> BoxFuture<'a, Result<T, RemoteError>> {
         Box::pin(async move {
-            let deadline = Instant::now() + TIMEOUT;
+            let deadline = Instant::now() + self.patience.as_ref().map_or(TIMEOUT, |patience| patience.limit);
+            let mut patient_delay = PATIENT_DELAY_MIN_MS;
             let mut delays = RETRY_DELAYS_MS.into_iter();
             loop {
                 let started = Instant::now();
                 let attempt = attempt.clone();
                 let path = Path::from(key);
-                let result = match &self.0.backend {
+                let result = match &self.shared.backend {
                     Backend::Real(provider) => provider.run(key, move |store| attempt(store, path)).await,
                     #[cfg(any(test, feature = "testing"))]
                     Backend::Faulty(faulty) => faulty.run(move |store| attempt(store, path)).await,
                 };
                 self.record(operation, started.elapsed(), result.as_ref().err());
                 let is_retriable = matches!(result, Err(RemoteError::Unavailable(_))) && Instant::now() < deadline;
-                match delays.next() {
-                    Some(delay) if is_retriable => sleep(Duration::from_millis(delay + self.unique() % delay)).await,
-                    _ => return result,
-                }
+                let delay = match (delays.next(), &self.patience, result) {
+                    (Some(delay), _, _) if is_retriable => delay,
+                    (None, Some(patience), Err(error)) if is_retriable => {
+                        (patience.report)(&error);
+                        let delay = patient_delay;
+                        patient_delay = (delay * 2).min(PATIENT_DELAY_MAX_MS);
+                        delay
+                    }
+                    (_, _, result) => return result,
+                };
+                sleep(Duration::from_millis(delay + self.unique() % delay)).await;
             }
         })
     }
 
     fn count_requests(&self, operation: &'static str, count: u64) {
-        self.0.stats.lock().requests += count;
+        self.shared.stats.lock().requests += count;
         metrics::counter!("rookery_remote_requests_total", "operation" => operation).increment(count);
     }
 
@@ -310,7 +337,7 @@ impl Bucket {
         self.count_requests(operation, 1);
         metrics::histogram!("rookery_remote_request_seconds", "operation" => operation).record(latency.as_secs_f64());
         metrics::counter!("rookery_remote_request_errors_total", "operation" => operation).increment(errors);
-        self.0.stats.lock().errors += errors;
+        self.shared.stats.lock().errors += errors;
     }
 }
 

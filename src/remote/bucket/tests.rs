@@ -44,6 +44,24 @@ async fn a_create_recognizes_its_own_write_after_a_lost_response() {
     bucket.create("x", CONTENT).await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_patient_handle_repeats_each_request_up_to_its_limit() {
+    let faulty = FaultyBucket::new(0);
+    let reports = Arc::new(Mutex::new(0));
+    let counter = reports.clone();
+    let bucket = faulty.bucket().patient(Duration::from_secs(60), move |_| *counter.lock() += 1);
+    for (seconds, succeeds) in [(50, true), (50, true), (70, false)] {
+        faulty.set_down(true);
+        let outage = async {
+            sleep(Duration::from_secs(seconds)).await;
+            faulty.set_down(false);
+        };
+        assert_eq!(tokio::join!(bucket.put("x", vec![CONTENT]), outage).0.is_ok(), succeeds);
+    }
+    assert!(matches!(bucket.get("absent", 1).await, Err(RemoteError::Missing { .. })));
+    assert!(*reports.lock() > 0 && bucket.stats().requests < 70);
+}
+
 #[tokio::test]
 async fn a_missing_mount_is_an_outage() {
     let parent = tempfile::tempdir().unwrap();
