@@ -4,8 +4,11 @@
 //! one of two changes to the same owner succeeds. A takeover thus cannot race with a new floor.
 //! Old numbers are deleted and could be created again, so a change also confirms with a list that
 //! its number is the highest.
+//!
+//! A damaged owner allows no write, because it may record a takeover. Only an operator's restore or
+//! takeover [`recover`]s it.
 
-use crate::point::{self, PointName};
+use crate::point::{self, PointKeys, PointName};
 use crate::{Bucket, RemoteError, keys};
 use rookery_protocol::checksum::crc32c;
 use uuid::Uuid;
@@ -76,9 +79,63 @@ async fn sequences(bucket: &Bucket) -> Result<Vec<u64>, RemoteError> {
 /// The current owner, or `None` if the prefix was never claimed.
 pub async fn read(bucket: &Bucket) -> Result<Option<Owner>, RemoteError> {
     let Some(sequence) = sequences(bucket).await?.pop() else { return Ok(None) };
+    read_version(bucket, sequence).await.map(Some)
+}
+
+async fn read_version(bucket: &Bucket, sequence: u64) -> Result<Owner, RemoteError> {
     let key = key(sequence);
-    let owner = Owner::decode(sequence, &bucket.get(&key, BYTES_MAX).await?);
-    owner.map(Some).ok_or_else(|| RemoteError::damaged(key, "wrong checksum or unknown version"))
+    let content = bucket.get(&key, BYTES_MAX).await?;
+    Owner::decode(sequence, &content).ok_or_else(|| match has_newer_format(&content) {
+        true => RemoteError::Refused(format!("object {key} has an unknown format: use a newer version")),
+        false => RemoteError::damaged(key, "it does not match its checksum or its name"),
+    })
+}
+
+fn has_newer_format(content: &[u8]) -> bool {
+    str::from_utf8(content).ok().and_then(|text| text.rsplit_once("crc32c=")).is_some_and(|(text, checksum)| {
+        !text.starts_with("version=1\n") && checksum == format!("{:08x}\n", crc32c(text.as_bytes()))
+    })
+}
+
+/// The newest version that is not damaged. Its floor is at most the current one.
+pub(crate) async fn last_intact(bucket: &Bucket) -> Result<Option<Owner>, RemoteError> {
+    for sequence in sequences(bucket).await?.into_iter().rev() {
+        match read_version(bucket, sequence).await {
+            Err(RemoteError::Damaged { .. }) => {}
+            result => return result.map(Some),
+        }
+    }
+    Ok(None)
+}
+
+/// The result of [`recover`].
+pub struct RecoveredOwner {
+    pub owner: Owner,
+    /// If there is any, `owner` is a reconstruction.
+    pub damage: Option<RemoteError>,
+}
+
+/// Like [`read`], but reconstructs a damaged owner. Writes nothing.
+///
+/// Evidence: the damaged version has either raised the floor or recorded a takeover, and the points
+/// show both. A sweep deletes the points below its floor before any object, and a new owner deletes
+/// nothing before it has published a point.
+pub async fn recover(bucket: &Bucket, point_keys: &PointKeys) -> Result<Option<RecoveredOwner>, RemoteError> {
+    let Some(sequence) = sequences(bucket).await?.pop() else { return Ok(None) };
+    let damage = match read_version(bucket, sequence).await {
+        Err(damage @ RemoteError::Damaged { .. }) => damage,
+        result => return result.map(|owner| Some(RecoveredOwner { owner, damage: None })),
+    };
+    let names = point::kept(bucket).await?;
+    let Some(&newest) = names.last() else { return Err(damage) };
+    let bucket_id = match last_intact(bucket).await? {
+        Some(earlier) => Some(earlier.bucket_id),
+        None => point::read(bucket, point_keys, &newest).await?.image.bucket_claim().map(|claim| claim.id),
+    };
+    let Some(bucket_id) = bucket_id else { return Err(damage) };
+    let cluster_id = newest.cluster_id.to_string();
+    let owner = Owner { sequence, bucket_id, cluster_id, floor: names.first().copied(), inherited: Some(newest) };
+    Ok(Some(RecoveredOwner { owner, damage: Some(damage) }))
 }
 
 /// Makes `owner` current. Fails if its predecessor is no longer current. After any failure the
@@ -124,7 +181,9 @@ mod tests {
             let mut damaged = text.as_bytes().to_vec();
             damaged[position] ^= 1;
             assert_eq!(Owner::decode(7, &damaged), None, "{position}");
+            assert!(!has_newer_format(&damaged), "{position}");
         }
+        assert!(has_newer_format(format!("version=2\ncrc32c={:08x}\n", crc32c(b"version=2\n")).as_bytes()));
     }
 
     #[tokio::test]

@@ -157,8 +157,14 @@ pub async fn list(bucket: &Bucket) -> Result<Vec<PointName>, RemoteError> {
 /// The points that can be restored, in ascending order.
 pub async fn kept(bucket: &Bucket) -> Result<Vec<PointName>, RemoteError> {
     let mut names = list(bucket).await?;
-    if let Some(owner) = owner::read(bucket).await? {
-        names.retain(|name| is_kept(&owner, name));
+    match owner::read(bucket).await {
+        Ok(owner) => names.retain(|name| owner.as_ref().is_none_or(|owner| is_kept(owner, name))),
+        // It may record a takeover, so the points of every cluster count.
+        Err(RemoteError::Damaged { .. }) => {
+            let floor = owner::last_intact(bucket).await?.and_then(|owner| owner.floor);
+            names.retain(|name| floor <= Some(*name));
+        }
+        Err(error) => return Err(error),
     }
     Ok(names)
 }

@@ -13,6 +13,7 @@
 //!    owner may still run, and spares only the objects of such points.
 
 use crate::error::TieringError;
+use crate::points;
 use crate::service::Tiering;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -23,6 +24,7 @@ use rookery_raft::tiering::{ObjectId, TieringCommand};
 use rookery_remote::manifest::Manifest;
 use rookery_remote::owner::{self, Owner};
 use rookery_remote::{Bucket, RemoteError, keys, point, probe};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
@@ -137,6 +139,10 @@ async fn check(tiering: &Tiering) {
     let started = Instant::now();
     let access = read_or_claim(tiering, claimant).await.unwrap_or_else(|error| match error {
         RemoteError::Denied(_) => blocked(BucketState::Denied, &error.to_string()),
+        RemoteError::Damaged { ref key, .. } if key.starts_with(keys::OWNER) && !claimant.rehearsal => {
+            let remedy = "unless another cluster has taken over, `rookery tiering take-over` replaces it";
+            blocked(BucketState::Unavailable, &format!("{error}; {remedy}"))
+        }
         _ => blocked(BucketState::Unavailable, &error.to_string()),
     });
     let mut latest = tiering.ownership.0.lock();
@@ -192,12 +198,17 @@ async fn own_if_empty(
     Ok(Some(owner.bucket_id))
 }
 
-/// Ends a rehearsal, takes the prefix back from a restored cluster, or claims it after a release.
-pub(crate) async fn take_over(tiering: &Tiering) -> Result<(), TieringError> {
+/// Ends a rehearsal, takes the prefix back from a restored cluster, claims it after a release, or
+/// replaces a damaged owner object.
+///
+/// Evidence: an operator's request, and invariant 4.
+pub(crate) async fn take_over(tiering: &Arc<Tiering>) -> Result<(), TieringError> {
     let bucket = &tiering.bucket;
     let image = tiering.image();
     let claimant = Claimant::of(&image).ok_or_else(|| TieringError::Unavailable("the node is starting".to_owned()))?;
-    let seen = match owner::read(bucket).await? {
+    let recovered = owner::recover(bucket, &points::keys(tiering).await?).await?;
+    let is_damaged = recovered.as_ref().is_some_and(|recovered| recovered.damage.is_some());
+    let seen = match recovered.map(|recovered| recovered.owner) {
         Some(owner) if claimant.claimed.map_or(claimant.is(&owner), |id| id == owner.bucket_id) => owner,
         other => {
             let access = Claimant { released: None, ..claimant }.access(other.as_ref());
@@ -216,6 +227,8 @@ pub(crate) async fn take_over(tiering: &Tiering) -> Result<(), TieringError> {
         verify_manifests(bucket.clone(), manifests).await?;
         probe::read_write(bucket).await?;
         owner::take_over(bucket, &seen, &claimant.cluster_id.to_string()).await?;
+    } else if is_damaged {
+        owner::write(bucket, &seen.successor()).await?;
     }
     tiering.command(TieringCommand::Claim { id: seen.bucket_id, takes_over: true }).await?;
     check(tiering).await;

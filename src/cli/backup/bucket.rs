@@ -22,7 +22,7 @@ use rookery_api::rfc3339;
 use rookery_base::config::{ServerConfig, Source};
 use rookery_raft::ids::{ClusterId, NodeId};
 use rookery_raft::quorum::recovery::BucketRestore;
-use rookery_remote::owner::{self, Owner};
+use rookery_remote::owner::{self, Owner, RecoveredOwner};
 use rookery_remote::point::{self, PointKeys, PointName};
 use rookery_remote::{Bucket, RemoteError, probe};
 use rookery_storage::backup::{self, ClusterSeed, RestoredNode};
@@ -52,7 +52,10 @@ pub async fn restore(arguments: &RestoreArguments, url: &str) -> Result<()> {
     let settings = config.remote().context("--from names no bucket")?;
     let keys = PointKeys::new(&settings.restore_keys()?);
     let bucket = Bucket::open(&settings)?;
-    let owner = read_owner(&bucket).await?;
+    let RecoveredOwner { owner, damage } = read_owner(&bucket, &keys).await?;
+    if let Some(damage) = damage {
+        say(format_args!("warning: {damage}; the restore points show cluster {} as the owner", owner.cluster_id));
+    }
     // Only now, so that a wrong URL fails at once.
     let reported = Once::new();
     let bucket = bucket.patient(PATIENCE, move |error| reported.call_once(|| say(format_args!("{error}; retrying"))));
@@ -94,7 +97,7 @@ pub async fn restore(arguments: &RestoreArguments, url: &str) -> Result<()> {
     let seed = ClusterSeed { node, peer: voter.peer.clone(), image: point.image, restore };
     let complete = backup::stage_seed(&voter.data_dir, seed)?;
     if !arguments.read_only {
-        take_over(&bucket, &owner, &name, cluster_id).await?;
+        take_over(&bucket, &keys, &owner, &name, cluster_id).await?;
     }
     complete().context("the restore is unfinished, so run it again")?;
 
@@ -140,9 +143,9 @@ fn first_voter(arguments: &RestoreArguments, config: &ServerConfig) -> Result<Fi
     })
 }
 
-async fn read_owner(bucket: &Bucket) -> Result<Owner> {
+async fn read_owner(bucket: &Bucket, keys: &PointKeys) -> Result<RecoveredOwner> {
     let unused = || NotThere(format!("no cluster has used {}: check the URL and its prefix", bucket.url()));
-    Ok(owner::read(bucket).await?.ok_or_else(unused)?)
+    Ok(owner::recover(bucket, keys).await?.ok_or_else(unused)?)
 }
 
 fn choose(arguments: &RestoreArguments, names: &[PointName]) -> Result<PointName> {
@@ -173,8 +176,14 @@ fn takeover_effects(owner: &Owner, newest: &PointName) -> Vec<String> {
 }
 
 /// Reads the owner again, because its floor may have advanced during the prompt.
-async fn take_over(bucket: &Bucket, confirmed: &Owner, name: &PointName, cluster_id: ClusterId) -> Result<()> {
-    let seen = read_owner(bucket).await?;
+async fn take_over(
+    bucket: &Bucket,
+    keys: &PointKeys,
+    confirmed: &Owner,
+    name: &PointName,
+    cluster_id: ClusterId,
+) -> Result<()> {
+    let seen = read_owner(bucket, keys).await?.owner;
     ensure!(seen.cluster_id == confirmed.cluster_id, "cluster {} has just taken over the bucket", seen.cluster_id);
     ensure!(point::is_kept(&seen, name), "the restore point has just expired: choose a later one");
     let taken = owner::take_over(bucket, &seen, &cluster_id.to_string()).await;

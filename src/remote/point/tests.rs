@@ -90,3 +90,23 @@ async fn the_choice_skips_retired_points_and_late_ones_of_a_former_owner() {
     }
     assert_eq!(choose(&bucket, None).await, Ok(Some(own)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_takeover_hides_no_point_of_the_new_owner() {
+    let faulty = FaultyBucket::new(1);
+    let bucket = faulty.bucket();
+    let names = [name(0, 10, 100, 1), name(0, 20, 200, 1), name(1, 5, 300, 2)];
+    let first = Owner { floor: Some(names[1]), ..Owner::first(&bucket, &names[1].cluster_id.to_string()) };
+    owner::write(&bucket, &first).await.unwrap();
+    let second = owner::take_over(&bucket, &first, &names[2].cluster_id.to_string()).await.unwrap();
+    for name in names {
+        bucket.put(&name.key(), vec!["x".into()]).await.unwrap();
+    }
+    faulty.damage(&owner::key(2), 0).await;
+    assert!(owner::read(&bucket).await.is_err());
+
+    let recovered = owner::recover(&bucket, &keys_of(&[])).await.unwrap().unwrap().owner;
+    assert_eq!(recovered, Owner { inherited: Some(names[2]), ..second });
+    owner::take_over(&bucket, &recovered, "third").await.unwrap();
+    assert_eq!(kept(&bucket).await.unwrap(), names[1..]);
+}

@@ -239,6 +239,23 @@ fn health_compares_the_restore_keys_of_the_controllers() {
 }
 
 #[test]
+fn a_takeover_or_a_restore_replaces_a_damaged_owner_object() {
+    let bucket = TestBucket::new(&[SHORT_INTERVAL]);
+    let damage = || fs::write(files(&bucket.path().join("owner")).pop().unwrap(), "").unwrap();
+    let (original, _) = with_orders(&bucket, 1);
+    damage();
+    await_text(&original, "why tiering", "`rookery tiering take-over` replaces it");
+    run(&original, "tiering take-over");
+    flush(&original);
+    drop(original);
+
+    damage();
+    let cluster = restored(&bucket, 1, "");
+    await_node(&cluster, 0, "write access", |node| node.access.state == BucketState::Writable);
+    assert_eq!(cluster.consume("orders"), expected(20));
+}
+
+#[test]
 fn an_offline_restore_ignores_the_variables_of_clients() {
     let bucket = TestBucket::new(&[]);
     for name in ["ROOKERY_HTTP", "ROOKERY_BOOTSTRAP", "ROOKERY_COMMAND_CONFIG"] {
