@@ -8,6 +8,7 @@
 //! | [`segment`], [`manifest`] | a partition's batches, and the list of its segments |
 //! | [`reader`] | cached reads for consumers |
 //! | [`point`], [`plan`] | restore points, and what a restore from one yields |
+//! | [`salvage`] | finds the objects that a point lacks, and restores without them |
 //!
 //! Each object is written once, by one request. Bytes from the bucket are verified before use.
 //! `rookery-tiering` decides what to upload and to delete.
@@ -23,6 +24,7 @@ pub mod point;
 pub mod probe;
 mod provider;
 pub mod reader;
+pub mod salvage;
 pub mod segment;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

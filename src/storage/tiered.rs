@@ -14,6 +14,7 @@
 use crate::producer_state::ProducerState;
 use crate::{AbortedTransaction, CompactionState, LeaderEpochCache, OffsetAndEpoch};
 use bytes::{Buf, BufMut, Bytes};
+use rookery_protocol::batch::TransactionMarker;
 use rookery_raft::ids::LeaderEpoch;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -67,6 +68,32 @@ impl LogCheckpoint {
     /// The leader epochs below the end.
     pub fn epochs(&self) -> &LeaderEpochCache {
         &self.epochs
+    }
+
+    /// The producers whose open transaction commits after the end.
+    #[doc(hidden)]
+    pub fn committing(&self) -> &BTreeSet<i64> {
+        &self.committed
+    }
+
+    /// The marker that ends a producer's open transaction.
+    #[doc(hidden)]
+    pub fn marker_of(&self, id: i64) -> TransactionMarker {
+        // A mirrored producer has no last offset. Its epoch would fence a local producer.
+        let local = self.producers.producers().get(&id).filter(|_| self.producers.last_offset_of(id).is_some());
+        let epoch = local.map_or(0, |entry| entry.epoch);
+        TransactionMarker::new(id, epoch, self.producers.coordinator_epoch(id).max(0), self.committed.contains(&id))
+    }
+
+    /// Stands in for a lost checkpoint of the same log, at the end of `lost`. It has no producers.
+    #[doc(hidden)]
+    pub fn after_loss(&self, lost: &Range<i64>, last_epoch: LeaderEpoch) -> Self {
+        let mut epochs = self.epochs.clone();
+        epochs.truncate_from_end(lost.end);
+        // As late as possible, so that no consumer's position looks truncated.
+        let epoch_start = if epochs.latest().is_some() { lost.end - 1 } else { lost.start };
+        epochs.assign(last_epoch, epoch_start);
+        Self { end_offset: lost.end, epochs, compaction: self.compaction, ..Self::default() }
     }
 
     /// The stored bytes.

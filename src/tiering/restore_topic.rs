@@ -20,6 +20,7 @@ use rookery_raft::tiering::{RemotePointer, RestoredPartition, RestoredTopic, Tie
 use rookery_remote::manifest::Manifest;
 use rookery_remote::plan::{PartitionPlan, plan_topic};
 use rookery_remote::point::{self, PointName, RestorePoint};
+use rookery_remote::salvage::{Depth, inspect};
 use rookery_remote::{Bucket, RemoteError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +102,9 @@ pub async fn restore(tiering: &Arc<Tiering>, request: RestoreTopic) -> Result<ap
     });
     let info = points::describe(&point_name, Some(point.incomplete.len()));
     let plan = api::RestoredTopic { name: name.clone(), point: info, partitions: partitions.collect() };
-    if !dry_run {
+    if dry_run {
+        expect_intact(&bucket, &point.image, &source).await?;
+    } else {
         points::check_writable(tiering)?;
         let status = TopicRestoreStatus {
             name: name.clone(),
@@ -112,6 +115,37 @@ pub async fn restore(tiering: &Arc<Tiering>, request: RestoreTopic) -> Result<ap
         tiering.points.topic_restores.start(Job { name, image: point.image, source }, status)?;
     }
     Ok(plan)
+}
+
+/// Lists each partition's folder, and names the first lost object.
+async fn expect_intact(bucket: &Bucket, image: &MetadataImage, topic: &TopicImage) -> Result<(), TieringError> {
+    let mut checks = stream::iter(0..topic.partitions.len() as i32)
+        .map(|partition| damage_of(bucket, image, TopicIdPartition { topic_id: topic.id, partition }))
+        .buffered(PARALLEL_PARTITIONS);
+    let mut first = None;
+    let mut count = 0;
+    while let Some(damage) = checks.next().await {
+        let damage = damage?;
+        count += damage.len();
+        first = first.or(damage.into_iter().next());
+    }
+    let Some(first) = first else { return Ok(()) };
+    Err(TieringError::Refused(format!(
+        "topic {} lacks {count} of its objects ({first}): put them back, or choose an earlier restore point",
+        topic.name
+    )))
+}
+
+async fn damage_of(
+    bucket: &Bucket,
+    image: &MetadataImage,
+    id: TopicIdPartition,
+) -> Result<Vec<RemoteError>, RemoteError> {
+    let Some(&pointer) = image.remote_pointer(id) else { return Ok(Vec::new()) };
+    match inspect(bucket, id, pointer, Depth::Sizes).await {
+        Err(error @ (RemoteError::Missing { .. } | RemoteError::Damaged { .. })) => Ok(vec![error]),
+        result => result.map(|inspection| inspection.damage),
+    }
 }
 
 /// The point for `at_ms`, or else the newest one that has the topic.

@@ -101,6 +101,14 @@ impl MetadataImage {
         self.topics.tiering.pointers.iter().map(|(id, pointer)| (*id, pointer))
     }
 
+    /// Replaces an existing pointer in the image of a restore point, before it is restored.
+    #[doc(hidden)]
+    pub fn replace_remote_pointer(&mut self, id: TopicIdPartition, pointer: RemotePointer) {
+        if self.remote_pointer(id).is_some() {
+            self.topics.tiering.apply(TieringRecord::Pointer { id, pointer });
+        }
+    }
+
     /// The generation of the objects whose writer has read the partition's pointer in this image.
     #[doc(hidden)]
     pub fn next_generation(&self, id: TopicIdPartition) -> u64 {

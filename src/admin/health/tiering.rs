@@ -63,8 +63,9 @@ pub fn findings(status: &TieringStatus, claim: Option<&BucketClaim>) -> Vec<Heal
         // After a release, the nodes drop their settings one by one.
         return if read_only_cause(status).is_some() { Vec::new() } else { all };
     };
-    let wait = "wait for the download from the bucket; if an object is lost, put it back or restore an earlier \
-                point; the topic configs remote.storage.enable=false remote.log.delete.on.disable=true end the wait, \
+    let wait = "wait for the download from the bucket; if an object is lost, put it back or restore again \
+                with --at or --allow-damage; \
+                the topic configs remote.storage.enable=false remote.log.delete.on.disable=true end the wait, \
                 but discard every record of the whole topic that is not on a disk";
     let rebuilding = of_partitions(status, |node| &node.rebuilding, "leaders that are rebuilding", wait);
     all.extend(rebuilding.map(|finding| HealthCheck { status: Unavailable, ..finding }));

@@ -2,15 +2,17 @@
 //!
 //! | after the step | the bucket | a node in the directory | a repeated command |
 //! |---|---|---|---|
-//! | 1. check the target, the point and its manifests; confirm | is unchanged | is empty | starts over |
-//! | 2. probe the bucket, and stage the metadata log | keeps its owner | refuses to start | starts over |
+//! | 1. check the target, the point and its objects; confirm | is unchanged | is empty | starts over |
+//! | 2. probe the bucket, salvage damaged partitions, and stage the metadata log | keeps its owner | refuses to start | starts over |
 //! | 3. take over | belongs to the new cluster | refuses to start | takes over again |
 //! | 4. complete the directory | the same | is the only voter | is refused |
 //!
-//! A rehearsal skips the probe and step 3. A sweep stores its floor in the owner before it deletes,
-//! and step 3 replaces only an owner that keeps the point, so the point's objects stay.
+//! A rehearsal skips the probe, the salvage and step 3. A sweep stores its floor in the owner
+//! before it deletes, and step 3 replaces only an owner that keeps the points in use, so their
+//! objects stay.
 
 use super::RestoreArguments;
+use super::damage::DamageCheck;
 use super::report::RestoreReport;
 use crate::exit::WrongUsage;
 use crate::output::{counted, joined, say};
@@ -28,7 +30,7 @@ use rookery_remote::{Bucket, RemoteError, probe};
 use rookery_storage::backup::{self, ClusterSeed, RestoredNode};
 use serde_json::json;
 use std::path::PathBuf;
-use std::sync::Once;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 /// Any of these shows that the settings determine the node's peer address.
@@ -73,7 +75,14 @@ pub async fn restore(arguments: &RestoreArguments, url: &str) -> Result<()> {
         brokers: arguments.brokers.iter().copied().map(NodeId).collect(),
         newest: None,
     };
-    let report = RestoreReport::new(&bucket, &name, &point, restore.needed_brokers(&point.image)).await?;
+    let check = DamageCheck { bucket: &bucket, image: &point.image, allows_damage: arguments.allow_damage };
+    let mut damaged = check.run().await?;
+    let earlier = &names[..names.partition_point(|other| *other < name)];
+    let oldest_used = check.use_earlier_manifests(&mut damaged, &keys, earlier).await?.unwrap_or(name);
+    if arguments.read_only && !damaged.is_empty() {
+        say("warning: a rehearsal cannot skip lost offsets, so a partition that lacks objects may serve nothing");
+    }
+    let mut report = RestoreReport::new(&name, &point, restore.needed_brokers(&point.image), damaged);
     let is_intact = if arguments.allow_damage { Ok(()) } else { report.expect_intact() };
     let Some(voter) = voter else {
         return is_intact.and(arguments.output.show(&report, || report.describe()));
@@ -88,16 +97,20 @@ pub async fn restore(arguments: &RestoreArguments, url: &str) -> Result<()> {
             Err(error) => say(format_args!("warning: cannot read the newest restore point: {error}")),
         }
     }
+    let mut image = point.image;
     if !arguments.read_only {
         arguments.confirm.ask_for_name(takeover_effects(&owner, &newest), "take over")?;
         probe::read_write(&bucket).await?;
+        for partition in &mut report.damaged {
+            partition.salvage(&bucket, Arc::make_mut(&mut image)).await?;
+        }
     }
     let cluster_id = ClusterId::random();
     let node = RestoredNode { node_id: voter.node_id, cluster_id };
-    let seed = ClusterSeed { node, peer: voter.peer.clone(), image: point.image, restore };
+    let seed = ClusterSeed { node, peer: voter.peer.clone(), image, restore };
     let complete = backup::stage_seed(&voter.data_dir, seed)?;
     if !arguments.read_only {
-        take_over(&bucket, &keys, &owner, &name, cluster_id).await?;
+        take_over(&bucket, &keys, &owner, &oldest_used, cluster_id).await?;
     }
     complete().context("the restore is unfinished, so run it again")?;
 

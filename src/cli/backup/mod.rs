@@ -1,6 +1,7 @@
 //! `rookery backup` and `rookery restore`. Only the restore of a topic uses a node's API.
 
 mod bucket;
+mod damage;
 mod origin;
 mod report;
 mod topic;
@@ -110,7 +111,7 @@ pub struct RestoreArguments {
     /// With a URL: place the replicas on these brokers, with lower replication factors if needed
     #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
     brokers: Vec<i32>,
-    /// With a URL: continue although some partitions will be unreadable
+    /// With a URL: give up the records of missing and damaged objects, and serve the rest
     #[arg(long)]
     allow_damage: bool,
     /// Restore this topic from the bucket into the running cluster

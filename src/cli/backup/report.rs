@@ -1,21 +1,16 @@
-//! What a restore from the bucket yields, and whether the manifests of its point can be read.
+//! What a restore from the bucket yields.
 
+use super::damage::DamagedPartition;
 use crate::confirm::abridged;
-use crate::output::{counted, progress, row, table};
+use crate::output::{counted, row, table};
 use crate::tiering::time_and_age;
 use anyhow::{Result, ensure};
-use futures_util::{StreamExt, stream};
 use indicatif::BinaryBytes;
 use rookery_raft::ids::NodeId;
-use rookery_raft::image::MetadataImage;
-use rookery_remote::manifest::Manifest;
 use rookery_remote::plan::{RestorePlan, plan};
 use rookery_remote::point::{PointName, RestorePoint};
-use rookery_remote::{Bucket, RemoteError};
 use serde::Serialize;
 use std::collections::BTreeSet;
-
-const PARALLEL_READS: usize = 64;
 
 #[derive(Serialize)]
 pub struct RestoreReport {
@@ -25,36 +20,25 @@ pub struct RestoreReport {
     pub brokers: BTreeSet<NodeId>,
     #[serde(flatten)]
     plan: RestorePlan,
-    damaged: Vec<DamagedManifest>,
-}
-
-#[derive(Serialize, PartialEq, Eq, PartialOrd, Ord)]
-struct DamagedManifest {
-    topic: String,
-    partition: i32,
-    cause: String,
+    pub damaged: Vec<DamagedPartition>,
 }
 
 impl RestoreReport {
-    pub async fn new(
-        bucket: &Bucket,
+    pub fn new(
         name: &PointName,
         point: &RestorePoint,
         brokers: BTreeSet<NodeId>,
-    ) -> Result<Self> {
-        Ok(Self {
-            point: name.to_string(),
-            source_cluster_id: name.cluster_id.to_string(),
-            brokers,
-            plan: plan(point),
-            damaged: check_manifests(bucket, &point.image).await?,
-        })
+        damaged: Vec<DamagedPartition>,
+    ) -> Self {
+        let source_cluster_id = name.cluster_id.to_string();
+        Self { point: name.to_string(), source_cluster_id, brokers, plan: plan(point), damaged }
     }
 
     pub fn expect_intact(&self) -> Result<()> {
         ensure!(
             self.damaged.is_empty(),
-            "{} cannot be read: choose an earlier point with --at, or restore the others with --allow-damage",
+            "{} cannot be read in full: put the objects back, choose an earlier point with --at, or accept the loss \
+             with --allow-damage",
             counted(self.damaged.len(), "partition")
         );
         Ok(())
@@ -108,30 +92,7 @@ impl RestoreReport {
             let partitions = counted(plan.stale_coordinators.len(), "partition");
             lines.push(format!("the groups in {partitions} of __consumer_offsets have older offsets, or none"));
         }
-        lines.extend(abridged(self.damaged.iter().map(|it| format!("{}-{}: {}", it.topic, it.partition, it.cause))));
+        lines.extend(abridged(self.damaged.iter().map(DamagedPartition::describe)));
         lines
     }
-}
-
-async fn check_manifests(bucket: &Bucket, image: &MetadataImage) -> Result<Vec<DamagedManifest>> {
-    let bar = progress(image.remote_pointers().count() as u64, "manifests".to_owned());
-    let reads = image
-        .remote_pointers()
-        .map(|(id, pointer)| async move { (id, Manifest::read(bucket, id, pointer.manifest).await) });
-    let mut reads = stream::iter(reads).buffer_unordered(PARALLEL_READS);
-    let mut damaged = Vec::new();
-    while let Some((id, read)) = reads.next().await {
-        bar.inc(1);
-        match read {
-            Ok(_) => {}
-            Err(error @ (RemoteError::Missing { .. } | RemoteError::Damaged { .. })) => {
-                let topic = image.topics.by_id(id.topic_id).map(|topic| topic.name.to_string()).unwrap_or_default();
-                damaged.push(DamagedManifest { topic, partition: id.partition, cause: error.to_string() });
-            }
-            Err(error) => return Err(error.into()),
-        }
-    }
-    bar.finish_and_clear();
-    damaged.sort_unstable();
-    Ok(damaged)
 }

@@ -255,6 +255,80 @@ fn a_takeover_or_a_restore_replaces_a_damaged_owner_object() {
     assert_eq!(cluster.consume("orders"), expected(20));
 }
 
+/// Flushes, and returns the one new file with this extension.
+fn flushed_file(bucket: &TestBucket, cluster: &Cluster, extension: &str) -> PathBuf {
+    let before = files(&bucket.path());
+    flush(cluster);
+    let is_new = |file: &PathBuf| file.extension().is_some_and(|it| it == extension) && !before.contains(file);
+    files(&bucket.path()).into_iter().find(is_new).unwrap()
+}
+
+#[test]
+fn a_dry_run_names_lost_objects_and_a_restore_that_allows_them_serves_the_rest() {
+    let bucket = TestBucket::new(&[]);
+    let original = bucket.start(1);
+    let mut topics = Vec::new();
+    let mut lost = Vec::new();
+    for policy in ["delete", "compact"] {
+        for (extension, offset) in [("segment", 0), ("segment", 1), ("segment", 2), ("manifest", 2)] {
+            let topic = format!("{policy}-{extension}-{offset}");
+            let configs = format!("--config remote.storage.enable=true --config cleanup.policy={policy}");
+            run(&original, &format!("topic create {topic} --partitions 1 {configs}"));
+            for value in 0..3 {
+                original.rookery(&["produce", &topic, "--key-separator", "="], &format!("{value}={value}\n"));
+                let file = flushed_file(&bucket, &original, extension);
+                lost.extend((value == offset).then_some(file));
+            }
+            topics.push((topic, offset));
+        }
+    }
+    lost.iter().for_each(|file| fs::remove_file(file).unwrap());
+    let refusal = exits(1, &original, "restore --topic delete-segment-0 --as copy --dry-run");
+    assert_contains(&refusal, &[lost[0].file_name().unwrap().to_str().unwrap()]);
+    drop(original);
+    assert_contains(&restore(&bucket, "--dry-run", 1), &["8 partitions cannot be read"]);
+    assert_contains(&restore(&bucket, "--dry-run --allow-damage", 0), &["offsets 1 to 1 are lost"]);
+
+    let cluster = restored(&bucket, 1, "--allow-damage");
+    for (topic, offset) in topics {
+        let mut left: Vec<_> = (0..3).filter(|value| *value != offset).map(|value| value.to_string()).collect();
+        assert_eq!(cluster.consume(&topic), left, "{topic}");
+        cluster.rookery(&["produce", &topic, "--key-separator", "="], "3=3\n");
+        left.push("3".to_owned());
+        assert_eq!(cluster.consume(&topic), left, "{topic}");
+    }
+    cluster.until("a restore point", || attempt(&cluster, "tiering flush").status.success().then_some(()));
+    let plan: Value = serde_json::from_str(&restore(&bucket, "--dry-run --output json", 0)).unwrap();
+    assert!(plan["topics"].as_array().unwrap().iter().all(|topic| topic["partitions"][0]["end"] == 4), "{plan}");
+}
+
+#[test]
+fn transactions_keep_their_outcomes_although_their_markers_are_lost() {
+    let bucket = TestBucket::new(&["remote.storage.segment.bytes=1024"]);
+    let original = bucket.start(1);
+    run(&original, "topic create t --partitions 1 --config remote.storage.enable=false");
+    // Each record fills a segment, so each marker has its own.
+    let values = ["a", "b", "c", "d"].map(|letter| letter.repeat(1024));
+    let mut producer = Producer::init(&original, "p");
+    for pair in values.chunks(2) {
+        producer.produce("t", &pair[0]).abort();
+        producer.produce("t", &pair[1]).commit();
+    }
+    await_text(&original, "consume t --from-beginning --exit-at-end", &values[3]);
+    // A compacted log is downloaded, and derives the outcomes from the markers alone.
+    let compacted = "cleanup.policy=compact min.compaction.lag.ms=3600000";
+    run(&original, &format!("config set topic t {compacted} --yes"));
+    run(&original, "config set topic t remote.storage.enable=true");
+    flush(&original);
+    drop(original);
+    let mut markers = contents(&bucket.path());
+    markers.retain(|(content, file)| content.len() < 1024 && file.extension().is_some_and(|it| it == "segment"));
+    assert_eq!(markers.len(), 4);
+    markers.iter().for_each(|(_, file)| fs::remove_file(file).unwrap());
+
+    assert_eq!(restored(&bucket, 1, "--allow-damage").consume("t"), [values[1].as_str(), values[3].as_str()]);
+}
+
 #[test]
 fn an_offline_restore_ignores_the_variables_of_clients() {
     let bucket = TestBucket::new(&[]);
@@ -376,9 +450,11 @@ fn a_compacted_topic_that_lacks_a_segment_waits_until_it_returns_or_the_loss_is_
     }
     drop(original);
     let saved = fs::read(&lost[0]).unwrap();
+    let cluster = Cluster::planned(&[Role::Both]);
+    restore(&bucket, &node_flags(&cluster, 0), 0);
     lost.iter().for_each(|file| fs::remove_file(file).unwrap());
 
-    let cluster = restored(&bucket, 1, "");
+    let cluster = bucket.start_planned(cluster);
     await_node(&cluster, 0, "both downloads fail", |node| node.rebuilding.count == 2 && node.damaged.count == 2);
     fs::write(&lost[0], saved).unwrap();
     await_node(&cluster, 0, "one download ends", |node| node.rebuilding.count == 1);
