@@ -65,6 +65,11 @@ impl LogCheckpoint {
         OffsetAndEpoch { offset: self.end_offset, epoch }
     }
 
+    /// Compaction of the batches has relied on the records below this offset.
+    pub fn compaction_basis(&self) -> i64 {
+        self.compaction.basis_offset
+    }
+
     /// The leader epochs below the end.
     pub fn epochs(&self) -> &LeaderEpochCache {
         &self.epochs

@@ -50,32 +50,6 @@ impl Manifest {
         Ok(Self { partition, root })
     }
 
-    /// The manifest of the highest generation in the partition's folder that `fits`, is intact, and
-    /// names only objects that exist. It may never have been committed.
-    pub async fn newest(
-        bucket: &Bucket,
-        partition: TopicIdPartition,
-        fits: impl Fn(&RemotePointer) -> bool,
-    ) -> Result<Option<(RemotePointer, Self)>, RemoteError> {
-        let mut roots = BTreeSet::new();
-        let mut others = BTreeSet::new();
-        for listed in bucket.list(&keys::folder(partition)).await? {
-            match keys::parse_object(&listed.key) {
-                Some((id, ObjectKind::Manifest)) => roots.insert(id),
-                Some((id, _)) => others.insert(id),
-                None => continue,
-            };
-        }
-        while let Some(id) = roots.pop_last() {
-            let Some(manifest) = if_intact(Self::read(bucket, partition, id).await)? else { continue };
-            let pointer = manifest.pointer(id);
-            if fits(&pointer) && if_intact(manifest.objects(bucket).await)?.is_some_and(|ids| ids.is_subset(&others)) {
-                return Ok(Some((pointer, manifest)));
-            }
-        }
-        Ok(None)
-    }
-
     /// The offset after the last uploaded one.
     pub fn end(&self) -> i64 {
         self.root.end
@@ -126,6 +100,34 @@ impl Manifest {
         let later = self.recent().iter().rev().position(|recent| recent.start == entry.start);
         let later = later.filter(|_| entry.end >= self.root.end).ok_or_else(|| self.misfit(&entry))?;
         self.root.entries.truncate(self.root.entries.len() - later - 1);
+        self.push(entry);
+        Ok(())
+    }
+
+    /// Drops the segments from `end` on, and returns the one with the offset before it. That is
+    /// then the last, and may extend further. An error changes nothing.
+    pub async fn truncate(&mut self, bucket: &Bucket, end: i64) -> Result<SegmentEntry, RemoteError> {
+        let mut entries = self.root.entries.clone();
+        loop {
+            entries.retain(|entry| entry.start < end);
+            let last = entries.pop().filter(|last| last.end >= end);
+            let last = last.ok_or_else(|| not_covered(self.partition, end - 1))?;
+            if !last.is_page() {
+                self.root.entries = entries;
+                self.push(last);
+                return Ok(last);
+            }
+            entries.extend(read_page(bucket, self.partition, last).await?);
+        }
+    }
+
+    /// Replaces the last segment by one with its first batches.
+    pub fn shorten_last(&mut self, entry: SegmentEntry) -> Result<(), RemoteError> {
+        let fits = |last: &SegmentEntry| last.start == entry.start && entry.end <= last.end;
+        if entry.end <= self.root.log_start || !self.recent().last().is_some_and(fits) {
+            return Err(self.misfit(&entry));
+        }
+        self.root.entries.pop();
         self.push(entry);
         Ok(())
     }
@@ -230,7 +232,7 @@ impl Manifest {
         Some(1 + runs.position(|run| run.iter().all(|entry| entry.level == run[0].level))?)
     }
 
-    /// Replaces the last segments of at most generation `swept` by copies of `generation`.
+    /// Replaces the last segments that `may_be_swept` by copies of `generation`.
     ///
     /// Only those can be missing from a later manifest, which may have merged them or uploaded
     /// their offsets again. They are the [`recent`](Self::recent) ones, and those that this
@@ -239,7 +241,7 @@ impl Manifest {
         &mut self,
         bucket: &Bucket,
         written: u64,
-        swept: u64,
+        may_be_swept: impl Fn(&ObjectId) -> bool,
         generation: u64,
     ) -> Result<(), RemoteError> {
         let entries = &mut self.root.entries;
@@ -250,7 +252,7 @@ impl Manifest {
         let tail = entries.rsplit_mut(|entry| entry.is_page()).next().unwrap_or_default();
         for chunk in tail.chunks_mut(PARALLEL_REQUESTS) {
             let mut requests = Vec::new();
-            for entry in chunk.iter_mut().filter(|entry| entry.id.generation <= swept) {
+            for entry in chunk.iter_mut().filter(|entry| may_be_swept(&entry.id)) {
                 let from = entry.key(self.partition);
                 entry.id = ObjectId { generation, unique: bucket.unique() };
                 let to = entry.key(self.partition);

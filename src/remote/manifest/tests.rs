@@ -60,6 +60,13 @@ async fn the_root_stays_small_through_appends_and_trims() {
     {
         assert_eq!(manifest.retention_start(&bucket, time, excess).await.unwrap(), start);
     }
+    for count in [1, 129, 5000, COUNT] {
+        let mut prefix = manifest.clone();
+        assert_eq!(prefix.truncate(&bucket, count * 10 - 5).await.unwrap(), entry(count - 1));
+        let pointer = prefix.write(&bucket, 3).await.unwrap();
+        let stored = Manifest::read(&bucket, PARTITION, pointer.manifest).await.unwrap();
+        assert!(stored.segments(&bucket).await.unwrap().into_iter().eq((0..count).map(entry)));
+    }
     for first in [0, 1, 200, 17_000, COUNT - 1, COUNT] {
         manifest.trim(&bucket, first * 10 + 5).await.unwrap();
         let pointer = manifest.write(&bucket, 3).await.unwrap();
@@ -71,20 +78,17 @@ async fn the_root_stays_small_through_appends_and_trims() {
 }
 
 #[tokio::test]
-async fn the_newest_complete_manifest_is_found_and_its_copy_is_readable() {
+async fn the_copy_of_a_manifest_is_readable() {
     let faults = FaultyBucket::new(1);
     let bucket = faults.bucket();
     let mut manifest = Manifest::new(PARTITION, 0);
-    for n in 0..12 {
+    for n in 0..10 {
         let entry = segment::write(&bucket, PARTITION, n as u64, range(n..n + 1, 1), Vec::new()).await.unwrap();
         manifest.append(entry).unwrap();
-        manifest.write(&bucket, n as u64).await.unwrap();
     }
-    faults.remove(&manifest.recent()[11].key(PARTITION)).await;
-    let (pointer, found) = Manifest::newest(&bucket, PARTITION, |pointer| pointer.end != 11).await.unwrap().unwrap();
-    assert_eq!(pointer.end, 10);
+    let pointer = manifest.write(&bucket, 10).await.unwrap();
     let target = TopicIdPartition { partition: 1, ..PARTITION };
-    let copied = found.copy_to(&bucket, target, 50).await.unwrap();
+    let copied = manifest.copy_to(&bucket, target, 50).await.unwrap();
     assert_eq!(RemotePointer { manifest: pointer.manifest, ..copied }, pointer);
     let copy = Manifest::read(&bucket, target, copied.manifest).await.unwrap();
     assert!(copy.objects(&bucket).await.unwrap().iter().all(|id| id.generation == 50));

@@ -181,6 +181,7 @@ impl Partition {
         if !self.can_skip(end.offset, pointer) {
             return Ok(());
         }
+        // Evidence: the log matches its leader and ends below the pointer (invariant 2 above).
         let size = role.log.size_bytes();
         self.remove_if_permitted(&role, end, None, || role.log.restart_at(offsets.log_start, checkpoint, end))?;
         self.context.note_deleted(size);
@@ -224,6 +225,10 @@ impl Partition {
 }
 
 /// Whether the bucket's last record is part of this log's history, and so are all before it.
+///
+/// Evidence: within one history of the metadata, an offset and a leader epoch identify a record
+/// (invariants 5 and 14). A pointer names only what a leader of that history has uploaded, or has
+/// compared in `tiering/upload/adopt.rs`.
 pub(super) fn has_remote_end(log: &PartitionLog, pointer: &RemotePointer) -> bool {
     log.offsets().log_end >= pointer.end && log.epoch_of(pointer.end - 1) == Some(pointer.last_epoch)
 }

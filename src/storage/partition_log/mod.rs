@@ -74,6 +74,7 @@ mod damage;
 mod damage_tests;
 mod divergence;
 mod export;
+mod export_prefix;
 mod failed;
 #[doc(hidden)]
 pub mod log_start;

@@ -3,7 +3,7 @@
 //! | damage | repair |
 //! |---|---|
 //! | the manifest, while the whole log is on the disk | upload the whole log again |
-//! | the manifest otherwise, or a hole below the local start | continue the newest manifest that fits |
+//! | the manifest otherwise, or a hole below the local start | adopt this log's records from another manifest |
 //! | the last checkpoint | upload its segment again, or else take the producers from the log |
 //! | a manifest page | none; retention waits until all of the page has expired |
 //! | the input of a merge | none; uploads continue without the merge |
@@ -12,12 +12,13 @@
 //!
 //! 1. The new pointer's log start and end are at least those of the old one.
 //! 2. It ends at or above the cleaner's basis, so the bucket lacks no tombstone that was applied.
-//! 3. The log start rises in the log before it does in the pointer.
+//! 3. The log start rises in the log before it does in the pointer, except in an adoption.
 //! 4. Retention stops at the local start. From there on, the replica's own retention applies.
 //! 5. The new pointer names no object that a running sweep may delete: each is named by the old
 //!    pointer too, or has a higher generation. So an adopted manifest gets copies of its last
 //!    segments. Without an old pointer, only a topic that was switched off can have been swept.
 
+use super::adopt::Adoption;
 use super::merge::{self, Candidate};
 use super::schedule::Plan;
 use super::survey::{SIZE_ERROR, Survey};
@@ -104,29 +105,16 @@ impl Attempt<'_> {
         &self.transfer.bucket
     }
 
-    /// The newest manifest in the folder that the local log continues.
+    /// A manifest with the records below the local start.
     async fn adopt(&mut self) -> Result<Manifest, TieringError> {
-        let Survey { log_start, local_start, log_end, .. } = self.survey;
-        let log = self.log.clone();
-        let fits = move |found: &RemotePointer| {
-            (local_start..=log_end).contains(&found.end) && log.epoch_of(found.end - 1) == Some(found.last_epoch)
-        };
-        let Some((found, mut manifest)) = Manifest::newest(self.bucket(), self.id(), fits).await? else {
-            return Err(TieringError::Unavailable(format!(
-                "no intact manifest in the bucket has the offsets from {log_start} to {local_start}; put the objects \
-                 back, or delete the records before offset {local_start}"
-            )));
-        };
+        let adoption = Adoption::begin(self.transfer, self.log, self.survey).await?;
+        let choice = adoption.choose(self.survey.local_start).await?;
         // Before the copies, which every retry would make again.
-        self.required_end(found.end.max(log_start))?;
-        tracing::warn!(partition = %self.id(), end = found.end, "continuing the newest intact manifest in the bucket");
-        self.survey.generation = self.survey.generation.max(found.manifest.generation.saturating_add(1));
-        if let Some(old) = self.survey.pointer {
-            manifest.trim(self.bucket(), log_start).await?;
-            let (written, swept) = (found.manifest.generation, old.manifest.generation);
-            manifest.copy_tail(self.bucket(), written, swept, self.survey.generation).await?;
-        }
-        Ok(manifest)
+        self.required_end(choice.end)?;
+        self.leadership.check()?;
+        self.survey.generation = adoption.generation();
+        self.survey.log_start = choice.log_start;
+        adoption.apply(choice).await
     }
 
     /// Applies the log start, and retention if `retains`. Returns the damage that prevented that.
@@ -142,6 +130,8 @@ impl Attempt<'_> {
             let start = manifest.retention_start(self.bucket(), before_ms, excess).await;
             result = match start.map(|start| start.min(survey.local_start)) {
                 Ok(start) if start > survey.log_start => {
+                    // Evidence: whole segments exceed the topic's retention, which `expire` reads
+                    // again.
                     let leadership = self.leadership.clone();
                     on_disk(move || leadership.expire(start, &survey)).await??;
                     self.survey.log_start = start;
@@ -269,7 +259,7 @@ impl Attempt<'_> {
 }
 
 /// `None` if the object is missing or damaged, which no retry changes.
-fn intact<T>(result: Result<T, RemoteError>) -> Result<Option<T>, RemoteError> {
+pub(super) fn intact<T>(result: Result<T, RemoteError>) -> Result<Option<T>, RemoteError> {
     match result {
         Err(RemoteError::Missing { .. } | RemoteError::Damaged { .. }) => Ok(None),
         result => result.map(Some),

@@ -5,6 +5,8 @@
 //! | `survey` | reads a partition's offsets, sizes and configs |
 //! | `schedule` | decides whether it is due, without a request to the bucket |
 //! | `attempt` | writes the objects of its next pointer |
+//! | `adopt`, `lineage` | find the log's own records in the bucket after a rollback |
+//! | `rebuilding` | does that for a replica that cannot lead without them |
 //! | `transfer` | copies batches from the disk to the bucket, within the node's limits |
 //! | `merge` | selects small segments to merge |
 //! | `commit` | sends pointers to the controller in batches |
@@ -21,9 +23,12 @@
 //! 3. **A partition that waits to retry holds no slot**, and no memory except that of a write
 //!    which hangs in the kernel.
 
+mod adopt;
 mod attempt;
 mod commit;
+mod lineage;
 mod merge;
+mod rebuilding;
 mod schedule;
 mod survey;
 #[cfg(test)]
@@ -36,7 +41,7 @@ use crate::rpc::FlushTarget;
 use crate::service::Tiering;
 use attempt::{Attempt, Leadership};
 use commit::Committer;
-use futures_util::future::join4;
+use futures_util::future::{join, join4};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use rookery_api::{BucketState, TieredPartition, TieringUsage};
@@ -121,7 +126,7 @@ impl Uploader {
                 let _ = timeout(pause, self.scan_now.notified()).await;
             }
         };
-        let committing = self.committer.run(&self.tiering, &self.replicas);
+        let committing = join(self.committer.run(&self.tiering, &self.replicas), rebuilding::run(self));
         join4(scanning, committing, self.work(&self.small, SMALL_SLOTS), self.work(&self.large, LARGE_SLOTS)).await;
     }
 

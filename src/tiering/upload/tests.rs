@@ -1,5 +1,7 @@
 //! The schedule on its own, and attempts on a real log with an in-memory bucket.
 
+mod rollback;
+
 use super::attempt::{Attempt, Leadership};
 use super::schedule::{Limits, Plan, SEGMENTS_MAX, Schedule};
 use super::survey::{RetentionLimits, SIZE_ERROR, Survey};

@@ -5,6 +5,7 @@ mod configs;
 mod fixture;
 mod reading;
 mod restore;
+mod rollback;
 mod s3;
 mod upkeep;
 mod wrong_clock;
