@@ -1,7 +1,9 @@
 //! Transactions and the group types of KIP-848 and KIP-1071, as an operator sees them.
 
-use crate::harness::Cluster;
+use crate::backup::{back_up, restore_args, succeed};
+use crate::harness::{Cluster, ask};
 use crate::raw_clients::{Producer, join_consumer_group, join_streams_group};
+use rookery_protocol::ErrorCode;
 use serde_json::{Value, json};
 
 fn start() -> Cluster {
@@ -101,6 +103,34 @@ fn a_hanging_transaction_is_reported_with_the_command_that_ends_it() {
     run(&cluster, command).unwrap();
     assert_eq!(cluster.consume("t"), ["plain"]);
     wait_for_health(&cluster, "healthy");
+}
+
+#[test]
+fn an_open_transaction_commits_after_a_restart_but_takes_no_write_after_a_restore() {
+    let mut cluster = start();
+    for name in ["v1", "v2", "restored"] {
+        Producer::init(&cluster, name).produce("t", name);
+    }
+    cluster.kill(0);
+    cluster.launch_all();
+    Producer::resume(&cluster, "v1").end(4, true);
+    Producer::resume(&cluster, "v2").commit();
+    cluster.until("both commits", || (cluster.consume("t") == ["v1", "v2"]).then_some(()));
+
+    let backup = back_up(&cluster, 0, "backup");
+    cluster.kill(0);
+    cluster.wipe(0);
+    succeed(&restore_args(&backup, &cluster.data_dir(0), &[]));
+    cluster.launch_all();
+    let mut producer = Producer::resume(&cluster, "restored");
+    let error = cluster.until("a leader", || {
+        let response = ask(cluster.nodes[0].kafka, 12, &producer.produce_request("t", "restored"));
+        ErrorCode::from_code(response.responses[0].partition_responses[0].error_code).filter(|it| !it.is_retriable())
+    });
+    assert_eq!(error, ErrorCode::InvalidTxnState);
+    producer.abort();
+    producer.produce("t", "next").commit();
+    cluster.until("the last commit", || (cluster.consume("t") == ["next", "v1", "v2"]).then_some(()));
 }
 
 #[test]

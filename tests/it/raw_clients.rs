@@ -63,16 +63,19 @@ impl<'a> Producer<'a> {
     }
 
     pub fn produce(&mut self, topic: &str, value: &str) -> &mut Self {
+        let request = self.produce_request(topic, value);
+        send(self.cluster, 12, &request, |r| r.responses[0].partition_responses[0].error_code);
+        self.sequence += 1;
+        self
+    }
+
+    pub fn produce_request(&self, topic: &str, value: &str) -> ProduceRequest {
         let mut batch = RecordBatchBuilder::new().producer(self.id, self.epoch, self.sequence).transactional(true);
         batch.push(rookery::client::now_ms(), None, Some(value.as_bytes()), &[]);
         let partition_data =
             vec![PartitionProduceData { index: 0, records: Some(batch.build().unwrap().into_bytes().into()) }];
         let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
-        let request =
-            ProduceRequest { transactional_id: Some(self.name.into()), acks: -1, timeout_ms: 30_000, topic_data };
-        send(self.cluster, 12, &request, |r| r.responses[0].partition_responses[0].error_code);
-        self.sequence += 1;
-        self
+        ProduceRequest { transactional_id: Some(self.name.into()), acks: -1, timeout_ms: 30_000, topic_data }
     }
 
     pub fn send_offset(&mut self, group: &str, topic: &str, committed_offset: i64) -> &mut Self {
@@ -91,21 +94,22 @@ impl<'a> Producer<'a> {
     }
 
     pub fn commit(&mut self) {
-        self.end(true);
+        self.end(5, true);
     }
 
     pub fn abort(&mut self) {
-        self.end(false);
+        self.end(5, false);
     }
 
-    fn end(&mut self, committed: bool) {
+    /// Before version 5, EndTxn keeps the epoch, and this producer cannot continue.
+    pub fn end(&mut self, version: i16, committed: bool) {
         let request = EndTxnRequest {
             transactional_id: self.name.into(),
             producer_id: self.id,
             producer_epoch: self.epoch,
             committed,
         };
-        let response = send(self.cluster, 5, &request, |r| r.error_code);
+        let response = send(self.cluster, version, &request, |r| r.error_code);
         (self.id, self.epoch, self.sequence) = (response.producer_id, response.producer_epoch, 0);
     }
 }

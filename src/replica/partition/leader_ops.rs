@@ -12,6 +12,7 @@ use crate::message::{FetchPartition, FetchedPartition};
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 use rookery_base::planted::planted;
+use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId};
 use rookery_storage::{
@@ -154,7 +155,7 @@ impl Partition {
         if let Some(refusal) = self.refused.refusal_before(first, || self.log()) {
             return Err(refusal.into());
         }
-        let appended = self.try_append(first, records, how, check).inspect(|_| self.meter.received(header.size()));
+        let appended = self.try_append(&header, records, how, check).inspect(|_| self.meter.received(header.size()));
         appended.map_err(|error| error.map(|error| self.certain(first, error))).inspect_err(|error| match error {
             CheckedAppendError::Other(error) => self.refused.note(first, error),
             CheckedAppendError::StaleVerification => self.refused.note(first, &ReplicaError::NotEnoughReplicas),
@@ -178,17 +179,26 @@ impl Partition {
 
     fn try_append(
         &self,
-        first: ProducerBatch,
+        header: &RecordBatchHeader,
         records: LeaderRecords,
         how: AppendRequest,
         check: TransactionCheck,
     ) -> Result<AppendOutcome, CheckedAppendError<ReplicaError>> {
+        let first = ProducerBatch::from(header);
         let now = self.context.clock.now();
         let role = self.role.read();
         self.check_leads(&role, how.leader_epoch, now)?;
         match check {
             TransactionCheck::Marker(_) => check_marker(role.write_mode)?,
             _ => check_append(role.write_mode, how.origin)?,
+        }
+        if header.is_transactional()
+            && matches!(check, TransactionCheck::Data(_))
+            && self.lost_marker(&role, header.producer_id, header.producer_epoch).is_some()
+        {
+            return Err(CheckedAppendError::InvalidTxnState(
+                "the partition may have lost records since this producer's last write; abort the transaction",
+            ));
         }
         if how.origin == AppendOrigin::Client && self.context.disk_space_of(&role.log) != DiskSpace::Ample {
             return Err(ReplicaError::ShortOfSpace.into());

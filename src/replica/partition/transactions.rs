@@ -1,10 +1,23 @@
 //! A leader's part in transactions: markers, verification guards, and the oldest open transaction.
 //!
 //! The rules are in the log: see `storage/verification.rs`.
+//!
+//! # Lost markers
+//!
+//! A log that has lost records may lack the marker of a transaction that is open in it. The
+//! producer's next commit would then commit those records too, even if they were aborted.
+//!
+//! | the open transaction | further writes | a commit marker |
+//! |---|---|---|
+//! | precedes an unclean election, in the same producer epoch | refused | commits |
+//! | precedes one, or an election of a sole replica, in an older producer epoch | refused | aborts |
+//!
+//! A refused producer aborts, which ends the open transaction. A sole replica's rollback can go
+//! unnoticed. One of several may just be deposed, and must not fail its producers.
 
 use super::leader_ops::{AppendOutcome, AppendRequest, RequiredAcks};
 use super::write_mode::{check_append, is_mirrored};
-use super::{Partition, Role};
+use super::{Partition, Role, RoleState};
 use crate::error::ReplicaError;
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
 use rookery_raft::ids::LeaderEpoch;
@@ -13,13 +26,36 @@ use rookery_storage::{
 };
 use std::time::Duration;
 
+/// Why a write must not join its producer's open transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LostMarker {
+    Possible,
+    /// A coordinator begins a transaction only after all markers of the previous one were written.
+    Certain,
+}
+
 impl Partition {
+    /// `epoch` is the producer epoch of the transaction that writes now.
+    pub(super) fn lost_marker(&self, role: &RoleState, producer_id: i64, epoch: i16) -> Option<LostMarker> {
+        let (open_epoch, written_in) = role.log.open_transaction_epochs(producer_id)?;
+        if written_in >= role.leader_epoch || epoch < open_epoch {
+            return None;
+        }
+        let image = self.context.image.load();
+        let is_unclean = image.topics.unclean_epoch(self.id) > Some(written_in);
+        if epoch == open_epoch {
+            return is_unclean.then_some(LostMarker::Possible);
+        }
+        let is_sole = image.partition(self.id).is_some_and(|partition| partition.replicas.len() == 1);
+        (is_unclean || is_sole).then_some(LostMarker::Certain)
+    }
+
     /// Appends a marker in `leader_epoch` (`NONE`: in any), also if the producer has no open
     /// transaction. It is acknowledged by the high watermark. Never blocks on the disk.
     #[doc(hidden)]
     pub fn append_marker(
         &self,
-        marker: TransactionMarker,
+        mut marker: TransactionMarker,
         rules: MarkerRules,
         leader_epoch: LeaderEpoch,
     ) -> Result<AppendOutcome, ReplicaError> {
@@ -29,6 +65,13 @@ impl Partition {
             origin: AppendOrigin::Coordinator,
             leader_epoch,
         };
+        let producer_id = marker.producer_id;
+        let epoch = marker.producer_epoch.saturating_sub(i16::from(rules.bumps_epoch));
+        if marker.committed && self.lost_marker(&self.role.read(), producer_id, epoch) == Some(LostMarker::Certain) {
+            // Evidence: by their producer epoch, none of the open records belongs to this commit.
+            tracing::warn!(partition = %self.id, producer_id, "aborting an earlier transaction whose marker was lost");
+            marker.committed = false;
+        }
         let batch = marker.to_batch(self.context.clock.wall_ms()).into_bytes();
         self.append_checked(batch, how, TransactionCheck::Marker(rules)).map_err(CheckedAppendError::flatten)
     }

@@ -8,7 +8,8 @@ use IsolationLevel::{ReadCommitted, ReadUncommitted};
 use futures_util::FutureExt;
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
 use rookery_protocol::compression::DecompressionLimits;
-use rookery_storage::{MarkerRules, MemoryStore};
+use rookery_raft::record::{FeatureLevel, LeaderRecoveryState, MetadataRecord, PartitionChange};
+use rookery_storage::{CheckedAppendError, MarkerRules, MemoryStore, TransactionCheck};
 
 /// The only replica of `t`. It caches no batches, so reads go to the store.
 struct Leader {
@@ -204,4 +205,38 @@ async fn a_transaction_is_late_five_minutes_after_the_maximum_timeout() {
     leader.manager.heartbeat_answered(leader.clock.now());
     leader.end(1, false).unwrap();
     assert_eq!(measure(), (Duration::ZERO, 0));
+}
+
+#[tokio::test]
+async fn a_transaction_whose_marker_may_be_lost_does_not_join_the_next_one() {
+    use LeaderRecoveryState::{Recovered, Recovering};
+    for (election, producer_epoch, is_refused, is_aborted) in [
+        (Recovered, 0, false, false),
+        (Recovering, 0, true, false),
+        (Recovered, 1, true, true),
+        (Recovering, 1, true, true),
+    ] {
+        let mut leader = Leader::start();
+        let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_7;
+        leader.metadata.tell(&leader.manager, &[MetadataRecord::FeatureLevel { name: name.into(), level }]);
+        leader.write(1, 0);
+        let elected = PartitionChange { leader: Some(ME), recovery_state: Some(election), ..change(1) };
+        leader.metadata.tell(&leader.manager, &[MetadataRecord::PartitionChange(elected)]);
+        let partition = &leader.partition;
+        let write = |epoch, sequence| {
+            let verification = partition.begin_verification(1, epoch).unwrap().map(|guard| guard.verified(0, true));
+            let batch = transactional_batch(1, epoch, sequence);
+            partition.append_checked(batch, acks_of_leader(LeaderEpoch(1)), TransactionCheck::Data(verification))
+        };
+        match write(producer_epoch, i32::from(producer_epoch == 0)) {
+            Ok(_) => assert!(!is_refused, "{election:?} {producer_epoch}"),
+            Err(error) => assert!(is_refused && matches!(error, CheckedAppendError::InvalidTxnState(_)), "{error}"),
+        }
+        let commit = TransactionMarker::new(1, producer_epoch + 1, 0, true);
+        partition.append_marker(commit, MarkerRules { bumps_epoch: true }, LeaderEpoch(1)).unwrap();
+        leader.store.commit();
+        assert_eq!(partition.log().aborted_transactions(0..1).unwrap().len(), usize::from(is_aborted));
+        write(producer_epoch + 1, 0).unwrap();
+        write(producer_epoch + 1, 1).unwrap();
+    }
 }

@@ -59,6 +59,16 @@ impl PartitionLog {
         self.state.lock().producers.oldest_transaction_started_ms()
     }
 
+    /// The producer epoch and the leader epoch of the last write in a producer's open transaction.
+    /// `None` also if the log no longer has that write.
+    #[doc(hidden)]
+    pub fn open_transaction_epochs(&self, producer_id: i64) -> Option<(i16, LeaderEpoch)> {
+        let state = self.state.lock();
+        let entry = state.producers.producers().get(&producer_id)?;
+        let offset = entry.transaction_first_offset?.max(entry.batches.back().map_or(0, |batch| batch.last_offset));
+        Some((entry.epoch, state.epochs.epoch_of(offset)?))
+    }
+
     /// The guard for a producer's next transactional batch, or `None` if its transaction is open
     /// here and needs no verification. The caller leads in `leader_epoch`.
     #[doc(hidden)]
