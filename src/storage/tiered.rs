@@ -101,6 +101,15 @@ impl LogCheckpoint {
         Self { end_offset: lost.end, epochs, compaction: self.compaction, ..Self::default() }
     }
 
+    /// Keeps only the producers that have an open transaction.
+    pub fn forget_idle_producers(&mut self) {
+        let mut open = self.producers.clone();
+        open.take_last_seen(&ProducerState::default());
+        // The first call has also reset the start times of the transactions.
+        open.take_last_seen(&self.producers);
+        self.producers = open;
+    }
+
     /// The stored bytes.
     pub fn encode(&self) -> Bytes {
         let mut out = vec![FORMAT];

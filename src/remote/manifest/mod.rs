@@ -13,8 +13,11 @@
 //! Discard a changed `Manifest` if its pointer is not committed: the sweep may delete its pages.
 
 mod format;
+mod losses;
 #[cfg(test)]
 mod tests;
+
+pub use losses::Confirmed;
 
 use crate::keys::{self, ObjectKind};
 use crate::segment::{PARALLEL_REQUESTS, SegmentEntry};

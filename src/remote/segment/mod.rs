@@ -8,6 +8,9 @@
 //! the last two. The index has the CRC of each batch. So each part is verified without those after
 //! it, and a truncated or swapped object is detected.
 //!
+//! Only the last segment of a manifest needs all producers. The checkpoint of an earlier one may
+//! have only those with an open transaction.
+//!
 //! Batches may have gaps between them, and the first may begin below the range. The functions here
 //! use no cache: their callers account for the memory.
 
@@ -60,6 +63,15 @@ impl SegmentEntry {
     /// The size of the whole segment.
     pub fn object_bytes(&self) -> u64 {
         self.index_range().end + self.checkpoint.bytes
+    }
+
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.checkpoint.bytes
+    }
+
+    /// The text of a health finding.
+    pub fn describe_loss(&self, partition: TopicIdPartition) -> String {
+        format!("offsets {} to {}: object {} is missing or damaged", self.start, self.end - 1, self.key(partition))
     }
 
     pub(crate) fn index_range(&self) -> Range<u64> {
@@ -209,6 +221,26 @@ fn decode_checkpoint(entry: &SegmentEntry, part: &[u8]) -> Result<LogCheckpoint,
     entry.checkpoint.check(part, "checkpoint")?;
     let checkpoint = LogCheckpoint::decode(part).filter(|checkpoint| checkpoint.end().offset == entry.end);
     checkpoint.ok_or_else(|| "the checkpoint is malformed, or has an unsupported version".into())
+}
+
+/// Uploads a copy of a segment whose checkpoint has no idle producers. `None` if that would not
+/// halve the checkpoint.
+pub async fn without_idle_producers(
+    bucket: &Bucket,
+    partition: TopicIdPartition,
+    generation: u64,
+    entry: &SegmentEntry,
+    memory: Vec<Held>,
+) -> Result<Option<SegmentEntry>, RemoteError> {
+    let mut range = read(bucket, partition, entry).await?;
+    let bytes_max = entry.checkpoint.bytes / 2;
+    let shrink = move || {
+        range.checkpoint.forget_idle_producers();
+        Ok((range.checkpoint.encode().len() as u64 <= bytes_max).then_some(range))
+    };
+    let Some(range) = verify(&entry.key(partition), shrink).await? else { return Ok(None) };
+    let copy = write(bucket, partition, generation, range, memory).await?;
+    Ok(Some(SegmentEntry { max_timestamp: entry.max_timestamp, ..copy }))
 }
 
 /// Uploads one segment with the contents of consecutive segments.

@@ -19,7 +19,7 @@
 //!    segments. Without an old pointer, only a topic that was switched off can have been swept.
 
 use super::adopt::Adoption;
-use super::merge::{self, Candidate};
+use super::merge;
 use super::schedule::Plan;
 use super::survey::{SIZE_ERROR, Survey};
 use super::transfer::{Put, Transfer};
@@ -88,7 +88,7 @@ impl Attempt<'_> {
         self.append(&mut manifest, continues).await?;
         drop(pause);
         self.leadership.check()?;
-        if let Err(error) = self.merge(&mut manifest).await {
+        if let Err(error) = merge::rewrite_tail(self.transfer, self.id(), &self.survey, &mut manifest).await {
             tracing::debug!(partition = %self.id(), %error, "failed to merge remote segments");
         }
         self.leadership.check()?;
@@ -242,19 +242,6 @@ impl Attempt<'_> {
     async fn checkpoint_at(&self, manifest: &Manifest, end: i64) -> Result<LogCheckpoint, RemoteError> {
         let entry = manifest.segment_at(self.bucket(), end - 1).await?;
         segment::read_checkpoint(self.bucket(), self.id(), &entry).await
-    }
-
-    async fn merge(&self, manifest: &mut Manifest) -> Result<(), RemoteError> {
-        let recent = manifest.recent();
-        let candidates: Vec<Candidate> = recent
-            .iter()
-            .map(|entry| Candidate { bytes: entry.object_bytes(), max_timestamp: entry.max_timestamp })
-            .collect();
-        let bytes_max = self.transfer.segment_bytes as u64;
-        let Some(start) = merge::run_start(&candidates, bytes_max, self.survey.merge_span_ms) else { return Ok(()) };
-        let mut merged = self.transfer.merge(self.id(), self.survey.generation, &recent[start..]).await?;
-        merged.max_timestamp = recent[start..].iter().map(|entry| entry.max_timestamp).fold(-1, i64::max);
-        manifest.replace_tail(merged)
     }
 }
 

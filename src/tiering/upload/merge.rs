@@ -1,5 +1,17 @@
-//! Selects the newest small segments for a merge. A quiet partition adds one with every flush.
+//! Rewrites the newest segments of a manifest: drops the producers that a later checkpoint repeats,
+//! and merges small segments. A quiet partition adds one with every flush.
 
+use super::survey::Survey;
+use super::transfer::Transfer;
+use rookery_raft::ids::TopicIdPartition;
+use rookery_remote::RemoteError;
+use rookery_remote::manifest::Manifest;
+use rookery_remote::segment::SegmentEntry;
+
+/// A smaller checkpoint costs less than the requests of a rewrite, and waits for a merge.
+const LARGE_CHECKPOINT_BYTES: u64 = 64 << 10;
+/// The most bytes of batches that are rewritten to drop one byte of a checkpoint.
+const REWRITE_RATIO: u64 = 4;
 /// The fewest segments of a merge.
 const RUN_MIN: usize = 8;
 /// A merge yields at least this many times its largest input. So the number of times that a byte is
@@ -7,16 +19,59 @@ const RUN_MIN: usize = 8;
 const GROWTH: u64 = 4;
 
 #[derive(Clone, Copy)]
-pub struct Candidate {
-    pub bytes: u64,
-    pub max_timestamp: i64,
+struct Candidate {
+    bytes: u64,
+    max_timestamp: i64,
+}
+
+/// After an error, the manifest is still valid.
+pub async fn rewrite_tail(
+    transfer: &Transfer,
+    id: TopicIdPartition,
+    survey: &Survey,
+    manifest: &mut Manifest,
+) -> Result<(), RemoteError> {
+    // Evidence: each replacement is made of verified downloads, and the last segment keeps all
+    // producers.
+    let generation = survey.generation;
+    let old_end = survey.pointer.map(|pointer| pointer.end);
+    let end = manifest.end();
+    let mut superseded = manifest.recent().to_vec();
+    superseded.retain(|entry| {
+        entry.end < end
+            && (Some(entry.end) == old_end || entry.id.generation == generation)
+            && has_large_checkpoint(entry)
+    });
+    for entry in superseded {
+        if let Some(copy) = transfer.without_idle_producers(id, generation, &entry).await? {
+            manifest.replace(&transfer.bucket, generation, &entry, vec![copy]).await?;
+        }
+    }
+
+    let recent = manifest.recent();
+    let candidate = |entry: &SegmentEntry| {
+        // The next upload drops this checkpoint, so it must not prevent the merge.
+        let temporary = if entry.end == end && has_large_checkpoint(entry) { entry.checkpoint_bytes() } else { 0 };
+        Candidate { bytes: entry.object_bytes() - temporary, max_timestamp: entry.max_timestamp }
+    };
+    let candidates: Vec<Candidate> = recent.iter().map(candidate).collect();
+    let Some(start) = run_start(&candidates, transfer.segment_bytes as u64, survey.merge_span_ms) else {
+        return Ok(());
+    };
+    let mut merged = transfer.merge(id, generation, &recent[start..]).await?;
+    merged.max_timestamp = recent[start..].iter().map(|entry| entry.max_timestamp).fold(-1, i64::max);
+    manifest.replace_tail(merged)
+}
+
+fn has_large_checkpoint(entry: &SegmentEntry) -> bool {
+    entry.checkpoint_bytes() > LARGE_CHECKPOINT_BYTES.max(entry.bytes / REWRITE_RATIO)
 }
 
 /// The index from which to merge `segments`, if any.
 ///
 /// Retention removes whole segments, so the result spans at most `span_ms`. Only the preceding
 /// segment shows when a segment begins, so the first one is never merged.
-pub fn run_start(segments: &[Candidate], bytes_max: u64, span_ms: i64) -> Option<usize> {
+fn run_start(segments: &[Candidate], bytes_max: u64, span_ms: i64) -> Option<usize> {
     let mut oldest = segments.last()?.max_timestamp;
     let mut newest = oldest;
     let mut total = 0u64;

@@ -133,6 +133,17 @@ impl Transfer {
         })))
     }
 
+    pub async fn without_idle_producers(
+        &self,
+        id: TopicIdPartition,
+        generation: u64,
+        entry: &SegmentEntry,
+    ) -> Result<Option<SegmentEntry>, RemoteError> {
+        let memory = self.reserve(entry.object_bytes() as usize).await;
+        self.charge(entry.bytes as usize);
+        segment::without_idle_producers(&self.bucket, id, generation, entry, memory).await
+    }
+
     pub async fn merge(
         &self,
         id: TopicIdPartition,
