@@ -3085,7 +3085,12 @@ interface Schemas {
     versions: number;
   };
   SubjectVersion: { subject: string; version: number };
-  SweepStatus: { deleted_objects?: Int64; error?: string | null; finished_ms?: Int64 | null };
+  SweepStatus: {
+    deleted_objects?: Int64;
+    error?: string | null;
+    finished_ms?: Int64 | null;
+    stored_bytes?: Int64 | null;
+  };
   TieredPartition: {
     error?: string | null;
     high_watermark?: Int64;

@@ -37,7 +37,7 @@ pub struct TieringNode {
     pub failed_uploads: TieringProblems,
     /// Replicas that serve nothing until they have restarted from the bucket.
     pub rebuilding: TieringProblems,
-    /// Missing or damaged objects that a read has found.
+    /// Missing or damaged objects that a check or a read has found.
     pub damaged: TieringProblems,
     /// Compacted partitions whose cleaner waits for an overdue upload.
     pub paused_compaction: TieringProblems,
@@ -190,6 +190,9 @@ pub struct SweepStatus {
     pub finished_ms: Option<i64>,
     /// Since this node's start.
     pub deleted_objects: u64,
+    /// The size of all objects at the last listing: records, indexes, producer state, restore
+    /// points, and deleted data that those still need.
+    pub stored_bytes: Option<u64>,
     /// Why the last pass failed.
     pub error: Option<String>,
 }

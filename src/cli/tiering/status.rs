@@ -10,6 +10,8 @@ use serde::Serialize;
 
 pub fn of_cluster(status: &TieringStatus) -> String {
     let mut lines = vec![format!("bucket: {}, {} of records", status.url, BinaryBytes(status.usage.remote_bytes))];
+    let stored = status.sweep.as_ref().and_then(|sweep| sweep.stored_bytes);
+    lines.extend(stored.map(|bytes| format!("all objects: {} at the last listing", BinaryBytes(bytes))));
     match &status.points {
         Some(points) => lines.extend(of_points(points)),
         None => lines.push("restore points: unknown, because the active controller did not respond".to_owned()),

@@ -5,6 +5,7 @@
 //! Work that would have to start over uses a [`Bucket::patient`] handle instead.
 //! Dropping a call cancels its request. Callers count the buffers against their own pools.
 
+mod measure;
 #[cfg(test)]
 mod tests;
 

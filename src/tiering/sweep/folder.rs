@@ -37,6 +37,8 @@ impl FolderSweep {
         let folder = keys::folder(self.partition);
         let generation = self.floor_manifest.map_or(self.floor_offset, |id| id.generation);
         let needed = Arc::new(self.named_by(bucket, self.floor_manifest).await?);
+        // Evidence: the floor's manifest was read in full, and every later commit names only its
+        // objects or ones of a higher generation.
         let is_unused = move |id: &ObjectId| id.generation <= generation && !needed.contains(id);
         // A leader has adopted old objects since the floor. Points in between may name more.
         if self.current_manifest != self.floor_manifest
@@ -86,7 +88,7 @@ impl FolderSweep {
     }
 }
 
-fn is_manifest(key: &str) -> bool {
+pub(super) fn is_manifest(key: &str) -> bool {
     matches!(keys::parse_object(key), Some((_, ObjectKind::Manifest)))
 }
 

@@ -2,7 +2,8 @@
 //! deletes records or points from the bucket.
 //!
 //! The *floor* is the oldest point that stays restorable. A pass raises it, deletes the points
-//! below it, and then deletes the objects that were already unused in the floor's image.
+//! below it, and then deletes the objects that were already unused in the floor's image. Leaders
+//! check that the used ones exist (`upload/check.rs`).
 //!
 //! # Invariants
 //!
@@ -11,16 +12,20 @@
 //! 2. **The owner object records a floor before anything is deleted for it.** A takeover either
 //!    makes that write fail or sees the floor, so a pass that continues afterwards does no harm.
 //! 3. **Generations decide which objects are deleted, never their age.** An upload that can still
-//!    be committed has a higher generation than the floor allows.
+//!    be committed has a higher generation than the floor allows. `inventory` covers the
+//!    generations of another history.
 //! 4. **Nothing is deleted during a quorum recovery, or before a restore has loaded its groups.**
 //! 5. **Nothing is deleted while a topic restore copies**, because its point may be the floor.
 
 mod folder;
+mod inventory;
 
 use crate::service::Tiering;
 use crate::{ownership, points};
 use folder::FolderSweep;
+use futures_util::future::join;
 use futures_util::{StreamExt, stream};
+use inventory::Inventory;
 use parking_lot::Mutex;
 use rookery_api::{BucketState, SweepStatus, TopicRestoreState};
 use rookery_base::planted::planted;
@@ -51,18 +56,37 @@ impl Sweep {
     pub(crate) fn status(&self) -> SweepStatus {
         self.0.lock().clone()
     }
+
+    fn count_deleted(&self, objects: u64) {
+        self.0.lock().deleted_objects += objects;
+        metrics::counter!("rookery_remote_deleted_objects_total").increment(objects);
+    }
+}
+
+fn pass_interval(tiering: &Tiering) -> Duration {
+    (tiering.settings.restore_retention / PASSES_PER_RETENTION).clamp(INTERVAL_MIN, INTERVAL_MAX)
+}
+
+/// How often idle folders are listed. A short retention alone must not multiply these requests.
+pub(crate) fn listing_interval(tiering: &Tiering) -> Duration {
+    pass_interval(tiering).max(tiering.settings.upload_interval.min(INTERVAL_MAX))
 }
 
 /// Never returns, and may be dropped at any time.
 pub(crate) async fn run(tiering: &Arc<Tiering>) {
-    let interval = (tiering.settings.restore_retention / PASSES_PER_RETENTION).clamp(INTERVAL_MIN, INTERVAL_MAX);
+    let inventory = Inventory::default();
+    join(run_passes(tiering, &inventory), inventory.run(tiering)).await;
+}
+
+async fn run_passes(tiering: &Arc<Tiering>, inventory: &Inventory) {
+    let interval = pass_interval(tiering);
     let mut swept = SweptFolders::new();
     let mut backoff = FIRST_RETRY;
     loop {
         while !may_delete(tiering) {
             sleep(INTERVAL_MIN).await;
         }
-        let result = pass(tiering, &mut swept).await;
+        let result = pass(tiering, inventory, &mut swept).await;
         if !may_delete(tiering) {
             continue;
         }
@@ -88,10 +112,10 @@ fn may_delete(tiering: &Tiering) -> bool {
 }
 
 /// Continues after a folder fails, and returns the first error.
-async fn pass(tiering: &Arc<Tiering>, swept: &mut SweptFolders) -> Result<(), RemoteError> {
+async fn pass(tiering: &Arc<Tiering>, inventory: &Inventory, swept: &mut SweptFolders) -> Result<(), RemoteError> {
     let Some(floor) = raise_floor(tiering).await? else { return Ok(()) };
     swept.retain(|id, manifest| floor.remote_pointer(*id).is_some_and(|pointer| pointer.manifest == *manifest));
-    let mut result = Ok(());
+    let mut result = inventory.delete_strays(tiering, &floor).await;
     for name in tiering.bucket.folders(keys::TOPICS).await? {
         // If the topic is tiered again, its leaders may yet adopt the old objects.
         if name.parse().is_ok_and(|id| is_unused(&floor, id) && !tiering.image().is_tiered(id)) && may_delete(tiering) {
@@ -204,8 +228,7 @@ async fn sweep_folder(
         deleted: 0,
     };
     let result = folder.run(&tiering.bucket).await;
-    tiering.sweep.0.lock().deleted_objects += folder.deleted;
-    metrics::counter!("rookery_remote_deleted_objects_total").increment(folder.deleted);
+    tiering.sweep.count_deleted(folder.deleted);
     let is_complete = result?;
     Ok(folder.floor_manifest.filter(|_| is_complete).map(|manifest| (partition, manifest)))
 }
