@@ -136,6 +136,7 @@ impl Tiering {
         let node =
             TieringNode { node_id: self.node.0, access: ownership::access(self), requests, ..Default::default() };
         let mut report = NodeReport { node, ..NodeReport::default() };
+        let mut lost = BTreeMap::new();
         if let Ok(broker) = self.broker() {
             broker.uploader.report(|id, partition, pauses_compaction| {
                 add(&mut report.node.usage, partition.usage);
@@ -150,6 +151,14 @@ impl Tiering {
                     report.partitions.push(partition);
                 }
             });
+            let mut held = broker.replicas.held_by_lost_objects();
+            broker.uploader.report_losses(|id, object, cause| {
+                held.remove(&id);
+                lost.insert((id, object), cause);
+            });
+            for (id, cause) in held {
+                note(&mut report.node.damaged, id, Some(format!("{cause}; broker {} keeps its copy", self.node)));
+            }
             for (id, cause) in broker.replicas.rebuilding() {
                 note(&mut report.node.rebuilding, id, cause);
             }
@@ -157,7 +166,10 @@ impl Tiering {
         self.remote.retain_problems(|id| image.remote_pointer(id).copied());
         for problem in self.remote.problems() {
             let cause = format!("offsets {} to {}: {}", problem.offsets.start, problem.offsets.end - 1, problem.error);
-            note(&mut report.node.damaged, problem.partition, Some(cause));
+            lost.insert((problem.partition, problem.object), cause);
+        }
+        for ((id, _), cause) in lost {
+            note(&mut report.node.damaged, id, Some(cause));
         }
         if self.is_controller() {
             let mut points = self.points.status();

@@ -76,7 +76,9 @@ pub fn findings(status: &TieringStatus, claim: Option<&BucketClaim>) -> Vec<Heal
                       is lost, put it back or restore again";
         all.push(HealthCheck { status: Unavailable, ..risk(found, remedy) });
     }
-    let remedy = "put the object back from a version or copy of the bucket, or delete the records up to its end";
+    let remedy = "local retention waits, and a leader with all the records uploads a missing object again; \
+                  otherwise make a broker that keeps them the leader, put the object back from a version or copy \
+                  of the bucket, or delete the records up to its end";
     all.extend(of_partitions(status, |node| &node.damaged, "missing or damaged objects", remedy));
     if claim.rehearsal {
         return all;

@@ -249,7 +249,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_tiering_bucket_failed", Gauge, "", "1 while the bucket is unreachable, denies access or belongs to another cluster"),
     metric("rookery_tiering_bucket_writable", Gauge, "", "1 while this node may write to the bucket; also 0 in a rehearsal and after a release"),
     metric("rookery_tiering_cache_bytes", Gauge, "", "memory held by data that was downloaded from the bucket"),
-    metric("rookery_tiering_damaged_objects", Gauge, "", "missing or damaged objects that this node's reads have found"),
+    metric("rookery_tiering_damaged_objects", Gauge, "", "missing or damaged objects that this node has found"),
     metric("rookery_tiering_failed_uploads", Gauge, "", "led partitions whose last upload failed"),
     metric("rookery_tiering_local_bytes", Gauge, "", "size on disk of the tiered partitions that this broker leads"),
     metric("rookery_tiering_paused_compactions", Gauge, "", "led partitions whose compaction waits for an overdue upload"),

@@ -88,6 +88,7 @@ impl Maintenance {
                 }
             }
         };
+        let retaining = futures_util::future::join(retaining, self.retention.offload.run(&retained));
         let reclaiming: Vec<_> =
             stores.iter().zip(&retained).map(|(store, retained)| self.reclaim(store, retained, lag_period)).collect();
         let reclaiming = futures_util::future::join_all(reclaiming);
@@ -131,7 +132,7 @@ impl Maintenance {
                 }
                 () = &mut checking_lag => return,
                 () = &mut checkpointing => return,
-                () = &mut retaining => return,
+                _ = &mut retaining => return,
                 _ = &mut reclaiming => return,
                 () = &mut moving => return,
                 () = self.reconciler.signals.write_failed.notified() => self.reconciler.check_store(),

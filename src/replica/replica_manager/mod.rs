@@ -16,6 +16,7 @@
 //! | `StoreFailure` | `store_failure.rs` | takes a store's replicas offline when it fails |
 //! | `Maintenance` | `maintenance.rs` | the background task and its timers |
 //! | `Retention` | `retention.rs` | deletes expired data and reclaims space |
+//! | `Offload` | `offload.rs` | deletes the local records that the bucket confirms |
 //! | `Cleaner` | `cleaner/` | schedules log compaction |
 //! | `DivergedLogs` | `diverged.rs`, `leader_epochs.rs` | saves tails before a truncation or deletion; reports held logs |
 //! | `TieredLogs` | `tiered.rs` | rebuilds leaders and restarts followers from the bucket |
@@ -58,6 +59,7 @@ pub(super) mod local_store;
 pub(super) mod log_mover;
 mod logs;
 mod maintenance;
+mod offload;
 mod open_transactions;
 mod placement;
 #[cfg(test)]
@@ -267,6 +269,7 @@ impl ReplicaManager {
             traffic: traffic.clone(),
             producers_expired_ms: Default::default(),
             failed: Default::default(),
+            offload: offload::Offload::new(context.clone(), table.clone()),
             rotation: rotation::Rotation::new().into(),
             topic_configs: config.topic_configs.clone(),
             broker_configs: config.broker_configs.clone(),

@@ -13,6 +13,7 @@
 
 use super::local_store::LocalStore;
 use super::logs::{Logs, has_retention};
+use super::offload::{Offload, Proposal};
 use super::rotation::Rotation;
 use crate::context::ReplicaContext;
 use crate::error::ReplicaError;
@@ -48,6 +49,7 @@ pub(super) struct Retention {
     pub producers_expired_ms: AtomicI64,
     /// The partitions on which the last pass failed.
     pub failed: Mutex<BTreeMap<TopicIdPartition, StallGuard>>,
+    pub offload: Arc<Offload>,
     pub rotation: Mutex<Rotation>,
     pub topic_configs: Arc<TopicConfigs>,
     pub broker_configs: Arc<BrokerConfigs>,
@@ -104,7 +106,7 @@ impl Retention {
                 (partition.id(), result)
             },
         );
-        results.extend(self.advance_local_starts(|partition, config, limit| {
+        results.extend(self.advance_local_starts(false, |partition, config, limit| {
             let TieringConfig { local_retention_ms: ms, local_retention_bytes: bytes, .. } = config;
             // The leader applies equal limits more exactly than the uploader could.
             if retention_of(partition.id().topic_id) == Some((ms, bytes)) && has_local_total_retention(partition) {
@@ -131,16 +133,20 @@ impl Retention {
     /// Deletes the uploaded records from each disk that is short of space. **Blocks.**
     pub fn free_space(&self) {
         let is_short = |partition: &Partition| self.context.disk_space_of(&partition.log()) != DiskSpace::Ample;
-        for (id, result) in self.advance_local_starts(|partition, _, limit| Ok(is_short(partition).then_some(limit))) {
+        for (id, result) in
+            self.advance_local_starts(true, |partition, _, limit| Ok(is_short(partition).then_some(limit)))
+        {
             if let Err(error) = result {
                 self.context.stalls.failed(Work::new(Kind::Storage, "delete the uploaded records of").on(id), error);
             }
         }
     }
 
-    /// `choose` gets the highest local start that is safe, and returns the new one. **Blocks.**
+    /// `choose` gets the highest local start that is safe, and returns the new one. [`Offload`]
+    /// applies it once the bucket has confirmed the records. **Blocks.**
     fn advance_local_starts(
         &self,
+        frees_space: bool,
         choose: impl Fn(&Partition, TieringConfig, i64) -> Result<Option<i64>, StorageError>,
     ) -> Vec<(TopicIdPartition, Result<(), ReplicaError>)> {
         if !self.context.relies_on_bucket() {
@@ -149,16 +155,12 @@ impl Retention {
         let candidates = self.table.tiered(&self.topic_configs).into_iter().filter_map(|(partition, config)| {
             let limit = partition.local_start_limit().filter(|_| !config.compacted)?;
             let start = choose(&partition, config, limit).transpose()?;
-            Some((partition, start))
+            let id = partition.id();
+            let proposed = start
+                .map(|local_start| self.offload.propose(Proposal { partition: id, local_start, config, frees_space }));
+            Some((id, proposed.map_err(ReplicaError::from)))
         });
-        advance_in_groups(
-            candidates,
-            |(partition, start)| Some(partition.log().read_for_log_start(*start.as_ref().ok()?)),
-            |(partition, start), reads| {
-                let result = start.map_err(ReplicaError::from).and_then(|it| partition.advance_local_start(it, reads));
-                (partition.id(), result)
-            },
-        )
+        candidates.collect()
     }
 
     /// Follows a retention pass. Reclaims any amount of space, or else merges tables. **Blocks.**

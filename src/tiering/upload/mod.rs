@@ -8,7 +8,8 @@
 //! | `adopt`, `lineage` | find the log's own records in the bucket after a rollback |
 //! | `rebuilding` | does that for a replica that cannot lead without them |
 //! | `transfer` | copies batches from the disk to the bucket, within the node's limits |
-//! | `merge` | selects small segments to merge |
+//! | `merge` | merges small segments, and drops superseded checkpoints |
+//! | `check`, `repair` | find the objects that the bucket has lost; upload them again |
 //! | `commit` | sends pointers to the controller in batches |
 //!
 //! A partition is idle, then queued, then in one attempt. An attempt is bounded unless it replaces
@@ -25,10 +26,12 @@
 
 mod adopt;
 mod attempt;
+mod check;
 mod commit;
 mod lineage;
 mod merge;
 mod rebuilding;
+mod repair;
 mod schedule;
 mod survey;
 #[cfg(test)]
@@ -40,18 +43,20 @@ use crate::ownership;
 use crate::rpc::FlushTarget;
 use crate::service::Tiering;
 use attempt::{Attempt, Leadership};
+use check::Checks;
 use commit::Committer;
-use futures_util::future::{join, join4};
+use futures_util::future::{join, join5};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
+use repair::Repair;
 use rookery_api::{BucketState, TieredPartition, TieringUsage};
 use rookery_base::stalls::{Kind, StallGuard, Work};
 use rookery_raft::ids::{LeaderEpoch, MetadataOffset, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
-use rookery_raft::tiering::PointerCommit;
+use rookery_raft::tiering::{PointerCommit, RemotePointer};
 use rookery_replica::{ReplicaError, ReplicaManager, TieredLeader};
 use rookery_storage::StorageError;
-use schedule::{Limits, Schedule};
+use schedule::{Limits, Plan, Schedule};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,9 +90,16 @@ struct Led {
     leader_epoch: LeaderEpoch,
     schedule: Schedule,
     survey: Survey,
+    checks: Checks,
     /// Queued, or in an attempt.
     is_busy: bool,
     failure: Option<Box<(String, StallGuard)>>,
+}
+
+/// What an attempt does.
+enum Job {
+    Upload(Plan),
+    Repair(Box<Repair>),
 }
 
 #[derive(Default)]
@@ -127,7 +139,9 @@ impl Uploader {
             }
         };
         let committing = join(self.committer.run(&self.tiering, &self.replicas), rebuilding::run(self));
-        join4(scanning, committing, self.work(&self.small, SMALL_SLOTS), self.work(&self.large, LARGE_SLOTS)).await;
+        let small = self.work(&self.small, SMALL_SLOTS);
+        let large = self.work(&self.large, LARGE_SLOTS);
+        join5(scanning, committing, small, large, self.check_folders()).await;
     }
 
     /// See [`Flush`](crate::rpc::Flush). **Blocks.**
@@ -198,6 +212,7 @@ impl Uploader {
             leader_epoch: leader.leader_epoch,
             schedule: Schedule::new(Instant::now()),
             survey: Survey::default(),
+            checks: Checks::new(),
             is_busy,
             failure: None,
         };
@@ -254,10 +269,14 @@ impl Uploader {
         self.with_led(leader, |led| match survey {
             Err(error) => self.note_failure(id, led, error.to_string()),
             Ok(_) if led.is_busy || !may_write || led.schedule.backs_off(Instant::now()) => {}
-            Ok(survey) => match led.schedule.due(&survey, &self.limits, Instant::now()) {
+            Ok(survey) => match self.due(led, &survey) {
                 None => led.failure = None,
-                Some(plan) => {
-                    let bytes = if plan.replaces { survey.local_bytes } else { survey.ready_bytes };
+                Some(job) => {
+                    let bytes = match job {
+                        Job::Upload(plan) if plan.replaces => survey.local_bytes,
+                        Job::Upload(_) => survey.ready_bytes,
+                        Job::Repair(repair) => repair.bytes(),
+                    };
                     let queue = if bytes + SIZE_ERROR <= SMALL_BYTES as u64 { &self.small } else { &self.large };
                     led.is_busy = true;
                     queue.partitions.lock().push_back(id);
@@ -265,6 +284,22 @@ impl Uploader {
                 }
             },
         });
+    }
+
+    /// Repairs come first. During a quorum recovery, only a lost manifest is replaced.
+    fn due(&self, led: &Led, survey: &Survey) -> Option<Job> {
+        let plan = led.schedule.due(survey, &self.limits, Instant::now());
+        if survey.pointer.is_some_and(|pointer| led.checks.findings.lost_manifest == Some(pointer.manifest)) {
+            return Some(Job::Upload(plan.unwrap_or_default()));
+        }
+        let repair = if led.checks.has_failed_repair {
+            None
+        } else if repair::needs_replacement(&led.checks.findings, survey) {
+            Some(Job::Upload(Plan { replaces: true, ..plan.unwrap_or_default() }))
+        } else {
+            Repair::due(&led.checks.findings, survey).map(|repair| Job::Repair(Box::new(repair)))
+        };
+        repair.filter(|_| !self.image().cluster.history().is_recovering()).or(plan.map(Job::Upload))
     }
 
     /// **Blocks.**
@@ -321,26 +356,50 @@ impl Uploader {
         let surveyed = current.clone();
         let survey = on_disk(move || surveyed.uploader.survey(&surveyed.leader)).await??;
         let leader = &current.leader;
-        let Some(plan) = self.with_led(leader, |led| led.schedule.due(&survey, &self.limits, Instant::now())) else {
-            return Ok(());
+        let plan = match self.with_led(leader, |led| self.due(led, &survey)) {
+            None => return Ok(()),
+            Some(Job::Repair(repair)) => return self.repair(&current, &survey, &repair).await,
+            Some(Job::Upload(plan)) => plan,
         };
+        if plan.replaces {
+            self.with_led(leader, |led| led.checks.begin_repair());
+        }
         let attempt = Attempt { transfer: &self.transfer, leadership: current.clone(), log: &leader.log, survey, plan };
         let written = attempt.run().await?;
         if survey.pointer != Some(written.pointer) {
-            let commit = PointerCommit {
-                partition: id,
-                leader_epoch: leader.leader_epoch,
-                read_at: MetadataOffset(survey.read_at),
-                previous: survey.pointer.map(|pointer| pointer.manifest),
-                pointer: written.pointer,
-            };
-            self.committer.commit(commit).await?;
+            self.commit(leader, &survey, written.pointer).await?;
         }
         self.with_led(leader, |led| {
             led.schedule.succeeded(&survey, plan, &written, began);
             led.failure = None;
+            led.checks.findings.lost_manifest = None;
+            if plan.replaces {
+                led.checks.finish_repair(|_| true);
+            }
         });
         Ok(())
+    }
+
+    async fn repair(&self, current: &CurrentLeader, survey: &Survey, repair: &Repair) -> Result<(), TieringError> {
+        let leader = &current.leader;
+        self.with_led(leader, |led| led.checks.begin_repair());
+        let pointer = repair.run(&self.transfer, current, &leader.log).await.inspect_err(|error| {
+            tracing::warn!(partition = %leader.partition.id(), %error, "failed to repair the remote log");
+        })?;
+        self.commit(leader, survey, pointer).await?;
+        self.with_led(leader, |led| led.checks.finish_repair(|entry| repair.lost.contains(entry)));
+        Ok(())
+    }
+
+    async fn commit(&self, leader: &TieredLeader, survey: &Survey, pointer: RemotePointer) -> Result<(), TieringError> {
+        let commit = PointerCommit {
+            partition: leader.partition.id(),
+            leader_epoch: leader.leader_epoch,
+            read_at: MetadataOffset(survey.read_at),
+            previous: survey.pointer.map(|pointer| pointer.manifest),
+            pointer,
+        };
+        self.committer.commit(commit).await
     }
 }
 

@@ -3,6 +3,8 @@
 mod rollback;
 
 use super::attempt::{Attempt, Leadership};
+use super::check::Findings;
+use super::repair::Repair;
 use super::schedule::{Limits, Plan, SEGMENTS_MAX, Schedule};
 use super::survey::{RetentionLimits, SIZE_ERROR, Survey};
 use super::transfer::Transfer;
@@ -22,6 +24,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const NOW_MS: i64 = 10_000;
+const APPEND: LeaderAppend = LeaderAppend {
+    leader_epoch: LeaderEpoch(0),
+    timestamp_type: TimestampType::CreateTime,
+    origin: AppendOrigin::Client,
+    now_ms: NOW_MS,
+};
 
 fn by_time(ms: u64) -> RetentionLimits {
     RetentionLimits { ms: Some(ms), bytes: None }
@@ -109,14 +117,8 @@ impl Fixture {
     }
 
     fn append(&self, timestamps: &[i64]) {
-        let how = LeaderAppend {
-            leader_epoch: LeaderEpoch(0),
-            timestamp_type: TimestampType::CreateTime,
-            origin: AppendOrigin::Client,
-            now_ms: NOW_MS,
-        };
         for timestamp in timestamps {
-            self.log.append_as_leader(batch(&[*timestamp]), how).unwrap();
+            self.log.append_as_leader(batch(&[*timestamp]), APPEND).unwrap();
         }
         self.store.commit();
     }
@@ -139,6 +141,23 @@ impl Fixture {
         let plan = Plan { segments: SEGMENTS_MAX, ..Plan::default() };
         let written = Attempt { transfer: &self.transfer, leadership, log: &self.log, survey, plan }.run().await?;
         Ok(*self.pointer.insert(written.pointer))
+    }
+
+    /// Checks the folder and repairs it, until nothing is due. Returns the last findings.
+    async fn repair(&mut self) -> Findings {
+        for _ in 0..10 {
+            let findings = Findings::collect(&self.transfer.bucket, P, || self.pointer).await.unwrap();
+            let survey = Survey {
+                pointer: self.pointer,
+                log_start: self.log.offsets().log_start,
+                local_start: self.log.local_start(),
+                ready_end: self.log.offsets().log_end,
+                ..Survey::default()
+            };
+            let Some(repair) = Repair::due(&findings, &survey) else { return findings };
+            self.pointer = Some(repair.run(&self.transfer, &AlwaysLeader(self.log.clone()), &self.log).await.unwrap());
+        }
+        panic!("the repairs do not end");
     }
 
     async fn segments(&self) -> Vec<SegmentEntry> {
@@ -233,6 +252,57 @@ async fn an_adoption_copies_nothing_until_the_lost_offsets_are_stable() {
     f.stable_end = None;
     f.upload(&[]).await.unwrap();
     assert_eq!(f.readable().await, [0, 1, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_segment_or_page_is_uploaded_again_if_the_disk_has_its_records() {
+    // Of 200 segments, those from 1 to 128 are in a page.
+    for (segment, log_start, local_start, is_repaired) in [
+        (Some(0), 0, 0, true),
+        (Some(199), 0, 398, true),
+        (Some(50), 0, 100, true),
+        (Some(50), 0, 101, false),
+        (Some(50), 101, 101, true),
+        (None, 0, 2, true),
+        (None, 101, 101, true),
+    ] {
+        let mut f = Fixture::new();
+        for _ in 0..25 {
+            f.upload(&[1; 16]).await.unwrap();
+        }
+        f.log.advance_local_start(local_start).unwrap();
+        f.log.advance_log_start(log_start).unwrap();
+        let before = f.pointer;
+        assert!(f.repair().await.lost.is_empty() && f.pointer == before);
+        match segment {
+            Some(index) => {
+                let key = keys::object(P, f.segments().await[index].id, ObjectKind::Segment);
+                f.transfer.bucket.put(&key, vec!["truncated".into()]).await.unwrap();
+            }
+            None => f.faults.remove(f.faults.keys().await.iter().find(|key| key.ends_with(".page")).unwrap()).await,
+        }
+        assert_eq!(f.repair().await.lost.is_empty(), is_repaired, "{segment:?} {local_start}");
+        f.upload(&[1]).await.unwrap();
+        assert_eq!(f.readable().await == Vec::from_iter(log_start..401), is_repaired, "{segment:?} {local_start}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_last_segment_keeps_many_idle_producers() {
+    let mut f = Fixture::new();
+    f.transfer = Transfer::new(f.faults.bucket(), Pool::new("test", 8 << 20), 1 << 20);
+    for producer_id in 0..2000 {
+        let mut batch = rookery_protocol::batch::RecordBatchBuilder::new().producer(producer_id, 0, 0);
+        batch.push(1, None, Some(b"v"), &[]);
+        f.log.append_as_leader(batch.build().unwrap().into_bytes(), APPEND).unwrap();
+    }
+    for _ in 0..12 {
+        f.upload(&[1]).await.unwrap();
+        let mut sizes: Vec<u64> = f.segments().await.iter().map(SegmentEntry::checkpoint_bytes).collect();
+        assert!(sizes.pop().unwrap() > 100_000 && sizes.iter().all(|bytes| *bytes < 100), "{sizes:?}");
+    }
+    assert!(f.segments().await.len() < 8, "small segments are merged");
+    assert_eq!(f.readable().await, Vec::from_iter(0..2012));
 }
 
 #[tokio::test(start_paused = true)]

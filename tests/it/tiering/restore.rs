@@ -135,6 +135,43 @@ fn transactions_keep_their_outcomes_and_producers_continue() {
 }
 
 #[test]
+fn the_records_after_a_restored_point_leave_the_bucket_and_the_rest_is_counted() {
+    let bucket = TestBucket::new(&[]);
+    let (original, _) = with_orders(&bucket, 1);
+    create_tiered(&original, "empty");
+    let time = rfc3339(json_of(&original, "tiering flush")["time_ms"].as_i64().unwrap());
+    create_tiered(&original, "later");
+    for topic in ["orders", "empty", "later"] {
+        original.rookery(&["produce", topic], "unwanted\n");
+    }
+    flush(&original);
+    drop(original);
+    // As if the lost cluster had run for much longer, and had added partitions.
+    let name = "00000000000009000000-0000000000000001.segment";
+    for topic in fs::read_dir(bucket.path().join("topics")).unwrap() {
+        let topic = topic.unwrap().path();
+        for folder in [topic.join("0"), topic.join("1")] {
+            fs::create_dir_all(&folder).unwrap();
+            fs::write(folder.join(name), "unwanted".repeat(100_000)).unwrap();
+        }
+    }
+
+    bucket.configure(&[SHORT_INTERVAL, "remote.storage.restore.retention.ms=1000"]);
+    let cluster = restored(&bucket, 1, &format!("--at {time}"));
+    // The sweep deletes no key that it does not know.
+    fs::write(bucket.path().join("points/notes"), vec![0; 500_000]).unwrap();
+    cluster.until("the recovery ends", || attempt(&cluster, "quorum recover --finish").status.success().then_some(()));
+    let is_unwanted = |path: &PathBuf| fs::read(path).is_ok_and(|it| memchr::memmem::find(&it, b"unwanted").is_some());
+    cluster.until("the sweep", || (!files(&bucket.path()).iter().any(is_unwanted)).then_some(()));
+    cluster
+        .until("the size", || status(&cluster, "")?.sweep?.stored_bytes.filter(|it| (500_000..800_000).contains(it)));
+    assert_eq!(cluster.consume("orders"), expected(20));
+    cluster.produce("empty", 0..1);
+    offload(&cluster, "empty");
+    assert_eq!(cluster.consume("empty"), expected(1));
+}
+
+#[test]
 fn a_restore_to_an_earlier_time_stops_the_uploads_of_the_original() {
     let bucket = TestBucket::new(&[]);
     let (original, time) = with_orders(&bucket, 1);

@@ -106,6 +106,33 @@ fn a_missing_or_damaged_segment_is_reported_and_never_skipped() {
 }
 
 #[test]
+fn the_lost_objects_of_idle_partitions_are_uploaded_again_or_reported_without_a_read() {
+    let bucket = TestBucket::new(&[SHORT_INTERVAL, "remote.storage.restore.retention.ms=1000"]);
+    let cluster = bucket.start(1);
+    for policy in ["delete", "compact"] {
+        let configs = format!("--config remote.storage.enable=true --config cleanup.policy={policy}");
+        run(&cluster, &format!("topic create {policy} --partitions 1 {configs}"));
+        cluster.rookery(&["produce", policy, "--key-separator", "="], "book=1\n");
+    }
+    flush(&cluster);
+    for lost in ["segment", "manifest"] {
+        let of_kind = || files(&bucket.path()).into_iter().filter(|path| path.extension().is_some_and(|it| it == lost));
+        cluster.until("the sweep", || (of_kind().count() == 2).then_some(()));
+        of_kind().for_each(|path| fs::remove_file(path).unwrap());
+        cluster.until("the repair", || (of_kind().count() == 2).then_some(()));
+    }
+    run(&cluster, "config set topic delete local.retention.ms=1");
+    offload(&cluster, "delete");
+    assert_eq!(cluster.consume("delete"), ["1"]);
+    await_health(&cluster, true);
+
+    cluster.until("the sweep", || (segments(&bucket).len() == 2).then_some(()));
+    segments(&bucket).into_iter().for_each(|path| fs::remove_file(path).unwrap());
+    await_node(&cluster, 0, "the loss", |node| node.damaged.examples.iter().any(|found| found.topic == "delete"));
+    assert_contains(&await_health(&cluster, false).found, &["offsets 0 to 0", ".segment"]);
+}
+
+#[test]
 fn a_cluster_changes_nothing_under_the_prefix_of_another() {
     let bucket = TestBucket::new(&[SHORT_INTERVAL, "remote.storage.restore.retention.ms=0"]);
     let owner = bucket.start(1);

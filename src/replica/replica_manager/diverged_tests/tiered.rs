@@ -70,7 +70,9 @@ impl Pair {
     fn offload(&mut self, node: NodeId) {
         self.apply(&[config("local.retention.ms", "1")]);
         self.time.wall_ms.fetch_add(3_600_000, Ordering::Relaxed);
-        self.manager(node).maintenance.retention.retain();
+        let retention = self.manager(node).maintenance.retention.clone();
+        retention.retain();
+        futures_util::FutureExt::now_or_never(retention.offload.round());
     }
 
     /// The log start, the local start and the log end.
@@ -100,6 +102,39 @@ async fn local_retention_needs_a_bucket_and_its_start_becomes_the_log_start_with
     pair.produce(ME, "c", 1);
     pair.until(|pair| pair.bounds(OTHER) == [2, 2, 3]).await;
     assert_eq!(pair.bounds(ME), [0, 0, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_replica_keeps_the_records_of_a_lost_object_until_it_is_back() {
+    let (mut pair, faults) = Pair::tiered("delete").await;
+    pair.upload(&faults, 2).await;
+    let bucket = faults.bucket();
+    let manifest = pair.partition(ME).remote_pointer().unwrap().manifest;
+    let last = Manifest::read(&bucket, P, manifest).await.unwrap().recent()[1].id;
+    let key = rookery_remote::keys::object(P, last, rookery_remote::keys::ObjectKind::Segment);
+    let object = bucket.get(&key, 1 << 20).await.unwrap();
+    faults.remove(&key).await;
+    pair.run_for(Duration::from_secs(2)).await;
+    pair.offload(OTHER);
+    pair.manager(ME).set_disk_space(DiskSpace::Reserve);
+    pair.run_for(Duration::from_secs(6)).await;
+    for node in [ME, OTHER] {
+        assert_eq!(pair.log(node), "b", "the bucket lacks b");
+        assert!(pair.manager(node).held_by_lost_objects()[&P].contains(&key));
+    }
+    bucket.put(&key, vec![object]).await.unwrap();
+    pair.run_for(Duration::from_secs(6)).await;
+    for node in [ME, OTHER] {
+        assert_eq!(pair.log(node), "");
+        assert!(pair.manager(node).held_by_lost_objects().is_empty());
+    }
+}
+
+#[test]
+#[should_panic(expected = "the bucket lacks b")]
+fn local_retention_without_a_check_of_the_bucket_is_caught() {
+    let _planted = plant(Mistake::TrustUploadedObjects);
+    every_replica_keeps_the_records_of_a_lost_object_until_it_is_back();
 }
 
 #[tokio::test(start_paused = true)]
