@@ -16,6 +16,7 @@
 //!    generations of another history.
 //! 4. **Nothing is deleted during a quorum recovery, or before a restore has loaded its groups.**
 //! 5. **Nothing is deleted while a topic restore copies**, because its point may be the floor.
+//! 6. **The floor does not rise while the clock guard distrusts the wall clock.**
 
 mod folder;
 mod inventory;
@@ -83,7 +84,7 @@ async fn run_passes(tiering: &Arc<Tiering>, inventory: &Inventory) {
     let mut swept = SweptFolders::new();
     let mut backoff = FIRST_RETRY;
     loop {
-        while !may_delete(tiering) {
+        while !may_delete(tiering) || trusted_time(tiering).is_none() {
             sleep(INTERVAL_MIN).await;
         }
         let result = pass(tiering, inventory, &mut swept).await;
@@ -101,6 +102,11 @@ async fn run_passes(tiering: &Arc<Tiering>, inventory: &Inventory) {
             sleep(interval).await;
         }
     }
+}
+
+fn trusted_time(tiering: &Tiering) -> Option<i64> {
+    let now_ms = tiering.clock.wall_ms();
+    tiering.pool.stalls().clock().trusts(now_ms).then_some(now_ms)
 }
 
 fn may_delete(tiering: &Tiering) -> bool {
@@ -148,8 +154,10 @@ async fn raise_floor(tiering: &Arc<Tiering>) -> Result<Option<Arc<MetadataImage>
     let Some(mut owner) = owner.filter(|owner| ownership::allows(owner, &image)) else { return Ok(None) };
     let kept: Vec<PointName> = names.iter().copied().filter(|name| point::is_kept(&owner, name)).collect();
     let retention = tiering.settings.restore_retention;
-    let Some(floor) = choose_floor(&kept, tiering.clock.wall_ms(), retention, |name| name.is_in_history_of(&image))
-    else {
+    // Evidence: the retired points are older than the retention, by a time that the clock guard
+    // confirms, and the floor that replaces them is readable.
+    let Some(now_ms) = trusted_time(tiering) else { return Ok(None) };
+    let Some(floor) = choose_floor(&kept, now_ms, retention, |name| name.is_in_history_of(&image)) else {
         return Ok(None);
     };
     // An unreadable point must not retire readable ones.

@@ -409,6 +409,7 @@ fn expire_without_bucket(leader: &TieredLeader, survey: &Survey) -> Result<(), R
     if survey.retention.bytes.is_none_or(|limit| survey.local_bytes.saturating_sub(SIZE_ERROR) <= limit) {
         return Ok(());
     }
+    // Evidence: the later records on this disk alone exceed the operator's limit.
     leader.partition.expire_remote(leader.leader_epoch, survey.local_start)
 }
 
