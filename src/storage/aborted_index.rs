@@ -120,6 +120,16 @@ impl AbortedCache {
         self.entries.retain(|entry| entry.marker_offset >= log_start);
     }
 
+    /// Local retention has removed entries, which a backfill may bring back during a read.
+    pub fn change_version(&mut self) {
+        self.version += 1;
+    }
+
+    /// A backfill has stored entries with markers below `end`.
+    pub fn note_stored_below(&mut self, end: i64) {
+        self.start = self.start.max(end);
+    }
+
     /// Compaction has queued the removal of a marker and its entry. The transaction's records must
     /// have been removed by a write that has completed.
     pub fn remove(&mut self, marker_offset: i64) {

@@ -35,7 +35,7 @@ struct CleanedRange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Shift {
     offset: i64,
-    /// Negative if batches grew when they were compressed again.
+    /// Negative if batches grew when they were compressed again, and after a backfill.
     bytes: i64,
 }
 
@@ -107,6 +107,11 @@ impl CleanerMeta {
     /// The log's start position is now that of the entry at `last_offset`, shifts included.
     pub fn forget_shifts(&mut self, last_offset: i64) {
         self.shifts.retain(|shift| shift.offset > last_offset);
+    }
+
+    /// The log now ends at `end`.
+    pub fn truncate_shifts(&mut self, end: i64) {
+        self.shifts.retain(|shift| shift.offset <= end);
     }
 
     pub fn encode(&self, out: &mut impl BufMut) {

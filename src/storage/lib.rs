@@ -137,7 +137,8 @@ pub use partition_log::{
 };
 pub use partition_log::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
 pub use partition_log::{
-    CleanerPause, LeaderRecords, LogCopy, PeerBatch, Repaired, TailCopy, TailCopyError, gap_batch,
+    CleanerPause, DownloadedRange, LeaderRecords, LogBackfill, LogCopy, PeerBatch, Repaired, TailCopy, TailCopyError,
+    gap_batch,
 };
 pub use shared_gauge::SharedGauge;
 pub use store_config::RocksDbConfig;

@@ -9,7 +9,7 @@
 //!
 //! Compaction builds the entries of the cleaned range again, and may end that range with a smaller
 //! chunk. In the entries above it, timestamps are upper bounds, and positions still count the
-//! removed bytes (see `cleaner_meta`).
+//! removed bytes (see `cleaner_meta`). After a backfill, the running maximum is an upper bound too.
 
 use rookery_protocol::batch::RecordBatchHeader;
 
@@ -128,6 +128,14 @@ impl OpenChunk {
             running_max_timestamp: self.running_max_timestamp,
             running_max_offset: self.running_max_offset,
             end_position: self.position,
+        }
+    }
+
+    /// Makes the running maximum at least `bound`, which no known batch has.
+    pub(super) fn raise_running_max(&mut self, bound: i64) {
+        if self.running_max_timestamp < bound {
+            self.running_max_timestamp = bound;
+            self.running_max_offset = -1;
         }
     }
 

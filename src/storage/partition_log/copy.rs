@@ -58,7 +58,7 @@ impl LogCopy {
         let target = PartitionLog::fresh(store, UNFINISHED_COPY, source.class(), source.config.clone());
         target.create_in_store()?;
         source.is_being_copied.store(true, Ordering::Relaxed);
-        let start = source.local_start();
+        let start = source.state.lock().stored_start();
         Ok(Self {
             version: (source.version(), source.cleaner_rewrites()),
             source,

@@ -102,6 +102,7 @@ impl PartitionLog {
         let _removal = self.removal.lock();
         let mut state = self.state.lock();
         state.check_online()?;
+        self.cancel_piece_below(&mut state, offset)?;
         if offset > state.local_start {
             drop(state);
             return self.delete_below(offset, offset, reads);
@@ -126,6 +127,7 @@ impl PartitionLog {
     #[doc(hidden)]
     pub fn advance_local_start_with(self: &Arc<Self>, offset: i64, reads: LogStartReads) -> Result<u64, StorageError> {
         let _removal = self.removal.lock();
+        self.cancel_piece_below(&mut self.state.lock(), offset)?;
         let log_start = self.offsets().log_start;
         self.delete_below(offset, log_start, reads)
     }
@@ -173,12 +175,22 @@ impl PartitionLog {
         }
         state.aborted.advance_log_start(offset);
         state.local_start = offset;
+        if log_start < offset {
+            state.offloads += 1;
+            state.aborted.change_version();
+        }
+        let position_falls = meta.start_position < state.start_position;
         state.damaged = state.damaged.split_off(&offset);
         state.start_position = meta.start_position;
         state.end_floor = meta.end_floor;
         state.high_watermark = meta.high_watermark;
         state.class_ranges = meta.class_ranges;
-        Ok(size_before.saturating_sub(state.size_bytes()))
+        let deleted = size_before.saturating_sub(state.size_bytes());
+        // The completion reports the difference of the positions, which a backfill has shifted.
+        if position_falls {
+            self.store.note_deleted(deleted);
+        }
+        Ok(deleted)
     }
 
     /// `None` if the local start is at or above `offset`. The caller holds `removal`.

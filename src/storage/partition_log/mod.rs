@@ -51,6 +51,7 @@
 //!
 //! `transactions.rs` has the invariants of the last stable offset and of aborted transactions,
 //! `compaction` those of the log cleaner, and `mirrored.rs` those of batches from another cluster.
+//! `backfill.rs` lowers the local start.
 //!
 //! # Locks
 //!
@@ -66,6 +67,9 @@
 
 mod append;
 mod arrivals;
+mod backfill;
+#[cfg(test)]
+mod backfill_tests;
 mod checkpoint;
 mod compaction;
 mod copy;
@@ -135,6 +139,8 @@ pub use super::producer_state::AppendOrigin;
 #[doc(hidden)]
 pub use append::LeaderRecords;
 pub use append::{AppendInfo, LeaderAppend};
+#[doc(hidden)]
+pub use backfill::{DownloadedRange, LogBackfill};
 #[doc(hidden)]
 pub use compaction::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
 #[doc(hidden)]
@@ -208,6 +214,9 @@ struct InFlight {
 struct LogState {
     log_start: i64,
     local_start: i64,
+    queued_piece: Option<backfill::QueuedPiece>,
+    /// Counts the deletions that a backfill can undo: a disk read that spans one is repeated.
+    offloads: u64,
     unwritten_start: Option<log_start::UnwrittenStart>,
     log_end: i64,
     synced_end: i64,
@@ -274,6 +283,8 @@ impl LogState {
         Self {
             log_start: meta.log_start,
             local_start: meta.local_start,
+            queued_piece: None,
+            offloads: 0,
             unwritten_start: None,
             log_end,
             synced_end: log_end,
@@ -551,8 +562,8 @@ impl PartitionLog {
         PartitionMeta {
             partition: self.partition,
             log_start: state.log_start,
-            local_start: state.local_start,
-            start_position: state.start_position,
+            local_start: state.stored_start(),
+            start_position: state.queued_piece.map_or(state.start_position, |piece| piece.position),
             end_floor: state.end_floor,
             high_watermark: state.high_watermark,
             acks_from_cache: state.durability == Durability::Os,
@@ -621,6 +632,7 @@ impl PartitionLog {
             waiters.extend(state.fail(error.clone()));
             return Settled { waiters, moved: None };
         }
+        state.settle_piece(ticket);
         state.unwritten_start.take_if(|start| start.ticket == ticket);
         if state.start_position != state.noted_position {
             self.store.note_deleted(state.start_position.saturating_sub(state.noted_position));

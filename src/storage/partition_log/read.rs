@@ -135,6 +135,7 @@ impl PartitionLog {
     pub fn read(&self, from: i64, upper_bound: i64, limit: ReadLimit) -> Result<LogRead, StorageError> {
         let mut read = LogRead { next_offset: from, ..LogRead::default() };
         loop {
+            let offloads;
             let pass = {
                 let state = self.state.lock();
                 // Retention may overtake a read in progress. The batches read so far are valid.
@@ -154,6 +155,7 @@ impl PartitionLog {
                     state.read_tail(&mut read, end, limit);
                     return Ok(read);
                 }
+                offloads = state.offloads;
                 state.disk_pass(read.next_offset, end.min(state.tail.start_offset()))
             };
             let found = self.noted(self.read_disk(&pass, limit.max_bytes.saturating_sub(read.size)))?;
@@ -164,7 +166,7 @@ impl PartitionLog {
             }
             // The store may have lost the first batches of the pass to a deletion, which would
             // look like a gap. The check at the top of the loop ends the read.
-            if state.check_range(pass.from).is_err() {
+            if state.check_range(pass.from).is_err() || state.offloads != offloads {
                 continue;
             }
             if found.is_empty() {

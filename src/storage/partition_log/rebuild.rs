@@ -76,6 +76,8 @@ pub(super) struct Rebuilt {
 
 impl LogState {
     pub(super) fn replay_to(&self, end: i64) -> Replay {
+        let mut cleaner = self.cleaner.stored.clone();
+        cleaner.truncate_shifts(end);
         Replay {
             end,
             local_start: self.local_start,
@@ -83,7 +85,7 @@ impl LogState {
             settled_end: self.settled_end(),
             synced_end: self.synced_end,
             may_have_entries: true,
-            cleaner: self.cleaner.stored.clone(),
+            cleaner,
             step_in_flight: self.step_in_flight().cloned(),
             snapshot: self.snapshots.iter().rev().find(|s| s.0 <= end).cloned(),
             // A mirrored transaction that has committed leaves no trace in the producer state.

@@ -161,12 +161,10 @@ impl PartitionLog {
         Ok(Bounds { start, settled: state.settled_end(), upper })
     }
 
-    /// Offset where the first chunk with a timestamp at or after the given one begins; where no
-    /// closed chunk has one, the beginning of what the index does not cover.
-    fn first_chunk_reaching(&self, timestamp_ms: i64, bounds: Bounds) -> Result<i64, StorageError> {
-        // The running maximum never decreases, so a binary search finds the first entry that
-        // reaches the timestamp.
-        let (mut low, mut high) = (bounds.start, bounds.settled);
+    /// The offset after the entries whose running maximum is below the timestamp. That maximum
+    /// never decreases, so this is a binary search.
+    pub(super) fn end_of_entries_below(&self, timestamp_ms: i64, offsets: Range<i64>) -> Result<i64, StorageError> {
+        let Range { start: mut low, end: mut high } = offsets;
         while low < high {
             let middle = low + (high - low) / 2;
             match self.index_entries(middle..high, 1)?.first() {
@@ -174,8 +172,15 @@ impl PartitionLog {
                 _ => high = middle,
             }
         }
-        // That maximum may come from a chunk that retention has removed. Continue to a chunk whose
-        // own maximum reaches the timestamp.
+        Ok(low)
+    }
+
+    /// Offset where the first chunk with a timestamp at or after the given one begins; where no
+    /// closed chunk has one, the beginning of what the index does not cover.
+    fn first_chunk_reaching(&self, timestamp_ms: i64, bounds: Bounds) -> Result<i64, StorageError> {
+        let low = self.end_of_entries_below(timestamp_ms, bounds.start..bounds.settled)?;
+        // The running maximum may come from a chunk that retention has removed. Continue to a chunk
+        // whose own maximum reaches the timestamp.
         let mut before = self.noted(self.store.last_time_entry_before(self.id, low))?;
         loop {
             let from = before.map_or(bounds.start, |e| e.last_offset + 1).max(bounds.start);

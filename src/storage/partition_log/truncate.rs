@@ -107,6 +107,7 @@ impl PartitionLog {
         let mut meta = self.meta(&state);
         meta.epochs.truncate_from_end(end);
         meta.end_floor = end;
+        meta.cleaner.truncate_shifts(end);
         meta.high_watermark = meta.high_watermark.min(end);
         meta.held_from = meta.held_from.filter(|from| *from < end);
         meta.class_ranges = truncated_classes(&state.class_ranges, end);
@@ -121,6 +122,7 @@ impl PartitionLog {
         state.epochs = meta.epochs;
         state.class_ranges = meta.class_ranges;
         state.held_from = meta.held_from;
+        state.cleaner.stored = meta.cleaner;
         state.snapshots.retain(|s| s.0 <= end);
         state.snapshots.extend(snapshot.map(|snapshot| (end, snapshot)));
         state.aborted.truncate(end);
@@ -188,6 +190,7 @@ impl PartitionLog {
         state.log_start = log_start;
         state.local_start = offset;
         state.unwritten_start = None;
+        state.queued_piece = None;
         state.high_watermark = offset;
         state.held_from = None;
         state.start_position = meta.start_position;

@@ -140,6 +140,13 @@ impl Model {
                 }
                 has_meta = false;
             }
+            // A backfill.
+            18..21 => {
+                let span = (log.meta.local_start - 30).max(0)..log.meta.local_start;
+                log.meta.local_start = span.start;
+                put.extend(span.clone().filter(|_| random.random_ratio(4, 5)));
+                deleted.push(span);
+            }
             _ => {
                 for _ in 0..random.random_range(1..50) {
                     log.end += random.random_range(1..3);
