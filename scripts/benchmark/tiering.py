@@ -25,6 +25,7 @@ JOIN = "tiering: a new broker in sync with ten times the history"
 RESTORE = "tiering: restore of 1,000 partitions, to a read of all"
 LIMITS = {FIRST: 200, LATENCY: 1.2, WRITES: 200, READS: 300, JOIN: 1.2, RESTORE: 30}
 TIERED = "--config", "remote.storage.enable=true"
+NO_BACKFILL = "remote.log.manager.fetch.max.bytes.per.second=1"  # replays must read from the bucket
 CURL = ["curl", "-fs", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3", "-u", "rookery:only-for-tests"]
 CURL += ["-H", "x-amz-content-sha256:UNSIGNED-PAYLOAD"]
 
@@ -169,7 +170,7 @@ def suite(binary: str, cluster: Rookery, megabytes: float, seconds: int) -> Iter
             Path(cluster.folder).mkdir(exist_ok=True)
             Path(cluster.folder, "tiering.properties").write_text("".join(f"remote.storage.{s}\n" for s in settings))
             try:
-                cluster.start(CONFIG="log.retention.check.interval.ms=2000")
+                cluster.start(CONFIG=f"log.retention.check.interval.ms=2000 {NO_BACKFILL}")
                 until("the first restore point", lambda: b"time_ms" in Api(cluster).get("/admin/v1/tiering/points"))
                 yield from part()
             finally:

@@ -145,6 +145,8 @@ pub fn of_config(name: &str) -> Option<&'static str> {
         "remote.log.manager.copy.max.bytes.per.second" => {
             "an_upload_keeps_to_the_rate_and_needs_three_requests_beside_its_segments"
         }
+        "remote.log.manager.fetch.max.bytes.per.second" => "switching_off_waits_for_a_throttled_backfill_on_every_path",
+        "follower.fetch.last.tiered.offset.enable" => "a_new_follower_copies_from_its_leader_if_it_may_not_skip",
         "remote.log.storage.system.enable" => "invalid_settings_are_named_without_their_secrets",
         "log.local.retention.ms"
         | "log.local.retention.bytes"

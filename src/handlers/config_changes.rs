@@ -6,6 +6,7 @@ use super::Handlers;
 use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
 use super::request::bounded_timeout;
+use super::tiering_switch::{self, ConfigEdit};
 use rookery_base::config::{ServerConfig, definitions};
 use rookery_broker::ChannelError;
 use rookery_protocol::codec::SmolStr;
@@ -98,7 +99,7 @@ pub struct Wanted<'r, C> {
 }
 
 /// Has the controller change what can be changed; the code and the message for each resource, in the order of the request.
-pub async fn change<C>(
+pub async fn change<C: ConfigEdit>(
     handlers: &Handlers,
     context: &RequestContext,
     wanted: Vec<Wanted<'_, C>>,
@@ -113,7 +114,11 @@ pub async fn change<C>(
             1 => resource(handlers, wanted.resource_type, wanted.name),
             _ => repeated(),
         };
-        outcomes.push(resource.and_then(|resource| {
+        let switch = match (&resource, &wanted.changes) {
+            (Ok(resource), Ok(changes)) => Box::pin(tiering_switch::check(handlers, resource, changes)).await,
+            _ => Ok(()),
+        };
+        outcomes.push(switch.and(resource).and_then(|resource| {
             asked.push((resource, wanted.changes?));
             places.push(place);
             Ok(())

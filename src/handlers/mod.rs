@@ -153,6 +153,7 @@ mod streams_group_describe;
 mod streams_group_heartbeat;
 mod sync_group;
 mod throttling;
+mod tiering_switch;
 mod transactions;
 mod tunnel;
 mod txn_offset_commit;
@@ -168,6 +169,7 @@ use rookery_registry::Registry;
 use rookery_replica::{ProducerAdmission, ReplicaManager};
 use rookery_security::Security;
 use rookery_security::acl::Authorizer;
+use rookery_tiering::Tiering;
 use std::sync::Arc;
 
 /// The broker's [`RequestHandler`](crate::net::RequestHandler), with the services that it calls.
@@ -183,6 +185,7 @@ pub struct Handlers {
     transactions: Option<Arc<TransactionCoordinator>>,
     share: Option<Arc<share_delivery::ShareDelivery>>,
     security: Option<Arc<Security>>,
+    tiering: Option<Arc<Tiering>>,
     schemas: Option<Arc<schema_validation::SchemaValidator>>,
 }
 
@@ -205,6 +208,7 @@ impl Handlers {
             transactions: None,
             share: None,
             security: None,
+            tiering: None,
             schemas: None,
         }
     }
@@ -212,6 +216,11 @@ impl Handlers {
     /// Without it, the handlers apply no ACLs and no quotas, and audit nothing.
     pub(crate) fn with_security(self, security: Arc<Security>) -> Self {
         Self { security: Some(security), ..self }
+    }
+
+    /// Without it, no replica can confirm that a topic's tiering may be switched off.
+    pub(crate) fn with_tiering(self, tiering: Option<Arc<Tiering>>) -> Self {
+        Self { tiering, ..self }
     }
 
     /// Without a registry, Produce refuses the records of topics that validate schemas.

@@ -72,3 +72,4 @@ pub const TIERING_RESTORE_GROUPS: u16 = 0x8c3;
 pub const TIERING_PUBLISH: u16 = 0x8c4;
 pub const TIERING_OWNER: u16 = 0x8c5;
 pub const TIERING_RESTORE_TOPIC: u16 = 0x8c6;
+pub const TIERING_COUNT_MISSING: u16 = 0x8cf;

@@ -5,6 +5,7 @@ use super::activity::Activity;
 use super::consumer::answer_budget::AnswerBudget;
 use super::consumer::read_ahead::ReadAhead;
 use super::leader::state::{FollowerFetch, IsrProposal, LeaderState};
+use super::partition::backfill::BackfillTargets;
 use super::partition::purgatory::PurgatoryLimit;
 use super::table::AppliedImage;
 use super::unpackers::Unpackers;
@@ -16,6 +17,7 @@ use rookery_base::stalls::Stalls;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::topic_configs::TopicConfigs;
 use rookery_raft::record::FeatureLevel;
 use rookery_remote::RemoteLogs;
@@ -111,6 +113,8 @@ pub struct ReplicaContext {
     pub(super) remote: OnceLock<Arc<RemoteLogs>>,
     pub(super) is_bucket_foreign: AtomicBool,
     pub(super) topic_configs: Arc<TopicConfigs>,
+    pub(super) broker_configs: Arc<BrokerConfigs>,
+    pub(super) backfills: BackfillTargets,
     confirmations: Mutex<Confirmations>,
     /// By log directory. [`DirectoryId::NONE`] stands for all of them.
     disk_space: Mutex<BTreeMap<DirectoryId, DiskSpace>>,
@@ -192,6 +196,8 @@ impl ReplicaContext {
             remote: OnceLock::new(),
             is_bucket_foreign: AtomicBool::new(false),
             topic_configs: Arc::new(TopicConfigs::new(node, [])),
+            broker_configs: Arc::new(BrokerConfigs::new(node, [])),
+            backfills: BackfillTargets::default(),
             confirmations: Mutex::new(confirmations),
             disk_space: Mutex::default(),
             deleted_bytes: AtomicU64::new(0),

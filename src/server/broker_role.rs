@@ -204,6 +204,7 @@ impl BrokerRole {
             .with_security(node.security.clone())
             .with_transactions(transactions)
             .with_schemas(node.schemas.clone())
+            .with_tiering(node.tiering.clone())
             .with_share_groups(shares.clone(), node.share_router.clone());
         Ok(Self {
             space,

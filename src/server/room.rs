@@ -12,6 +12,10 @@ use tokio::time::{Instant, sleep};
 pub trait Room: Send + Sync {
     /// The last reading.
     fn reading(&self) -> watch::Receiver<SpaceReading>;
+    /// The bytes that can be written while a quarter more than the soft watermark stays free.
+    fn spare_bytes(&self) -> Option<u64> {
+        None
+    }
 
     /// Equal for directories on the same file system.
     fn device(&self) -> u64 {

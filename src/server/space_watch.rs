@@ -23,6 +23,7 @@ use rookery_storage::{LogStore, RocksDbStore, SharedGauge};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -49,6 +50,7 @@ pub struct SpaceWatch {
     /// What it still has to write counts as written, once it is open.
     store: OnceLock<Arc<RocksDbStore>>,
     reading: watch::Sender<SpaceReading>,
+    spare_bytes: AtomicU64,
     device: u64,
     metrics: SpaceMetrics,
 }
@@ -90,6 +92,7 @@ impl SpaceWatch {
             gauge,
             store: OnceLock::new(),
             reading,
+            spare_bytes: AtomicU64::new(0),
             device,
             metrics,
         });
@@ -205,8 +208,10 @@ impl SpaceWatch {
         let space = self.quota.apply(space);
         let least = if self.reserve.is_released() { self.reserve.size() } else { 0 };
         let level = gauge.measure(space, owed, least);
-        self.take_in(level, space, unflushed);
         let soft = self.watermarks.within(space.total).soft;
+        let kept_free = owed.saturating_add(soft.max(least) / 4 * 5);
+        self.spare_bytes.store(space.available.saturating_sub(kept_free), Ordering::Relaxed);
+        self.take_in(level, space, unflushed);
         if let Some(store) = self.store.get() {
             let is_short = level != DiskSpace::Ample || self.reserve.is_released();
             store.set_available_bytes(space.available);
@@ -270,6 +275,10 @@ impl SpaceWatch {
 impl Room for SpaceWatch {
     fn reading(&self) -> watch::Receiver<SpaceReading> {
         self.reading.subscribe()
+    }
+
+    fn spare_bytes(&self) -> Option<u64> {
+        Some(self.spare_bytes.load(Ordering::Relaxed))
     }
 
     fn device(&self) -> u64 {

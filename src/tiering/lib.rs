@@ -5,6 +5,7 @@
 //! | `service`, `rpc` | [`Tiering`]: the entry point, and the calls between nodes | every node |
 //! | `ownership` | checks that this cluster may write | every node |
 //! | `status`, `monitor` | the status, metrics and stalls | every node |
+//! | `switch_off` | counts the records that a topic would lose without the bucket | every broker |
 //! | `upload` | uploads, merges and total retention | partition leaders |
 //! | `points`, `groups` | restore points, and the groups' state in them | the active controller |
 //! | `restore_topic` | restores one topic from a point | the active controller |
@@ -23,7 +24,9 @@ mod rpc;
 mod service;
 mod status;
 mod sweep;
+mod switch_off;
 mod upload;
 
 pub use error::TieringError;
 pub use service::{Tiering, TieringParts};
+pub use switch_off::switch_off_loss;

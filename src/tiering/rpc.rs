@@ -4,6 +4,7 @@ use crate::error::TieringError;
 use crate::groups::{CaptureGroups, ImportGroups};
 use crate::service::Tiering;
 use crate::status::ReadStatus;
+use crate::switch_off::CountMissing;
 use crate::upload::on_disk;
 use crate::{ownership, points, restore_topic};
 use rookery_api::{RestorePointInfo, RestoreTopic, RestoredTopic};
@@ -40,6 +41,7 @@ pub fn services(tiering: &Arc<Tiering>) -> PeerServices {
         .and(service::<ImportGroups>(tiering))
         .and(service::<ChangeOwner>(tiering))
         .and(service::<RestoreTopic>(tiering))
+        .and(service::<CountMissing>(tiering))
 }
 
 fn service<C: Call>(tiering: &Arc<Tiering>) -> PeerServices {

@@ -65,8 +65,8 @@ pub fn findings(status: &TieringStatus, claim: Option<&BucketClaim>) -> Vec<Heal
     };
     let wait = "wait for the download from the bucket; if an object is lost, put it back or restore again \
                 with --at or --allow-damage; \
-                the topic configs remote.storage.enable=false remote.log.delete.on.disable=true end the wait, \
-                but discard every record of the whole topic that is not on a disk";
+                the topic configs remote.storage.enable=false remote.log.delete.on.disable=true \
+                local.retention.bytes=0 end the wait, but discard every record of the whole topic that is not on a disk";
     let rebuilding = of_partitions(status, |node| &node.rebuilding, "leaders that are rebuilding", wait);
     all.extend(rebuilding.map(|finding| HealthCheck { status: Unavailable, ..finding }));
     if claim.pending_groups.is_some() {

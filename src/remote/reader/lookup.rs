@@ -133,7 +133,7 @@ impl RemoteLog {
     }
 
     /// The entries of a page, or of the root.
-    async fn entries(&self, page: Option<SegmentEntry>) -> Result<Arc<Vec<SegmentEntry>>, RemoteError> {
+    pub(super) async fn entries(&self, page: Option<SegmentEntry>) -> Result<Arc<Vec<SegmentEntry>>, RemoteError> {
         let bucket = &self.shared.bucket;
         let id = page.map_or(self.pointer.manifest, |page| page.id);
         let offsets = page.map_or(self.pointer.log_start..self.pointer.end, |page| page.start..page.end);

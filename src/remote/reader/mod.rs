@@ -5,6 +5,7 @@
 //!
 //! | module | job |
 //! |---|---|
+//! | `backwards` | uncached reads for a replica's backfill |
 //! | `download` | the task that loads one range, and its wait for memory |
 //! | `lookup` | finds segments and batches by offset and by time |
 //! | `problems` | the list of missing and damaged objects |
@@ -12,12 +13,14 @@
 //! Cached ranges outlive a change of the pointer. A compacted log may be replaced as a whole, so
 //! it must be copied with [`RemoteLogs::read_pinned`], which never mixes two versions.
 
+mod backwards;
 mod download;
 mod lookup;
 mod problems;
 #[cfg(test)]
 mod tests;
 
+pub use backwards::LocatedRange;
 pub use problems::ObjectProblem;
 
 use crate::cache::ranges::{LogKey, Miss, Ranges};

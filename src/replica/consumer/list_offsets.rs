@@ -13,6 +13,7 @@ use crate::unpackers::{SEATS_MIN, Unpackers};
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
+use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
@@ -52,11 +53,15 @@ impl OffsetFinder {
             OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {
                 let replica = partition.clone();
                 let search = move |limits| replica.search_by_time_within(current_leader_epoch, spec, isolation, limits);
+                let local_start = partition.log().local_start();
                 let local = self.decompressing(search).await?;
-                if partition.remote_offsets().is_empty() {
+                // A backfill may have added records that the search did not see.
+                let mut offsets = partition.remote_offsets();
+                offsets.end = offsets.end.max(local_start);
+                if offsets.is_empty() {
                     return Ok(local);
                 }
-                let Some(remote) = Box::pin(self.search_bucket(&partition, spec, local)).await? else {
+                let Some(remote) = Box::pin(self.search_bucket(&partition, offsets, spec, local)).await? else {
                     return Ok(local);
                 };
                 // A new leader's high watermark can be below the remote end.
@@ -73,11 +78,11 @@ impl OffsetFinder {
     async fn search_bucket(
         &self,
         partition: &Partition,
+        mut offsets: Range<i64>,
         spec: OffsetSpec,
         local: FoundOffset,
     ) -> Result<Option<FoundOffset>, ReplicaError> {
         let least_ms = if let OffsetSpec::Timestamp(ms) = spec { ms } else { local.timestamp_ms.max(0) };
-        let mut offsets = partition.remote_offsets();
         if partition.remote_tier(offsets.end - 1).is_ok_and(|(_, pointer)| pointer.max_timestamp < least_ms) {
             return Ok(None);
         }

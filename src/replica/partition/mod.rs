@@ -69,6 +69,7 @@
 //!   lease. Both values change only under the `role` write lock, so an append that checked them
 //!   earlier is in the purgatory by then.
 
+pub(crate) mod backfill;
 mod clean_prefix;
 mod cleaning;
 pub mod consumer_read;

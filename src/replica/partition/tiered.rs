@@ -163,6 +163,11 @@ impl Partition {
     /// Whether an empty follower should try the bucket before it copies from its leader.
     pub(crate) fn prefers_remote_restart(&self, leader_epoch: LeaderEpoch) -> bool {
         self.context.relies_on_bucket()
+            && self
+                .context
+                .broker_configs
+                .text(&self.context.image.load(), "follower.fetch.last.tiered.offset.enable")
+                .eq_ignore_ascii_case("true")
             && self.restarts_in.load(Relaxed) < leader_epoch.0
             && self.follows(leader_epoch).is_ok_and(|role| !role.is_in_isr && !role.elr.contains(&self.context.node))
     }

@@ -18,6 +18,7 @@ pub struct LocalStore {
     /// Set from a failure until the replicas have the logs of the reopened store.
     pub(super) failure: watch::Sender<Option<StorageError>>,
     pub(super) available_bytes: AtomicU64,
+    pub(super) spare_bytes: Mutex<Option<u64>>,
     /// Bytes that the broker has deleted, in any directory, since this one last reclaimed space.
     pub(super) deleted_bytes: AtomicU64,
     pub(super) reclaim_requested: AtomicBool,
@@ -31,6 +32,7 @@ impl LocalStore {
             logs: ArcSwap::from_pointee(logs),
             failure: watch::Sender::new(None),
             available_bytes: AtomicU64::new(0),
+            spare_bytes: Mutex::new(None),
             deleted_bytes: AtomicU64::new(0),
             reclaim_requested: AtomicBool::new(false),
             reclaim_stall: Mutex::new(None),
@@ -43,6 +45,11 @@ impl LocalStore {
 
     pub fn failure(&self) -> watch::Receiver<Option<StorageError>> {
         self.failure.subscribe()
+    }
+
+    /// Sets how many bytes a backfill may write. `None` if that is unknown.
+    pub fn set_spare_bytes(&self, bytes: Option<u64>) {
+        *self.spare_bytes.lock() = bytes;
     }
 
     pub fn is_online(&self) -> bool {

@@ -10,6 +10,7 @@
 //! Lag checks and checkpoints skip idle replicas (`partition/idle.rs`). Retention never waits for
 //! reclaim, whose passes can take minutes, and no store waits for the reclaim of another.
 
+use super::backfill::Backfill;
 use super::cleaner::Cleaner;
 use super::diverged::DivergedLogs;
 use super::local_store::LocalStore;
@@ -51,6 +52,7 @@ pub(super) struct Maintenance {
     pub repair: Arc<Repair>,
     pub diverged: DivergedLogs,
     pub tiered: TieredLogs,
+    pub backfill: Backfill,
     pub scrub: Scrub,
     pub mover: LogMover,
     pub cleaner: Arc<Cleaner>,
@@ -97,6 +99,7 @@ impl Maintenance {
         let scrubbing = self.scrub.run();
         let cleaning = self.cleaner.run();
         let resolving = futures_util::future::join(self.diverged.run(), self.tiered.run());
+        let mut backfilling = Box::pin(self.backfill.run());
         let checking_lag = async {
             let mut catch_up = CatchUpWatch::new(self.context.node, self.context.stalls.clone());
             loop {
@@ -135,6 +138,7 @@ impl Maintenance {
                 _ = &mut retaining => return,
                 _ = &mut reclaiming => return,
                 () = &mut moving => return,
+                () = &mut backfilling => return,
                 () = self.reconciler.signals.write_failed.notified() => self.reconciler.check_store(),
             }
         }

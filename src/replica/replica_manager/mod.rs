@@ -20,6 +20,7 @@
 //! | `Cleaner` | `cleaner/` | schedules log compaction |
 //! | `DivergedLogs` | `diverged.rs`, `leader_epochs.rs` | saves tails before a truncation or deletion; reports held logs |
 //! | `TieredLogs` | `tiered.rs` | rebuilds leaders and restarts followers from the bucket |
+//! | `Backfill` | `backfill.rs` | downloads what replicas lack of their local retention |
 //! | `ContentComparison` | `reused_epochs.rs` | finds divergence after a fork of the metadata |
 //! | `Scrub`, `Repair` | [`scrub`], [`repair`] | find damage; repair it from other replicas |
 //! | `ConsumerFetches`, `OffsetFinder` | `../consumer/` | Fetch and ListOffsets |
@@ -39,6 +40,7 @@
 //! delete what their leaders delete. Safety does not depend on the levels: a record that slips past
 //! one is an ordinary record. The next maintenance tick reclaims the space of deleted logs.
 
+mod backfill;
 pub(super) mod cleaner;
 #[cfg(test)]
 mod consumer_fetch_tests;
@@ -219,6 +221,7 @@ impl ReplicaManager {
         context.activity = table.activity.clone();
         context.stalls = stalls;
         context.topic_configs = config.topic_configs.clone();
+        context.broker_configs = config.broker_configs.clone();
         context.image = table.image.clone();
         let context = Arc::new(context);
         let replicas = Arc::new(LocalReplicas::new(
@@ -291,6 +294,7 @@ impl ReplicaManager {
                 config.broker_configs.clone(),
             ),
             tiered: TieredLogs::new(context.clone(), table.clone(), reconciler.clone()),
+            backfill: backfill::Backfill::new(context.clone(), table.clone(), logs.clone()),
             scrub: Scrub::new(config.scrub.clone(), context.clone(), logs.clone()),
             mover: LogMover {
                 context: context.clone(),

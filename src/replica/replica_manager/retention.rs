@@ -112,7 +112,8 @@ impl Retention {
             if retention_of(partition.id().topic_id) == Some((ms, bytes)) && has_local_total_retention(partition) {
                 return Ok(None);
             }
-            partition.log().retention_candidate(now_ms, age_limit(ms), bytes, limit)
+            let candidate = || partition.log().retention_candidate(now_ms, age_limit(ms), bytes, limit);
+            self.context.backfills.local_retention(partition, config, candidate)
         }));
         for (id, result) in &results {
             if let Err(error) = result {

@@ -49,7 +49,7 @@ fn a_copy_lag_delays_uploads_until_either_limit() {
 
 #[test]
 fn uploaded_records_stay_readable_until_tiering_is_switched_off() {
-    let bucket = TestBucket::new(&[]);
+    let bucket = TestBucket::new(&[NO_BACKFILL]);
     let cluster = bucket.start(1);
     create(&cluster, "t", "local.retention.ms=1");
     cluster.produce("t", 0..3);
@@ -62,7 +62,7 @@ fn uploaded_records_stay_readable_until_tiering_is_switched_off() {
 
     let switch_off = "config set topic t remote.storage.enable=false";
     assert_contains(&exits(1, &cluster, switch_off), &["remote.log.delete.on.disable"]);
-    run(&cluster, &format!("{switch_off} remote.log.delete.on.disable=true"));
+    run(&cluster, &format!("{switch_off} remote.log.delete.on.disable=true local.retention.bytes=0"));
     let consume = ["consume", "t", "--from-beginning", "--exit-at-end"];
     cluster.until("the new log start", || cluster.rookery_fallible(&consume, "").status.success().then_some(()));
     assert_eq!(cluster.consume("t"), expected(6)[3..]);

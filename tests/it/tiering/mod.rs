@@ -1,5 +1,6 @@
 //! Tiered storage on real nodes. The bucket is a directory, except in `clouds` and `s3`.
 
+mod backfill;
 mod clouds;
 mod configs;
 mod fixture;
@@ -23,6 +24,8 @@ log.retention.check.interval.ms=100
 log.dirs.reserve.bytes=0
 offsets.topic.num.partitions=1
 transaction.state.log.num.partitions=1";
+/// Keeps records in the bucket only, although local retention names them.
+const NO_BACKFILL: &str = "remote.log.manager.fetch.max.bytes.per.second=1";
 const SHORT_INTERVAL: &str = "remote.storage.upload.interval.ms=500";
 
 /// A bucket, and the config file of the nodes that use it.

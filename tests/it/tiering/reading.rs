@@ -53,7 +53,7 @@ fn read_committed_skips_aborted_records_in_both_tiers() {
 
 #[test]
 fn offset_lookups_and_http_searches_span_both_tiers() {
-    let bucket = TestBucket::new(&[]);
+    let bucket = TestBucket::new(&[NO_BACKFILL]);
     let cluster = bucket.start(1);
     let api = Api::of(&cluster, 0);
     create_tiered(&cluster, "t");

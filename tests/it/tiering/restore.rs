@@ -497,7 +497,7 @@ fn a_compacted_topic_that_lacks_a_segment_waits_until_it_returns_or_the_loss_is_
     await_node(&cluster, 0, "one download ends", |node| node.rebuilding.count == 1);
     assert_eq!(cluster.consume("repaired"), ["0", "1", "2"]);
 
-    let switch_off = "remote.storage.enable=false remote.log.delete.on.disable=true";
+    let switch_off = "remote.storage.enable=false remote.log.delete.on.disable=true local.retention.bytes=0";
     assert_contains(&run(&cluster, "why tiering"), &[switch_off]);
     run(&cluster, &format!("config set topic accepted {switch_off} --yes"));
     await_node(&cluster, 0, "the other leader serves", |node| node.rebuilding.count == 0);

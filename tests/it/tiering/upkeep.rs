@@ -24,7 +24,7 @@ fn await_health(cluster: &Cluster, passes: bool) -> HealthCheck {
 
 #[test]
 fn a_wiped_broker_copies_only_the_tail() {
-    let bucket = TestBucket::new(&[]);
+    let bucket = TestBucket::new(&[NO_BACKFILL]);
     let mut cluster = bucket.start_planned(Cluster::planned(&[Role::Controller, Role::Broker, Role::Broker]));
     run(&cluster, "topic create t --partitions 1 --replication-factor 2 --config min.insync.replicas=1");
     run(&cluster, "config set topic t remote.storage.enable=true local.retention.ms=1");

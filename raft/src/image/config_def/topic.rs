@@ -64,7 +64,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     def("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", Long(-1, LONG), "-1", Does("delay uploads until this many bytes wait, or until `remote.copy.lag.ms`; 0 for no delay, -1 for `local.retention.bytes`")),
     def("remote.copy.lag.ms", "log.remote.copy.lag.ms", Long(-1, LONG), "0", Does("delay uploads until records have this age in milliseconds, or until `remote.copy.lag.bytes`; 0 for no delay, -1 for `local.retention.ms`. Restore points lack the delayed records")),
     def("remote.log.copy.disable", "", Boolean, "false", Does("stop the uploads of a tiered topic, but keep its uploaded records readable; local retention must equal the total")),
-    def("remote.log.delete.on.disable", "", Boolean, "false", Does("allow `remote.storage.enable` to be switched off, which deletes the records that are only in the bucket")),
+    def("remote.log.delete.on.disable", "", Boolean, "false", Does("allow `remote.storage.enable` to be switched off, which deletes the uploaded records beyond local retention")),
     def("remote.storage.enable", "", Boolean, "false", Does("upload the topic to the bucket of `remote.storage.url`; unlike in Kafka, the topic may be compacted")),
     def("retention.bytes", "log.retention.bytes", Long(i64::MIN, LONG), "-1", Does("how many bytes are kept per partition; -1 for no limit")),
     def("retention.ms", "log.retention.ms", Long(-1, LONG), "604800000", Does("how long records are kept, in milliseconds; -1 for no limit")),

@@ -351,3 +351,52 @@ fn cleaning_above_the_remote_end_is_caught() {
     let _planted = plant(Mistake::CleanAboveRemoteEnd);
     the_cleaner_stops_at_the_remote_end_unless_copies_are_disabled();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_follower_copies_from_its_leader_if_it_may_not_skip() {
+    let (mut pair, bucket) = Pair::tiered("delete").await;
+    pair.upload(&bucket, 2).await;
+    let resource = ConfigResource::cluster();
+    let name = "follower.fetch.last.tiered.offset.enable".to_owned();
+    pair.apply(&[MetadataRecord::Config { resource, name, value: Some("false".to_owned()) }]);
+    pair.replace_disk(OTHER, &bucket);
+    pair.until(|pair| pair.log(OTHER) == "ab").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backfill_waits_for_the_isr() {
+    let (mut pair, bucket) = Pair::tiered("delete").await;
+    pair.upload(&bucket, 2).await;
+    pair.replace_disk(OTHER, &bucket);
+    pair.manager(OTHER).logs.first().set_spare_bytes(Some(1 << 30));
+    pair.run_for(Duration::from_secs(5)).await;
+    assert_eq!(pair.bounds(OTHER), [0, 2, 2]);
+    pair.change(|change| change.isr = Some([ME, OTHER].into_iter().collect()));
+    pair.until(|pair| pair.log(OTHER) == "ab").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backfill_follows_both_limits_and_reports_a_lack_of_space_or_an_outage() {
+    let (mut pair, bucket) = Pair::tiered("delete").await;
+    pair.produce(ME, "cde", 100_000);
+    pair.upload(&bucket, 5).await;
+    pair.offload(ME);
+    let set_spare = |pair: &Pair, bytes| pair.manager(ME).logs.first().set_spare_bytes(Some(bytes));
+    set_spare(&pair, 100_000);
+    pair.apply(&[config("local.retention.ms", "60000")]);
+    pair.run_for(Duration::from_secs(15)).await;
+    assert_eq!((pair.log(ME).as_str(), pair.reports(Kind::Storage)), ("", false), "all have expired");
+
+    pair.apply(&[config("local.retention.ms", "86400000"), config("local.retention.bytes", "150000")]);
+    pair.until(|pair| pair.reports(Kind::Storage)).await;
+    assert_eq!(pair.log(ME), "");
+    set_spare(&pair, 1 << 30);
+    pair.run_for(Duration::from_secs(15)).await;
+    assert_eq!((pair.log(ME).as_str(), pair.reports(Kind::Storage)), ("de", false));
+
+    bucket.set_down(true);
+    pair.apply(&[config("local.retention.bytes", "-2")]);
+    pair.until(|pair| pair.reports(Kind::Storage)).await;
+    bucket.set_down(false);
+    pair.until(|pair| pair.log(ME) == "abcde" && !pair.reports(Kind::Storage)).await;
+}
