@@ -92,6 +92,7 @@ test_archives! {
     metadata_5: "directory-3-metadata-5.tar.gz",
     metadata_6: "directory-3-metadata-6.tar.gz",
     metadata_7: "directory-4-metadata-7.tar.gz",
+    metadata_8: "directory-4-metadata-8.tar.gz",
     release_2dd6ccb2: "2dd6ccb2-directory-3-metadata-5.tar.gz",
     release_717520e3: "717520e3-directory-4-metadata-7.tar.gz",
 }
