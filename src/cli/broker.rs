@@ -8,7 +8,7 @@ use super::reassign::moving;
 use super::reassign::waiting::{StallNotices, across_restarts, stalls};
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use rookery_api::{BrokerState, BrokerSummary, Drain, QuorumInfo, StorageView};
+use rookery_api::{BrokerState, BrokerSummary, ClusterHealth, Drain, QuorumInfo, StorageView};
 use serde_json::json;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -152,7 +152,13 @@ fn confirm_removal(http: &HttpAddress, id: i32, confirm: Confirm) -> Result<()> 
          hold records that the leaders lack: keep them unless `rookery broker drain {id}` finished without a warning",
         brokers.len() - 1
     );
-    confirm.ask([loss], &format!("Remove broker {id}?"))
+    let retention = match http.get::<ClusterHealth>("/admin/v1/health") {
+        Ok(health) => health.body.checks.into_iter().find(|check| check.name == "retention").map(|check| check.found),
+        Err(error) => Some(format!("cannot compare the brokers' retention defaults: {error}")),
+    };
+    let retention =
+        retention.map(|found| format!("{found}; if only broker {id} has the longest, removing it deletes older data"));
+    confirm.ask([loss].into_iter().chain(retention), &format!("Remove broker {id}?"))
 }
 
 fn list(brokers: &[Typed<BrokerState>]) -> String {

@@ -211,3 +211,16 @@ fn racks_and_preferred_leaders_are_kept_while_brokers_come_and_go() {
     assert_eq!(cluster.replicas(), [(1, 10), (2, 5), (3, 10), (5, 5)]);
     assert_eq!(cluster.consume("t"), expected(2000));
 }
+
+#[test]
+fn removing_the_broker_with_the_longest_retention_default_states_the_loss() {
+    let mut cluster = Cluster::planned(&[Role::Both, Role::Broker]);
+    cluster.launch(0);
+    cluster.launch_with(1, &["--set=log.retention.ms=-1"]);
+    (0..2).for_each(|i| cluster.wait_ready(i));
+    cluster.admin_well(&["broker", "drain", "2"]);
+    assert!(cluster.terminate(1).success());
+    cluster.until("it is fenced", || cluster.admin_well(&["broker", "list"]).contains("fenced").then_some(()));
+    let said = cluster.admin_well(&["broker", "remove", "2"]);
+    assert!(said.contains("-1 of broker 2") && said.contains("deletes older data"), "{said}");
+}

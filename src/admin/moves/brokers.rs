@@ -99,7 +99,7 @@ async fn restore_broker(caller: Caller, Path(id): Path<String>) -> Result<Status
 /// Unregister a stopped broker that has no replicas
 ///
 /// This deletes no file, and cannot check the broker's disks. Keep them unless a drain has finished
-/// without warnings.
+/// without warnings. If it alone has the longest retention default, a shorter one then applies.
 #[utoipa::path(
     delete,
     path = "/admin/v1/brokers/{broker}",
@@ -118,7 +118,8 @@ async fn remove_broker(caller: Caller, id: Result<Path<String>, Problem>) -> Res
             "broker {id} is still running: stop it first, or it will register again"
         )));
     }
-    // Evidence: none is needed, because the disks stay and the broker can register again.
+    // Evidence: the operator's request. The disks stay, and the broker can register again. Health
+    // and the command report retention defaults that the removal can shorten.
     let answer = caller.kafka().ask_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
     check(answer.error_code, answer.error_message.as_ref())?;
     Ok(StatusCode::NO_CONTENT)
