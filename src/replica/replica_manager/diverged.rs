@@ -67,6 +67,8 @@ pub(super) struct DivergedLogs {
     comparison: ContentComparison,
     /// Limits the logs that request their leader's epochs at once.
     requests: Semaphore,
+    /// Apart from `requests`, so that a bucket that hangs delays no other log.
+    listings: Semaphore,
     steps: Semaphore,
     /// Separate from `steps`, because a truncation can read a whole log.
     truncations: Semaphore,
@@ -90,6 +92,7 @@ impl DivergedLogs {
             configs,
             comparison: ContentComparison::new(repair),
             requests: Semaphore::new(STEPS_MAX),
+            listings: Semaphore::new(STEPS_MAX),
             steps: Semaphore::new(STEPS_MAX),
             truncations: Semaphore::new(STEPS_MAX),
             saved: Notify::new(),

@@ -16,7 +16,7 @@
 //! | `StoreFailure` | `store_failure.rs` | takes a store's replicas offline when it fails |
 //! | `Maintenance` | `maintenance.rs` | the background task and its timers |
 //! | `Retention` | `retention.rs` | deletes expired data and reclaims space |
-//! | `Offload` | `offload.rs` | deletes the local records that the bucket confirms |
+//! | `Offload` | `offload.rs`, `uploaded.rs` | deletes the local records that the bucket confirms |
 //! | `Cleaner` | `cleaner/` | schedules log compaction |
 //! | `DivergedLogs` | `diverged.rs`, `leader_epochs.rs` | saves tails before a truncation or deletion; reports held logs |
 //! | `TieredLogs` | `tiered.rs` | rebuilds leaders and restarts followers from the bucket |
@@ -92,6 +92,7 @@ mod tests;
 mod tiered;
 #[cfg(test)]
 mod transaction_tests;
+mod uploaded;
 
 pub use super::activity::ReplicaCounts;
 pub use super::consumer::fetch as consumer_fetch;

@@ -36,7 +36,7 @@ use rookery_base::stalls::{Kind, Work};
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::delta::{LocalReplicaChanges, MetadataDelta, ReplicaChange};
-use rookery_raft::ids::{BrokerEpoch, DirectoryId, NodeId, TopicIdPartition};
+use rookery_raft::ids::{BrokerEpoch, DirectoryId, NodeId, PartitionEpoch, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use rookery_raft::record::LeaderRecoveryState;
 use rookery_storage::{LogDirectory, PartitionLog, StorageError};
@@ -56,6 +56,8 @@ pub(super) struct Unfinished {
     configs: bool,
     /// The store may hold stray logs: it was just opened, or it refused a deletion.
     pub strays: bool,
+    /// Tiered logs that need only the bucket's confirmation, with the epoch that removed them.
+    pub removed_in_sync: BTreeMap<TopicIdPartition, PartitionEpoch>,
 }
 
 pub(super) struct Reconciler {

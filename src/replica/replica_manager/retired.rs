@@ -20,6 +20,7 @@
 //! 2. Its result counts only for the same open log, with the same end, while that is still retired.
 //! 3. No proof is stored. After a restart or a reopen, the log is compared again.
 //! 4. During a quorum recovery, only failed logs are retired.
+//! 5. A tiered log also waits until the bucket has confirmed its records (`uploaded.rs`).
 
 use rookery_base::planted::planted;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
@@ -78,6 +79,11 @@ pub(super) enum Retired {
 }
 
 impl Retired {
+    /// Whether the log that takes over may lack uploaded records that `log` has.
+    pub fn needs_bucket(&self, log: &PartitionLog) -> bool {
+        !matches!(self, Self::Duplicate { used } if used.local_start() <= log.local_start())
+    }
+
     /// A proof that needs neither a request nor a file.
     pub fn local_proof(&self, image: &MetadataImage, log: &PartitionLog) -> Option<Proof> {
         let state = image.partition(log.topic_id_partition()).filter(|_| log.held_from().is_none())?;

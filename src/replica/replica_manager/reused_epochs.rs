@@ -13,6 +13,7 @@
 //! - A batch that is damaged, or that the leader no longer has on disk, is taken to be equal.
 
 use super::repair::Repair;
+use super::uploaded::UnconfirmedUpload;
 use crate::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE, ReplicaError};
 use crate::message::DivergingEpoch;
 use crate::partition::Partition;
@@ -34,6 +35,8 @@ pub(super) enum ComparisonError {
     Unconfirmed,
     #[error("the leader responds with {0}")]
     Refused(&'static str),
+    #[error(transparent)]
+    Upload(#[from] UnconfirmedUpload),
     #[error(transparent)]
     Replica(#[from] ReplicaError),
     #[error(transparent)]

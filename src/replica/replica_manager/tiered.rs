@@ -9,6 +9,7 @@
 
 use super::ReplicaManager;
 use super::reconcile::Reconciler;
+use super::uploaded::{UnconfirmedUpload, confirm_uploaded};
 use crate::context::ReplicaContext;
 use crate::error::ReplicaError;
 use crate::partition::Partition;
@@ -41,6 +42,8 @@ enum StepError {
     NoBucket,
     #[error("the bucket's objects do not end at offset {0}, as the metadata says")]
     Incomplete(i64),
+    #[error(transparent)]
+    Upload(#[from] UnconfirmedUpload),
     #[error(transparent)]
     Remote(#[from] RemoteError),
     #[error(transparent)]
@@ -198,6 +201,7 @@ impl TieredLogs {
     ) -> Result<(), StepError> {
         let _turn = self.followers.acquire().await;
         let checkpoint = self.checkpoint(partition, &pointer).await?;
+        confirm_uploaded(&self.context, &partition.log()).await?;
         let reconciler = self.reconciler.clone();
         self.blocking(partition, move |it| {
             it.restart_at_remote_end(leader_epoch, &pointer, &checkpoint).map(|()| reconciler.resume_fetching(it))

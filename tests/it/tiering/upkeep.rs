@@ -133,6 +133,26 @@ fn the_lost_objects_of_idle_partitions_are_uploaded_again_or_reported_without_a_
 }
 
 #[test]
+fn a_moved_replica_keeps_the_last_copy_of_a_lost_object() {
+    let bucket = TestBucket::new(&[NO_BACKFILL]);
+    let cluster = bucket.start_planned(Cluster::planned(&[Role::Both, Role::Broker]));
+    run(&cluster, "topic create t --partitions 1 --replication-factor 1 --config remote.storage.enable=true");
+    attempt(&cluster, "reassign move t --to 1");
+    cluster.produce("t", 0..10);
+    flush(&cluster);
+    run(&cluster, "reassign move t --to 2,1");
+    attempt(&cluster, "topic elect t");
+    await_partition(&cluster, "t", "a leader without the records", |p| p.leader == 2 && p.local_start == 10);
+    segments(&bucket).into_iter().for_each(|path| fs::remove_file(path).unwrap());
+
+    run(&cluster, "reassign move t --to 2");
+    await_text(&cluster, "why broker 1", "the last copy of offsets 0 to 9");
+    run(&cluster, "reassign move t --to 1");
+    cluster.until("the repair", || (!segments(&bucket).is_empty()).then_some(()));
+    assert_eq!(cluster.consume("t"), expected(10));
+}
+
+#[test]
 fn a_cluster_changes_nothing_under_the_prefix_of_another() {
     let bucket = TestBucket::new(&[SHORT_INTERVAL, "remote.storage.restore.retention.ms=0"]);
     let owner = bucket.start(1);

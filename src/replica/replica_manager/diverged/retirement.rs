@@ -2,6 +2,7 @@
 
 use super::super::retired::{Proof, Retired, first_missing_in};
 use super::super::reused_epochs::ComparisonError;
+use super::super::uploaded::{confirm_uploaded, uploaded_offsets};
 use super::{DivergedLogs, PAUSE, retry_pause};
 use crate::partition::hold::{awaits_election, is_loss_accepted, tail_header};
 use rookery_base::stalls::StallGuard;
@@ -13,6 +14,7 @@ use tokio::time::{Instant, sleep};
 
 /// The first request often reaches the leader before the metadata does.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const BUCKET_PAUSE: Duration = Duration::from_secs(5);
 /// The lowest `log.saved.tail.retention.ms`. Such a file would expire before it could be read.
 const WAIVING_RETENTION_MS: i64 = 1000;
 
@@ -57,6 +59,10 @@ impl DivergedLogs {
                     unsaved.failed(format_args!("{error}; the broker keeps the log (docs/operate/divergence.md)"));
                     self.pause(id, retry_pause(started)).await;
                 }
+                (Err(error @ ComparisonError::Upload(_)), _) => {
+                    state.stall.failed(format_args!("{error}; the broker keeps the log"));
+                    self.pause(id, BUCKET_PAUSE).await;
+                }
                 (Err(error), _) => state.stall.failed(format_args!("{error}; the broker keeps the log")),
             }
             is_failing = true;
@@ -82,10 +88,23 @@ impl DivergedLogs {
 
     /// `None` if the log is held, or is in use again.
     async fn prove(&self, log: &Arc<PartitionLog>, why: &Retired) -> Result<Option<Proof>, ComparisonError> {
+        let id = log.topic_id_partition();
+        let removed_in = self.reconciler.unfinished.lock().removed_in_sync.remove(&id);
+        if why.needs_bucket(log)
+            && uploaded_offsets(&self.context, log).is_some()
+            && !awaits_election(&self.table.image.load(), log)
+        {
+            let _turn = self.listings.acquire().await;
+            confirm_uploaded(&self.context, log).await?;
+        }
         let turn = self.requests.acquire().await;
         let image = self.table.image.load_full();
         if awaits_election(&image, log) {
             return Ok(None);
+        }
+        let is_unchanged = image.partition(id).is_some_and(|state| Some(state.partition_epoch) == removed_in);
+        if is_unchanged && self.logs.copies(id).len() == 1 {
+            return Ok(Some(Proof::RemovedInSync));
         }
         if let Some(proof) = why.local_proof(&image, log) {
             return Ok(Some(proof));

@@ -3,6 +3,7 @@
 
 use super::super::retired::{Proof, Retired, is_replaceable, was_removed_in_sync};
 use super::super::strays::{Stray, stray};
+use super::super::uploaded::uploaded_offsets;
 use super::Reconciler;
 use crate::partition::Partition;
 use rookery_raft::ids::TopicIdPartition;
@@ -50,7 +51,8 @@ impl Reconciler {
 
     /// Deletes a retired log that has a local proof, and queues one that has none.
     fn delete_or_compare(&self, image: &MetadataImage, log: &Arc<PartitionLog>) -> Result<(), StorageError> {
-        match self.retired(image, log).map(|why| why.local_proof(image, log)) {
+        let awaits_bucket = |why: &Retired| why.needs_bucket(log) && uploaded_offsets(&self.context, log).is_some();
+        match self.retired(image, log).map(|why| why.local_proof(image, log).filter(|_| !awaits_bucket(&why))) {
             Some(Some(proof)) => self.logs.delete(log, proof)?,
             Some(None) => self.context.diverged.add(log.topic_id_partition()),
             None => {}
@@ -72,6 +74,11 @@ impl Reconciler {
                 // Evidence: this broker has applied the topic's deletion.
                 self.logs.delete(&log, Proof::TopicDeleted)
             } else if is_used && is_in_sync && !partition.is_diverged() {
+                if uploaded_offsets(&self.context, &log).is_some() {
+                    self.unfinished.lock().removed_in_sync.insert(id, old.partition_epoch.next());
+                    self.context.diverged.add(id);
+                    continue;
+                }
                 // Evidence: the leader was in one ISR with this log.
                 self.logs.delete(&log, Proof::RemovedInSync)
             } else {
