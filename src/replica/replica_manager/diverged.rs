@@ -111,7 +111,12 @@ impl DivergedLogs {
             }
         })
         .await;
-        futures_util::future::join(self.context.diverged.serve(|id| self.resolve(id)), self.expire_regularly()).await;
+        let resolve = |id| async move {
+            self.resolve(id).await;
+            // The entry is unused if the topic was deleted first. A log without one is compared.
+            self.reconciler.unfinished.lock().removed_in_sync.remove(&id);
+        };
+        futures_util::future::join(self.context.diverged.serve(resolve), self.expire_regularly()).await;
     }
 
     /// Ends when the log is not held, and has nothing to save or compare.
