@@ -5,7 +5,8 @@
 
 use super::{Manifest, PAGE_ENTRIES, format, if_intact, read_page};
 use crate::segment::SegmentEntry;
-use crate::{Bucket, RemoteError};
+use crate::{Bucket, RemoteError, keys};
+use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::tiering::ObjectId;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,8 +23,17 @@ pub struct Confirmed {
     pub lost: Option<SegmentEntry>,
 }
 
+/// The size in bytes of each object in the partition's folder.
+pub async fn object_sizes(
+    bucket: &Bucket,
+    partition: TopicIdPartition,
+) -> Result<BTreeMap<ObjectId, u64>, RemoteError> {
+    let objects = bucket.list(&keys::folder(partition)).await?;
+    Ok(objects.iter().filter_map(|object| Some((keys::parse_object(&object.key)?.0, object.bytes))).collect())
+}
+
 impl Manifest {
-    /// The lost segments and pages, in offset order. `listed` has the size of each stored object.
+    /// The lost segments and pages, in offset order. `listed` is from [`object_sizes`].
     pub async fn lost(
         &self,
         bucket: &Bucket,

@@ -17,7 +17,7 @@ mod losses;
 #[cfg(test)]
 mod tests;
 
-pub use losses::Confirmed;
+pub use losses::{Confirmed, object_sizes};
 
 use crate::keys::{self, ObjectKind};
 use crate::segment::{PARALLEL_REQUESTS, SegmentEntry};

@@ -6,8 +6,8 @@
 use crate::context::ReplicaContext;
 use rookery_base::planted::planted;
 use rookery_raft::tiering::RemotePointer;
-use rookery_remote::manifest::Manifest;
-use rookery_remote::{RemoteError, keys};
+use rookery_remote::RemoteError;
+use rookery_remote::manifest::{Manifest, object_sizes};
 use rookery_storage::PartitionLog;
 use std::ops::Range;
 
@@ -38,9 +38,7 @@ pub(super) async fn confirm_uploaded(context: &ReplicaContext, log: &PartitionLo
     let id = log.topic_id_partition();
     let bucket = remote.bucket();
     let manifest = Manifest::read(bucket, id, pointer.manifest).await?;
-    let objects = bucket.list(&keys::folder(id)).await?;
-    let listed = objects.iter().filter_map(|object| Some((keys::parse_object(&object.key)?.0, object.bytes))).collect();
-    let lost = manifest.lost(bucket, &listed).await?;
+    let lost = manifest.lost(bucket, &object_sizes(bucket, id).await?).await?;
     match lost.iter().find(|entry| entry.start < offsets.end && offsets.start < entry.end) {
         Some(entry) => Err(UnconfirmedUpload::Lost(entry.describe_loss(id))),
         None => Ok(()),

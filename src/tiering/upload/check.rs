@@ -11,10 +11,9 @@ use rookery_base::stalls::{Kind, Work};
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::tiering::{ObjectId, RemotePointer};
 use rookery_remote::keys::{self, ObjectKind};
-use rookery_remote::manifest::Manifest;
+use rookery_remote::manifest::{Manifest, object_sizes};
 use rookery_remote::segment::SegmentEntry;
 use rookery_remote::{Bucket, RemoteError};
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -44,9 +43,7 @@ impl Findings {
         pointer: impl Fn() -> Option<RemotePointer>,
     ) -> Result<Self, RemoteError> {
         let committed = pointer().unwrap_or_default().manifest.generation;
-        let objects = bucket.list(&keys::folder(partition)).await?;
-        let listed: BTreeMap<ObjectId, u64> =
-            objects.into_iter().filter_map(|object| Some((keys::parse_object(&object.key)?.0, object.bytes))).collect();
+        let listed = object_sizes(bucket, partition).await?;
         let generation = listed.keys().map(|id| id.generation).rfind(|it| *it < GENERATION_MAX).unwrap_or(0);
         let mut findings = Self { generation, ..Self::default() };
         let Some(pointer) = pointer().filter(|_| !planted!(TrustUploadedObjects)) else { return Ok(findings) };
