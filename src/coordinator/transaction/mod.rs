@@ -47,6 +47,8 @@
 //! 6. A partition is added under a metadata image that shows the current coordinator epoch. Every
 //!    later coordinator therefore knows the topic, and a topic that it misses has been deleted.
 //! 7. Each record holds the whole state of its id, so keys replay in any order.
+//! 8. A producer id from before 0.4.0 is replaced when a new producer starts, after the markers of
+//!    its last transaction. A controller of such a version issues no id that could replace it.
 //!
 //! # Delayed EndTxn
 //!

@@ -13,6 +13,7 @@ use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_protocol::error::ErrorCode::{
     self, ConcurrentTransactions, InvalidProducerIdMapping, InvalidTxnState, ProducerFenced,
 };
+use rookery_raft::controller::PRODUCER_ID_MIN;
 use std::collections::VecDeque;
 
 const TIMEOUT_MS: i32 = 5_000;
@@ -28,6 +29,7 @@ struct Fixture {
     id: String,
     now: u64,
     requests: u64,
+    spare_id: i64,
 }
 
 impl Fixture {
@@ -36,7 +38,7 @@ impl Fixture {
         let budget = StateBudget::new(StateKind::Transactions, 16 << 10);
         let log = vec![record("x", TransactionMetadata::empty(epoch(first_epoch), TIMEOUT_MS))];
         let shard = DrivenShard::load(at(0), 0, &budget, 0, &log, VecDeque::new());
-        Self { shard, budget, next_connection: 0, log, id: "x".into(), now: 0, requests: 0 }
+        Self { shard, budget, next_connection: 0, log, id: "x".into(), now: 0, requests: 0, spare_id: ROTATED.id }
     }
 
     fn ongoing(first_epoch: i16) -> Self {
@@ -52,7 +54,7 @@ impl Fixture {
     fn send(&mut self, operation: Operation) {
         self.requests += 1;
         let request =
-            TransactionRequest { id: self.id.as_str().into(), operation, spare_producer_id: Some(ROTATED.id) };
+            TransactionRequest { id: self.id.as_str().into(), operation, spare_producer_id: Some(self.spare_id) };
         self.shard.events.handle(at(self.now), self.requests, request);
     }
 
@@ -260,6 +262,21 @@ fn an_exhausted_epoch_rotates_the_producer_id_once_on_every_path() {
         }
     }
     assert_eq!(Fixture::ongoing(EPOCH_MAX - 1).run(init(None)), Ok(ROTATED));
+}
+
+#[test]
+fn a_new_producer_replaces_an_id_that_another_cluster_may_have_issued() {
+    let mut f = Fixture { spare_id: PRODUCER_ID_MIN, ..Fixture::new(4) };
+    assert_eq!(f.run(init(Some(epoch(4)))), Ok(epoch(5)), "a running producer keeps its id");
+    f.run(add(epoch(5), 0)).unwrap();
+    // Epoch 6 aborts the open transaction.
+    assert_eq!(f.run(init(None)), Ok(Producer { id: PRODUCER_ID_MIN, epoch: 7 }));
+    f.reload();
+    for zombie in [add(epoch(5), 0), end(epoch(5), true, V1), end(epoch(5), true, V2), init(Some(epoch(5)))] {
+        assert_eq!(f.run(zombie), refused(ProducerFenced));
+    }
+    f.spare_id += 1;
+    assert_eq!(f.run(init(None)), Ok(Producer { id: PRODUCER_ID_MIN, epoch: 8 }));
 }
 
 #[test]

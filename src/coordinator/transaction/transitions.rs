@@ -7,6 +7,7 @@ use super::types::{
 };
 use rookery_base::planted::planted;
 use rookery_protocol::error::ErrorCode;
+use rookery_raft::controller::PRODUCER_ID_MIN;
 use rookery_raft::ids::TopicPartition;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,6 +44,11 @@ pub(super) fn step(
         Operation::Init { timeout_ms, expected } => current.init(*timeout_ms, *expected, fresh),
         Operation::Add { producer, partitions, version, .. } => current.add(*producer, partitions, *version, unix_ms),
     }
+}
+
+/// Whether another cluster may also have issued this producer id.
+fn may_collide(producer_id: i64) -> bool {
+    (0..PRODUCER_ID_MIN).contains(&producer_id)
 }
 
 impl TransactionMetadata {
@@ -99,7 +105,10 @@ impl TransactionMetadata {
     }
 
     fn check_current(&self, producer: Producer) -> Result<(), ErrorCode> {
-        if producer.id != self.producer.id {
+        if may_collide(producer.id) && !may_collide(self.producer.id) {
+            // Its successor got a new id. Applications expect this error when they are replaced.
+            Err(ErrorCode::ProducerFenced)
+        } else if producer.id != self.producer.id {
             Err(ErrorCode::InvalidProducerIdMapping)
         } else if producer.epoch != self.producer.epoch || producer.epoch > EPOCH_MAX {
             Err(ErrorCode::ProducerFenced)
@@ -124,7 +133,14 @@ impl TransactionMetadata {
             return Ok(Step::Fence(Self { previous_producer_id, ..self.aborted() }));
         }
         let epoch = self.producer.epoch.saturating_add(i16::from(!is_bumped));
-        let producer = if epoch > EPOCH_MAX { fresh? } else { Producer { epoch, ..self.producer } };
+        let producer = if epoch > EPOCH_MAX {
+            fresh?
+        } else if expected.is_none() && may_collide(self.producer.id) && !may_collide(fresh?.id) {
+            // The epoch continues, because Flink takes epoch 0 for an unused transactional id.
+            Producer { epoch, ..fresh? }
+        } else {
+            Producer { epoch, ..self.producer }
+        };
         Ok(Step::Write(Self { previous_producer_id, ..Self::empty(producer, timeout_ms) }))
     }
 

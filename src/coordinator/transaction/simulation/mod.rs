@@ -35,6 +35,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_protocol::error::ErrorCode;
+use rookery_raft::controller::PRODUCER_ID_MIN;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
 use rookery_testing::invariants::Violation;
 use rookery_testing::{every_seed, seeds};
@@ -237,7 +238,9 @@ impl World {
     }
 
     fn request(&mut self, token: u64, epoch: i32, id: &str, operation: Operation) {
-        let request = TransactionRequest { id: id.into(), operation, spare_producer_id: Some(token as i64) };
+        // The first ids are those of a controller before 0.4.0.
+        let spare_producer_id = Some(PRODUCER_ID_MIN - 20 + token as i64);
+        let request = TransactionRequest { id: id.into(), operation, spare_producer_id };
         self.net.send(Message::Request { token, broker: broker_of(epoch), request });
     }
 
