@@ -64,7 +64,7 @@ export default function subjectView(page) {
       ["Type", typeName(body.schemaType)],
       ["Id", body.id],
       ["GUID", html`<span class="mono">${body.guid}</span>`],
-      ["Compatibility", format.words(level)],
+      ["Compatibility", level ? format.words(level) : "Not visible to you"],
     ]);
     return [
       controls,
@@ -103,7 +103,11 @@ async function loadVersion(subject, { to, from }, signal) {
       if (error instanceof ApiError && error.status === 404) return [];
       throw error;
     }),
-    api.get("/config/{subject}", { path, query: { defaultToGlobal: true }, signal }),
+    // A reference opens a version, but not the config of its subject.
+    api.get("/config/{subject}", { path, query: { defaultToGlobal: true }, signal }).catch((error) => {
+      if (error instanceof ApiError && error.status === 403) return null;
+      throw error;
+    }),
   ]);
   const version = to || (active.at(-1) ?? versions.at(-1) ?? 1);
   const [body, diff] = await Promise.all([
@@ -112,7 +116,7 @@ async function loadVersion(subject, { to, from }, signal) {
   ]);
   // A text of 1 MiB is too slow to format in every redraw.
   const content = diff ? differences(diff.lines) : schemaText(body.schema ?? "");
-  return { body, version, versions, active: new Set(active), level: config.compatibilityLevel ?? "", content };
+  return { body, version, versions, active: new Set(active), level: config?.compatibilityLevel ?? "", content };
 }
 
 /**

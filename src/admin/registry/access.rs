@@ -3,16 +3,18 @@
 //! `orders-key`, `orders-value` and `orders-com.shop.Order` map to the topic `orders`, and any
 //! other subject to a topic of its name. The context plays no part, so no spelling avoids a Deny.
 //!
-//! A schema is useless without its references, so Describe on a subject also opens those that it
-//! references, at any depth. In turn, a request may reference only what its caller can read.
+//! A schema is useless without its references, so Describe on a subject also opens the versions
+//! that it references, at any depth. It opens nothing else of their subjects: a request for another
+//! version is denied whether or not that exists. In turn, a request may reference only what its
+//! caller can read.
 
 use crate::{Caller, Problem};
 use rookery_api::SchemaBody;
 use rookery_raft::record::AclOperation::{self, Describe};
-use rookery_registry::{Code, Deleted, State, StoredSchema, Subject};
+use rookery_registry::{Code, Deleted, RegistryError, State, StoredSchema, StoredVersion, Subject, Version};
 use rookery_schema::limits::REFERENCES;
 use rookery_security::acl::Action;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn action(operation: AclOperation, subject: &Subject) -> Action<'_> {
     let name = subject.name();
@@ -26,28 +28,56 @@ fn is_record_name(text: &str) -> bool {
         && text.rsplit('.').next().is_some_and(|name| name.starts_with(|first: char| first.is_ascii_uppercase()))
 }
 
-/// Whether `allows` passes on one of `subjects`, or on a subject that references one.
+fn key(version: &StoredVersion) -> (&Subject, i32) {
+    (&version.subject, version.version)
+}
+
+/// Whether `allows` passes on the subject of one of `versions`, or of a version that references one
+/// at any depth.
 fn reaches<'a>(
     state: &'a State,
-    subjects: impl IntoIterator<Item = &'a Subject>,
+    versions: impl IntoIterator<Item = &'a StoredVersion>,
     allows: impl Fn(Action<'_>) -> bool,
 ) -> bool {
     let mut seen = BTreeSet::new();
+    let mut checked = BTreeSet::new();
     let mut pending = Vec::new();
-    let mut visit = |subject: &'a Subject, pending: &mut Vec<&'a Subject>| {
-        let is_new = seen.insert(subject);
-        pending.extend(is_new.then_some(subject));
-        is_new && allows(action(Describe, subject))
+    let mut visit = |version: &'a StoredVersion, pending: &mut Vec<&'a StoredVersion>| {
+        pending.extend(seen.insert(key(version)).then_some(version));
+        checked.insert(&version.subject) && allows(action(Describe, &version.subject))
     };
-    let mut is_allowed = subjects.into_iter().any(|subject| visit(subject, &mut pending));
-    while !is_allowed && let Some(subject) = pending.pop() {
-        is_allowed = state.referrers(subject).any(|referrer| visit(referrer, &mut pending));
+    let mut is_allowed = versions.into_iter().any(|version| visit(version, &mut pending));
+    while !is_allowed && let Some(version) = pending.pop() {
+        is_allowed = state.dependents(version).into_iter().any(|referrer| visit(referrer, &mut pending));
     }
     is_allowed
 }
 
-fn subjects_of<'a>(state: &'a State, schema: &'a StoredSchema) -> impl Iterator<Item = &'a Subject> {
-    state.uses(schema, Deleted::Include).map(|version| &version.subject)
+/// Those of `versions` that the caller is granted. Unlike a call of [`reaches`] for each, it walks
+/// every reference once: up to the subjects with Describe, and back down from those.
+fn granted<'a>(caller: &Caller, state: &'a State, versions: &[&'a StoredVersion]) -> BTreeSet<(&'a Subject, i32)> {
+    let mut seen = BTreeSet::new();
+    let mut grants = BTreeMap::new();
+    let mut targets = BTreeMap::<_, Vec<_>>::new();
+    let mut downward = Vec::new();
+    let mut upward = versions.to_vec();
+    while let Some(version) = upward.pop() {
+        let subject = &version.subject;
+        if *grants.entry(subject).or_insert_with(|| caller.is_granted(action(Describe, subject))) {
+            downward.push(key(version));
+        } else if seen.insert(key(version)) {
+            for referrer in state.dependents(version) {
+                targets.entry(key(referrer)).or_default().push(key(version));
+                upward.push(referrer);
+            }
+        }
+    }
+    let mut opened = BTreeSet::new();
+    while let Some(next) = downward.pop() {
+        opened.insert(next);
+        downward.extend(targets.remove(&next).unwrap_or_default());
+    }
+    versions.iter().copied().map(key).filter(|version| opened.contains(version)).collect()
 }
 
 /// Whether a list may name the subject.
@@ -56,28 +86,95 @@ pub(super) fn may_list(caller: &Caller, subject: &Subject) -> bool {
 }
 
 /// Records nothing.
-pub fn may_read(caller: &Caller, state: &State, subject: &Subject) -> bool {
-    reaches(state, [subject], |action| caller.may(action))
+pub fn may_read(caller: &Caller, state: &State, version: &StoredVersion) -> bool {
+    reaches(state, [version], |action| caller.may(action))
 }
 
-/// Whether the caller may read any subject that has the schema. Records nothing.
+/// Whether the caller may read any version that has the schema. Records nothing.
 pub fn may_read_schema(caller: &Caller, state: &State, schema: &StoredSchema) -> bool {
-    reaches(state, subjects_of(state, schema), |action| caller.may(action))
+    reaches(state, state.uses(schema, Deleted::Include), |action| caller.may(action))
 }
 
-/// A denial is logged and audited.
-pub fn authorize(caller: &Caller, state: &State, operation: AclOperation, subject: &Subject) -> Result<(), Problem> {
-    if operation == Describe && reaches(state, [subject], |action| caller.is_granted(action)) {
+/// For the whole subject, so references do not count. A denial is logged and audited.
+pub(super) fn authorize(caller: &Caller, operation: AclOperation, subject: &Subject) -> Result<(), Problem> {
+    caller.authorize(action(operation, subject))
+}
+
+/// Authorizes the result of a search in `subject`, also if it has found nothing.
+pub fn authorize_version(
+    caller: &Caller,
+    state: &State,
+    subject: &Subject,
+    found: Option<&StoredVersion>,
+) -> Result<(), Problem> {
+    if reaches(state, found, |action| caller.is_granted(action)) {
         return Ok(());
     }
-    caller.authorize(action(operation, subject))
+    authorize(caller, Describe, subject)
+}
+
+/// The subject that a read of `named` goes to. It is not yet authorized.
+fn follow_alias(caller: &Caller, state: &State, named: &Subject) -> Result<Subject, Problem> {
+    let target = state.resolve_alias(named);
+    // A reference names, and so opens, a version of the subject itself.
+    if target == *named || (!may_list(caller, named) && state.versions(named, Deleted::Include).is_ok()) {
+        return Ok(named.clone());
+    }
+    // Another registry may have stored a reference to an alias without versions.
+    if !caller.is_granted(action(Describe, named))
+        && !reaches(state, state.referrers(named), |action| caller.is_granted(action))
+    {
+        authorize(caller, Describe, named)?;
+    }
+    Ok(target)
+}
+
+/// Follows an alias, and authorizes the version that `find` selects.
+pub(super) fn read_version<'a>(
+    caller: &Caller,
+    state: &'a State,
+    named: &Subject,
+    find: impl FnOnce(&'a State, &Subject) -> Result<&'a StoredVersion, RegistryError>,
+) -> Result<StoredVersion, Problem> {
+    let subject = follow_alias(caller, state, named)?;
+    let found = find(state, &subject);
+    authorize_version(caller, state, &subject, found.as_ref().ok().copied())?;
+    Ok(found?.clone())
+}
+
+/// A subject of which the caller may read all versions or some.
+pub struct ReadableSubject {
+    pub subject: Subject,
+    /// Without Describe on the subject: the versions that references open, in ascending order.
+    pub only: Option<Vec<StoredVersion>>,
+}
+
+/// Follows an alias. Fails if the caller may read no version, whatever `deleted` selects.
+pub fn read_subject(
+    caller: &Caller,
+    state: &State,
+    named: &Subject,
+    deleted: Deleted,
+) -> Result<ReadableSubject, Problem> {
+    let subject = follow_alias(caller, state, named)?;
+    if caller.is_granted(action(Describe, &subject)) {
+        return Ok(ReadableSubject { subject, only: None });
+    }
+    let opened = granted(caller, state, &state.versions(&subject, Deleted::Include).unwrap_or_default());
+    if opened.is_empty() {
+        authorize(caller, Describe, &subject)?;
+        return Ok(ReadableSubject { subject, only: None });
+    }
+    let selected = state.versions(&subject, deleted).unwrap_or_default();
+    let only = selected.into_iter().filter(|version| opened.contains(&key(version))).cloned().collect();
+    Ok(ReadableSubject { subject, only: Some(only) })
 }
 
 /// The audit log names a subject of the schema, but the error does not.
 pub(super) fn authorize_schema(caller: &Caller, state: &State, schema: &StoredSchema) -> Result<(), Problem> {
-    let passes = |subject: &Subject| caller.authorize(action(Describe, subject)).is_ok();
-    if reaches(state, subjects_of(state, schema), |action| caller.is_granted(action))
-        || subjects_of(state, schema).next().is_some_and(passes)
+    let uses = || state.uses(schema, Deleted::Include);
+    if reaches(state, uses(), |action| caller.is_granted(action))
+        || uses().next().is_some_and(|version| authorize(caller, Describe, &version.subject).is_ok())
     {
         return Ok(());
     }
@@ -86,16 +183,29 @@ pub(super) fn authorize_schema(caller: &Caller, state: &State, schema: &StoredSc
 }
 
 /// Lookups and compatibility tests need this too, because their errors quote referenced schemas.
+///
+/// Replaces version -1 with the number that it has authorized, since the latest can change.
 pub(super) fn authorize_references(
     caller: &Caller,
     state: &State,
     subject: &Subject,
-    schema: &SchemaBody,
+    schema: &mut SchemaBody,
 ) -> Result<(), Problem> {
     if schema.references.len() > REFERENCES {
         return Err(Code::InvalidSchema.error(format!("Invalid schema: it has over {REFERENCES} references")).into());
     }
-    let referenced: BTreeSet<_> =
-        schema.references.iter().map(|reference| Subject::parse_in(subject.context(), &reference.subject)).collect();
-    referenced.iter().try_for_each(|referenced| authorize(caller, state, Describe, referenced))
+    let mut targets = Vec::new();
+    for reference in &mut schema.references {
+        let referenced = Subject::parse_in(subject.context(), &reference.subject);
+        let found = match reference.version {
+            -1 => state.version(&referenced, Version::Latest, Deleted::Exclude),
+            number => state.version(&referenced, Version::Number(number), Deleted::Include),
+        };
+        reference.version = found.as_ref().map_or(reference.version, |found| found.version);
+        targets.push((referenced, found.ok()));
+    }
+    let existing: Vec<_> = targets.iter().filter_map(|(_, found)| *found).collect();
+    let opened = granted(caller, state, &existing);
+    targets.retain(|(_, found)| found.is_none_or(|found| !opened.contains(&key(found))));
+    targets.iter().try_for_each(|(referenced, _)| authorize(caller, Describe, referenced))
 }

@@ -93,9 +93,9 @@ impl RegistryCall {
     pub fn resolve(&self, catalog: &Catalog, operation: AclOperation) -> Result<Subject, Problem> {
         let named = self.scope();
         let subject = catalog.read().resolve_alias(&named);
-        access::authorize(&self.caller, &catalog.read(), operation, &named)?;
+        access::authorize(&self.caller, operation, &named)?;
         if subject != named {
-            access::authorize(&self.caller, &catalog.read(), operation, &subject)?;
+            access::authorize(&self.caller, operation, &subject)?;
         }
         Ok(subject)
     }

@@ -1,11 +1,11 @@
 //! Compares two versions of a subject line by line.
 
+use super::access::{authorize_version, read_subject};
 use super::call::RegistryCall;
 use crate::extract::Query;
 use crate::{Api, Problem};
 use axum::Json;
 use rookery_api::{SchemaDiff, SchemaDiffLine};
-use rookery_raft::record::AclOperation::Describe;
 use rookery_registry::{Code, Deleted, State, StoredVersion, Subject, Version};
 use serde::Deserialize;
 use similar::{Algorithm, DiffTag, capture_diff_slices_deadline};
@@ -55,9 +55,16 @@ async fn compare_subject_versions(
     call: RegistryCall,
     Query(query): Query<DiffQuery>,
 ) -> Result<Json<SchemaDiff>, Problem> {
-    let (catalog, subject) = call.open(Describe).await?;
-    call.compute(&catalog, move |_, catalog| {
-        let [from, to] = query.select(&catalog.read(), &subject)?;
+    let catalog = call.current().await?;
+    call.compute(&catalog, move |call, catalog| {
+        let state = catalog.read();
+        let subject = read_subject(&call.caller, &state, &call.scope(), Deleted::Include)?.subject;
+        let selected = query.select(&state, &subject);
+        for found in selected.as_ref().map_or([None, None], |[from, to]| [Some(from), Some(to)]) {
+            authorize_version(&call.caller, &state, &subject, found)?;
+        }
+        drop(state);
+        let [from, to] = selected?;
         let lines = compare(&readable(&from)?, &readable(&to)?);
         Ok(Json(SchemaDiff { subject: subject.to_string(), from: from.version, to: to.version, lines }))
     })

@@ -57,7 +57,7 @@ async fn open_to_read(call: &RegistryCall) -> Result<(Arc<Catalog>, Subject), Pr
     let catalog = call.current().await?;
     let scope = call.scope();
     if !scope.is_context() {
-        authorize(&call.caller, &catalog.read(), Describe, &scope)?;
+        authorize(&call.caller, Describe, &scope)?;
     }
     Ok((catalog, scope))
 }

@@ -1,6 +1,6 @@
 //! `/subjects` and `/compatibility`: register, look up, test and delete versions.
 
-use super::access::{action, authorize_references, may_list};
+use super::access::{ReadableSubject, action, authorize, authorize_references, may_list, read_subject, read_version};
 use super::call::{RegistryCall, respond};
 use super::parameters::{Normalization, Page, Permanence, Rendering, SubjectPrefix, Verbosity, Visibility};
 use crate::extract::{JsonBody, Query};
@@ -9,7 +9,7 @@ use axum::Json;
 use axum::response::{IntoResponse, Response};
 use rookery_api::{SchemaBody, SchemaCompatibility};
 use rookery_raft::record::AclOperation::{Alter, Delete, Describe, Write};
-use rookery_registry::{Catalog, Change, Deleted, Outcome, StoredVersion, Version};
+use rookery_registry::{Catalog, Change, Code, Deleted, Outcome, StoredVersion, Version};
 use rookery_security::acl::Action;
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
@@ -36,6 +36,26 @@ async fn render(
 ) -> Result<Json<SchemaBody>, Problem> {
     let body = version.body();
     Ok(Json(call.render(catalog, version.schema, body, rendering).await?))
+}
+
+/// Looks up a schema in the versions that references open. If that finds nothing, the caller must
+/// be allowed to search the whole subject.
+fn find_referenced(
+    call: &RegistryCall,
+    catalog: &Catalog,
+    readable: &ReadableSubject,
+    schema: &SchemaBody,
+    normalize: bool,
+) -> Result<Option<StoredVersion>, Problem> {
+    let Some(versions) = &readable.only else { return Ok(None) };
+    // A request without a text stands for the latest version.
+    if !schema.schema.is_empty() {
+        match catalog.lookup_among(&readable.subject, schema, normalize, versions) {
+            Err(error) if error.code == Code::SchemaNotFound => {}
+            found => return Ok(Some(found?)),
+        }
+    }
+    authorize(&call.caller, Describe, &readable.subject).map(|()| None)
 }
 
 /// List the subjects
@@ -73,12 +93,16 @@ async fn look_up_schema(
     Query(Normalization { normalize }): Query<Normalization>,
     Query(visibility): Query<Visibility>,
     Query(rendering): Query<Rendering>,
-    JsonBody(schema): JsonBody<SchemaBody>,
+    JsonBody(mut schema): JsonBody<SchemaBody>,
 ) -> Result<Json<SchemaBody>, Problem> {
-    let (catalog, subject) = call.open(Describe).await?;
+    let catalog = call.current().await?;
+    let readable = read_subject(&call.caller, &catalog.read(), &call.scope(), visibility.deleted())?;
     let version = call.compute(&catalog, move |call, catalog| {
-        authorize_references(&call.caller, &catalog.read(), &subject, &schema)?;
-        Ok(catalog.lookup(&subject, &schema, normalize, visibility.deleted())?)
+        authorize_references(&call.caller, &catalog.read(), &readable.subject, &mut schema)?;
+        match find_referenced(call, catalog, &readable, &schema, normalize)? {
+            Some(version) => Ok(version),
+            None => Ok(catalog.lookup(&readable.subject, &schema, normalize, visibility.deleted())?),
+        }
     });
     render(&call, &catalog, version.await?, rendering).await
 }
@@ -106,8 +130,13 @@ async fn list_subject_versions(
     Query(visibility): Query<Visibility>,
     Query(page): Query<Page>,
 ) -> Result<Json<Vec<i32>>, Problem> {
-    let (catalog, subject) = call.open(Describe).await?;
+    let catalog = call.current().await?;
     let state = catalog.read();
+    let ReadableSubject { subject, only } = read_subject(&call.caller, &state, &call.scope(), visibility.deleted())?;
+    // ACLs that are only logged hide nothing.
+    if let Some(versions) = only.filter(|_| !may_list(&call.caller, &subject)) {
+        return Ok(Json(page.of(versions).map(|found| found.version).collect()));
+    }
     Ok(Json(page.of(state.versions(&subject, visibility.deleted())?).map(|found| found.version).collect()))
 }
 
@@ -123,16 +152,27 @@ async fn register_schema(
     call: RegistryCall,
     Query(Normalization { normalize }): Query<Normalization>,
     Query(rendering): Query<Rendering>,
-    JsonBody(schema): JsonBody<SchemaBody>,
+    JsonBody(mut schema): JsonBody<SchemaBody>,
 ) -> Result<Response, Problem> {
     let catalog = call.current().await?;
     // Protobuf serializers register each file that they import. If it exists, that is a lookup.
     let is_referenced = catalog.read().referrers(&call.scope()).next().is_some();
-    let subject = call.resolve(&catalog, if is_referenced { Describe } else { Write })?;
-    let target = subject.clone();
+    let readable = match is_referenced {
+        true => read_subject(&call.caller, &catalog.read(), &call.scope(), Deleted::Exclude)?,
+        false => ReadableSubject { subject: call.resolve(&catalog, Write)?, only: None },
+    };
+    let subject = readable.subject.clone();
     let checked = call.compute(&catalog, move |call, catalog| {
-        authorize_references(&call.caller, &catalog.read(), &target, &schema)?;
-        Ok((catalog.registered(&target, &schema, normalize), schema))
+        authorize_references(&call.caller, &catalog.read(), &readable.subject, &mut schema)?;
+        let fits = |given: Option<i32>, actual: i32| given.is_none_or(|given| given <= 0 || given == actual);
+        let existing = match find_referenced(call, catalog, &readable, &schema, normalize)? {
+            // With Write, `registered` decides, because it also applies the subject's defaults.
+            Some(found) if !call.caller.may(action(Write, &readable.subject)) => {
+                (fits(schema.id, found.schema.id) && fits(schema.version, found.version)).then_some(found)
+            }
+            _ => catalog.registered(&readable.subject, &schema, normalize),
+        };
+        Ok((existing, schema))
     });
     let (existing, schema) = checked.await?;
     // Every producer registers at its start. That is neither forwarded nor audited.
@@ -171,8 +211,11 @@ async fn get_subject_version(
     Query(visibility): Query<Visibility>,
     Query(rendering): Query<Rendering>,
 ) -> Result<Json<SchemaBody>, Problem> {
-    let (catalog, subject) = call.open(Describe).await?;
-    let version = catalog.read().version(&subject, call.version()?, visibility.deleted())?.clone();
+    let catalog = call.current().await?;
+    let number = call.version()?;
+    let version = read_version(&call.caller, &catalog.read(), &call.scope(), |state, subject| {
+        state.version(subject, number, visibility.deleted())
+    })?;
     render(&call, &catalog, version, rendering).await
 }
 
@@ -217,10 +260,13 @@ async fn delete_subject_version(
     responses((status = 200, body = Vec<i32>))
 )]
 async fn list_referencing_ids(call: RegistryCall, Query(page): Query<Page>) -> Result<Response, Problem> {
-    let (catalog, subject) = call.open(Describe).await?;
+    let catalog = call.current().await?;
+    let number = call.version()?;
+    let target = read_version(&call.caller, &catalog.read(), &call.scope(), |state, subject| {
+        state.version(subject, number, Deleted::Exclude).or_else(|_| state.version(subject, number, Deleted::Include))
+    })?;
     call.compute(&catalog, move |call, catalog| {
-        let mut schemas: Vec<_> =
-            catalog.read().referenced_by(&subject, call.version()?)?.into_iter().cloned().collect();
+        let mut schemas: Vec<_> = catalog.read().referenced_by(&target).into_iter().cloned().collect();
         schemas.retain(|schema| {
             catalog.read().uses(schema, Deleted::Include).any(|version| may_list(&call.caller, &version.subject))
         });
@@ -244,15 +290,17 @@ async fn get_version_with_metadata(
     Query(visibility): Query<Visibility>,
     Query(rendering): Query<Rendering>,
 ) -> Result<Json<SchemaBody>, Problem> {
-    let (catalog, subject) = call.open(Describe).await?;
-    let version = call.compute(&catalog, move |_, catalog| {
+    let catalog = call.current().await?;
+    let version = call.compute(&catalog, move |call, catalog| {
         let all =
             |wanted: &'static str| query.iter().filter(move |(name, _)| name == wanted).map(|(_, text)| text.clone());
         if all("key").count() != all("value").count() {
             return Err(Problem::bad_request("each `key` needs one `value`"));
         }
         let properties: Vec<_> = all("key").zip(all("value")).collect();
-        Ok(catalog.read().latest_with_metadata(&subject, &properties, visibility.deleted())?.clone())
+        read_version(&call.caller, &catalog.read(), &call.scope(), |state, subject| {
+            state.latest_with_metadata(subject, &properties, visibility.deleted())
+        })
     });
     render(&call, &catalog, version.await?, rendering).await
 }
@@ -286,12 +334,19 @@ async fn test_against_version(
     call: RegistryCall,
     Query(Normalization { normalize }): Query<Normalization>,
     Query(Verbosity { verbose }): Query<Verbosity>,
-    JsonBody(schema): JsonBody<SchemaBody>,
+    JsonBody(mut schema): JsonBody<SchemaBody>,
 ) -> Result<Json<SchemaCompatibility>, Problem> {
-    let (catalog, subject) = call.open(Describe).await?;
+    let catalog = call.current().await?;
+    let ReadableSubject { subject, only } =
+        read_subject(&call.caller, &catalog.read(), &call.scope(), Deleted::Exclude)?;
+    let version = if call.path.version.is_empty() { None } else { Some(call.version()?) };
+    let is_named = |opened: &StoredVersion| version == Some(Version::Number(opened.version));
+    // A request without a text tests the latest version, which the messages would quote.
+    if only.is_some_and(|versions| schema.schema.is_empty() || !versions.iter().any(is_named)) {
+        authorize(&call.caller, Describe, &subject)?;
+    }
     call.compute(&catalog, move |call, catalog| {
-        authorize_references(&call.caller, &catalog.read(), &subject, &schema)?;
-        let version = if call.path.version.is_empty() { None } else { Some(call.version()?) };
+        authorize_references(&call.caller, &catalog.read(), &subject, &mut schema)?;
         let messages = catalog.check(&subject, version, &schema, normalize)?;
         Ok(Json(SchemaCompatibility { is_compatible: messages.is_empty(), messages: verbose.then_some(messages) }))
     })

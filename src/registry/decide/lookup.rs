@@ -109,9 +109,19 @@ impl Catalog {
         normalize: bool,
         deleted: Deleted,
     ) -> Result<StoredVersion> {
-        let versions = self.copy_versions(subject, deleted)?;
+        self.lookup_among(subject, body, normalize, &self.copy_versions(subject, deleted)?)
+    }
+
+    /// Like [`Self::lookup`], in some versions of `subject`.
+    pub fn lookup_among(
+        &self,
+        subject: &Subject,
+        body: &SchemaBody,
+        normalize: bool,
+        versions: &[StoredVersion],
+    ) -> Result<StoredVersion> {
         let candidate = self.candidate(subject, body, normalize)?;
-        if let Some(found) = self.best_match(&candidate, &versions, Fit::Outdated) {
+        if let Some(found) = self.best_match(&candidate, versions, Fit::Outdated) {
             return Ok(found);
         }
         if self.form(&candidate.schema, candidate.normalize).is_none()

@@ -191,7 +191,7 @@ impl State {
     }
 
     /// The versions that reference `target` directly, also soft-deleted ones.
-    pub(crate) fn dependents(&self, target: &StoredVersion) -> Vec<&StoredVersion> {
+    pub fn dependents(&self, target: &StoredVersion) -> Vec<&StoredVersion> {
         let is_latest = self.last(&target.subject, false).is_some_and(|key| key.1 == target.version);
         let keys = std::iter::once(target.key()).chain(is_latest.then(|| (target.subject.clone(), -1)));
         let edges = keys.flat_map(|key| {
@@ -201,20 +201,19 @@ impl State {
     }
 
     /// The schemas of the live versions that reference this one, sorted by id.
-    pub fn referenced_by(&self, subject: &Subject, version: Version) -> Result<Vec<&Arc<StoredSchema>>> {
-        let target = self.version(subject, version, Deleted::Exclude);
-        let target = target.or_else(|_| self.version(subject, version, Deleted::Include))?;
+    pub fn referenced_by(&self, target: &StoredVersion) -> Vec<&Arc<StoredSchema>> {
         let live = self.dependents(target).into_iter().filter(|referrer| !referrer.deleted);
         let mut schemas: Vec<_> = live.map(|referrer| &referrer.schema).collect();
         schemas.sort_by_key(|schema| schema.id);
         schemas.dedup_by_key(|schema| (schema.id, schema.context.clone()));
-        Ok(schemas)
+        schemas
     }
 
-    /// The subjects that reference `subject` directly, also soft-deleted ones. They may repeat.
-    pub fn referrers<'a>(&'a self, subject: &Subject) -> impl Iterator<Item = &'a Subject> + use<'a> {
+    /// The versions that reference `subject` directly, also soft-deleted ones. They may repeat.
+    pub fn referrers<'a>(&'a self, subject: &Subject) -> impl Iterator<Item = &'a StoredVersion> + use<'a> {
         let subject = subject.clone();
         let edges = self.by_target.range(((subject.clone(), -1), lowest_key())..);
-        edges.take_while(move |(target, _)| target.0 == subject).map(|(_, referrer)| &referrer.0)
+        // While a version is being indexed, it is not yet stored.
+        edges.take_while(move |(target, _)| target.0 == subject).filter_map(|(_, key)| self.versions.get(key))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Client, avro, referencing, refused, register, secured_node};
 use crate::harness::free_ports;
-use serde_json::json;
+use serde_json::{Value, json};
 
 const FORBIDDEN: u32 = 40301;
 const OWNER: [&str; 1] = ["ALL:TOPIC:mine"];
@@ -73,7 +73,93 @@ fn a_consumer_reads_all_that_its_topics_schema_references() {
     for path in ["/schemas/ids/3", "/subjects/middle/versions/1", "/subjects/base/versions/1", "/schemas/ids/1"] {
         assert!(!alice.get(path).to_string().contains("another"), "{path}");
     }
+    assert_eq!(alice.get("/subjects/base/versions"), json!([1]));
     refused(&alice, "DELETE /subjects/base", "", FORBIDDEN);
+}
+
+#[test]
+fn a_reference_opens_only_the_version_that_it_names() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    admin.ok("POST", "~/topics", json!({ "topic_name": "mine", "partitions_count": 1 }));
+    admin.grant(&["ALL:TOPIC:mine", "!ALL:TOPIC:base"]);
+    let outer = |version: i32| {
+        let mut body = referencing("Outer", "Order", "base");
+        body["references"][0]["version"] = json!(version);
+        body
+    };
+    let first = json!({ "schema": avro(&["n"]) });
+    admin.ok("POST", "/subjects/base/versions", &first);
+    admin.ok("POST", "/subjects/mine-value/versions", outer(1));
+    assert_eq!(alice.get("/subjects/base/versions/latest")["version"], 1);
+    assert_eq!(alice.ok("POST", "/subjects/mine-key/versions", outer(-1))["references"][0]["version"], 1);
+
+    register(&admin, "deep", "AVRO", r#"{"type":"fixed","name":"Deep","size":1}"#);
+    let second = json!({ "schema": avro(&["n", "salary?"]), "metadata": { "properties": { "k": "v" } } });
+    let hidden = admin.ok("POST", "/subjects/base/versions", &second);
+    let references = json!([{ "name": "Deep", "subject": "deep", "version": 1 }]);
+    admin.ok("POST", "/subjects/base/versions", json!({ "schema": avro(&["n"]), "references": references }));
+    for path in [
+        "/subjects/base/versions/2",
+        "/subjects/base/versions/9",
+        "/subjects/base/versions/latest/schema",
+        "/subjects/base/versions/2/referencedby",
+        "/subjects/base/metadata?key=k&value=v",
+        "/subjects/base/metadata?key=k&value=wrong",
+        "/subjects/deep/versions",
+        "/subjects/deep/versions/1",
+        "/config/base?defaultToGlobal=true",
+        "/mode/base?defaultToGlobal=true",
+        &format!("/schemas/ids/{}?subject=base", hidden["id"]),
+        &format!("/schemas/guids/{}", hidden["guid"].as_str().unwrap()),
+    ] {
+        refused(&alice, &format!("GET {path}"), "", FORBIDDEN);
+    }
+    let textless = json!({ "metadata": {} });
+    for (path, body) in [
+        ("/subjects/base", &second),
+        ("/subjects/base", &json!({ "schema": avro(&["wrong"]) })),
+        ("/subjects/base", &textless),
+        ("/subjects/base/versions", &second),
+        ("/subjects/base/versions", &textless),
+        ("/compatibility/subjects/base/versions", &first),
+        ("/compatibility/subjects/base/versions/2", &first),
+        ("/compatibility/subjects/base/versions/latest", &first),
+        ("/compatibility/subjects/base/versions/1", &textless),
+        ("/compatibility/subjects/mine-value/versions", &outer(2)),
+        ("/subjects/mine-value", &outer(9)),
+        ("/subjects/mine-value/versions", &outer(2)),
+        ("/subjects/mine-value/versions", &outer(-1)),
+    ] {
+        refused(&alice, &format!("POST {path}"), body, FORBIDDEN);
+    }
+    for (query, status) in [("from=1", 403), ("from=2&to=1", 403), ("to=9", 403), ("to=1", 200)] {
+        let response = alice.send("GET", &format!("/admin/v1/schemas/subjects/base/diff?{query}"), "");
+        assert_eq!(response.status, status, "{query}");
+    }
+
+    let produces = |client: &Client, mut value: Value| {
+        value["data"] = json!({ "n": 1 });
+        client.ok("POST", "~/topics/mine/records", json!({ "value": value }))["error_code"] == 200
+    };
+    assert!(produces(&alice, json!({ "subject": "base", "schema_version": 1 })));
+    for value in [json!({ "subject": "base", "schema_version": 2 }), json!({ "schema_id": hidden["id"] })] {
+        assert!(!produces(&alice, value.clone()) && produces(&admin, value));
+    }
+    let records = "~/topics/mine/partitions/0/records?decode=true";
+    assert!(admin.get(records).to_string().contains("salary") && !alice.get(records).to_string().contains("salary"));
+
+    // An alias does not change what a reference names.
+    for alias in ["", "deep"] {
+        admin.ok("PUT", "/config/base", json!({ "alias": alias }));
+        assert_eq!(alice.get("/subjects/base/versions?deleted=true"), json!([1]));
+        assert_eq!(alice.get("/subjects/base/versions/1")["id"], 1);
+        assert_eq!(alice.get("/subjects/base/versions/1/referencedby"), json!([2]));
+        assert_eq!(alice.ok("POST", "/subjects/base", &first)["version"], 1);
+        assert_eq!(alice.ok("POST", "/subjects/base/versions", &first)["version"], 1);
+        assert_eq!(alice.ok("POST", "/compatibility/subjects/base/versions/1", &first)["is_compatible"], true);
+    }
 }
 
 #[test]

@@ -2,11 +2,10 @@
 
 use super::super::writer::{EmbeddedFormat, ProduceRequest, ProduceRequestData, ProduceResponseData};
 use super::{catch_up, readable_version, topic_subject, unknown};
-use crate::registry::access::authorize;
+use crate::registry::access::{authorize_version, read_subject};
 use crate::{Caller, Problem};
 use axum::http::StatusCode;
 use rookery_api::variant_name;
-use rookery_raft::record::AclOperation::Describe;
 use rookery_registry::{Catalog, Deleted, StoredVersion, Subject, Version, Workload};
 use rookery_schema::wire::{Part, SchemaId, frame};
 use rookery_schema::{Format, PayloadError};
@@ -143,10 +142,7 @@ impl Encoder {
             (None, Some(SubjectNameStrategy::Topic) | None) => own.clone(),
         };
         if data.names_subject() {
-            let state = catalog.read();
-            authorize(caller, &state, Describe, &subject)?;
-            subject = state.resolve_alias(&subject);
-            authorize(caller, &state, Describe, &subject)?;
+            subject = read_subject(caller, &catalog.read(), &subject, Deleted::Include)?.subject;
         }
         // The same id means another schema in the context in which this topic is read.
         if subject.context() != own.context() {
@@ -163,6 +159,9 @@ impl Encoder {
         let state = catalog.read();
         let version = data.schema_version.filter(|number| *number != -1).map_or(Version::Latest, Version::Number);
         let found = state.version(&subject, version, Deleted::Exclude).cloned();
+        if data.names_subject() {
+            authorize_version(caller, &state, &subject, found.as_ref().ok())?;
+        }
         found.map_err(|error| invalid(part, &format!("subject: {error}")))
     }
 }

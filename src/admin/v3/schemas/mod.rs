@@ -36,7 +36,7 @@ fn readable_version(caller: &Caller, catalog: &Catalog, own: &Subject, id: Schem
     let schema = state.schema(own.context(), id).filter(|schema| may_read_schema(caller, &state, schema))?;
     let uses = || state.uses(schema, Deleted::Include);
     let mut versions = uses().filter(|version| version.subject == *own).chain(uses());
-    versions.find(|version| may_read(caller, &state, &version.subject)).cloned()
+    versions.find(|version| may_read(caller, &state, version)).cloned()
 }
 
 fn unknown(id: SchemaId) -> String {
