@@ -7,7 +7,7 @@ use rookery_api::{ImportedSchemas, SchemaBody, SchemaConfig};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A write. The caller has resolved aliases, because it authorizes their targets.
+/// A write. It changes the subject that it names, and never the target of that subject's alias.
 ///
 /// Repeating a change writes nothing, though a repeated deletion fails with a 404. The exception is
 /// the deletion of [`Version::Latest`]: resolve it to a number before the first attempt.

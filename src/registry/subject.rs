@@ -72,7 +72,7 @@ impl Subject {
         self.context().len() + self.name.len()
     }
 
-    pub(crate) fn quoted(&self) -> String {
+    pub fn quoted(&self) -> String {
         quoted(&self.to_string())
     }
 

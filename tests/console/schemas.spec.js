@@ -62,6 +62,30 @@ test("a new subject links to its references", async ({ page, cluster, open, uniq
   await expect(page.getByRole("heading", { name: used })).toBeVisible();
 });
 
+test("an alias names its target, and redirects no deletion", async ({ page, cluster, open, unique }) => {
+  const subject = unique("scratch");
+  const target = unique("orders");
+  for (const name of [subject, target]) await cluster.registerSchema(name, order());
+  const dialog = page.getByRole("dialog");
+  await open(`/schemas/${subject}`);
+  await button(page, "More subject actions").click();
+  await button(page, "Delete subject").click();
+  await cluster.api("PUT", `/config/${subject}`, { alias: target });
+  await button(dialog, "Delete").click();
+  await expect(dialog.getByRole("alert")).toContainText(target);
+
+  await page.reload();
+  await expect(page.getByRole("link", { name: target })).toBeVisible();
+  await expect(button(page, "More subject actions")).toHaveCount(0);
+  await expectAccessible(page);
+  await button(page, "Remove alias").click();
+  await button(dialog, "Remove").click();
+  await expect(page).toHaveURL(/#\/schemas$/);
+  for (const name of [subject, target]) {
+    expect(await cluster.api("GET", `/subjects/${name}/versions/1`)).toMatchObject({ subject: name });
+  }
+});
+
 test("records are produced, read, searched and exported as JSON", async ({ page, cluster, open, unique }) => {
   const topic = unique("orders");
   await cluster.createTopic(topic);

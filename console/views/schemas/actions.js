@@ -1,4 +1,4 @@
-// Changes a subject's compatibility level, and deletes versions.
+// Changes a subject's compatibility level, removes its alias, and deletes versions.
 
 import { api } from "../../lib/api.js";
 import * as format from "../../lib/format.js";
@@ -31,6 +31,23 @@ export function setLevel(subject, current) {
     body: () => field({ label: "Level", name: "level", value: current, options, hint: LEVELS[compatibility], onInput }),
     submit: "Save",
     onSubmit: () => api.put("/config/{subject}", { path: { subject }, body: { compatibility } }),
+  });
+}
+
+/**
+ * @param {string} subject
+ * @param {string} target
+ */
+export function removeAlias(subject, target) {
+  return confirmDestructive({
+    title: "Remove alias",
+    loses: `Producers that use ${subject} will no longer find the versions of ${target}. No version is deleted.`,
+    action: "Remove",
+    async onConfirm() {
+      await api.put("/config/{subject}", { path: { subject }, body: { alias: "" } });
+      toast(`Removed the alias of ${subject}`);
+      navigate(href(["schemas"]));
+    },
   });
 }
 

@@ -81,9 +81,11 @@ export function registerSchema(signal, denied, base) {
     canSubmit: () => !denied(),
     async onSubmit() {
       const sent = request();
-      const { id, version } = await api.post("/subjects/{subject}/versions", sent);
-      toast(`Registered with id ${id}`);
-      navigate(href(["schemas", sent.path.subject], { version }));
+      const { id, version, subject } = await api.post("/subjects/{subject}/versions", sent);
+      // With an alias, this is its target.
+      const changed = subject ?? sent.path.subject;
+      toast(`Registered in ${changed} with id ${id}`);
+      navigate(href(["schemas", changed], { version }));
     },
   });
 }

@@ -4,8 +4,20 @@ import { ApiError, api, toJson } from "../../lib/api.js";
 import * as format from "../../lib/format.js";
 import { html, nothing } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
-import { badge, button, copyButton, facts, menu, pageHeader, panel, select, show, table } from "../../lib/ui.js";
-import { deleteVersions, setLevel } from "./actions.js";
+import {
+  badge,
+  button,
+  copyButton,
+  facts,
+  menu,
+  notice,
+  pageHeader,
+  panel,
+  select,
+  show,
+  table,
+} from "../../lib/ui.js";
+import { deleteVersions, removeAlias, setLevel } from "./actions.js";
 import { registryState, typeName } from "./parts.js";
 import { registerSchema } from "./register.js";
 import { differences, schemaText } from "./text.js";
@@ -20,7 +32,12 @@ export default function subjectView(page) {
   const found = page.load((signal) => loadVersion(subject, chosen(), signal), { key: chosen });
 
   /** @param {Loaded} loaded */
-  function actions({ body, level, version, versions, active }) {
+  function actions({ body, level, version, versions, active, target }) {
+    if (target) {
+      return [
+        button({ label: "Remove alias", denied: registry.denied(), onClick: () => removeAlias(subject, target) }),
+      ];
+    }
     /** @type {(noun: string, target: Parameters<typeof deleteVersions>[0]) => Parameters<typeof menu>[1][0]} */
     const deletion = (noun, target) => ({
       label: `Delete ${noun}${target.permanent ? " permanently" : ""}`,
@@ -41,7 +58,7 @@ export default function subjectView(page) {
   }
 
   /** @param {Loaded} loaded */
-  function draw({ body, level, version, versions, active, content }) {
+  function draw({ body, level, version, versions, active, content, target }) {
     /** @type {(verb: string, numbers: number[]) => string[][]} */
     const choices = (verb, numbers) =>
       numbers.toReversed().map((n) => [`${n}`, `${verb} ${n}${active.has(n) ? "" : " (deleted)"}`]);
@@ -67,10 +84,11 @@ export default function subjectView(page) {
       ["Compatibility", level ? format.words(level) : "Not visible to you"],
     ]);
     return [
+      target ? aliasNotice(target) : nothing,
       controls,
       panel({ title: `Version ${version}`, actions: copyButton(body.schema ?? "", "Copy schema") }, [summary, content]),
       body.references?.length
-        ? panel({ title: "References", flush: true }, references(subject, body.references))
+        ? panel({ title: "References", flush: true }, references(target ?? subject, body.references))
         : nothing,
       body.metadata ? panel({ title: "Metadata" }, schemaText(toJson(body.metadata))) : nothing,
       body.ruleSet ? panel({ title: "Rules" }, schemaText(toJson(body.ruleSet))) : nothing,
@@ -116,7 +134,15 @@ async function loadVersion(subject, { to, from }, signal) {
   ]);
   // A text of 1 MiB is too slow to format in every redraw.
   const content = diff ? differences(diff.lines) : schemaText(body.schema ?? "");
-  return { body, version, versions, active: new Set(active), level: config?.compatibilityLevel ?? "", content };
+  const level = config?.compatibilityLevel ?? "";
+  const target = config?.alias && body.subject !== subject ? body.subject : null;
+  return { body, version, versions, active: new Set(active), level, content, target };
+}
+
+/** @param {string} target */
+function aliasNotice(target) {
+  const link = html`<a href=${href(["schemas", target])}>${target}</a>`;
+  return notice("info", html`This subject is an alias of ${link}, and shows that subject's versions.`);
 }
 
 /**

@@ -82,13 +82,6 @@ impl RegistryCall {
         Ok(self.caller.schemas()?.current().await?)
     }
 
-    /// Catches up, and then calls [`Self::resolve`].
-    pub async fn open(&self, operation: AclOperation) -> Result<(Arc<Catalog>, Subject), Problem> {
-        let catalog = self.current().await?;
-        let subject = self.resolve(&catalog, operation)?;
-        Ok((catalog, subject))
-    }
-
     /// The subject that the path stands for. With an alias, `operation` must be allowed on both.
     pub fn resolve(&self, catalog: &Catalog, operation: AclOperation) -> Result<Subject, Problem> {
         let named = self.scope();

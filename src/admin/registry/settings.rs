@@ -11,7 +11,7 @@ use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::response::Response;
 use rookery_api::{SchemaConfig, SchemaMode};
-use rookery_raft::record::AclOperation::{Alter, AlterConfigs, Describe};
+use rookery_raft::record::AclOperation::{Alter, AlterConfigs, Describe, Write};
 use rookery_registry::{Catalog, Change, DEFAULT_CONTEXT, Deleted, Mode, Subject};
 use rookery_security::acl::Action;
 use serde::Deserialize;
@@ -97,9 +97,12 @@ async fn get_subject_config(
 )]
 async fn set_subject_config(call: RegistryCall, JsonBody(config): JsonBody<SchemaConfig>) -> Result<Response, Problem> {
     let scope = scope_to_change(&call)?;
-    // Validation on produce follows the alias, and its errors name the target's fields.
     if let Some(alias) = config.alias.as_deref().filter(|alias| !alias.is_empty()) {
-        call.caller.authorize(action(Describe, &Subject::parse_in(scope.context(), alias)))?;
+        let target = Subject::parse_in(scope.context(), alias);
+        // Validation on produce follows the alias, and its errors name the target's fields.
+        authorize(&call.caller, Describe, &target)?;
+        // The alias sends the registrations of other users there, with their rights.
+        authorize(&call.caller, Write, &target)?;
     }
     let detail = audit_detail(&config);
     call.change(&scope, &detail, Change::SetConfig { scope: scope.clone(), config: Box::new(config) })

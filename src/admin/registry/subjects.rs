@@ -1,4 +1,7 @@
 //! `/subjects` and `/compatibility`: register, look up, test and delete versions.
+//!
+//! The only change that follows an alias is a registration without an id, which serializers need.
+//! The user who set the alias could also make it (`settings`), and the response names the target.
 
 use super::access::{ReadableSubject, action, authorize, authorize_references, may_list, read_subject, read_version};
 use super::call::{RegistryCall, respond};
@@ -9,7 +12,7 @@ use axum::Json;
 use axum::response::{IntoResponse, Response};
 use rookery_api::{SchemaBody, SchemaCompatibility};
 use rookery_raft::record::AclOperation::{Alter, Delete, Describe, Write};
-use rookery_registry::{Catalog, Change, Code, Deleted, Outcome, StoredVersion, Version};
+use rookery_registry::{Catalog, Change, Code, Deleted, Outcome, StoredVersion, Subject, Version};
 use rookery_security::acl::Action;
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
@@ -56,6 +59,34 @@ fn find_referenced(
         }
     }
     authorize(&call.caller, Describe, &readable.subject).map(|()| None)
+}
+
+/// Always the subject in the path, so an alias that is set meanwhile cannot redirect the deletion.
+/// A known alias is refused, because reads have shown the caller the versions of its target.
+async fn subject_to_delete(call: &RegistryCall) -> Result<Subject, Problem> {
+    let subject = call.scope();
+    authorize(&call.caller, Delete, &subject)?;
+    let catalog = call.current().await?;
+    let target = catalog.read().resolve_alias(&subject);
+    refuse_alias(call, &target, "a deletion")?;
+    Ok(subject)
+}
+
+/// Fails unless `target` is the subject in the path.
+fn refuse_alias(call: &RegistryCall, target: &Subject, change: &str) -> Result<(), Problem> {
+    let named = call.scope();
+    if *target == named {
+        return Ok(());
+    }
+    // The message quotes the subject's config.
+    authorize(&call.caller, Describe, &named)?;
+    let message = format!(
+        "Subject {} is an alias of {}, and {change} does not follow an alias. To change its own versions, first set \
+         an empty alias, or remove all its settings with `rookery schema config SUBJECT --reset`.",
+        named.quoted(),
+        target.quoted()
+    );
+    Err(Code::NotPermitted.error(message).into())
 }
 
 /// List the subjects
@@ -113,7 +144,7 @@ async fn delete_subject(
     call: RegistryCall,
     Query(Permanence { permanent }): Query<Permanence>,
 ) -> Result<Response, Problem> {
-    let (_, subject) = call.open(Delete).await?;
+    let subject = subject_to_delete(&call).await?;
     let change = Change::DeleteSubject { subject: subject.clone(), permanent };
     call.change(&subject, &format!("permanent={permanent}"), change).await.map(respond)
 }
@@ -186,9 +217,11 @@ async fn register_schema(
     // Ids and GUIDs belong to all subjects.
     if schema.id.is_some_and(|id| id > 0) {
         call.caller.authorize(Action::cluster(Alter))?;
+        refuse_alias(&call, &subject, "an import")?;
     }
+    let detail = if subject == call.scope() { String::new() } else { format!("alias={}", call.scope()) };
     let change = Change::Register { subject: subject.clone(), schema: Box::new(schema), normalize };
-    match call.change(&subject, "", change).await? {
+    match call.change(&subject, &detail, change).await? {
         Outcome::Registered(body) if !rendering.format.is_empty() => {
             let catalog = call.current().await?;
             let number = body.version.map_or(Version::Latest, Version::Number);
@@ -245,7 +278,7 @@ async fn delete_subject_version(
     call: RegistryCall,
     Query(Permanence { permanent }): Query<Permanence>,
 ) -> Result<Response, Problem> {
-    let (_, subject) = call.open(Delete).await?;
+    let subject = subject_to_delete(&call).await?;
     let change = Change::DeleteVersion { subject: subject.clone(), version: call.version()?, permanent };
     call.change(&subject, &format!("version={} permanent={permanent}", call.path.version.trim()), change)
         .await

@@ -1,6 +1,6 @@
 //! `produce --schema`: encodes JSON with schemas that are fetched once, before the first line.
 
-use super::{fetch, qualify, subject, version, versions_path};
+use super::{announce_alias, fetch, qualify, subject, version, versions_path};
 use crate::address::ClusterAddress;
 use crate::exit::WrongUsage;
 use crate::http::HttpAddress;
@@ -48,8 +48,7 @@ impl Encoder {
         let load = |subject: &Option<String>, version: Option<&str>, message: Option<&str>| {
             let Some(subject) = subject else { return Ok(None) };
             let subject = qualify(context, subject);
-            let path = format!("{}/{}", versions_path(&subject), version.unwrap_or("latest"));
-            WriterSchema::load(http, &path, message).map(Some).with_context(|| format!("subject {subject}"))
+            WriterSchema::load(http, &subject, version, message).map(Some).with_context(|| format!("subject {subject}"))
         };
         Ok(Self {
             key: load(&flags.key_schema, None, None)?,
@@ -84,8 +83,9 @@ struct WriterSchema {
 }
 
 impl WriterSchema {
-    fn load(http: &HttpAddress, path: &str, message: Option<&str>) -> Result<Self> {
-        let body = fetch::body(http, path)?;
+    fn load(http: &HttpAddress, subject: &str, version: Option<&str>, message: Option<&str>) -> Result<Self> {
+        let body = fetch::body(http, &format!("{}/{}", versions_path(subject), version.unwrap_or("latest")))?;
+        announce_alias(subject, &body);
         let schema = fetch::parse(http, &body)?;
         let applies = message.is_none() || schema.format() == Format::Protobuf;
         ensure!(applies, WrongUsage("--schema-message needs a Protobuf schema".to_owned()));

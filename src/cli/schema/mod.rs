@@ -25,9 +25,10 @@ pub use source::{PASSWORD_VARIABLE, TOKEN_VARIABLE};
 use crate::confirm::Confirm;
 use crate::exit::WrongUsage;
 use crate::http::{HttpAddress, Refusal, segment};
-use crate::output::OutputArgument;
+use crate::output::{OutputArgument, say};
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use rookery_api::SchemaBody;
 use serde::de::DeserializeOwned;
 use std::path::Path;
 
@@ -145,6 +146,17 @@ fn qualify(context: &str, subject: &str) -> String {
 /// Spells the subject of a reference, which is relative to the context of `referrer`.
 fn qualify_beside(referrer: &str, subject: &str) -> String {
     qualify(split_context(referrer).0.unwrap_or_default(), subject)
+}
+
+/// The subject of a response, if an alias has led from `named` to another one.
+fn alias_target<'a>(named: &str, found: &'a SchemaBody) -> Option<&'a str> {
+    found.subject.as_deref().filter(|subject| qualify("", subject) != qualify("", named))
+}
+
+fn announce_alias(named: &str, found: &SchemaBody) {
+    if let Some(target) = alias_target(named, found) {
+        say(format_args!("subject {named} is an alias of {target}"));
+    }
 }
 
 fn status_of(error: &anyhow::Error) -> Option<u16> {

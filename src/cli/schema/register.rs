@@ -1,6 +1,6 @@
 //! `rookery schema register` and `check`.
 
-use super::{LATEST, parse_json, read_text, split_context, subject, versions_path};
+use super::{LATEST, alias_target, announce_alias, parse_json, read_text, split_context, subject, versions_path};
 use crate::exit::WrongUsage;
 use crate::http::{CHANGE_MAX, HttpAddress, Typed};
 use crate::output::{OutputArgument, joined, or_dash};
@@ -82,7 +82,8 @@ fn reference(text: &str) -> Result<SchemaReference, &'static str> {
 
 pub fn register(arguments: &RegisterArguments, http: &HttpAddress, output: OutputArgument) -> Result<()> {
     let found = Typed::<SchemaBody>::parse(arguments.post(http, "")?)?;
-    let subject = escape(&arguments.subject);
+    announce_alias(&arguments.subject, &found);
+    let subject = escape(alias_target(&arguments.subject, &found).unwrap_or(&arguments.subject));
     output.show(&found, || format!("{subject} version {} has id {}", or_dash(&found.version), or_dash(&found.id)))
 }
 

@@ -1,13 +1,15 @@
 //! `rookery schema list`, `get`, `diff` and `delete`.
 
 use super::fetch::format_of;
-use super::{if_present, qualify, subject, version, version_path, versions_path};
+use super::{
+    announce_alias, if_present, qualify, qualify_beside, setting_path, subject, version, version_path, versions_path,
+};
 use crate::confirm::Confirm;
 use crate::http::{HttpAddress, segment};
 use crate::output::{OutputArgument, counted, or_dash, row, say, table};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
-use rookery_api::{SchemaBody, SchemaDiff, SubjectList};
+use rookery_api::{SchemaBody, SchemaConfig, SchemaDiff, SubjectList};
 use rookery_base::text::escape;
 use serde_json::json;
 
@@ -113,6 +115,9 @@ pub fn get(arguments: &GetArguments, http: &HttpAddress, output: OutputArgument)
         Some(id) => format!("/schemas/ids/{id}?subject={}", segment(&scope)),
         None => version_path(arguments.subject.as_deref().unwrap_or_default(), &arguments.version),
     })?;
+    if let Some(subject) = &arguments.subject {
+        announce_alias(subject, &found);
+    }
     let format = format_of(&found)?;
     output.show(&found, || {
         // Standard output has only the schema, so that `register` can read it.
@@ -152,8 +157,24 @@ pub fn diff(arguments: &DiffArguments, http: &HttpAddress, output: OutputArgumen
     })
 }
 
+/// The node refuses too, but only after a prompt that has counted the target's versions.
+fn refuse_alias(http: &HttpAddress, subject: &str) -> Result<()> {
+    let config = if_present(http.get::<SchemaConfig>(&setting_path("config", subject)))?;
+    let Some(alias) = config.and_then(|config| config.body.alias).filter(|alias| !alias.is_empty()) else {
+        return Ok(());
+    };
+    let target = qualify_beside(subject, &alias);
+    ensure!(
+        target == qualify("", subject),
+        "subject {subject} is an alias of {target}, so nothing is deleted; to delete its own versions, first remove \
+         its settings with `rookery schema config SUBJECT --reset`"
+    );
+    Ok(())
+}
+
 pub fn delete(arguments: &DeleteArguments, http: &HttpAddress, output: OutputArgument) -> Result<()> {
     let DeleteArguments { subject, version, permanent, confirm } = arguments;
+    refuse_alias(http, subject)?;
     let (path, what) = if let Some(version) = version {
         // After the soft deletion, `latest` is another version.
         let number = http.get::<SchemaBody>(&version_path(subject, version))?.version;

@@ -5,6 +5,7 @@ use crate::harness::free_ports;
 use serde_json::{Value, json};
 
 const FORBIDDEN: u32 = 40301;
+const NOT_PERMITTED: u32 = 42205;
 const OWNER: [&str; 1] = ["ALL:TOPIC:mine"];
 
 #[test]
@@ -32,7 +33,8 @@ fn no_indirection_reaches_a_denied_subject() {
         }
         for subject in ["secret-key", "%73ecret%2Dvalue", ":.:secret-value", "%3A.c%3Asecret-value", "mine-key"] {
             refused(&alice, &format!("GET /subjects/{subject}/versions/1/"), "", FORBIDDEN);
-            refused(&alice, &format!("DELETE /subjects/{subject}"), "", FORBIDDEN);
+            let code = if subject == "mine-key" { NOT_PERMITTED } else { FORBIDDEN };
+            refused(&alice, &format!("DELETE /subjects/{subject}"), "", code);
         }
         for (request, body) in [
             ("POST /subjects/mine-value/versions", referencing("Outer", "Order", "secret-value")),
@@ -53,6 +55,66 @@ fn no_indirection_reaches_a_denied_subject() {
         }
         assert_eq!(alice.get("/contexts"), json!(["."]));
     }
+}
+
+#[test]
+fn an_alias_redirects_no_deletion_import_or_setting() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    register(&admin, "orders-value", "AVRO", &avro(&["n"]));
+    register(&admin, "orders-value", "AVRO", &avro(&["n", "m?"]));
+    admin.ok("DELETE", "/subjects/orders-value/versions/1", "");
+    admin.ok("PUT", "/mode/orders-value?force=true", json!({ "mode": "IMPORT" }));
+    let target = || {
+        [
+            "/schemas?deleted=true&subjectPrefix=orders",
+            "/config/orders-value?defaultToGlobal=true",
+            "/mode/orders-value",
+        ]
+        .map(|path| admin.get(path))
+    };
+    let before = target();
+    for (prefix, subject) in [("", "mine"), ("/contexts/.c", ":.c:mine")] {
+        register(&admin, subject, "AVRO", &avro(&["own"]));
+        admin.ok("PUT", &format!("/config/{subject}"), json!({ "alias": ":.:orders-value" }));
+        for rest in ["", "?permanent=true", "/versions/latest", "/versions/1?permanent=true"] {
+            let message = refused(&admin, &format!("DELETE {prefix}/subjects/mine{rest}"), "", NOT_PERMITTED);
+            assert!(message.contains("alias of 'orders-value'"), "{message}");
+        }
+        let imported = json!({ "subject": subject, "version": 7, "id": 70, "schema": avro(&[]) });
+        refused(&admin, &format!("POST /subjects/{subject}/versions"), &imported, NOT_PERMITTED);
+        admin.ok("POST", "/admin/v1/schemas/import", json!({ "schemas": [imported] }));
+        admin.ok("PUT", &format!("/config/{subject}"), json!({ "compatibility": "NONE" }));
+        admin.ok("PUT", &format!("/mode/{subject}"), json!({ "mode": "READONLY" }));
+        admin.ok("DELETE", &format!("/mode/{subject}"), "");
+        admin.ok("DELETE", &format!("/config/{subject}"), "");
+        assert_eq!(admin.ok("DELETE", &format!("/subjects/{subject}"), ""), json!([1, 7]));
+    }
+    assert_eq!(target(), before);
+}
+
+#[test]
+fn only_a_writer_of_the_target_can_redirect_registrations() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    let id = register(&admin, "orders-value", "AVRO", &avro(&["n"]));
+    let alias = json!({ "alias": "orders-value" });
+    admin.grant(&["ALL:TOPIC:mine", "DESCRIBE:TOPIC:orders"]);
+    assert!(refused(&alice, "PUT /config/mine-value", &alias, FORBIDDEN).contains("Write"));
+    admin.ok("PUT", "/config/mine-value", &alias);
+    assert_eq!(alice.ok("POST", "/subjects/mine-value", json!({ "schema": avro(&["n"]) }))["id"], id);
+    assert_eq!(alice.get("/subjects/mine-value/versions/latest")["id"], id);
+    alice.ok("PUT", "/config/mine-value", json!({ "alias": "" }));
+
+    admin.grant(&["ALL:TOPIC:mine", "WRITE:TOPIC:orders"]);
+    alice.ok("PUT", "/config/mine-value", &alias);
+    let added = alice.ok("POST", "/subjects/mine-value/versions", json!({ "schema": avro(&["n", "m?"]) }));
+    assert!(added["subject"] == "orders-value" && added["version"] == 2, "{added}");
+    cluster.until("the audit log names the alias", || {
+        let page = admin.get("/admin/v1/audit?principal=User:alice&kind=change").to_string();
+        (page.contains("Subject:orders-value") && page.contains("alias=mine-value")).then_some(())
+    });
 }
 
 #[test]

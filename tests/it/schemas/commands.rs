@@ -24,6 +24,28 @@ fn exits(cluster: &Cluster, command: &str, input: &str, code: i32, part: &str) -
 }
 
 #[test]
+fn commands_name_the_target_of_an_alias() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    admin.ok("POST", "~/topics", json!({ "topic_name": "scratch", "partitions_count": 1 }));
+    register(&admin, "orders", "AVRO", &avro(&["n"]));
+    register(&admin, "scratch", "AVRO", &avro(&["own"]));
+    admin.ok("PUT", "/config/scratch", json!({ "alias": "orders" }));
+    exits(&cluster, "schema register scratch - --type avro", &avro(&["n", "m?"]), 0, "orders version 2");
+    for (command, input, code) in [
+        ("schema get scratch", "", 0),
+        ("produce scratch --schema scratch", r#"{"n":1}"#, 0),
+        ("schema delete scratch --permanent --yes", "", 1),
+        ("schema delete scratch --version 1 --yes", "", 1),
+    ] {
+        exits(&cluster, command, input, code, "subject scratch is an alias of orders");
+    }
+    run(&cluster, "schema config scratch --reset", "");
+    exits(&cluster, "schema delete scratch --permanent --yes", "", 0, "1 version");
+    assert_eq!(admin.get("/subjects/orders/versions"), json!([1, 2]));
+}
+
+#[test]
 fn a_subject_is_registered_checked_compared_and_deleted() {
     let cluster = Cluster::start(1);
     let directory = tempfile::tempdir().unwrap();
