@@ -18,6 +18,7 @@
 //! | `limits` | the sizes of entries, messages and frames; not a supported API |
 //! | `blocking_pool` | how many threads a runtime keeps for blocking work; not a supported API |
 //! | `control_runtime` | the thread that runs the quorum in a server; not a supported API |
+//! | `shell` | quotes the names in suggested commands; not a supported API |
 //! | [`planted`] | mutations that tests switch on to check that the simulations detect them |
 //!
 //! To add a stored format, a message between nodes or a feature, start at [`record::FeatureLevel`].
@@ -45,5 +46,7 @@ pub mod quorum;
 pub mod record;
 #[doc(hidden)]
 pub mod schemas;
+#[doc(hidden)]
+pub mod shell;
 #[doc(hidden)]
 pub mod tiering;

@@ -1,5 +1,6 @@
 //! The metadata quorum, its voters and its recovery: `/admin/v1/quorum`.
 
+use rookery_raft::shell;
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 use utoipa::ToSchema;
@@ -118,8 +119,8 @@ impl FinishRecovery {
         let brokers = unchecked.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         Err(format!(
             "brokers {brokers} did not list all their logs, and would delete those that the metadata lacks: start \
-             them with all their log directories online, or accept that with `rookery quorum recover --finish \
-             --without-brokers {brokers}`"
+             them with all their log directories online, or accept that with `{}`",
+            shell::command("rookery quorum recover --finish --without-brokers {}", &[&brokers])
         ))
     }
 }

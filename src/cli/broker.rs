@@ -9,6 +9,7 @@ use super::reassign::waiting::{StallNotices, across_restarts, stalls};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use rookery_api::{BrokerState, BrokerSummary, ClusterHealth, Drain, QuorumInfo, StorageView};
+use rookery_raft::shell;
 use serde_json::json;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -188,7 +189,10 @@ fn storage(found: &StorageView) -> String {
     }
     let more = match found.more {
         0 => String::new(),
-        more => format!("\nand {more} smaller ones (--after {}; or --limit, --topic, --broker)", or_dash(&found.next)),
+        more => {
+            let after = shell::command("--after {}", &[&or_dash(&found.next)]);
+            format!("\nand {more} smaller ones ({after}; or --limit, --topic, --broker)")
+        }
     };
     format!("{directories}\n\n{replicas}{more}")
 }

@@ -14,6 +14,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::metadata::MetadataResponseTopic;
 use rookery_protocol::messages::{MetadataResponse, Request};
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
+use rookery_raft::shell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,7 +137,8 @@ impl KafkaClient {
     pub async fn partitions_with_leaders(&mut self, name: &str, wanted: &[i32]) -> Result<MetadataResponseTopic> {
         let mut topic = self.topic(name).await?;
         if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() && !self.has_just_seen(name) {
-            let why = format!("topic {name} does not exist: create it with `rookery topic create {name}`");
+            let create = shell::command("rookery topic create {}", &[&name]);
+            let why = format!("topic {name} does not exist: create it with `{create}`");
             return Err(NotThere(why).into());
         }
         check(topic.error_code, None).with_context(|| format!("topic {name}"))?;

@@ -18,6 +18,7 @@ use rookery_protocol::messages::describe_topic_partitions::{
 };
 use rookery_protocol::messages::elect_leaders::TopicPartitions;
 use rookery_protocol::messages::{DescribeTopicPartitionsRequest, ElectLeadersRequest};
+use rookery_raft::shell;
 use serde_json::json;
 
 const TIMEOUT_MS: i32 = 30_000;
@@ -149,10 +150,8 @@ async fn elect(
     }
     output.show(&json!({ "topic": topic, "partitions": elected }), || told.join("\n"))?;
     if failed > 0 {
-        bail!(
-            "no leader was elected for {failed} of {topic}'s partitions: `rookery why partition {topic} N` \
-             shows the cause"
-        );
+        let why = shell::command("rookery why partition {} N", &[&topic]);
+        bail!("no leader was elected for {failed} of {topic}'s partitions: `{why}` shows the cause");
     }
     Ok(())
 }

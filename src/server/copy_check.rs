@@ -7,6 +7,7 @@ use super::context::NodeContext;
 use super::error::StartError;
 use rookery_base::config::ServerConfig;
 use rookery_peer::{PeerIdentity, PeerPool};
+use rookery_raft::shell;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -75,9 +76,12 @@ impl CopyCheck {
 
     fn remedy(&self) -> String {
         format!(
-            "To make it a separate cluster, give it its own addresses and run `rookery restore --new-cluster \
-             --data-dir {} --peer HOST:PORT`; `rookery help restore` covers the other nodes",
-            self.config.data_dir.display()
+            "To make it a separate cluster, give it its own addresses and run `{}`; `rookery help restore` \
+             covers the other nodes",
+            shell::command(
+                "rookery restore --new-cluster --data-dir {} --peer HOST:PORT",
+                &[&self.config.data_dir.display()]
+            )
         )
     }
 

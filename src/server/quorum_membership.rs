@@ -10,6 +10,7 @@ use rookery_raft::controller::{ControllerRequest, ControllerResponse, QuorumDesc
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::FeatureLevel;
+use rookery_raft::shell;
 use rookery_storage::quorum_rebuild::record_voters;
 use rookery_storage::restore_marker::RestoreMarker;
 use std::collections::BTreeSet;
@@ -31,9 +32,9 @@ const REPLACE_TIMEOUT: Duration = Duration::from_secs(75);
 /// What an error about a metadata log that cannot be read ends with.
 pub fn rebuild_advice(data_dir: &Path) -> String {
     format!(
-        "if the metadata log is damaged or missing, `rookery quorum rebuild --data-dir {}` rebuilds it from the \
-         other voters and keeps the partition data",
-        data_dir.display()
+        "if the metadata log is damaged or missing, `{}` rebuilds it from the other voters and keeps the \
+         partition data",
+        shell::command("rookery quorum rebuild --data-dir {}", &[&data_dir.display()])
     )
 }
 

@@ -19,6 +19,7 @@ use rookery_client::recovery::{self, MetadataState};
 use rookery_peer::PeerPool;
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
+use rookery_raft::shell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -63,9 +64,9 @@ async fn check_log(config: &ServerConfig, quorum: &MetadataQuorum, pool: &PeerPo
         return Ok(());
     }
     Err(StartError::Refused(format!(
-        "the metadata quorum was recovered on another node; `rookery quorum recover --join --data-dir {}` moves \
-         its old metadata log aside and keeps its partition data",
-        config.data_dir.display()
+        "the metadata quorum was recovered on another node; `{}` moves its old metadata log aside and keeps its \
+         partition data",
+        shell::command("rookery quorum recover --join --data-dir {}", &[&config.data_dir.display()])
     )))
 }
 

@@ -11,6 +11,7 @@ use rookery_raft::ids::{BrokerEpoch, ClusterId, IncarnationId, NodeId, QuorumNod
 use rookery_raft::image::{MetadataImage, config_def, retention_defaults, supported_features};
 use rookery_raft::quorum::{QuorumConfig, QuorumNode};
 use rookery_raft::record::{Address, ConfigResourceType, FeatureLevel, Listener};
+use rookery_raft::shell;
 use rookery_replica::fetcher::FetcherConfig;
 use rookery_replica::{AnswerBudget, ReplicaConfig, ReplicaManagerConfig, ScrubConfig, Unpackers};
 use rookery_storage::LogConfig;
@@ -161,8 +162,9 @@ pub fn warn_of_overridden(config: &ServerConfig, image: &MetadataImage) {
             tracing::warn!(
                 "{name} = {setting} in the settings of node {} has no effect: the cluster was formed with another \
                  value, or it was changed since. Change it for all nodes: kafka-configs --bootstrap-server … \
-                 --entity-type brokers --entity-default --alter --add-config {name}={setting}",
-                config.node_id
+                 --entity-type brokers --entity-default --alter {}",
+                config.node_id,
+                shell::command("--add-config {}={}", &[&name, &setting])
             );
         }
     }

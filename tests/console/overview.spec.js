@@ -117,3 +117,25 @@ test.describe(() => {
     expect(denied).toEqual([]);
   });
 });
+
+test("a quoted name in a health check's remedy links to its queue", async ({ page, cluster, open }) => {
+  const health = await cluster.api("GET", "/admin/v1/health");
+  const cases = [
+    ["jobs", "jobs"],
+    [String.raw`-- '-it'\''s a'\\'b'`, "-it's a\\b"],
+    [String.raw`$'é\140\045\342\202\254'`, "é`%€"],
+  ];
+  const checks = cases.map(([word], index) => ({
+    ...health.checks[0],
+    name: `queues${index}`,
+    repair: `\`rookery why queue ${word}\``,
+  }));
+  await page.route(/\/admin\/v1\/health$/, (route) => route.fulfill({ json: { ...health, checks } }));
+  await open("/");
+  for (const [index, [, name]] of cases.entries()) {
+    await finding(page, `queues${index}`).click();
+    await expect(page.getByRole("dialog").getByRole("link", { name: `See why ${name} is stalled` })).toBeVisible();
+    await page.keyboard.press("Escape");
+    await expect(page).not.toHaveURL(/why=/);
+  }
+});

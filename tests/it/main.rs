@@ -197,6 +197,7 @@ mod state_limits;
 #[cfg(feature = "rocksdb")]
 mod storage_kill;
 #[cfg(feature = "rocksdb")]
+mod suggested_commands;
 mod terminal;
 #[cfg(feature = "rocksdb")]
 mod tiering;

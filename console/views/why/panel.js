@@ -4,6 +4,7 @@ import { ApiError, api } from "../../lib/api.js";
 import * as format from "../../lib/format.js";
 import { html, nothing, stylesheet } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
+import { unquote } from "../../lib/shell-word.js";
 import { notice, show } from "../../lib/ui.js";
 import { whyLink } from "../../lib/why.js";
 
@@ -92,7 +93,8 @@ function healthCheck({ name, status, found, repair, topics }) {
 
 /** @param {string | null} [repair] A `rookery why` command becomes a link. */
 function remedy(repair) {
-  const [, kind, name] = repair?.match(/^`rookery why (queue|mirror) (.+)`$/) ?? [];
+  const [, kind, word = ""] = repair?.match(/^`rookery why (queue|mirror) (?:-- )?([^`]+)`$/) ?? [];
+  const name = unquote(word);
   if (kind === "queue") return whyLink({ group: name }, `See why ${name} is stalled`);
   if (kind === "mirror") return whyLink({ mirror: name }, `See why ${name} needs attention`);
   return prose(repair);

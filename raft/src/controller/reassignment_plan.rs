@@ -21,6 +21,7 @@ use super::PartitionReassignment;
 use crate::ids::{NodeId, TopicPartition};
 use crate::image::{BrokerRegistration, MetadataImage, PartitionRegistration};
 use crate::record::ReplicaList;
+use crate::shell;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,9 +33,8 @@ const PASSES_MAX: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "partition {partition} has {replicas} replicas, but only {brokers} brokers are active and neither drained nor \
-     cordoned: add a broker, or lower the replication factor first (`rookery reassign replication-factor N --topic \
-     {}`)",
-    partition.topic
+     cordoned: add a broker, or lower the replication factor first (`{}`)",
+    shell::command("rookery reassign replication-factor N --topic {}", &[&partition.topic])
 )]
 pub struct TooFewBrokers {
     /// The first partition that cannot be placed.

@@ -7,6 +7,7 @@ use rookery_api::regain_vote;
 use rookery_broker::VoterState;
 use rookery_raft::ids::{DirectoryId, NodeId};
 use rookery_raft::record::FeatureLevel;
+use rookery_raft::shell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The readiness and the warnings of the responding node.
@@ -154,7 +155,8 @@ pub fn partitions(scene: &Scene) -> HealthCheck {
         faults.iter().map(|(fault, affected)| format!("{} of {total} {}", affected.len(), fault.describe())).collect();
     let topics: BTreeSet<&str> = faults.values().flatten().map(|(topic, _)| *topic).collect();
     let topics = Vec::from_iter(topics);
-    let mut repair = format!("`rookery why partition {topic} {number}` shows the cause");
+    let why = shell::command("rookery why partition {} {}", &[&topic, &number]);
+    let mut repair = format!("`{why}` shows the cause");
     if faults.contains_key(&Fault::NoCompleteReplica)
         && scene.undecidable().is_none()
         && let Some(p) = image.topics.by_name(topic).and_then(|topic| topic.partition(*number))
@@ -164,7 +166,8 @@ pub fn partitions(scene: &Scene) -> HealthCheck {
             repair += &format!("; first bring these brokers back: {}", list(&absent));
         }
         if running.iter().any(|id| p.directory_of(*id) != Some(DirectoryId::LOST)) {
-            repair += &format!("; `rookery topic elect {topic} {number} --unclean` accepts the loss of records");
+            let elect = shell::command("rookery topic elect {} {} --unclean", &[&topic, &number]);
+            repair += &format!("; `{elect}` accepts the loss of records");
         }
     }
     HealthCheck::new("partitions", status, format!("{}: {}", counts.join(", "), list(&topics)))

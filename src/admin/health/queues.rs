@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use rookery_base::text::escape;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::FeatureLevel;
+use rookery_raft::shell;
 use rookery_share::manager::Stalled;
 use std::collections::BTreeSet;
 
@@ -29,9 +30,8 @@ pub async fn check(caller: &Caller) -> Option<HealthCheck> {
     };
     let topics: BTreeSet<&str> = stalled.iter().map(|stalled| topic_name(&image, stalled.partition.topic_id)).collect();
     let check = HealthCheck::new(NAME, HealthStatus::AtRisk, found + &unchecked);
-    Some(
-        check.with_repair(format!("`rookery why queue {}`", escape(&first.group))).with_topics(&Vec::from_iter(topics)),
-    )
+    let why = shell::command("rookery why queue {}", &[&first.group]);
+    Some(check.with_repair(format!("`{why}`")).with_topics(&Vec::from_iter(topics)))
 }
 
 /// Names the first stalled share-partition, and counts the others.

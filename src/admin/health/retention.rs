@@ -3,6 +3,7 @@
 use super::{HealthCheck, HealthStatus, list};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::retention_defaults::{self, OF_OFFSETS, OF_RECORDS};
+use rookery_raft::shell;
 
 /// `at risk`, because removing a broker can shorten the retention.
 pub fn check(image: &MetadataImage) -> Option<HealthCheck> {
@@ -22,9 +23,10 @@ fn difference(image: &MetadataImage, name: &str) -> Option<(String, String)> {
         "brokers differ in {name}, so the longest applies: {value} of broker {holder} (shorter on: {})",
         list(&shorter)
     );
+    let set = shell::command("rookery config set broker all {}={}", &[&name, &value]);
     let repair = match name {
         OF_OFFSETS => format!("give all brokers the same {name}"),
-        _ => format!("give all brokers the same {name}, or run `rookery config set broker all {name}={value}`"),
+        _ => format!("give all brokers the same {name}, or run `{set}`"),
     };
     (!shorter.is_empty()).then_some((found, repair))
 }

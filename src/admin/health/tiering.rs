@@ -12,6 +12,7 @@ use rookery_api::{
 };
 use rookery_base::text::escape;
 use rookery_raft::image::MetadataImage;
+use rookery_raft::shell;
 use rookery_raft::tiering::BucketClaim;
 use std::collections::BTreeSet;
 
@@ -160,9 +161,10 @@ fn restore_points(points: &RestorePointStatus, overdue_ms: u64) -> Vec<HealthChe
     }
     if let Some(time) = points.abandoned.as_ref().map(|point| rfc3339(point.time_ms)) {
         let found = format!("restore points up to {time} are newer than the metadata, which was rolled back");
+        let restore = shell::command("rookery restore --topic NAME --as COPY --at {}", &[&time]);
         let remedy = format!(
-            "copy lost records with `rookery restore --topic NAME --as COPY --at {time}` before \
-             remote.storage.restore.retention.ms deletes them and ends this finding"
+            "copy lost records with `{restore}` before remote.storage.restore.retention.ms deletes them and \
+             ends this finding"
         );
         all.push(risk(&found, &remedy));
     }

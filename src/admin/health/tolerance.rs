@@ -6,6 +6,7 @@ use crate::why::Scene;
 use rookery_broker::VoterState;
 use rookery_protocol::topics::is_internal;
 use rookery_raft::image::MetadataImage;
+use rookery_raft::shell;
 
 /// The fewest voters, and with the default `min.insync.replicas` replicas, that survive a failure.
 const SAFE_COUNT: usize = 3;
@@ -80,8 +81,11 @@ fn min_isr(image: &MetadataImage, mut topics: Vec<TopicReplicas<'_>>) -> HealthC
     let too_few: Vec<&str> = topics.iter().filter(|t| t.replicas < SAFE_COUNT).map(|t| t.name).collect();
     let lower = topics.iter().filter_map(|topic| {
         let replicas = topic.replicas.max(SAFE_COUNT);
-        (image.min_isr(topic.name, replicas) >= replicas)
-            .then(|| format!("`rookery config set topic {} min.insync.replicas={}`", topic.name, replicas - 1))
+        (image.min_isr(topic.name, replicas) >= replicas).then(|| {
+            let set =
+                shell::command("rookery config set topic {} min.insync.replicas={}", &[&topic.name, &(replicas - 1)]);
+            format!("`{set}`")
+        })
     });
     let raise = (!too_few.is_empty()).then(|| raise_replication_factor(image, &too_few));
     let steps: Vec<String> = raise.into_iter().chain(lower).collect();
@@ -92,12 +96,12 @@ fn min_isr(image: &MetadataImage, mut topics: Vec<TopicReplicas<'_>>) -> HealthC
 }
 
 fn raise_replication_factor(image: &MetadataImage, topics: &[&str]) -> String {
-    let mut command = format!("rookery reassign replication-factor {SAFE_COUNT}");
+    let mut command = shell::command("rookery reassign replication-factor {}", &[&SAFE_COUNT]);
     // Naming a topic would also lower those of its partitions that have more replicas.
     let mut named = topics.iter().filter_map(|name| image.topics.by_name(name));
     let would_lower = named.any(|topic| topic.iter().any(|(_, partition)| partition.target().len() > SAFE_COUNT));
     if topics.len() <= NAMED_MAX && !would_lower {
-        command.extend(topics.iter().flat_map(|topic| [" --topic ", topic]));
+        command.extend(topics.iter().map(|topic| format!(" {}", shell::command("--topic {}", &[topic]))));
     }
     let usable = image.cluster.brokers().filter(|broker| !broker.fenced && !image.is_cordoned(broker.id())).count();
     // New replicas copy from the leader, so the command would wait without end.

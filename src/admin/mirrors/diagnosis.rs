@@ -8,6 +8,7 @@ use crate::{Api, Caller, Problem};
 use axum::Json;
 use rookery_api::{HealthCheck, HealthStatus, MirrorStatus, MirrorTopicStatus, Reason, Why};
 use rookery_base::text::escape;
+use rookery_raft::shell;
 use std::time::Duration;
 use tokio::time::timeout;
 use utoipa_axum::router::OpenApiRouter;
@@ -61,18 +62,19 @@ fn assess(mirrors: &[MirrorStatus]) -> HealthCheck {
     };
     let affected = mirrors.iter().flat_map(|mirror| &mirror.topics).filter(|topic| topic_problem(topic).is_some());
     HealthCheck::new(CHECK_NAME, HealthStatus::AtRisk, format!("mirror {name}: {}{others}", escape(&first)))
-        .with_repair(format!("`rookery why mirror {name}`"))
+        .with_repair(format!("`{}`", shell::command("rookery why mirror {}", &[name])))
         .with_topics(&affected.map(|topic| topic.name.as_str()).collect::<Vec<_>>())
 }
 
 fn remedy(mirror: &str, topic: &MirrorTopicStatus) -> Option<String> {
-    let arguments = format!("{mirror} {}", topic.name);
+    let [resync, failover, resume] = ["resync", "failover", "resume"]
+        .map(|action| shell::command("rookery mirror {} {} {}", &[&action, &mirror, &topic.name]));
     match topic.state.as_str() {
         "stopped" if topic.is_created() => Some(format!(
-            "`rookery mirror resync {arguments}` follows the source again and removes the records that differ; \
-             `rookery mirror failover {arguments}` keeps this copy and makes it writable"
+            "`{resync}` follows the source again and removes the records that differ; \
+             `{failover}` keeps this copy and makes it writable"
         )),
-        "paused" => Some(format!("`rookery mirror resume {arguments}` continues the copy")),
+        "paused" => Some(format!("`{resume}` continues the copy")),
         _ => None,
     }
 }
@@ -84,7 +86,8 @@ async fn why_mirror(caller: Caller, Path(name): Path<String>) -> Result<Json<Why
     let mut reasons = problems(&mirror);
     let omitted = reasons.len().saturating_sub(REASONS_MAX);
     reasons.truncate(REASONS_MAX);
-    reasons.extend((omitted > 0).then(|| format!("`rookery mirror status {name}` lists {omitted} more")));
+    let status = shell::command("rookery mirror status {}", &[&name]);
+    reasons.extend((omitted > 0).then(|| format!("`{status}` lists {omitted} more")));
     let wait = |topic: &MirrorTopicStatus| Some(format!("topic {}: {}", topic.name, topic.waiting_for.as_ref()?));
     let of_groups = mirror.groups.waiting_for.as_ref().map(|cause| format!("group offsets: {cause}"));
     let image = caller.image();

@@ -3,6 +3,8 @@
 use super::ClusterStalls;
 use rookery_api::rfc3339;
 use rookery_base::stalls::Kind;
+use rookery_raft::ids::NodeId;
+use rookery_raft::shell;
 
 impl ClusterStalls {
     /// Only the replicas that hold their logs.
@@ -23,8 +25,12 @@ impl ClusterStalls {
         let id = report.partition?;
         let topic = self.topic_name(id)?;
         let state = self.image.partition(id)?;
-        let elect = |broker| {
-            format!("`rookery topic elect {topic} {} --unclean --broker {broker} --accept-data-loss`", id.partition)
+        let elect = |broker: NodeId| {
+            let command = shell::command(
+                "rookery topic elect {} {} --unclean --broker {} --accept-data-loss",
+                &[&topic, &id.partition, &broker],
+            );
+            format!("`{command}`")
         };
         let assign = if state.replicas.contains(node) { "" } else { "reassign the partition to it, then " };
         let other_side = match state.has_leader() {

@@ -17,6 +17,7 @@ use rookery_coordinator::group::partition_of;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
+use rookery_raft::shell;
 use rpc::{Report, Request, Response};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -167,7 +168,10 @@ impl ClusterStalls {
     pub fn next_step(&self) -> Option<String> {
         let (node, report) = self.reports.first()?;
         Some(match report.partition.and_then(|id| Some((self.topic_name(id)?, id.partition))) {
-            Some((topic, number)) => format!("`rookery why partition {topic} {number}`; check the log of node {node}"),
+            Some((topic, number)) => {
+                let why = shell::command("rookery why partition {} {}", &[&topic, &number]);
+                format!("`{why}`; check the log of node {node}")
+            }
             None => format!("`rookery health` on node {node} lists its stalls; check its log"),
         })
     }

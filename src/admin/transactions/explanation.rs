@@ -2,6 +2,7 @@
 
 use rookery_api::{BlockingTransaction, BlockingTransactions, Ownership, Reason, Why};
 use rookery_base::text::escape;
+use rookery_raft::shell;
 
 /// The age from which a transaction is a problem: the producers' default `transaction.timeout.ms`.
 const OVERDUE_MS: i64 = 60_000;
@@ -33,15 +34,16 @@ pub fn summary(found: &BlockingTransaction) -> String {
 pub fn remedy(found: &BlockingTransaction) -> String {
     match (found.ownership, &found.owner) {
         (Ownership::Hanging, _) => format!(
-            "no coordinator will end it; `rookery transaction abort-hanging {} {} {}` discards its records in this \
-             partition, even if it committed in others",
-            found.topic, found.partition, found.first_offset
+            "no coordinator will end it; `{}` discards its records in this partition, even if it committed in others",
+            shell::command(
+                "rookery transaction abort-hanging {} {} {}",
+                &[&found.topic, &found.partition, &found.first_offset]
+            )
         ),
         (Ownership::Owned, Some(owner)) if owner.is_ongoing() => format!(
-            "wait for its producer or its timeout of {} s, or run `rookery transaction abort {}`, which fences the \
-             producer",
+            "wait for its producer or its timeout of {} s, or run `{}`, which fences the producer",
             owner.timeout_ms / 1000,
-            shell_argument(&owner.transactional_id)
+            shell::command("rookery transaction abort {}", &[&owner.transactional_id])
         ),
         (Ownership::Owned, Some(owner)) => format!(
             "it is in state {}, and ends when broker {} can write its marker to this partition",
@@ -65,12 +67,6 @@ pub fn explain(blocking: &BlockingTransactions, mut why: Why) -> Why {
         why.what_to_do.get_or_insert_with(|| remedy(first));
     }
     why
-}
-
-/// A client chooses the id, and an operator may paste the command into a shell.
-fn shell_argument(id: &str) -> &str {
-    let is_plain = !id.starts_with('-') && id.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.:/".contains(&b));
-    if is_plain { id } else { "TRANSACTIONAL_ID" }
 }
 
 #[cfg(test)]
@@ -98,6 +94,6 @@ mod tests {
     #[test]
     fn a_suggested_command_never_contains_shell_syntax_from_a_client() {
         assert!(remedy(&owned("app-1", 0)).contains("`rookery transaction abort app-1`"));
-        assert!(remedy(&owned("a; reboot", 0)).contains("`rookery transaction abort TRANSACTIONAL_ID`"));
+        assert!(remedy(&owned("a; reboot", 0)).contains("`rookery transaction abort 'a; reboot'`"));
     }
 }

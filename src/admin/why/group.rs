@@ -14,6 +14,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_groups::DescribedGroup;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::NodeId;
+use rookery_raft::shell;
 
 /// What is known of a group whose coordinator answers.
 pub struct GroupState {
@@ -65,12 +66,9 @@ fn concerns(positions: &Positions, backlog: &Backlog) -> Vec<String> {
 /// The remedy for a committed offset beyond the end of its log, as after a restore.
 fn rewind(group: &str, positions: &Positions) -> Option<String> {
     let (id, _) = positions.iter().find(|(_, at)| is_beyond_end(at))?;
-    Some(format!(
-        "stop its consumers; then `rookery group reset {} {} --partition {} --to earliest` makes it read {id} again",
-        escape(group),
-        id.topic,
-        id.partition
-    ))
+    let reset =
+        shell::command("rookery group reset {} {} --partition {} --to earliest", &[&group, &id.topic, &id.partition]);
+    Some(format!("stop its consumers; then `{reset}` makes it read {id} again"))
 }
 
 fn is_beyond_end(at: &Position) -> bool {

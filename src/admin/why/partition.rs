@@ -11,6 +11,7 @@ use rookery_raft::controller::log_election::{WAIT_FOR_ABSENT, WAIT_FOR_RUNNING};
 use rookery_raft::ids::{DirectoryId, NodeId, TopicIdPartition};
 use rookery_raft::image::events::{Event, Happening, PartitionChangeKind};
 use rookery_raft::record::{FeatureLevel, Finding, LeaderRecoveryState, PartitionRegistration};
+use rookery_raft::shell;
 
 /// Why a partition is as it is.
 pub fn partition(scene: &Scene, topic: &str, number: i32) -> Result<Why, Problem> {
@@ -127,7 +128,8 @@ impl Asked<'_> {
         chain.undecided(scene, holders.iter().copied());
         let mut said = vec![format!("leader none: ISR was {}", set(&was))];
         let others = p.replicas.iter().any(|id| !holders.contains(id));
-        let unclean = format!("`rookery topic elect {} {} --unclean`", self.topic, self.number);
+        let unclean =
+            format!("`{}`", shell::command("rookery topic elect {} {} --unclean", &[&self.topic, &self.number]));
         let is_lost = |id: &&NodeId| self.p.directory_of(**id) == Some(DirectoryId::LOST);
         let (given_up, rest): (Vec<NodeId>, Vec<NodeId>) = p.replicas.iter().partition(is_lost);
         for replica in &given_up {
@@ -310,7 +312,8 @@ impl Asked<'_> {
                 format!("healthy: {state}; preferred replica {preferred} cannot lead now")
             }
             () if p.leader != preferred => {
-                let by_hand = format!("`rookery topic elect {} {}`", self.topic, self.number);
+                let by_hand =
+                    format!("`{}`", shell::command("rookery topic elect {} {}", &[&self.topic, &self.number]));
                 format!(
                     "healthy: {state}; leadership returns to preferred replica {preferred} at the next leader \
                      rebalance, or with {by_hand}"

@@ -15,6 +15,7 @@ use rookery_client::now_ms;
 use rookery_client::share_groups::WITHOUT_LAG;
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::record::AclOperation;
+use rookery_raft::shell;
 use rookery_security::acl::Action;
 use rookery_share::manager::PartitionReport;
 use rookery_share::partition::{Counts, Holder, RecordState, RecordSummary, Stall};
@@ -130,8 +131,8 @@ impl PartitionFacts {
         let report = match &self.report {
             Ok(report) => report.as_ref()?,
             Err(problem) => {
-                let remedy = format!("`rookery why partition {} {}`", self.id.topic, self.id.partition);
-                return trouble("unavailable", &problem.detail, &remedy);
+                let why = shell::command("rookery why partition {} {}", &[&self.id.topic, &self.id.partition]);
+                return trouble("unavailable", &problem.detail, &format!("`{why}`"));
             }
         };
         let inspection = &report.inspection;

@@ -17,6 +17,7 @@ use rookery_api::{parse_rfc3339, rfc3339};
 use rookery_client::now_ms;
 use rookery_raft::ids::ClusterId;
 use rookery_raft::image::config_def::units;
+use rookery_raft::shell;
 use rookery_storage::backup::{self, BackupProgress, BackupSummary, NewCluster, RestoredNode};
 use rookery_storage::open_files;
 use serde_json::json;
@@ -215,8 +216,9 @@ fn restore_node(arguments: &RestoreArguments) -> Result<()> {
                  Before you start producers, end what `rookery transaction blocking` lists as hanging."
             .to_owned(),
         Some(NewCluster::Found { .. }) => format!(
-            "Restore each other node with `--new-cluster --join {cluster_id}`, and start all nodes.\n\
-             When all partitions have leaders, run `rookery quorum recover --finish`."
+            "Restore each other node with `{}`, and start all nodes.\n\
+             When all partitions have leaders, run `rookery quorum recover --finish`.",
+            shell::command("--new-cluster --join {}", &[&cluster_id])
         ),
         Some(NewCluster::Join(_)) => {
             format!("Start it. If it is a controller, then run `rookery quorum add {node_id}`.")

@@ -20,12 +20,13 @@ mod waiting;
 
 use crate::confirm::Confirm;
 use crate::http::{CHANGE_MAX, HttpAddress, Typed, segment};
-use crate::output::{OutputArgument, counted, joined, say};
+use crate::output::{OutputArgument, counted, say};
 use crate::tries::NotThere;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use rookery_api::{MirrorActionRequest, MirrorStatus};
 use rookery_client::Bootstrap;
+use rookery_raft::shell;
 use serde_json::{Value, json};
 use settings::SettingFlags;
 use waiting::Goal;
@@ -157,7 +158,12 @@ impl MirrorScope {
 
     /// Another command on the same topics, to quote in a message.
     fn command(&self, action: &str) -> String {
-        format!("`rookery mirror {action} {}`", joined([&self.name].into_iter().chain(&self.topics), " "))
+        let mut words: Vec<&dyn std::fmt::Display> = vec![&action, &self.name];
+        for topic in &self.topics {
+            words.push(topic);
+        }
+        let template = "rookery mirror".to_owned() + &" {}".repeat(words.len());
+        format!("`{}`", shell::command(&template, &words))
     }
 
     /// The mirror's status without the other topics.

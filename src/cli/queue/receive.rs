@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
 use rookery_api::{AcknowledgeResponse, ReceiveResponse, ReceivedRecord};
 use rookery_base::text::{escape, escape_bytes};
+use rookery_raft::shell;
 use serde_json::{Value, json};
 
 /// The longest wait of one HTTP request.
@@ -108,9 +109,9 @@ pub fn receive(arguments: &ReceiveArguments, address: &DualAddress, output: Outp
         }
         _ if output.is_json() => {}
         Some(first) => say(format_args!(
-            "locked for {} s; finish with `rookery queue ack {} RECEIPT`",
+            "locked for {} s; finish with `{}`",
             first.lock_ms as f64 / 1000.0,
-            arguments.queue
+            shell::command("rookery queue ack {} RECEIPT", &[&arguments.queue])
         )),
         None => say("no record is available"),
     }

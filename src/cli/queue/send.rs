@@ -13,6 +13,7 @@ use clap::Args;
 use rookery_base::DELIVER_AT_HEADER;
 use rookery_client::{configs, now_ms};
 use rookery_protocol::error::ErrorCode;
+use rookery_raft::shell;
 
 const DELAY_MAX: &str = "rookery.share.delay.max.ms";
 
@@ -64,7 +65,8 @@ async fn check_delay(client: &mut KafkaClient, queue: &str, delay_ms: u32) -> Re
     let value = |name: &str| all.iter().find(|config| config.name == name).and_then(|config| config.value.as_deref());
     ensure!(
         value(DELAY_HEADER_ENABLE).is_some_and(|enabled| enabled.eq_ignore_ascii_case("true")),
-        "queue {queue} ignores delays: run `rookery queue configure {queue} --config {DELAY_HEADER_ENABLE}=true`"
+        "queue {queue} ignores delays: run `{}`",
+        shell::command("rookery queue configure {} --config {}=true", &[&queue, &DELAY_HEADER_ENABLE])
     );
     if let Some(max_ms) = value(DELAY_MAX).and_then(|max| max.parse::<u32>().ok()) {
         ensure!(delay_ms <= max_ms, "--delay exceeds the queue's {DELAY_MAX} of {max_ms}");

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use clap::Args;
 use rookery_base::config::Secret;
+use rookery_raft::shell;
 use rookery_security::tls::authority::Authority;
 use serde_json::json;
 use std::fs::DirBuilder;
@@ -72,11 +73,9 @@ pub(super) fn run(arguments: &InitArguments, output: OutputArgument) -> Result<(
         listing.add_row([name, users]);
     }
     output.show(&json!({ "directory": path, "files": names, "admin": admin, "hosts": hosts }), || {
-        format!(
-            "{listing}\n\n\
-             Start a node:  rookery server --config {path}/server.properties\n\
-             Use it:        rookery topic list --command-config {path}/client.properties"
-        )
+        let start = shell::command("rookery server --config {}/server.properties", &[&path]);
+        let list = shell::command("rookery topic list --command-config {}/client.properties", &[&path]);
+        format!("{listing}\n\nStart a node:  {start}\nUse it:        {list}")
     })
 }
 

@@ -16,6 +16,7 @@ use rookery_peer::kind;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::{NodeId, TopicId};
 use rookery_raft::image::TopicImage;
+use rookery_raft::shell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -148,5 +149,6 @@ pub fn explain(conflict: &Conflict, mirror: &str, topic: &str) -> String {
         Conflict::GroupType => "it has another type on this cluster. Delete the local group",
         Conflict::Refused(cause) => &format!("{}. Fix that", cause.trim_end_matches('.')),
     };
-    format!("its offsets for {topic} are not copied: {cause}, or use `rookery mirror alter {mirror} --exclude-groups`")
+    let exclude = shell::command("rookery mirror alter {} --exclude-groups", &[&mirror]);
+    format!("its offsets for {topic} are not copied: {cause}, or use `{exclude}`")
 }

@@ -14,6 +14,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::WriteMode;
+use rookery_raft::shell;
 use rookery_storage::AppendOrigin;
 
 /// POLICY_VIOLATION for DeleteRecords, whose response has no message. `ReplicaError` cannot grow.
@@ -74,7 +75,10 @@ impl Partition {
             ),
             (WriteMode::Mirrored { is_promoting: false, .. }, Some(mirror)) => (
                 ErrorCode::PolicyViolation,
-                format!("the topic is mirrored: write to its source, or run `rookery mirror promote {mirror}`"),
+                format!(
+                    "the topic is mirrored: write to its source, or run `{}`",
+                    shell::command("rookery mirror promote {}", &[&mirror])
+                ),
             ),
             _ => (ErrorCode::NotEnoughReplicas, "the topic is mirrored until its promotion completes".to_owned()),
         };

@@ -12,6 +12,7 @@ use crate::mirror::{
     READ_ONLY, TopicState, check_mirror,
 };
 use crate::record::{ConfigResource, InternalRecord, MetadataRecord, MirrorCause};
+use crate::shell;
 use std::collections::BTreeSet;
 
 pub(super) fn create(
@@ -134,12 +135,14 @@ pub(super) fn delete(batch: &mut Batch, name: String) -> Result<(), ControllerEr
     let Some((id, topic)) = image.mirrors().topics_of(&name).find(|(_, topic)| !topic.state.is_finished()) else {
         return push(batch, MirrorCause::Operator, MirrorRecord::Removed { name });
     };
+    let [pause, promote, failover] =
+        ["pause", "promote", "failover"].map(|action| shell::command("rookery mirror {} {}", &[&action, &name]));
     let mut advice = match topic.state {
         TopicState::Switching(_) => "wait until it is writable, or delete it".to_owned(),
-        TopicState::Returning { .. } => format!("finish the return, or cancel it with `rookery mirror pause {name}`"),
+        TopicState::Returning { .. } => format!("finish the return, or cancel it with `{pause}`"),
         _ => format!(
-            "to keep the mirror's topics, run `rookery mirror promote {name}` or `rookery mirror failover {name}`; to \
-             discard them, run `rookery mirror pause {name}` and delete them"
+            "to keep the mirror's topics, run `{promote}` or `{failover}`; to discard them, run `{pause}` and \
+             delete them"
         ),
     };
     if image.mirrors().topics_of(&name).any(|(_, topic)| topic.state.is_mirrored() && topic.fence.is_some()) {
