@@ -10,6 +10,9 @@ use rookery_api::{BalancerPlan, BalancerStatus, BrokerLoad};
 use rookery_base::text::escape;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::fs::File;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -95,7 +98,14 @@ pub fn run(arguments: &BalancerArguments) -> Result<()> {
             parameters.retain(|(_, list)| !list.is_empty());
             let plan = http.get_within::<BalancerPlan>(&format!("{PATH}/plan"), &parameters, CHANGE_MAX)?;
             if let Some(file) = save {
-                std::fs::write(file, format!("{:#}\n", plan.json))
+                // A plan names topics.
+                File::options()
+                    .write(true)
+                    .create(true)
+                    .truncate(true)
+                    .mode(0o600)
+                    .open(file)
+                    .and_then(|mut saved| saved.write_all(format!("{:#}\n", plan.json).as_bytes()))
                     .with_context(|| format!("cannot write {}", file.display()))?;
             }
             output.show(&plan, || plan_text(&plan))

@@ -3,6 +3,7 @@
 //! It writes only one small file to the data directory and one to the bucket, and deletes both.
 
 mod bucket;
+mod privacy;
 mod security;
 
 use super::exit::{Failure, WrongUsage};
@@ -118,6 +119,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
     if let Some(remote) = config.remote() {
         findings.extend(bucket::check(&remote, http.as_ref().filter(|_| is_running)));
     }
+    findings.extend(privacy::check(&config));
     match (&http, &cluster) {
         (Some(http), Some(Ok(view))) => {
             findings.push(clocks(&ask_clocks(http, view)));

@@ -16,6 +16,8 @@ pub const OWNER: &str = "owner";
 pub const POINTS: &str = "points";
 pub const TOPICS: &str = "topics";
 pub const PROBE: &str = "probe";
+/// The folders with the cluster's records and metadata.
+pub const DATA: [&str; 2] = [TOPICS, POINTS];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ObjectKind {

@@ -32,6 +32,7 @@
 //! | `io_budget` | paces background work by the latency of commits and readers |
 //! | `shared_gauge` | combines the gauges of several stores |
 //! | `saved_tails` | files with the records that a follower has truncated |
+//! | [`privacy`] | keeps directories with records from other accounts |
 //! | `backup` | backup and restore of a data directory |
 //! | [`disk_space`], [`disk_reserve`] | disk watermarks; space set aside for a full disk |
 //! | [`open_files`] | how many files and connections the process may have open |
@@ -91,6 +92,7 @@ mod mutations;
 pub mod open_files;
 pub mod partition_log;
 mod partition_meta;
+pub mod privacy;
 #[doc(hidden)]
 pub mod process;
 pub mod producer_state;

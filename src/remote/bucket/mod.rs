@@ -298,13 +298,14 @@ impl Bucket {
         Box::pin(async move {
             let deadline = Instant::now() + self.patience.as_ref().map_or(TIMEOUT, |patience| patience.limit);
             let mut patient_delay = PATIENT_DELAY_MIN_MS;
+            let writes = matches!(operation, "put" | "copy");
             let mut delays = RETRY_DELAYS_MS.into_iter();
             loop {
                 let started = Instant::now();
                 let attempt = attempt.clone();
                 let path = Path::from(key);
                 let result = match &self.shared.backend {
-                    Backend::Real(provider) => provider.run(key, move |store| attempt(store, path)).await,
+                    Backend::Real(provider) => provider.run(key, writes, move |store| attempt(store, path)).await,
                     #[cfg(any(test, feature = "testing"))]
                     Backend::Faulty(faulty) => faulty.run(move |store| attempt(store, path)).await,
                 };

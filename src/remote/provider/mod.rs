@@ -52,6 +52,7 @@ impl Provider {
     pub async fn run<T: Send + 'static>(
         &self,
         key: &str,
+        writes: bool,
         attempt: impl FnOnce(Store) -> Attempt<T>,
     ) -> Result<T, RemoteError> {
         let store = match &self.target {
@@ -59,7 +60,7 @@ impl Provider {
             Target::Directory(root) => {
                 let root = root.clone();
                 let key = key.to_owned();
-                self.blocking(move || directory::open(&root, &key)).await?
+                self.blocking(move || directory::open(&root, &key, writes)).await?
             }
         };
         join(self.handle.spawn(attempt(store))).await

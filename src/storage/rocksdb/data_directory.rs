@@ -7,6 +7,7 @@
 mod others;
 
 use crate::fs::{if_present, remove_durably, sync_parent, write_durably};
+use crate::privacy::{close_to_others, is_open_to_others};
 use rookery_raft::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,7 +135,14 @@ impl DataDirectory {
             let source = io::Error::other("`rookery restore` has not finished here: wait for it, or run it again");
             return Err(DirectoryError::Io { path: path.to_owned(), source });
         }
-        Self::open_or_create(path, node_id)
+        let directory = Self::open_or_create(path, node_id)?;
+        // The directory may be a mount point, or come from an operator's `mkdir`.
+        if let Err(error) = close_to_others(path)
+            && is_open_to_others(path)
+        {
+            tracing::warn!(path = %path.display(), %error, "cannot close a log directory to other accounts");
+        }
+        Ok(directory)
     }
 
     fn open_or_create(path: &Path, node_id: NodeId) -> Result<Self, DirectoryError> {

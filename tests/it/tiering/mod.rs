@@ -4,6 +4,7 @@ mod backfill;
 mod clouds;
 mod configs;
 mod fixture;
+mod privacy;
 mod reading;
 mod restore;
 mod rollback;

@@ -1,0 +1,46 @@
+//! Keeps a directory with records from the accounts that its owner has not chosen.
+//!
+//! One closed directory protects everything below it, whatever the modes of the files.
+//!
+//! Invariant: an account that may write to a directory keeps its access. The rights of the owner,
+//! the group and ACL entries never change, and neither does the setgid bit.
+
+use rustix::process::{getegid, geteuid, getgroups};
+use std::fs::{self, Metadata, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+
+const OTHERS: u32 = 0o007;
+const OTHERS_WRITE: u32 = 0o002;
+const OTHERS_ENTER: u32 = 0o001;
+const SETGID: u32 = 0o2000;
+
+/// Removes the rights of all accounts but the owner and the group. After an error, the mode is
+/// unchanged: for example, this process is not the owner, or the file system has no modes.
+pub fn close_to_others(directory: &Path) -> io::Result<()> {
+    let found = fs::metadata(directory)?;
+    let mode = found.mode() & 0o7777;
+    if mode & OTHERS == 0 {
+        return Ok(());
+    }
+    if mode & OTHERS_WRITE != 0 {
+        return Err(io::Error::other("every account may write to it, and a node may depend on that"));
+    }
+    if mode & SETGID != 0 && !chmod_keeps_setgid(&found)? {
+        return Err(io::Error::other("this account is not in its group, so it would lose its setgid bit"));
+    }
+    fs::set_permissions(directory, Permissions::from_mode(mode & !OTHERS))
+}
+
+fn chmod_keeps_setgid(directory: &Metadata) -> io::Result<bool> {
+    // Where NFS squashes root, the directories that root creates have another owner.
+    let is_root = geteuid().is_root() && directory.uid() == 0;
+    Ok(is_root || getgroups()?.into_iter().chain([getegid()]).any(|group| group.as_raw() == directory.gid()))
+}
+
+/// Whether every account of this machine can enter `directory`, and all directories above it.
+pub fn is_open_to_others(directory: &Path) -> bool {
+    let is_open = |path: &Path| fs::metadata(path).is_ok_and(|found| found.mode() & OTHERS_ENTER != 0);
+    directory.canonicalize().is_ok_and(|path| path.ancestors().all(is_open))
+}
