@@ -8,7 +8,8 @@ use axum::http::StatusCode;
 use rookery_api::{
     RestorePointInfo, RestorePointList, RestoreTopic, RestoredTopic, TieringNode, TieringProblems, TieringStatus,
 };
-use rookery_raft::record::AclOperation::{Alter, Describe};
+use rookery_raft::record::AclOperation::{Alter, Describe, Read};
+use rookery_raft::schemas::SCHEMAS_TOPIC;
 use rookery_security::acl::Action;
 use rookery_tiering::TieringError;
 use serde::Deserialize;
@@ -122,6 +123,10 @@ async fn restore_topic(
     _: NoQuery,
     JsonBody(request): JsonBody<RestoreTopic>,
 ) -> Result<Json<RestoredTopic>, Problem> {
+    // Any wildcard ACL opens the topic under another name.
+    if request.topic == SCHEMAS_TOPIC && request.new_name.as_deref().is_some_and(|name| name != SCHEMAS_TOPIC) {
+        caller.authorize(Action::topic(Read, SCHEMAS_TOPIC))?;
+    }
     let tiering = caller.tiering()?.clone();
     detached(async move { tiering.restore_topic(request).await }).await.map(Json)
 }

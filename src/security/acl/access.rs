@@ -168,7 +168,7 @@ impl PartialEq for Access {
         self.principal == other.principal
             && self.address == other.address
             && self.authorizer.is_enforcing == other.authorizer.is_enforcing
-            && self.authorizer.policy.settings == other.authorizer.policy.settings
+            && self.authorizer.policy == other.authorizer.policy
     }
 }
 

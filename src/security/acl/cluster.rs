@@ -8,12 +8,15 @@
 //! # Invariants
 //!
 //! 1. The result allows nothing that this node, an unfenced broker or a controller-only voter would
-//!    deny. Before `metadata.version` 7, it is this node's own authorizer.
+//!    deny. Before `metadata.version` 7, it has this node's own settings.
 //! 2. Fenced brokers count only if no other node enforces ACLs. So stopping a broker undoes its
 //!    wrong `super.users`, and stopping all enforcing brokers opens nothing.
+//! 3. The result is a new authorizer when the owner of `_schemas` changes, so that no cached
+//!    decision outlives that change.
 
 use super::denials::Denials;
 use super::policy::Policy;
+use super::schemas::SchemasOwner;
 use super::{Authorizer, cache_memory};
 use crate::audit::Audit;
 use arc_swap::ArcSwapOption;
@@ -57,30 +60,40 @@ impl ClusterAuthorizer {
         if last.as_deref().is_some_and(|last| last.offset == image.offset) {
             return earlier;
         }
-        let authorizer = self.stricter(image, earlier).or_else(|| self.own.clone());
+        let authorizer = self.combine(image, earlier);
         self.last.store(Some(Arc::new(Combined { offset: image.offset, authorizer: authorizer.clone() })));
         authorizer
     }
 
-    /// `None` if this node's own settings are the strictest. Returns `earlier` if it still applies,
-    /// so that connections keep their cached decisions.
-    fn stricter(&self, image: &MetadataImage, earlier: Option<Arc<Authorizer>>) -> Option<Arc<Authorizer>> {
+    /// Returns `earlier` if it still applies, so that connections keep their cached decisions.
+    fn combine(&self, image: &MetadataImage, earlier: Option<Arc<Authorizer>>) -> Option<Arc<Authorizer>> {
+        let (settings, is_enforcing) = match self.stricter(image) {
+            Some(settings) => (settings, true),
+            None => self.own.as_ref().map(|own| (own.policy.settings.clone(), own.is_enforcing))?,
+        };
+        let policy = Policy { settings, schemas_owner: SchemasOwner::of(image) };
+        let mut known = earlier.into_iter().chain(self.own.clone());
+        if let Some(same) = known.find(|known| known.is_enforcing == is_enforcing && known.policy == policy) {
+            return Some(same);
+        }
+        Some(Arc::new(Authorizer {
+            policy,
+            is_enforcing,
+            denials: self.denials.clone(),
+            audit: self.audit.clone(),
+            cache_memory: self.cache_memory.clone(),
+        }))
+    }
+
+    /// `None` if this node's own settings are the strictest.
+    fn stricter(&self, image: &MetadataImage) -> Option<AuthorizerSettings> {
         let others = self.stricter_nodes(image);
         let mut settings = others.first()?.1.clone();
         for other in others.iter().map(|(_, other)| *other).chain(self.own_settings()) {
             settings.super_users.retain(|user| other.super_users.contains(user));
             settings.allows_without_acl &= other.allows_without_acl;
         }
-        if earlier.as_ref().is_some_and(|earlier| earlier.is_enforcing && earlier.policy.settings == settings) {
-            return earlier;
-        }
-        Some(Arc::new(Authorizer {
-            policy: Policy { settings },
-            is_enforcing: true,
-            denials: self.denials.clone(),
-            audit: self.audit.clone(),
-            cache_memory: self.cache_memory.clone(),
-        }))
+        Some(settings)
     }
 
     /// The nodes that count, and deny something that this node allows.

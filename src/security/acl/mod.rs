@@ -3,6 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `policy.rs` | the decision, as in Kafka's `StandardAuthorizer`; pure |
+//! | `schemas.rs` | the stricter rule for `_schemas`; pure |
 //! | `access.rs` | enforces it for one client: the log-only mode, a cache, the audit log |
 //! | `cluster.rs` | combines the settings of all nodes, so that the laxest does not decide |
 //! | `denials.rs` | counts and logs a node's denials |
@@ -21,6 +22,7 @@ mod access;
 mod cluster;
 mod denials;
 mod policy;
+mod schemas;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -29,6 +31,7 @@ mod tests;
 pub use access::Access;
 pub use cluster::ClusterAuthorizer;
 pub use policy::{Action, Decision, distinct_clients, parse_host};
+pub use schemas::SchemasNeed;
 
 use super::audit::Audit;
 use denials::Denials;

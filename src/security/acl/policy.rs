@@ -1,5 +1,6 @@
 //! Kafka's rules for ACLs: a super user passes, then any Deny wins, then any Allow.
 
+use super::schemas::{self, SchemasNeed, SchemasOwner};
 use ipnet::{IpNet, Ipv4Net};
 use rookery_base::config::{ConfigError, Settings};
 use rookery_base::principal::Principal;
@@ -8,12 +9,13 @@ use rookery_raft::image::AclsImage;
 use rookery_raft::record::{
     AccessControlEntry, AclOperation, AclPermission, AuthorizerSettings, ConfigResourceType, PatternType, ResourceType,
 };
+use rookery_raft::schemas::SCHEMAS_TOPIC;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-const EVERY_USER: &str = "User:*";
+pub(super) const EVERY_USER: &str = "User:*";
 
 /// An operation on a resource.
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +62,8 @@ pub enum Decision {
     NoAclOnResource,
     /// Denied by default.
     NoMatch,
+    /// Denied, although Kafka's rules allow it on `_schemas`.
+    SchemasGuarded(SchemasNeed),
 }
 
 impl Decision {
@@ -71,7 +75,8 @@ impl Decision {
     pub fn acl(&self) -> Option<&AccessControlEntry> {
         match self {
             Self::Allowed(acl) | Self::Denied(acl) => Some(acl),
-            Self::SuperUser | Self::NoAclOnResource | Self::NoMatch => None,
+            Self::SchemasGuarded(SchemasNeed::EverySubject(acl)) => acl.as_deref(),
+            Self::SuperUser | Self::NoAclOnResource | Self::NoMatch | Self::SchemasGuarded(_) => None,
         }
     }
 }
@@ -84,6 +89,7 @@ impl fmt::Display for Decision {
                 return f.write_str("the resource has no ACL, and allow.everyone.if.no.acl.found is true");
             }
             Self::NoMatch => return f.write_str("no ACL allows it"),
+            Self::SchemasGuarded(need) => return write!(f, "{need}"),
             Self::Allowed(acl) => ("allows", acl),
             Self::Denied(acl) => ("denies", acl),
         };
@@ -96,14 +102,21 @@ impl fmt::Display for Decision {
     }
 }
 
-/// The settings that a decision depends on.
+/// What a decision depends on, besides the ACLs.
+#[derive(PartialEq)]
 pub(super) struct Policy {
     pub settings: AuthorizerSettings,
+    pub schemas_owner: SchemasOwner,
 }
 
 /// All that applies to one client and one resource.
 pub(super) struct Rules<'a> {
-    acls: Vec<&'a Arc<AccessControlEntry>>,
+    pub policy: &'a Policy,
+    pub image: &'a AclsImage,
+    pub principal: &'a Principal,
+    pub address: IpAddr,
+    is_schemas_topic: bool,
+    pub acls: Vec<&'a Arc<AccessControlEntry>>,
     default: Decision,
 }
 
@@ -120,7 +133,10 @@ impl Policy {
             "false" | "" => false,
             _ => return Err(settings.invalid(name, "true or false")),
         };
-        Ok(Self { settings: AuthorizerSettings::new(super_users, allows_without_acl) })
+        Ok(Self {
+            settings: AuthorizerSettings::new(super_users, allows_without_acl),
+            schemas_owner: SchemasOwner::Clients,
+        })
     }
 
     fn is_super_user(&self, principal: &Principal) -> bool {
@@ -128,21 +144,23 @@ impl Policy {
     }
 
     pub fn rules<'a>(
-        &self,
+        &'a self,
         image: &'a AclsImage,
-        principal: &Principal,
+        principal: &'a Principal,
         address: IpAddr,
         resource_type: ResourceType,
         name: &str,
     ) -> Rules<'a> {
+        let is_schemas_topic = resource_type == ResourceType::Topic && name == SCHEMAS_TOPIC;
+        let rules = |acls, default| Rules { policy: self, image, principal, address, is_schemas_topic, acls, default };
         if self.is_super_user(principal) {
-            return Rules { acls: Vec::new(), default: Decision::SuperUser };
+            return rules(Vec::new(), Decision::SuperUser);
         }
         let mut acls = image.applying_to(Some(principal.as_str()), resource_type, name);
         acls.extend(image.applying_to(Some(EVERY_USER), resource_type, name));
         acls.retain(|acl| host_matches(&acl.host, address));
         let is_open = self.settings.allows_without_acl && !image.covers(resource_type, name);
-        Rules { acls, default: if is_open { Decision::NoAclOnResource } else { Decision::NoMatch } }
+        rules(acls, if is_open { Decision::NoAclOnResource } else { Decision::NoMatch })
     }
 
     /// Whether the operation is allowed on at least one resource of a type, which need not exist.
@@ -169,6 +187,10 @@ impl Policy {
 
 impl Rules<'_> {
     pub fn decide(&self, operation: AclOperation) -> Decision {
+        if self.is_schemas_topic { schemas::decide(self, operation) } else { self.decide_as_kafka(operation) }
+    }
+
+    pub fn decide_as_kafka(&self, operation: AclOperation) -> Decision {
         if let Some(&acl) = self.acls.iter().find(|acl| forbids(acl, operation)) {
             return Decision::Denied(acl.clone());
         }
@@ -190,12 +212,12 @@ pub(super) fn bit(operation: AclOperation) -> u16 {
     1 << operation.id()
 }
 
-fn forbids(acl: &AccessControlEntry, operation: AclOperation) -> bool {
+pub(super) fn forbids(acl: &AccessControlEntry, operation: AclOperation) -> bool {
     acl.permission == AclPermission::Deny && (acl.operation == operation || acl.operation == AclOperation::All)
 }
 
 /// Unlike a Deny, an Allow implies other operations.
-fn grants(acl: &AccessControlEntry, operation: AclOperation) -> bool {
+pub(super) fn grants(acl: &AccessControlEntry, operation: AclOperation) -> bool {
     use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     let is_implied = matches!(
         (acl.operation, operation),
@@ -210,7 +232,12 @@ pub fn distinct_clients(image: &AclsImage, topics: [&str; 2]) -> Vec<(Principal,
     // A decision can change only at the first address of a range, or after its last.
     let mut shared = BTreeSet::from([IpAddr::from([0u8; 4]), IpAddr::from([0u8; 16])]);
     let mut by_principal = BTreeMap::from([(EVERY_USER, BTreeSet::new())]);
-    for acl in topics.into_iter().flat_map(|topic| image.applying_to(None, ResourceType::Topic, topic)) {
+    let mut acls: Vec<_> =
+        topics.into_iter().flat_map(|topic| image.applying_to(None, ResourceType::Topic, topic)).collect();
+    if topics.contains(&SCHEMAS_TOPIC) {
+        acls.extend(image.iter().filter(|acl| schemas::hides_subjects(acl)));
+    }
+    for acl in acls {
         let name: &str = &acl.principal;
         let addresses = if name == EVERY_USER { &mut shared } else { by_principal.entry(name).or_default() };
         if let Some(range) = parse_host(&acl.host) {
@@ -229,7 +256,7 @@ pub fn distinct_clients(image: &AclsImage, topics: [&str; 2]) -> Vec<(Principal,
     clients
 }
 
-fn host_matches(host: &str, address: IpAddr) -> bool {
+pub(super) fn host_matches(host: &str, address: IpAddr) -> bool {
     host == "*" || parse_host(host).is_some_and(|range| range.contains(&address.to_canonical()))
 }
 

@@ -15,6 +15,7 @@ mod enforcement;
 mod group_cases;
 mod matrix;
 mod requests;
+mod schemas;
 mod summary;
 mod topic_cases;
 mod transaction_cases;

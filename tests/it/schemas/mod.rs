@@ -6,6 +6,7 @@ mod commands;
 mod durability;
 mod records;
 mod validation;
+mod wildcards;
 
 use crate::http_security::{Client, secured_node};
 use serde_json::{Value, json};
