@@ -5,6 +5,7 @@ use rookery_broker::ChannelError;
 use rookery_client::ClientError;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::ControllerError;
+use rookery_raft::schemas::SCHEMAS_TOPIC;
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 
@@ -74,6 +75,16 @@ impl From<ChannelError> for MirrorError {
             }
             ChannelError::Refused(error) => Self::Controller(error),
         }
+    }
+}
+
+/// The remedy if the source denies fetches of a topic.
+pub fn read_remedy(topic: &str) -> &'static str {
+    if topic == SCHEMAS_TOPIC {
+        "schemas are not copied until you run `rookery acl allow USER read --topic _schemas` on the source for the \
+         mirror's user; a wildcard or prefix is enough only for a user who may describe every topic"
+    } else {
+        "allow the mirror's user Read on the source's topic"
     }
 }
 

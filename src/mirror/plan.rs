@@ -4,11 +4,12 @@
 
 use crate::context::MirrorContext;
 use crate::coordinator::{bounded, listed, notice, problem};
-use crate::error::MirrorError;
+use crate::error::{MirrorError, read_remedy};
 use crate::groups;
 use crate::remote::{OffsetKind, Remote};
 use crate::selection::{Selection, unmatched};
 use crate::sync::configs::{self, Omissions, TOPICS_PER_READ};
+use crate::sync::hidden_schemas::HiddenSchemas;
 use crate::sync::listing::{Listing, Presence, metadata_request, partition_count, topic_id};
 use crate::sync::{acls, quotas, topics};
 use futures_util::future::{join, join_all, join4};
@@ -20,6 +21,7 @@ use rookery_raft::ids::TopicPartition;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::MirrorSpec;
 use rookery_raft::record::AclOperation;
+use rookery_raft::schemas::SCHEMAS_TOPIC;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -58,6 +60,7 @@ pub async fn plan(ctx: &MirrorContext, spec: &MirrorSpec, adopted: &[String]) ->
     .await;
     findings.extend(broker_findings.into_iter().chain(group_findings).chain(security.findings));
     findings.extend(check_layout(ctx, &listing, &names));
+    findings.extend(HiddenSchemas::default().check(&image, &source, &listing, &selection).await);
     let visible = Vec::from_iter(listing.topics.keys().cloned());
     let selected = listing.selected(&selection);
     for pattern in unmatched(&spec.topics, &selected).into_iter().chain(unmatched(&spec.exclude_topics, &visible)) {
@@ -154,16 +157,27 @@ async fn check_topics(
 
 async fn check_read_permission(source: &Remote, names: &[String]) -> Vec<MirrorFinding> {
     let request = MetadataRequest { include_topic_authorized_operations: true, ..metadata_request(names) };
-    let mut topics = match source.any(&request).await {
+    let topics = match source.any(&request).await {
         Ok(response) => Listing::from(response).topics,
         Err(error) => return vec![notice("topic", listed(names), format!("cannot check permissions: {error}"))],
     };
-    topics.retain(|_, topic| {
+    let mut findings = Vec::new();
+    for (name, topic) in &topics {
         let operations = topic.topic_authorized_operations;
-        operations != OPERATIONS_UNKNOWN && operations & (1 << (AclOperation::Read as i32)) == 0
-    });
-    let message = "cannot be fetched; allow the mirror's user Read on the source's topic";
-    topics.keys().map(|name| problem("topic", name, message)).collect()
+        let lacks =
+            |operation: AclOperation| operations != OPERATIONS_UNKNOWN && operations & (1 << (operation as i32)) == 0;
+        if lacks(AclOperation::Read) {
+            findings.push(problem("topic", name, format!("cannot be fetched; {}", read_remedy(name))));
+        }
+        if name == SCHEMAS_TOPIC && lacks(AclOperation::AlterConfigs) {
+            findings.push(notice(
+                "topic",
+                name,
+                "to promote it from Rookery, allow the mirror's user AlterConfigs in a literal ACL",
+            ));
+        }
+    }
+    findings
 }
 
 /// `oldest` has one partition of each topic, with its log start.

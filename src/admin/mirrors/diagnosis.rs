@@ -8,6 +8,7 @@ use crate::{Api, Caller, Problem};
 use axum::Json;
 use rookery_api::{HealthCheck, HealthStatus, MirrorStatus, MirrorTopicStatus, Reason, Why};
 use rookery_base::text::escape;
+use rookery_raft::schemas::SCHEMAS_TOPIC;
 use rookery_raft::shell;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -50,10 +51,17 @@ pub async fn check(caller: &Caller) -> Option<HealthCheck> {
     (!mirrors.is_empty()).then(|| assess(&mirrors))
 }
 
+/// Includes a notice that schemas may be missing, which the lag does not show.
+fn healthy_summary(mirror: &MirrorStatus) -> String {
+    let notice = mirror.findings.iter().find(|finding| finding.kind == "topic" && finding.subject == SCHEMAS_TOPIC);
+    let notice = notice.map(|finding| format!(" ({finding})")).unwrap_or_default();
+    format!("{}: {}{notice}", mirror.name, mirror.summary())
+}
+
 fn assess(mirrors: &[MirrorStatus]) -> HealthCheck {
     let mut all = mirrors.iter().flat_map(|mirror| problems(mirror).into_iter().map(move |text| (&mirror.name, text)));
     let Some((name, first)) = all.next() else {
-        let summaries: Vec<_> = mirrors.iter().map(|mirror| format!("{}: {}", mirror.name, mirror.summary())).collect();
+        let summaries: Vec<_> = mirrors.iter().map(healthy_summary).collect();
         return HealthCheck::new(CHECK_NAME, HealthStatus::Healthy, summaries.join("; "));
     };
     let others = match all.count() {

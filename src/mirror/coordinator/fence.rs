@@ -155,7 +155,8 @@ fn explain(error: &MirrorError) -> String {
             "allow the mirror's user Alter on the source cluster, or `resume` and promote without --fence"
         }
         Some(ErrorCode::TopicAuthorizationFailed) => {
-            "allow the mirror's user DescribeConfigs on the source's topic, and on Rookery also AlterConfigs"
+            "allow the mirror's user DescribeConfigs on the source's topic, and on Rookery also AlterConfigs, for \
+             _schemas in a literal ACL"
         }
         _ => "repair the source, or use `failover`",
     };

@@ -7,6 +7,7 @@
 //! | `task` | the loops of one mirror, and the end of a whole-mirror promotion |
 //! | `catch_up` | `caught_up_ms` |
 //! | `promotion`, `readiness`, `fence` | a promotion's steps; its conditions; the source's fence |
+//! | `schemas` | holds a promotion while `_schemas` is not copied |
 //! | `after_switch` | writes on the source after a promotion or failover |
 //!
 //! An active broker claims a mirror whose coordinator is missing, fenced or shutting down. A
@@ -20,6 +21,7 @@ mod promotion;
 mod readiness;
 mod report;
 mod run;
+mod schemas;
 mod task;
 
 pub use report::{CoordinatorReport, Origin, TopicNote, bounded, listed, notice, problem};

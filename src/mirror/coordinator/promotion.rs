@@ -4,6 +4,7 @@
 //! round, and its status names what it waits for.
 //!
 //! 1. The source has the same topic with the same partitions, and the copy has nearly caught up.
+//!    So has that of `_schemas`.
 //! 2. Every source leader confirms the fence, if there is one.
 //! 3. The source's log ends have not changed for the quiet period, and the copy is complete.
 //! 4. Configs, ACLs, quotas and group offsets are copied a last time.
@@ -16,7 +17,7 @@ use super::fence::Fencer;
 use super::readiness::{Quiet, SourceEnd, complete, held_back, nearly_caught_up};
 use super::run::Progress;
 use super::task::MirrorTask;
-use super::{LocalTopic, MirrorRun, TopicNote, names_of, partitions_of};
+use super::{LocalTopic, MirrorRun, TopicNote, names_of, partitions_of, schemas};
 use crate::error::MirrorError;
 use crate::remote::OffsetKind;
 use crate::sync::configs::Omissions;
@@ -61,6 +62,7 @@ impl Promotion {
             let mut partitions = topic.partitions().into_iter();
             partitions.try_for_each(|(id, _)| nearly_caught_up(id.partition, topic.progress(id, &progress)))
         });
+        schemas::check_copy(run, &progress)?;
         // Without these checks, the source would be fenced for a promotion that cannot end.
         round.require(|topic| task.groups.conflict(topic.id).map_or(Ok(()), Err));
         round.keep_groups_together(task);

@@ -7,6 +7,7 @@ use super::pacing::{Append, Backoff, Window, committed};
 use super::router::{Link, Route};
 use super::session::Wanted;
 use crate::context::MirrorContext;
+use crate::error::read_remedy;
 use crate::sync::configs::DELETE_RETENTION;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -113,6 +114,9 @@ impl Copier {
     ) -> Result<Outcome, Setback> {
         rookery_client::check(data.error_code, None).map_err(|error| match error.kafka() {
             Some(ErrorCode::CorruptMessage) => self.cursor.invalid_batch(error),
+            Some(ErrorCode::TopicAuthorizationFailed) => {
+                Setback::Source(format!("the source returned {error}; {}", read_remedy(&self.led.topic)))
+            }
             _ => Setback::Source(format!("the source returned {error}")),
         })?;
         let records = data.records.unwrap_or_default().into_bytes();

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `listing` | reads the source's topics, and recognizes deleted and recreated ones |
 //! | `topics` | creates and updates the local topics |
+//! | `hidden_schemas` | reports that the source hides `_schemas` |
 //! | `configs` | decides which topic configs carry over |
 //! | `acls`, `quotas` | copy entries, and change or remove only those that the mirror created |
 //!
@@ -12,6 +13,7 @@
 
 pub mod acls;
 pub mod configs;
+pub mod hidden_schemas;
 pub mod listing;
 pub mod quotas;
 pub mod topics;

@@ -2,6 +2,7 @@
 
 use super::configs::{self, Omissions, TOPICS_PER_READ};
 use super::followed_spec;
+use super::hidden_schemas::HiddenSchemas;
 use super::listing::{Listing, Presence, partition_count, topic_id};
 use crate::coordinator::{LocalTopic, MirrorRun, Origin, names_of};
 use crate::error::{MirrorError, printable};
@@ -18,6 +19,7 @@ const GONE_FOR: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub struct TopicSync {
     gone_since: BTreeMap<TopicId, Instant>,
+    hidden_schemas: HiddenSchemas,
 }
 
 /// The selected topics that a poll could not create.
@@ -48,10 +50,12 @@ impl TopicSync {
         let mut omissions = Omissions::default();
         let mut uncreated = Uncreated::default();
         let mut errors = BTreeMap::new();
+        let mut hidden = None;
         if creates_topics || !topics.is_empty() {
             let listing = Listing::read(&run.source, None).await?;
             if creates_topics {
                 uncreated = create(run, &listing, &mut omissions).await?;
+                hidden = self.hidden_schemas.check(&run.ctx.image(), &run.source, &listing, &run.selection).await;
             }
             let (present, doubtful): (Vec<_>, Vec<_>) = topics
                 .into_iter()
@@ -76,7 +80,7 @@ impl TopicSync {
         observations.has_polled = uncreated.delay.is_none();
         observations.uncreated = uncreated.stopped;
         observations.topic_errors = errors;
-        observations.set_findings(Origin::Topics, omissions.into_findings());
+        observations.set_findings(Origin::Topics, omissions.into_findings().into_iter().chain(hidden).collect());
         uncreated.delay.map_or(Ok(()), Err)
     }
 }

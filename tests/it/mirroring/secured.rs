@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::harness::expected;
+use crate::http_security::Client;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -58,6 +59,55 @@ fn a_secured_source_is_copied_with_its_acls_and_quotas_and_its_password_stays_in
 }
 
 #[test]
+fn unreadable_schemas_are_reported_and_hold_the_promotion() {
+    let [mut source, mut target] = planned_pair();
+    source.secure();
+    target.secure();
+    let config = source.client_config("copier", PASSWORD);
+    let setting = login_setting(&source, &config);
+    launch(&mut target, 0, &source.bootstrap(), &[&setting]);
+    start(&mut source, &target);
+    target.wait_ready(0);
+    create_topic(&source, "orders");
+    Client::admin(&source, 0).ok("POST", "/subjects/orders-value/versions", r#"{"schema": "\"long\""}"#);
+    source.rookery(&["user", "create", "copier"], PASSWORD);
+    run(&source, "acl allow copier describe,describe-configs --cluster --group *");
+    let create = format!("mirror create old --source {}", source.bootstrap());
+    let dry_run = format!("{create} --dry-run");
+    let hidden = attempt(&target, &dry_run);
+
+    run(&source, "acl allow copier read,alter-configs --topic *");
+    run(&source, "acl deny copier all --topic payroll");
+    let remedy = "rookery acl allow USER read --topic _schemas";
+    assert_contains(&exits(1, &target, &dry_run), &[remedy, "AlterConfigs in a literal ACL"]);
+    assert_contains(&format!("{hidden:?}"), &["no schemas are copied"]);
+    run(&target, &create);
+    await_text(&target, "health --cluster --output json", remedy);
+    let await_wait = |name: &str, part: &str| {
+        await_topic(&target, name, |topic| topic["waiting_for"].as_str().is_some_and(|text| text.contains(part)));
+    };
+    run(&target, "mirror promote old --no-wait");
+    await_wait("orders", "topic _schemas");
+    // The source is not fenced meanwhile.
+    source.produce("orders", 3..4);
+
+    run(&source, "acl allow copier read --topic _schemas");
+    await_wait("_schemas", "in a literal ACL");
+    let admin = Client::admin(&target, 0);
+    let alice = admin.create_alice();
+    admin.grant(&["ALL:TOPIC:*", "!ALL:TOPIC:payroll"]);
+    assert_eq!(alice.send("POST", "~/topics/_schemas/records:search", "{}").status, 403);
+    assert_eq!(alice.send("DELETE", "~/topics/_schemas", "").status, 403);
+
+    run(&source, "acl allow copier alter-configs --topic _schemas");
+    for name in ["orders", "_schemas"] {
+        await_topic(&target, name, |topic| topic["state"] == "promoted");
+    }
+    assert_eq!(alice.send("POST", "~/topics/_schemas/records:search", "{}").status, 403);
+    assert_eq!(alice.get("/subjects/orders-value/versions/1")["id"], 1);
+}
+
+#[test]
 fn reverse_logs_in_to_the_other_cluster_only_with_its_own_file() {
     let [mut old, mut new] = planned_pair();
     new.secure();
@@ -94,6 +144,7 @@ fn a_user_who_sees_only_one_topic_and_one_group_can_promote() {
     run(&source, "group reset hidden orders --to 1");
 
     mirror(&source, &target);
+    await_text(&target, "health --cluster --output json", "no schemas are copied");
     run(&target, "mirror promote old --no-wait");
     await_topic(&target, "orders", |topic| topic["state"] == "promoted");
     assert_eq!(["billing", "hidden"].map(|group| committed(&target, group)), [Some(2), None]);
