@@ -6,7 +6,6 @@
 
 use super::access::ClientConnection;
 use super::bounds::{Bounds, only_probes};
-use super::fairness::Slots;
 use super::registry::connections::RegistryShare;
 use super::registry::dialect;
 use axum::Router;
@@ -19,6 +18,7 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
+use rookery_base::fairness::Slots;
 use rookery_client::envelope::HTTP_LISTENER;
 use rookery_security::Security;
 use rookery_security::audit::Actor;

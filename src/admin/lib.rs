@@ -110,10 +110,11 @@ pub use rookery_api::{
 use axum::{Router, middleware};
 use bounds::Bounds;
 use caller::{Caller, Callers};
-use fairness::{ClientKey, Slots};
+use fairness::ClientKey;
 use futures_util::future::{BoxFuture, OptionFuture};
 use memory::Memory;
 use rookery_balancer::Balancer;
+use rookery_base::fairness::Slots;
 use rookery_broker::{ControllerChannel, VoterChange};
 use rookery_client::envelope::EnvelopeSender;
 use rookery_mirror::MirrorService;

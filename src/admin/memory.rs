@@ -8,13 +8,14 @@
 //! One client holds at most three quarters of the memory. A larger request counts as that much, so
 //! only one runs at a time, and other clients keep the last quarter.
 
-use super::fairness::{ClientKey, PerClient};
+use super::fairness::ClientKey;
 use super::{Caller, Problem};
 use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
+use rookery_base::fairness::PerClient;
 use rookery_base::memory::{self, Pool};
 use rookery_base::principal::Principal;
 use rookery_raft::ids::NodeId;

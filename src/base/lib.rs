@@ -5,6 +5,7 @@
 //! | [`config`], [`telemetry`] | node settings; logs and metrics |
 //! | [`memory`], [`state_budget`] | memory limits for buffers, and for groups and producers |
 //! | [`quota`] | client quotas: byte rates, request time, mutations, connections |
+//! | [`fairness`] | each client's share of threads, connections and memory |
 //! | [`principal`] | the identity on whose behalf a request runs |
 //! | [`scheduling`] | keeps a small request on the worker thread that received it |
 //! | [`outgoing`] | frames that wait for a vectored write |
@@ -21,6 +22,7 @@ pub mod clock;
 pub mod clock_guard;
 pub mod config;
 pub mod encoding;
+pub mod fairness;
 pub mod memory;
 pub mod outgoing;
 pub mod planted;

@@ -4,11 +4,10 @@ use super::rules::{Mode, SchemaRules};
 use rookery_protocol::batch::{RecordInspector, RecordRef};
 use rookery_schema::Schema;
 use rookery_schema::wire::{Framed, Part, SchemaId};
-use rookery_storage::process::thread_cpu_time;
+use rookery_storage::process::CpuDeadline;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 /// The order of every array with two items.
 pub(super) const PARTS: [Part; 2] = [Part::Key, Part::Value];
@@ -85,24 +84,6 @@ pub(super) enum Resolution {
 }
 
 pub(super) type Resolutions = [BTreeMap<SchemaId, Resolution>; 2];
-
-/// A limit on this thread's CPU time, which a stalled machine does not use up.
-#[derive(Clone)]
-pub(super) struct CpuDeadline {
-    /// Spares the system call until the limit can have been reached.
-    earliest: Instant,
-    cpu_time: Duration,
-}
-
-impl CpuDeadline {
-    pub fn after(limit: Duration) -> Self {
-        Self { earliest: Instant::now() + limit, cpu_time: thread_cpu_time() + limit }
-    }
-
-    fn has_passed(&self) -> bool {
-        Instant::now() >= self.earliest && thread_cpu_time() >= self.cpu_time
-    }
-}
 
 /// The second pass, which checks payloads and names the invalid records.
 #[derive(Clone)]
@@ -181,6 +162,7 @@ mod tests {
     use super::*;
     use rookery_protocol::batch::RecordBatchBuilder;
     use rookery_protocol::compression::DecompressionLimits;
+    use std::time::Duration;
 
     #[test]
     fn after_the_deadline_only_ids_are_checked() {
@@ -197,12 +179,5 @@ mod tests {
         batch.build().unwrap().inspect_records(DecompressionLimits::of(1 << 20), &mut check).unwrap();
         let Findings { timed_out_at, logged, refused, .. } = check.findings;
         assert_eq!((timed_out_at, logged, refused.len()), (Some(0), 0, 1));
-    }
-
-    #[test]
-    fn a_stalled_thread_does_not_reach_its_deadline() {
-        let deadline = CpuDeadline::after(Duration::from_millis(100));
-        std::thread::sleep(Duration::from_millis(150));
-        assert!(!deadline.has_passed());
     }
 }

@@ -20,14 +20,14 @@ mod inspectors;
 mod outage;
 mod rules;
 mod subjects;
-mod topic_permits;
 
 pub use rules::SchemaRules;
 
 use super::record_validation::{RecordRules, RecordValidator, for_inspection};
-use inspectors::{CpuDeadline, Findings, PARTS, RecordCheck, Resolution, Resolutions, UsedIds};
+use inspectors::{Findings, PARTS, RecordCheck, Resolution, Resolutions, UsedIds};
 use outage::Outage;
 use parking_lot::Mutex;
+use rookery_base::fairness::PerClient;
 use rookery_base::memory::{Held, Pool};
 use rookery_protocol::batch::{BatchError, InvalidRecords, RecordBatch};
 use rookery_protocol::compression::DecompressionLimits;
@@ -36,6 +36,7 @@ use rookery_raft::image::TopicImage;
 use rookery_registry::{Catalog, Registry, RegistryError};
 use rookery_replica::{Partition, Unpackers};
 use rookery_storage::blocking;
+use rookery_storage::process::CpuDeadline;
 use rules::Mode;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +44,6 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
-use topic_permits::TopicPermits;
 
 /// The most that a batch may decompress to without the [`Unpackers`].
 const SMALL_PLAIN_BYTES: usize = 2 << 20;
@@ -78,7 +78,8 @@ pub struct SchemaValidator {
     registry: Arc<Registry>,
     unpackers: Unpackers,
     memory: Pool,
-    topic_checks: TopicPermits,
+    topic_checks: PerClient<TopicId, Semaphore>,
+    checks_per_topic: usize,
     small_checks: Arc<Semaphore>,
     large_checks: Arc<Semaphore>,
     /// Holds only recent warnings.
@@ -97,7 +98,8 @@ impl SchemaValidator {
             registry,
             unpackers,
             memory,
-            topic_checks: TopicPermits::new(threads),
+            topic_checks: PerClient::default(),
+            checks_per_topic: threads,
             small_checks: Arc::new(Semaphore::new(threads + 1)),
             large_checks: Arc::new(Semaphore::new(1)),
             warned_at: Mutex::default(),
@@ -120,7 +122,8 @@ impl SchemaValidator {
         resolutions: Resolutions,
         payload_bytes_max: usize,
     ) -> Option<Result<Findings, BatchError>> {
-        let topic_permit = Arc::new(self.topic_checks.of(topic).acquire_owned().await.ok()?);
+        let topic_checks = self.topic_checks.get_or(topic, || Semaphore::new(self.checks_per_topic));
+        let topic_permit = Arc::new(topic_checks.acquire_owned().await.ok()?);
         let needs = resolutions.iter().flatten().map(|(_, resolution)| match resolution {
             Resolution::Parsed(Ok(schema)) => schema.format().validation_bytes(payload_bytes_max),
             _ => 0,
