@@ -14,6 +14,7 @@ use crate::error::{Code, RegistryError, Result};
 use crate::rpc::Call;
 use crate::service::{Registry, Workload};
 use crate::writer::{WriteChange, Written};
+use rookery_base::fairness::Tenant;
 use rookery_raft::schemas::SchemasCommand;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,21 +30,21 @@ struct DryRun {
 
 impl Registry {
     /// Returns after the commit. After [`Code::Unavailable`], the change may still take effect.
-    pub async fn change(&self, change: Change) -> Result<Outcome> {
-        let result = Box::pin(self.try_change(Arc::new(change))).await;
+    pub async fn change(&self, tenant: Tenant, change: Change) -> Result<Outcome> {
+        let result = Box::pin(self.try_change(tenant, Arc::new(change))).await;
         let label =
             result.as_ref().map_or_else(|error| if error.status() < 500 { "refused" } else { "failed" }, |_| "ok");
         metrics::counter!("rookery_schema_registry_changes_total", "result" => label).increment(1);
         result
     }
 
-    async fn try_change(&self, mut change: Arc<Change>) -> Result<Outcome> {
+    async fn try_change(&self, tenant: Tenant, mut change: Arc<Change>) -> Result<Outcome> {
         let (route, catalog) = self.barrier.pass(self).await?;
         let is_registration = matches!(*change, Change::Register { .. });
         if route.is_some() && !is_registration && !is_deletion(&change) {
-            return self.forward(change, None).await;
+            return self.forward(tenant, change, None).await;
         }
-        let expected = match (route, self.dry_run(route, catalog, change.clone()).await) {
+        let expected = match (route, self.dry_run(tenant.clone(), route, catalog, change.clone()).await) {
             (None, Ok(DryRun { outcome, writes: false })) => return Ok(outcome),
             (_, Ok(DryRun { outcome, writes: false })) if is_registration => return Ok(outcome),
             (Some(Route { id_epoch: None, .. }), _) => return Err(unclaimed()),
@@ -59,10 +60,16 @@ impl Registry {
             self.command(SchemasCommand::Create { replication_factor: self.parts.replication_factor }).await?;
         }
         let if_gone = expected.ok().filter(|_| is_deletion(&change));
-        self.forward(change, if_gone).await
+        self.forward(tenant, change, if_gone).await
     }
 
-    async fn dry_run(&self, route: Option<Route>, catalog: Arc<Catalog>, change: Arc<Change>) -> Result<DryRun> {
+    async fn dry_run(
+        &self,
+        tenant: Tenant,
+        route: Option<Route>,
+        catalog: Arc<Catalog>,
+        change: Arc<Change>,
+    ) -> Result<DryRun> {
         let conditions = Conditions {
             metadata_offset: 0,
             registered_at: 0,
@@ -71,20 +78,24 @@ impl Registry {
             bytes_max: self.parts.bytes_max,
         };
         let (records, outcome) =
-            self.compute(Workload::Schemas, move || catalog.decide(&change, &conditions)).await??;
+            self.compute(Workload::Schemas, tenant, move || catalog.decide(&change, &conditions)).await??;
         Ok(DryRun { outcome, writes: !records.is_empty() })
     }
 
-    async fn forward(&self, change: Arc<Change>, if_gone: Option<Outcome>) -> Result<Outcome> {
+    async fn forward(&self, tenant: Tenant, change: Arc<Change>, if_gone: Option<Outcome>) -> Result<Outcome> {
         let deadline = Instant::now() + WriteChange::TIMEOUT;
         let mut retry = self.parts.retry();
         let mut failure: Option<String> = None;
         while Instant::now() < deadline && !self.parts.stop.is_cancelled() {
+            let Ok(slot) = timeout_at(deadline, self.forwards.take(tenant.clone())).await else { break };
             let route = Route::of(&retry.image()).ok_or_else(|| unavailable(MOVED))?;
             if route.id_epoch.is_none() {
                 return Err(failure.map_or_else(unclaimed, unavailable));
             }
-            match timeout_at(deadline, self.call_leader(route, WriteChange { route, change: change.clone() })).await {
+            let request = WriteChange { route, change: change.clone(), tenant: tenant.clone() };
+            let response = timeout_at(deadline, self.call_leader(route, request)).await;
+            drop(slot);
+            match response {
                 Ok(Ok(Ok(Written { outcome, end }))) => {
                     let _ = timeout(LOCAL_APPLY_MAX, self.parts.while_on(route, self.reader.reach(route, end))).await;
                     return Ok(outcome);

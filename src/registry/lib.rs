@@ -21,6 +21,7 @@
 //! 3. **A change is decided on the whole log, and acknowledged after its commit.**
 //! 4. **An unclaimed topic is never written**, and is not read before its first use.
 //! 5. **Until a claim or a first use, no task has a timer or watches the metadata.**
+//! 6. **No tenant waits behind another's backlog**, for a thread or for the writer.
 
 mod barrier;
 mod cache;

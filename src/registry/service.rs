@@ -6,9 +6,10 @@ use crate::change::Change;
 use crate::context::{RegistryParts, Route, isolated, unavailable};
 use crate::error::{Code, Result};
 use crate::reader::Reader;
-use crate::writer::{self, Job};
+use crate::writer::{self, Job, JobQueue};
 use futures_util::future::{BoxFuture, join3};
 use rookery_api::{RegistryOwnership, RegistryStatus};
+use rookery_base::fairness::{Slots, Tenant};
 use rookery_broker::ChannelError;
 use rookery_raft::controller::{ControllerCommand, ControllerError};
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
@@ -17,13 +18,15 @@ use rookery_raft::schemas::SchemasCommand;
 use rookery_replica::is_mirrored;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 const THREAD_WAIT_MAX: Duration = Duration::from_secs(10);
-const SCHEMA_THREADS: usize = 2;
+const SCHEMA_THREADS: usize = 3;
 const RECORD_THREADS: usize = 4;
+/// One tenant's changes in flight from this node. A leader of 0.3.0 does not distinguish tenants.
+const FORWARDS_PER_TENANT: usize = 4;
 
 /// Each kind has its own threads. So do the writer, the reader and decompression.
 #[derive(Clone, Copy, Debug)]
@@ -39,23 +42,25 @@ pub struct Registry {
     pub(crate) parts: RegistryParts,
     pub(crate) reader: Reader,
     pub(crate) barrier: Barrier,
-    pub(crate) jobs: mpsc::Sender<Job>,
-    schema_threads: Arc<Semaphore>,
-    record_threads: Arc<Semaphore>,
+    pub(crate) jobs: JobQueue,
+    pub(crate) forwards: Slots<Tenant>,
+    schema_threads: Slots<Tenant>,
+    record_threads: Slots<Tenant>,
 }
 
 impl Registry {
     /// Also returns the task, which runs until `parts.stop`. The caller spawns it, and publishes
     /// the metadata to the registry.
     pub fn new(parts: RegistryParts) -> (Arc<Self>, BoxFuture<'static, ()>) {
-        let (jobs, queue) = mpsc::channel(writer::QUEUE);
+        let (jobs, queue) = JobQueue::new();
         let registry = Arc::new(Self {
             parts,
             reader: Reader::default(),
             barrier: Barrier::default(),
             jobs,
-            schema_threads: Arc::new(Semaphore::new(SCHEMA_THREADS)),
-            record_threads: Arc::new(Semaphore::new(RECORD_THREADS)),
+            forwards: Slots::new(writer::QUEUE, FORWARDS_PER_TENANT),
+            schema_threads: Slots::new(SCHEMA_THREADS, SCHEMA_THREADS - 1),
+            record_threads: Slots::new(RECORD_THREADS, RECORD_THREADS - 1),
         });
         (registry.clone(), Box::pin(async move { registry.run(queue).await }))
     }
@@ -80,17 +85,18 @@ impl Registry {
         Ok(Box::pin(self.barrier.pass(self)).await?.1)
     }
 
-    /// Runs `work` on one of a limited number of blocking threads.
+    /// Runs `work` on one of a limited number of blocking threads. No tenant gets all of them.
     pub async fn compute<T: Send + 'static>(
         &self,
         workload: Workload,
+        tenant: Tenant,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {
         let threads = match workload {
             Workload::Schemas => &self.schema_threads,
             Workload::Records => &self.record_threads,
         };
-        let Ok(Ok(permit)) = timeout(THREAD_WAIT_MAX, threads.clone().acquire_owned()).await else {
+        let Ok(permit) = timeout(THREAD_WAIT_MAX, threads.take(tenant)).await else {
             return Err(unavailable("the node is busy with other requests"));
         };
         isolated(move || {
@@ -112,9 +118,9 @@ impl Registry {
 
     /// Id epochs without a marker between them skip only once, so this one has one on each side.
     pub async fn skip_ids(&self) -> Result<()> {
-        self.change(Change::WriteMarker).await?;
+        self.change(Tenant::default(), Change::WriteMarker).await?;
         self.change_claim(SchemasCommand::SkipIds).await?;
-        self.change(Change::WriteMarker).await.map(drop)
+        self.change(Tenant::default(), Change::WriteMarker).await.map(drop)
     }
 
     /// Also waits until a reachable leader has applied the change.

@@ -11,6 +11,7 @@
 //!    epoch, so no other writer's record comes in between.
 //! 3. **The response follows the commit.**
 //! 4. A change runs in the writer's task, so a cancelled caller cannot interrupt it.
+//! 5. A tenant has at most one job queued or running, from all nodes together.
 
 use crate::change::{Change, Conditions, Outcome, Record};
 use crate::context::{MOVED, RegistryParts, Route, STOPPING, isolated};
@@ -19,6 +20,7 @@ use crate::rpc::Call;
 use crate::service::Registry;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use rookery_base::fairness::{Slot, Slots, Tenant};
 use rookery_base::planted::planted;
 use rookery_base::stalls::{Kind, Work};
 use rookery_peer::message::refusal;
@@ -35,6 +37,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 pub(crate) const QUEUE: usize = 128;
+const WAITING_PER_TENANT: usize = QUEUE / 8;
 /// For the catalog, and again for each commit.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 /// Below Kafka's default `max.message.bytes`. Only a single record exceeds it.
@@ -44,6 +47,9 @@ const BATCH_BYTES: usize = 1_000_000;
 pub(crate) struct WriteChange {
     pub route: Route,
     pub change: Arc<Change>,
+    /// Release 0.3.0 ignores this field, and does not send it.
+    #[serde(default)]
+    pub tenant: Tenant,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -56,6 +62,7 @@ pub(crate) struct Written {
 pub(crate) struct Job {
     request: WriteChange,
     response: oneshot::Sender<Result<Result<Written>, PeerError>>,
+    turn: Slot,
 }
 
 impl Call for WriteChange {
@@ -64,24 +71,43 @@ impl Call for WriteChange {
     const TIMEOUT: Duration = Duration::from_secs(15);
 
     fn serve(self, on: &Registry) -> BoxFuture<'_, Result<Self::Response, PeerError>> {
-        Box::pin(async move {
-            loop {
-                let (response, done) = oneshot::channel();
-                let job = Job { request: self.clone(), response };
-                on.jobs.try_send(job).map_err(|_| refusal("too many changes are waiting"))?;
-                match done.await.map_err(|_| refusal(STOPPING))? {
-                    // The decision has used up its time slice, and continues after the others.
-                    Ok(Err(error)) if error.code == Code::Unavailable => {}
-                    written => return written,
-                }
+        Box::pin(on.jobs.submit(self))
+    }
+}
+
+pub(crate) struct JobQueue {
+    sender: mpsc::Sender<Job>,
+    /// Each waiting change holds its body, and one of its node's calls in flight.
+    waiting: Slots<Tenant>,
+    turns: Slots<Tenant>,
+}
+
+impl JobQueue {
+    pub fn new() -> (Self, mpsc::Receiver<Job>) {
+        let (sender, jobs) = mpsc::channel(QUEUE);
+        (Self { sender, waiting: Slots::new(QUEUE, WAITING_PER_TENANT), turns: Slots::new(QUEUE, 1) }, jobs)
+    }
+
+    async fn submit(&self, request: WriteChange) -> Result<Result<Written>, PeerError> {
+        let _waiting =
+            self.waiting.try_take(request.tenant.clone()).ok_or_else(|| refusal("too many changes are waiting"))?;
+        loop {
+            let turn = self.turns.take(request.tenant.clone()).await;
+            let (response, done) = oneshot::channel();
+            // The channel has capacity for every turn.
+            self.sender.try_send(Job { request: request.clone(), response, turn }).map_err(|_| refusal(STOPPING))?;
+            match done.await.map_err(|_| refusal(STOPPING))? {
+                // The decision has used up its time slice, and continues after the others.
+                Ok(Err(error)) if error.code == Code::Unavailable => {}
+                written => return written,
             }
-        })
+        }
     }
 }
 
 pub(crate) async fn run(registry: &Registry, mut jobs: mpsc::Receiver<Job>) {
     let stalls = registry.parts.pool.stalls();
-    while let Some(Job { request, response }) = jobs.recv().await {
+    while let Some(Job { request, response, turn }) = jobs.recv().await {
         if response.is_closed() {
             continue;
         }
@@ -95,11 +121,12 @@ pub(crate) async fn run(registry: &Registry, mut jobs: mpsc::Receiver<Job>) {
             _ => stalls.clear(work),
         }
         let _ = response.send(written);
+        drop(turn);
     }
 }
 
 async fn write(registry: &Registry, request: WriteChange) -> Result<Result<Written>, PeerError> {
-    let WriteChange { route, change } = request;
+    let WriteChange { route, change, .. } = request;
     let parts = &registry.parts;
     let id_epoch = route.id_epoch.ok_or_else(|| refusal(MOVED))?;
     let offsets = parts.replica(route)?.visible_offsets(route.leader_epoch, IsolationLevel::ReadCommitted);
@@ -168,4 +195,49 @@ fn batches(records: Vec<Record>, now_ms: i64) -> Vec<Bytes> {
         batches.push(batch.build().expect("the batch has records of a limited size").into_bytes());
     }
     batches
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use rookery_peer::message::{decode, to_bytes};
+    use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
+
+    fn request(tenant: &str) -> WriteChange {
+        let partition = TopicIdPartition { topic_id: TopicId(uuid::Uuid::nil()), partition: 0 };
+        let route = Route { partition, id_epoch: None, leader: None, leader_epoch: LeaderEpoch(0) };
+        WriteChange { route, change: Arc::new(Change::WriteMarker), tenant: Tenant::topic(tenant) }
+    }
+
+    #[test]
+    fn a_tenant_has_one_job_in_the_queue_even_if_its_callers_cancel() {
+        let (queue, mut jobs) = JobQueue::new();
+        let mut busy: Vec<_> = (0..QUEUE).map(|_| Box::pin(queue.submit(request("busy")))).collect();
+        busy.retain_mut(|change| change.now_or_never().is_none());
+        assert_eq!(busy.len(), WAITING_PER_TENANT);
+        assert!(queue.submit(request("other")).now_or_never().is_none());
+        drop(busy);
+        let mut next = Box::pin(queue.submit(request("busy")));
+        let mut queued = || {
+            assert!(next.as_mut().now_or_never().is_none());
+            std::iter::from_fn(|| jobs.try_recv().ok()).map(|job| job.request.tenant).collect::<Vec<_>>()
+        };
+        assert_eq!(queued(), ["busy", "other"].map(Tenant::topic));
+        assert_eq!(queued(), [Tenant::topic("busy")]);
+    }
+
+    #[test]
+    fn changes_pass_to_and_from_a_release_without_tenants() {
+        #[derive(Serialize, Deserialize)]
+        struct Released {
+            route: Route,
+            change: Change,
+        }
+        let sent = to_bytes(&request("t"));
+        assert!(sent.ends_with(b"\xa6tenant\xa7Topic:t"));
+        let released: Released = decode(&sent).unwrap();
+        let received: WriteChange = decode(&to_bytes(&released)).unwrap();
+        assert_eq!((&*received.change, received.tenant), (&Change::WriteMarker, Tenant::default()));
+    }
 }

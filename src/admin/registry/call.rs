@@ -101,7 +101,7 @@ impl RegistryCall {
     ) -> Result<T, Problem> {
         let call = self.clone();
         let catalog = catalog.clone();
-        self.caller.schemas()?.compute(Workload::Schemas, move || work(&call, &catalog)).await?
+        self.caller.schemas()?.compute(Workload::Schemas, (&self.caller).into(), move || work(&call, &catalog)).await?
     }
 
     /// Serializes an array within the caller's share of memory. Many versions can share one large
@@ -142,7 +142,7 @@ impl RegistryCall {
             let catalog = catalog.clone();
             let print = move || catalog.parsed(&schema).map(|parsed| parsed.formatted(&format));
             // Consumers wait for this, so it must not queue behind lists and compatibility tests.
-            let text = self.caller.schemas()?.compute(Workload::Records, print).await??;
+            let text = self.caller.schemas()?.compute(Workload::Records, (&self.caller).into(), print).await??;
             body.schema = text.unwrap_or(body.schema);
         }
         Ok(body)
@@ -159,7 +159,7 @@ impl RegistryCall {
         audit.pace(identity.principal.as_str(), resource.len() + detail.len()).await;
         let entry = audit.begin_changes(identity.actor(), self.caller.route(), [(resource.as_str(), detail)]);
         let mut entry = entry.map_err(|error| Problem::unavailable(error.to_string()))?;
-        let result = self.caller.schemas()?.change(change).await;
+        let result = self.caller.schemas()?.change((&self.caller).into(), change).await;
         match &result {
             Ok(outcome) => {
                 entry.add_detail(0, &audit_detail(outcome));

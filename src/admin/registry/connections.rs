@@ -4,11 +4,12 @@
 //! Neither may lock out operators, or the applications that come later.
 
 use super::dialect::is_registry_path;
-use crate::Problem;
+use crate::{Caller, Problem};
 use axum::extract::Request;
 use axum::http::{HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use rookery_base::fairness::{Slots, Tenant};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -16,13 +17,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 #[derive(Clone)]
 pub struct RegistryShare {
     kept_alive: Arc<Semaphore>,
-    single_use: Arc<Semaphore>,
+    single_use: Arc<Slots<Tenant>>,
 }
 
 impl RegistryShare {
-    /// Twice as many connections again may each send one request.
+    /// Twice as many connections again may each send one request. A tenant leaves an eighth.
     pub fn new(kept_alive: usize) -> Self {
-        Self { kept_alive: Arc::new(Semaphore::new(kept_alive)), single_use: Arc::new(Semaphore::new(2 * kept_alive)) }
+        let total = 2 * kept_alive;
+        let single_use = Arc::new(Slots::new(total, total - total / 8));
+        Self { kept_alive: Arc::new(Semaphore::new(kept_alive)), single_use }
     }
 
     pub fn connection(&self) -> Arc<RegistryConnection> {
@@ -50,9 +53,10 @@ pub async fn limit(request: Request, next: Next) -> Response {
     let Some(connection) = connection.filter(|connection| is_registry && !connection.try_keep_alive()) else {
         return next.run(request).await;
     };
-    let mut response = match connection.share.single_use.clone().try_acquire_owned() {
-        Ok(_permit) => next.run(request).await,
-        Err(_) => {
+    let tenant = request.extensions().get::<Caller>().map(Tenant::from).unwrap_or_default();
+    let mut response = match connection.share.single_use.try_take(tenant) {
+        Some(_slot) => next.run(request).await,
+        None => {
             metrics::counter!("rookery_admin_requests_refused_total").increment(1);
             let detail = "this port has too many schema registry requests: retry, or use schema.registry.listener";
             Problem::unavailable(detail).into_response()

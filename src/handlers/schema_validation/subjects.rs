@@ -4,6 +4,7 @@
 use super::BatchCheck;
 use super::inspectors::Resolution;
 use super::rules::{Mode, Strategy};
+use rookery_base::fairness::Tenant;
 use rookery_registry::{Catalog, Deleted, RegistryError, State, StoredSchema, Subject, Workload};
 use rookery_schema::wire::{Part, SchemaId};
 use rookery_schema::{Format, Schema};
@@ -53,7 +54,9 @@ impl BatchCheck<'_> {
             None => {
                 let catalog = catalog.clone();
                 let stored = stored.clone();
-                Box::pin(self.validator.registry.compute(Workload::Records, move || catalog.parsed(&stored))).await?
+                let parse = move || catalog.parsed(&stored);
+                let tenant = Tenant::topic(&self.topic.name);
+                Box::pin(self.validator.registry.compute(Workload::Records, tenant, parse)).await?
             }
         };
         let parsed = parsed.map_err(|error| format!("schema {id} cannot be parsed: {error}"));

@@ -4,6 +4,7 @@ mod access;
 mod api;
 mod commands;
 mod durability;
+mod fairness;
 mod records;
 mod validation;
 mod wildcards;

@@ -110,7 +110,7 @@ impl Decoder {
         }
         let work = |pass: DecodingPass| {
             let records = records.clone();
-            self.registry.compute(Workload::Records, move || pass.page(&records, truncate_bytes))
+            self.registry.compute(Workload::Records, (&self.caller).into(), move || pass.page(&records, truncate_bytes))
         };
         Ok(self.run(work).await?)
     }

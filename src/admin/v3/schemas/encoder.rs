@@ -51,7 +51,7 @@ pub async fn encode(caller: &Caller, topic: &str, mut records: Round) -> Result<
     let probe = encoder.clone();
     let local = registry.local();
     let knows_all = move || local.filter(|catalog| ids.iter().all(|id| id.is_some_and(|id| probe.knows(catalog, id))));
-    let catalog = match registry.compute(Workload::Records, knows_all).await? {
+    let catalog = match registry.compute(Workload::Records, caller.into(), knows_all).await? {
         Some(local) => Ok(local),
         None => catch_up(registry).await,
     };
@@ -71,7 +71,7 @@ pub async fn encode(caller: &Caller, topic: &str, mut records: Round) -> Result<
         }
         (records, encoder.growth_bytes)
     };
-    Ok(registry.compute(Workload::Records, work).await?)
+    Ok(registry.compute(Workload::Records, caller.into(), work).await?)
 }
 
 #[derive(Clone)]

@@ -10,6 +10,7 @@
 
 use parking_lot::Mutex;
 use rookery_api::SchemaBody;
+use rookery_base::fairness::Tenant;
 use rookery_registry::{Catalog, Change, Code, Deleted, Outcome, Registry, RegistryError, Subject, Version};
 use rookery_testing::invariants::Violation;
 use std::collections::BTreeMap;
@@ -95,8 +96,10 @@ impl Client {
         // A hard deletion frees its version number, so only a client's own subject has deletions.
         let subject = Subject::parse(&if last == Stage::Live { "shared".to_owned() } else { self.at.to_string() });
         let schema = Box::new(SchemaBody { schema: self.new_schema(), ..SchemaBody::default() });
-        let result =
-            self.registry.change(Change::Register { subject: subject.clone(), schema, normalize: false }).await;
+        let result = self
+            .registry
+            .change(Tenant::default(), Change::Register { subject: subject.clone(), schema, normalize: false })
+            .await;
         let Outcome::Registered(body) = self.accept(result)? else { panic!("the outcome is of another change") };
         let (number, id) = body.version.zip(body.id).expect("a registration returns both");
         let key = (subject.clone(), number, id);
@@ -110,7 +113,10 @@ impl Client {
             let permanent = stage == Stage::HardDeleted;
             let change =
                 Change::DeleteVersion { subject: subject.clone(), version: Version::Number(number), permanent };
-            assert_eq!(self.accept(self.registry.change(change).await)?, Outcome::DeletedVersion(number));
+            assert_eq!(
+                self.accept(self.registry.change(Tenant::default(), change).await)?,
+                Outcome::DeletedVersion(number)
+            );
             self.model.lock().acknowledged.insert(key.clone(), stage);
         }
         Some(())
