@@ -2,6 +2,10 @@
 //!
 //! No lock of a catalog is held while a schema is parsed, and no two are held together. The state's
 //! lock is not reentrant: drop its guard before calling another method of the catalog.
+//!
+//! Only the parse of a new schema and comparisons have a CPU deadline, and neither is cached. A
+//! stored schema must work on the slowest node, so loads, lookups and imports have none. The last
+//! two use [`Strictness::TextOnly`].
 
 use crate::cache::{Cache, Entry};
 use crate::error::{Code, RegistryError, Result, quoted};
@@ -10,7 +14,8 @@ use crate::subject::Subject;
 use parking_lot::{Mutex, ReentrantMutex, ReentrantMutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rookery_api::SchemaReference;
 use rookery_schema::limits::{REFERENCES, RESOLVED_BYTES};
-use rookery_schema::{Reference, Schema, SchemaError, Strictness};
+use rookery_schema::{Reference, Schema, SchemaError, Strictness, interruptible};
+use rookery_storage::process::CpuDeadline;
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -19,6 +24,8 @@ use std::time::Duration;
 /// The references that resolving one schema visits, counting repeated ones.
 const REFERENCE_STEPS: usize = 50 * REFERENCES;
 const TIME_SLICE: Duration = Duration::from_millis(200);
+/// For one parse or one comparison. A debug build is several times slower.
+const CPU_TIME_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 10 } else { 2 });
 /// One parse may take this many times the cache, which makes a quarter of the shared budget.
 const PARSE_CACHES: usize = 4;
 /// What one parse may take at any budget.
@@ -32,6 +39,7 @@ pub struct Catalog {
     cache: Mutex<Cache>,
     cache_bytes_max: usize,
     pub(crate) time_slice: Duration,
+    pub(crate) cpu_time_max: Duration,
     /// The inputs of interrupted compatibility checks, and the number of versions that had passed.
     pub(crate) interrupted: Mutex<VecDeque<(Digest, usize)>>,
 }
@@ -43,6 +51,7 @@ impl Catalog {
             cache: Mutex::default(),
             cache_bytes_max,
             time_slice: TIME_SLICE,
+            cpu_time_max: CPU_TIME_MAX,
             interrupted: Mutex::default(),
         }
     }
@@ -85,9 +94,20 @@ impl Catalog {
         })
     }
 
+    /// Ends `work` at the CPU deadline. `task` and `remedy` are for the error's message.
+    pub(crate) fn within_deadline<T>(&self, task: &str, remedy: &str, work: impl FnOnce() -> T) -> Result<T> {
+        let limit = self.cpu_time_max;
+        let mut deadline = CpuDeadline::after(limit);
+        interruptible(move || deadline.has_passed(), work)
+            .ok_or_else(|| Code::SchemaTooLarge.error(format!("{task} takes over {limit:?} of CPU time; {remedy}")))
+    }
+
+    /// Parses a client's new schema, within the CPU deadline.
     pub(crate) fn parse(&self, schema: &StoredSchema, strictness: Strictness) -> Result<Schema> {
         let dependencies = self.dependencies(schema)?;
-        let parsed = dependencies.parse(schema, strictness)?;
+        let parse = || dependencies.parse(schema, strictness);
+        let parsed =
+            self.within_deadline("Parsing the schema", "use a smaller schema or simpler patterns", parse)??;
         // The canonical text is the one that is stored and parsed again.
         let [given, stored] = [&*schema.text, parsed.canonical()].map(|text| schema.format.parse_bytes(text));
         dependencies.check_memory(dependencies.parse_bytes - given + stored)?;
@@ -113,7 +133,7 @@ impl Catalog {
         // A missing reference may still arrive, so that failure is not remembered.
         let dependencies = self.dependencies(schema).ok()?;
         *cell.get_or_init(|| {
-            let parsed = dependencies.parse(schema, Strictness::Stored).ok()?;
+            let parsed = dependencies.parse(schema, Strictness::TextOnly).ok()?;
             Some(digest(text_to_store(&parsed, normalize).as_bytes()))
         })
     }

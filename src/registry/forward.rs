@@ -49,6 +49,8 @@ impl Registry {
             (_, Ok(DryRun { outcome, writes: false })) if is_registration => return Ok(outcome),
             (Some(Route { id_epoch: None, .. }), _) => return Err(unclaimed()),
             (None, Err(error)) => return Err(error),
+            // This includes the CPU deadline, which must not cost the writer the same time again.
+            (_, Err(error)) if error.code == Code::SchemaTooLarge => return Err(error),
             (_, dry_run) => dry_run.map(|dry_run| dry_run.outcome),
         };
         if let Change::DeleteVersion { version: version @ Version::Latest, .. } = Arc::make_mut(&mut change)

@@ -6,6 +6,7 @@
 mod avro;
 mod error;
 mod footprint;
+mod interrupt;
 mod json;
 mod json_text;
 pub mod limits;
@@ -16,6 +17,7 @@ mod testing;
 pub mod wire;
 
 pub use error::{Incompatibility, PayloadError, SchemaError};
+pub use interrupt::interruptible;
 pub use json_text::check_depth;
 pub use protobuf::is_bundled_import;
 pub use schema::{Format, Policy, Reference, Schema, Strictness};

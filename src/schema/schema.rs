@@ -49,6 +49,9 @@ pub enum Strictness {
     New,
     /// Tolerates what other registries have accepted, such as an invalid Avro name.
     Stored,
+    /// Like `Stored`, but a JSON Schema is only read as JSON, in linear time. It has the right
+    /// texts, and otherwise acts as the schema `false`.
+    TextOnly,
 }
 
 /// The value of `compatibilityPolicy`. It affects only JSON Schema.

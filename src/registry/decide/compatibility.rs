@@ -94,15 +94,18 @@ impl Catalog {
                     )]);
                 }
             };
-            let mut check = |reader: &Schema, writer: &Schema, roles: String| {
-                let problems = reader.check_reads(writer, policy);
+            let task = format!("Comparing the schema with {old_name}");
+            let remedy = "simplify the schema, or set the compatibility level to NONE";
+            let mut check = |reader: &Schema, writer: &Schema, roles: String| -> Result<()> {
+                let problems = self.within_deadline(&task, remedy, || reader.check_reads(writer, policy))?;
                 messages.extend(problems.iter().map(|problem| format!("{problem} ({}: {roles})", level.name())));
+                Ok(())
             };
             if level.is_backward() {
-                check(new, &old, format!("the reader is the new schema, and the writer is {old_name}"));
+                check(new, &old, format!("the reader is the new schema, and the writer is {old_name}"))?;
             }
             if level.is_forward() {
-                check(&old, new, format!("the reader is {old_name}, and the writer is the new schema"));
+                check(&old, new, format!("the reader is {old_name}, and the writer is the new schema"))?;
             }
             if !messages.is_empty() {
                 break;

@@ -114,7 +114,7 @@ impl Decision<'_> {
         if version.deleted && dependencies.is_err() {
             return Ok(());
         }
-        match dependencies?.parse(schema, Strictness::Stored) {
+        match dependencies?.parse(schema, Strictness::TextOnly) {
             Ok(_) | Err(SchemaError::Unsupported(_)) => Ok(()),
             Err(_) if origin == Origin::Registry && schema.format == Format::Protobuf => Ok(()),
             Err(error) => Err(error.into()),

@@ -126,7 +126,7 @@ impl Catalog {
         }
         if self.form(&candidate.schema, candidate.normalize).is_none()
             && let Err(error @ SchemaError::Invalid(_)) =
-                self.dependencies(&candidate.schema)?.parse(&candidate.schema, Strictness::Stored)
+                self.dependencies(&candidate.schema)?.parse(&candidate.schema, Strictness::TextOnly)
         {
             return Err(error.into());
         }

@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::AvroSchema;
 use super::types::{Field, Kind, Node, NodeId, Record, Union};
-use crate::Incompatibility;
 use crate::error::excerpt;
 use crate::limits::{CHECK_STEPS, INCOMPATIBILITIES};
+use crate::{Incompatibility, interrupt};
 
 /// The steps that a new pair counts as, which bounds the memory.
 const PAIR_STEPS: usize = 8;
@@ -24,7 +24,7 @@ pub fn check(reader: &AvroSchema, writer: &AvroSchema) -> Vec<Incompatibility> {
     let mut graph = PairGraph { readers: &reader.nodes, writers: &writer.nodes, ..PairGraph::default() };
     let mut next = graph.pair(reader.root, writer.root);
     while next < graph.pairs.len() {
-        if graph.steps > CHECK_STEPS {
+        if graph.steps > CHECK_STEPS || interrupt::is_due() {
             return vec![Incompatibility {
                 rule: "CHECK_TOO_COMPLEX",
                 field: graph.path(0),

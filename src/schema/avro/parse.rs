@@ -16,7 +16,7 @@ use super::document::{Json, KeyOrder, Member, write_members};
 use super::types::{Enum, Field, Kind, Name, Node, NodeId, PRIMITIVES, Record, SortedIndex, Union, primitive};
 use crate::error::excerpt;
 use crate::limits::{AVRO_NAME_BYTES, SCHEMA_DEPTH};
-use crate::{Reference, Strictness};
+use crate::{Reference, Strictness, interrupt};
 
 const TYPE_ATTRIBUTES: [&str; 10] =
     ["type", "name", "namespace", "aliases", "doc", "fields", "symbols", "size", "items", "values"];
@@ -64,6 +64,7 @@ impl Parser {
             ));
         }
         for (first, again) in std::mem::take(&mut self.repeated) {
+            interrupt::check()?;
             if !self.same_structure(&self.nodes[first], &again) {
                 return Err(format!("the type {} has two different definitions", excerpt(&again.label())));
             }
@@ -72,6 +73,7 @@ impl Parser {
     }
 
     fn schema(&mut self, json: &Json, space: &Arc<str>) -> Result<NodeId, String> {
+        interrupt::check()?;
         let keyword = match json {
             Json::String(name) => return self.lookup(name, space),
             Json::Array(branches) => return self.union(branches, space),

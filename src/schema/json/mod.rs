@@ -51,10 +51,14 @@ impl JsonSchema {
             let invalid = |problem| SchemaError::Invalid(format!("reference {}: {problem}", excerpt(name)));
             documents.push((*name, document(text.trim_start_matches('\u{feff}')).map_err(invalid)?));
         }
-        let graph = parse::graph(&root, &documents, strictness, admits).map_err(match strictness {
+        let graph = match strictness {
+            Strictness::TextOnly => parse::graph(&Value::Bool(false), &[], strictness, admits),
+            _ => parse::graph(&root, &documents, strictness, admits),
+        };
+        let graph = graph.map_err(match strictness {
             Strictness::New => SchemaError::Invalid,
             // Another registry may have fetched a URL, or have other limits.
-            Strictness::Stored => SchemaError::Unsupported,
+            Strictness::Stored | Strictness::TextOnly => SchemaError::Unsupported,
         })?;
         Ok(Self { canonical: json_text::minify(text), title: root["title"].as_str().map(str::to_owned), graph })
     }

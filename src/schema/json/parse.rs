@@ -13,9 +13,9 @@ use super::number::{Bound, Number};
 use super::pattern::Patterns;
 use super::payload::Payload;
 use super::resolve::{Place, Resolver};
-use crate::Strictness;
 use crate::error::excerpt;
 use crate::limits::RESOLVED_BYTES;
+use crate::{Strictness, interrupt};
 
 const SUBSCHEMAS: usize = 50_000;
 /// The distinct nodes that a new one is compared with. Most properties repeat a few subschemas.
@@ -29,12 +29,14 @@ pub fn graph(
 ) -> Result<Graph, String> {
     let resolver = Resolver::new(root, references)?;
     let current = resolver.root();
-    let patterns = Patterns::new(admits);
+    let may_compile = |bytes: usize| !interrupt::is_due() && admits(bytes);
+    let patterns = Patterns::new(&may_compile);
     let mut parser = Parser { resolver, current, places: Vec::new(), ids: HashMap::new(), patterns, value_bytes: 0 };
     parser.enqueue(current);
     let mut nodes = Vec::new();
     let mut recent = VecDeque::new();
     while let Some(&place) = parser.places.get(nodes.len()) {
+        interrupt::check()?;
         parser.current = place;
         let node = parser.node(strictness).map_err(|problem| {
             let mut documents =

@@ -6,6 +6,7 @@ use referencing::{Draft, Uri, uri};
 use serde_json::Value;
 
 use crate::error::excerpt;
+use crate::interrupt;
 
 /// The base URI of a schema without `$id`.
 const DEFAULT_BASE: &str = "registry:///";
@@ -71,6 +72,7 @@ impl<'a> Resolver<'a> {
 
     /// Records the anchors and resources from `place` down.
     fn index(&mut self, place: Place<'a>) -> Result<(), String> {
+        interrupt::check()?;
         let Place { value, resource } = place;
         let draft = self.draft(place);
         let dynamic = dynamic_anchor(value);

@@ -12,7 +12,7 @@ use super::graph::{Assertions, Count, Graph, Node, NodeId, ROOT, types};
 use super::number::Number;
 use super::pattern::Pattern;
 use super::payload::{Payload, Token};
-use crate::PayloadError;
+use crate::{PayloadError, interrupt};
 
 /// Subschemas that are being applied at once. A debug build takes 3.5 KiB of stack for each.
 pub const DEPTH: usize = 320;
@@ -237,7 +237,8 @@ impl<'a> Validation<'a> {
     }
 
     fn matches(&mut self, pattern: &Pattern, text: &str) -> Checked<'a, Option<bool>> {
-        self.spend(pattern.steps(text))?;
+        // A compatibility check validates the values of an enum.
+        self.spend(if interrupt::is_due() { usize::MAX } else { pattern.steps(text) })?;
         let matches = pattern.matches(text);
         self.guessed |= matches.is_none();
         Ok(matches)

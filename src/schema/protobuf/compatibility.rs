@@ -5,8 +5,8 @@
 //! and a removed oneof field are incompatible.
 
 use super::model::{Field, Message, Model};
-use crate::Incompatibility;
 use crate::limits::{CHECK_STEPS, INCOMPATIBILITIES};
+use crate::{Incompatibility, interrupt};
 use prost_types::field_descriptor_proto::Type;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -30,7 +30,7 @@ pub fn check(reader: &Model, writer: &Model) -> Vec<Incompatibility> {
         && check.found.len() < INCOMPATIBILITIES
     {
         steps += 1 + read.fields.len() + written.fields.len();
-        if steps > CHECK_STEPS {
+        if steps > CHECK_STEPS || interrupt::is_due() {
             let problem = format!("the check needs more than {CHECK_STEPS} comparisons");
             check.report("CHECK_TOO_COMPLEX", &read.name, &problem, "change the types of fewer fields");
             break;

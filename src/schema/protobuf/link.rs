@@ -7,7 +7,7 @@ use super::guard::{Guard, NAME_BYTES};
 use super::source::{Source, with_header};
 use super::{at_most, bundled, invalid};
 use crate::error::excerpt;
-use crate::{Reference, SchemaError};
+use crate::{Reference, SchemaError, interrupt};
 use prost_reflect::{DescriptorPool, FileDescriptor};
 use prost_types::FileDescriptorProto;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,6 +58,7 @@ impl Linker {
 
     fn add(&mut self, name: &str, mut source: Source) -> Result<FileDescriptorProto, SchemaError> {
         at_most(name.len(), NAME_BYTES, "bytes in an import path")?;
+        interrupt::check().map_err(invalid)?;
         self.guard.check(&source)?;
         if self.needs_meta(&source) {
             source.file.dependency.push(META.to_owned());

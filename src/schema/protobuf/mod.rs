@@ -26,7 +26,7 @@ pub use bundled::is_bundled_import;
 pub use footprint::parse_bytes;
 
 use crate::error::excerpt;
-use crate::{Incompatibility, PayloadError, Reference, SchemaError};
+use crate::{Incompatibility, PayloadError, Reference, SchemaError, interrupt};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use model::{Message, Model};
 use printer::Order;
@@ -59,6 +59,7 @@ impl ProtobufSchema {
 
     fn build(text: &str, references: &[Reference<'_>]) -> Result<Self, SchemaError> {
         let (file, header) = link::link(text, references)?;
+        interrupt::check().map_err(invalid)?;
         Ok(Self {
             model: Model::new(&file)?,
             canonical: printer::print(&file, &header, Order::Declared)?,

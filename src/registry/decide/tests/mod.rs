@@ -1,6 +1,7 @@
 //! Decisions and replay, on a log in memory.
 
 mod behaviour;
+mod deadline;
 mod foreign;
 mod model;
 

@@ -22,7 +22,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use self::finding::{Findings, Rule};
 use super::graph::{Graph, Node, NodeId, ROOT, types};
 use crate::limits::CHECK_STEPS;
-use crate::{Incompatibility, Policy};
+use crate::{Incompatibility, Policy, interrupt};
 
 /// Comparisons that are in progress at once. It bounds the stack.
 const DEPTH: usize = 200;
@@ -97,7 +97,7 @@ impl<'a> Check<'a> {
 
     /// Returns whether the check may continue.
     fn spend(&mut self, steps: usize) -> bool {
-        self.steps = if self.depth < DEPTH { self.steps.saturating_sub(steps) } else { 0 };
+        self.steps = if self.depth < DEPTH && !interrupt::is_due() { self.steps.saturating_sub(steps) } else { 0 };
         self.steps > 0
     }
 

@@ -234,3 +234,11 @@ fn checks_take_bounded_time_and_stack() {
         parse(&(0..99).fold(json!({}), |inner, _| json!({"items": inner}))).normalized();
     });
 }
+
+#[test]
+fn a_parse_for_the_text_resolves_and_compiles_nothing() {
+    let text = r#"{ "pattern": "a", "items": { "$ref": "missing" } }"#;
+    let schema = JsonSchema::parse(text, &[], Strictness::TextOnly, &|pattern_bytes| pattern_bytes == 0).unwrap();
+    assert_eq!(schema.canonical(), text.replace(' ', ""));
+    assert!(schema.validate(b"1").is_err());
+}
