@@ -114,7 +114,7 @@ use fairness::ClientKey;
 use futures_util::future::{BoxFuture, OptionFuture};
 use memory::Memory;
 use rookery_balancer::Balancer;
-use rookery_base::fairness::Slots;
+use rookery_base::fairness::{Slots, Tenant};
 use rookery_broker::{ControllerChannel, VoterChange};
 use rookery_client::envelope::EnvelopeSender;
 use rookery_mirror::MirrorService;
@@ -241,7 +241,7 @@ struct Api {
     /// Permits for tails that wait.
     tails: Arc<Slots<ClientKey>>,
     /// Permits for threads that run the filter of a record search.
-    filter_threads: Arc<Semaphore>,
+    filter_threads: Arc<Slots<Tenant>>,
     /// Held for each step of a redrive, so that a retried request does not overlap the first.
     redrive: Arc<Mutex<()>>,
     known_groups: Arc<v3::KnownGroups>,
@@ -309,7 +309,7 @@ fn router(
         streams: Arc::new(Slots::with_reserve(STREAMS_MAX)),
         long_polls: Arc::new(Semaphore::new(bounds.long_polls())),
         tails: Arc::new(Slots::with_reserve(bounds.tails())),
-        filter_threads: Arc::new(Semaphore::new(FILTER_THREADS_MAX)),
+        filter_threads: Arc::new(Slots::new(FILTER_THREADS_MAX, FILTER_THREADS_MAX)),
         redrive: Arc::default(),
         known_groups: Arc::default(),
         memory: memory.clone(),

@@ -17,6 +17,7 @@
 use super::chunk::{Chunk, PageQuery};
 use super::cursor::Unread;
 use super::found::FoundRecord;
+use super::threads::FilterThreads;
 use crate::Problem;
 use crate::memory::Held;
 use crate::record_reader::{PlainBatches, decoded};
@@ -31,9 +32,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::{Duration, Instant};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use std::time::Instant;
 
 const READS_PER_ROUND: usize = 4;
 /// A page ends with the record that exceeds this size.
@@ -43,7 +42,6 @@ const BUFFERED_BYTES_MAX: usize = 2 << 20;
 /// A window aims at this part of a fetch, so that somewhat larger records still fit.
 const WINDOW_FILL: f64 = 0.85;
 const WINDOW_GROWTH_MAX: f64 = 16.0;
-const FILTER_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The partitions of one topic.
 pub trait RecordSource: Sync {
@@ -101,8 +99,7 @@ impl RoundMemory<'_> {
 pub struct Merger<'a> {
     pub source: &'a dyn RecordSource,
     pub unpackers: &'a Unpackers,
-    /// Filters have threads of their own, because produce requests wait for the unpackers.
-    pub filter_threads: &'a Arc<Semaphore>,
+    pub filter_threads: FilterThreads<'a>,
     pub query: Arc<PageQuery>,
     pub topic: &'a str,
     pub decoder: Option<Arc<Decoder>>,
@@ -219,18 +216,13 @@ impl Merger<'_> {
     ) -> Result<Option<Result<Chunk, BatchError>>, Problem> {
         let query = self.query.clone();
         let topic = self.topic.to_owned();
-        let thread = if query.matcher.is_some() || pass.is_some() { Some(self.filter_thread().await?) } else { None };
+        let thread =
+            if query.matcher.is_some() || pass.is_some() { Some(self.filter_threads.take().await?) } else { None };
         let chunk = blocking(move || {
             let _thread = thread;
             Chunk::scan(&plain, partition, offsets, &query, |record| pass.as_mut()?.record(&topic, record))
         });
         Ok(chunk.await)
-    }
-
-    async fn filter_thread(&self) -> Result<OwnedSemaphorePermit, Problem> {
-        let permit = timeout(FILTER_WAIT_MAX, self.filter_threads.clone().acquire_owned()).await;
-        let busy = || Problem::unavailable("this node is busy with other searches: retry, or use another node");
-        permit.ok().and_then(Result::ok).ok_or_else(busy)
     }
 }
 

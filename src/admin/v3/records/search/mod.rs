@@ -12,6 +12,7 @@ mod found;
 mod merge;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod topic;
 
 use super::super::schemas::Decoder;
@@ -36,6 +37,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use threads::FilterThreads;
 use topic::{Seek, TopicReader};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -127,7 +129,8 @@ async fn search_records(
     mut scope: Scope,
     JsonBody(mut request): JsonBody<RecordSearch>,
 ) -> Result<Response, Problem> {
-    let query = Arc::new(page_query(&mut request).await?);
+    let threads = FilterThreads { slots: &api.filter_threads, tenant: (&scope.caller).into() };
+    let query = Arc::new(page_query(&mut request, threads).await?);
     let mut memory = api.memory.hold_for((&scope.caller).into());
     let mut tail_permit = None;
     let page = loop {
@@ -153,10 +156,17 @@ async fn search_records(
     Ok(([(header::CONTENT_TYPE, "application/json")], memory.into_body(json)).into_response())
 }
 
-async fn page_query(request: &mut RecordSearch) -> Result<PageQuery, Problem> {
+async fn page_query(request: &mut RecordSearch, threads: FilterThreads<'_>) -> Result<PageQuery, Problem> {
     let max_time_ms = in_range("max_time_ms", request.max_time_ms.unwrap_or(1000), 1..=20_000)?;
     let matcher = match request.filter.take() {
-        Some(filter) => Some(off_runtime(move || Matcher::new(filter)).await??),
+        Some(filter) => {
+            let thread = threads.take().await?;
+            let compile = move || {
+                let _thread = thread;
+                Matcher::new(filter)
+            };
+            Some(off_runtime(compile).await??)
+        }
         None => None,
     };
     Ok(PageQuery {
@@ -229,7 +239,7 @@ async fn read_page(
     let merger = Merger {
         source: &reader,
         unpackers: &api.unpackers,
-        filter_threads: &api.filter_threads,
+        filter_threads: FilterThreads { slots: &api.filter_threads, tenant: (&scope.caller).into() },
         query,
         topic: &topic.name,
         decoder: Decoder::new(&scope.caller, request.decode),

@@ -8,12 +8,12 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rookery_base::fairness::{Slots, Tenant};
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder, TransactionMarker};
 use rookery_protocol::compression::Compression;
 use rookery_protocol::messages::fetch::{AbortedTransaction, PartitionData};
 use rookery_replica::Unpackers;
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
 
 #[derive(Default)]
 struct Log {
@@ -96,11 +96,11 @@ impl Logs {
 
     async fn page(&self, unread: &mut BTreeMap<i32, Unread>, query: &PageQuery) -> merge::MergedPage {
         let unpackers = &Unpackers::default();
-        let filter_threads = &Arc::new(Semaphore::new(self.logs.len()));
+        let slots = Slots::new(self.logs.len(), self.logs.len());
         let merger = Merger {
             source: self,
             unpackers,
-            filter_threads,
+            filter_threads: share(&slots),
             query: Arc::new(query.clone()),
             topic: "t",
             decoder: None,
@@ -123,8 +123,12 @@ impl Logs {
     }
 }
 
+fn share(slots: &Slots<Tenant>) -> FilterThreads<'_> {
+    FilterThreads { slots, tenant: Tenant::default() }
+}
+
 async fn query(request: Value) -> PageQuery {
-    let query = page_query(&mut serde_json::from_value(request).unwrap()).await.unwrap();
+    let query = page_query(&mut serde_json::from_value(request).unwrap(), share(&Slots::new(1, 1))).await.unwrap();
     PageQuery { deadline: Instant::now() + Duration::from_secs(3600), ..query }
 }
 
@@ -337,4 +341,15 @@ fn numbers_in_strings_compare_by_value_only_in_decoded_records() {
         let matcher = Matcher::new(serde_json::from_value(json!({"mode": "JSON", "text": text})).unwrap()).unwrap();
         assert_eq!([matcher.matches(record, true), matcher.matches(record, false)], [expected, false], "{text}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_filter_compiles_only_on_a_filter_thread() {
+    let slots = Slots::new(1, 1);
+    let request =
+        || serde_json::from_value::<RecordSearch>(json!({ "filter": { "mode": "REGEX", "text": "a+" } })).unwrap();
+    let taken = slots.try_take(Tenant::default());
+    assert!(page_query(&mut request(), share(&slots)).await.is_err());
+    drop(taken);
+    assert!(page_query(&mut request(), share(&slots)).await.is_ok());
 }
