@@ -44,3 +44,4 @@ pub use context::MirrorParts;
 pub use error::MirrorError;
 pub use monitor::MirrorSample;
 pub use service::MirrorService;
+pub use sync::acl_marks::MirroredAcls;

@@ -7,6 +7,7 @@ use rookery_raft::image::MetadataImage;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use tokio::time::Instant;
 
 const FINDINGS_MAX: usize = 1000;
 const LISTED_NAMES_MAX: usize = 5;
@@ -56,6 +57,7 @@ pub struct Observations {
     pub findings: BTreeMap<Origin, Vec<MirrorFinding>>,
     /// Why the ACLs cannot be copied without an operator.
     pub acl_obstacle: Option<MirrorError>,
+    pub acls_failing_since: Option<Instant>,
     /// Each with the topic's revision.
     pub notes: BTreeMap<TopicId, (i64, TopicNote)>,
     /// Why a topic's partitions or configs could not be updated.

@@ -13,6 +13,7 @@ use rookery_raft::mirror::{CoordinatorChange, Mirror, MirrorCommand, MirroredTop
 use rookery_raft::mirror::{MirrorPhase, TopicChange, TopicState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::sync::Mutex as AsyncMutex;
 
 const CHANGES_PER_COMMAND: usize = 1000;
 
@@ -28,6 +29,8 @@ pub struct MirrorRun {
     pub local: Remote,
     pub selection: Arc<Selection>,
     pub observations: Arc<Mutex<Observations>>,
+    /// Held while ACLs are copied, so that an older read never replaces a newer one.
+    pub acl_turn: Arc<AsyncMutex<()>>,
 }
 
 /// A topic of a mirror, as one image shows it.
@@ -77,6 +80,7 @@ impl MirrorRun {
             local: ctx.local(),
             selection: Arc::new(Selection::new(&mirror.spec)?),
             observations: Arc::default(),
+            acl_turn: Arc::default(),
             ctx,
         })
     }

@@ -34,8 +34,8 @@ pub(super) struct MirrorTask {
     pub run: MirrorRun,
     pub groups: GroupSync,
     pub catch_up: CatchUp,
-    /// Held while ACLs and quotas are copied, so that an older read never replaces a newer one.
-    security_turn: AsyncMutex<()>,
+    /// Held while quotas are copied, so that an older read never replaces a newer one.
+    quota_turn: AsyncMutex<()>,
 }
 
 struct Wakeups(watch::Receiver<()>);
@@ -50,7 +50,7 @@ impl Wakeups {
 impl MirrorTask {
     pub fn new(run: MirrorRun) -> Self {
         let groups = GroupSync::new(run.clone());
-        Self { run, groups, catch_up: CatchUp::default(), security_turn: AsyncMutex::default() }
+        Self { run, groups, catch_up: CatchUp::default(), quota_turn: AsyncMutex::default() }
     }
 
     pub fn report(&self) -> CoordinatorReport {
@@ -82,7 +82,7 @@ impl MirrorTask {
 
     /// Fails only because of ACLs: a missing quota does not delay a promotion.
     pub async fn sync_security(&self) -> Result<(), MirrorError> {
-        let _turn = self.security_turn.lock().await;
+        let _turn = self.quota_turn.lock().await;
         join(acls::sync(&self.run), quotas::sync(&self.run)).await.0
     }
 

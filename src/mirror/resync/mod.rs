@@ -12,6 +12,7 @@ use crate::coordinator::{LocalTopic, MirrorRun, TopicNote, partitions_of};
 use crate::fetcher::PartitionProgress;
 use crate::reader::{Readers, SourceTopic, offsets, source_topics};
 use crate::remote::OffsetKind;
+use crate::sync::protection::Protection;
 use futures_util::future::{join4, try_join_all};
 use prefix::{PrefixSearch, end_without_transactions};
 use rookery_raft::ids::{TopicId, TopicPartition};
@@ -126,6 +127,24 @@ async fn prepare(run: &MirrorRun, topics: Vec<LocalTopic>) -> Vec<TopicResync> {
     }
     if let Err(error) = run.change_all(stops).await {
         tracing::warn!(mirror = %run.name, %error, "cannot stop a resync; retrying");
+    }
+    protected(run, ready).await
+}
+
+/// Leaves out the topics whose ACLs are not here: a resync can begin to copy another source topic.
+async fn protected(run: &MirrorRun, mut ready: Vec<TopicResync>) -> Vec<TopicResync> {
+    if ready.is_empty() {
+        return ready;
+    }
+    let protection = Protection::establish(run).await;
+    let image = run.ctx.image();
+    ready.retain(|resync| {
+        let Err(error) = protection.check(&image, &resync.topic.name) else { return true };
+        run.set_note(resync.topic.id, Delay::Failed(error.to_string()).into());
+        false
+    });
+    if ready.is_empty() {
+        sleep(BACKOFF).await;
     }
     ready
 }

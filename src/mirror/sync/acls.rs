@@ -1,24 +1,32 @@
 //! Copies the source's ACLs.
 //!
 //! The order is: add Deny entries, add Allow entries, remove Allow entries, remove Deny entries. So
-//! no step grants what neither the old nor the new ACLs grant. If a Deny entry cannot be copied, or
-//! the copy would lock out this cluster's operators, only the removal of Allow entries continues.
+//! no step grants what neither the old nor the new ACLs grant. Each entry succeeds or fails on its
+//! own. While a Deny entry is missing, or the copy would lock out this cluster's operators, the two
+//! steps that widen access wait, and the two that narrow it continue.
 
+use super::acl_marks::AclMark;
+use super::protection::last_acls;
 use crate::coordinator::fence::deny_writes;
 use crate::coordinator::{MirrorRun, Origin, notice, problem};
 use crate::error::{MirrorError, printable};
 use crate::remote::Remote;
 use rookery_api::{AclBinding, MirrorFinding};
 use rookery_client::acls::{self, Filter};
+use rookery_client::check;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::security_control::{CLUSTER_RESOURCE_NAME, NAME_BYTES_MAX};
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
-use rookery_raft::mirror::{CoordinatorChange, CopiedEntry, MirrorPhase, SourceFence};
+use rookery_raft::mirror::{CoordinatorChange, MirrorPhase, SourceFence, TopicState};
 use rookery_raft::record::AuthorizerSettings;
 use rookery_security::acl::parse_host;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
 
+/// After this time, a retriable failure of the copy needs an operator too.
+const RETRY_PATIENCE: Duration = Duration::from_secs(30);
 const ACLS_PER_REQUEST: usize = 200;
 const EVERY_ACL: Filter<'static> = Filter {
     resource_type: None,
@@ -38,9 +46,20 @@ pub struct AclChanges {
     add: Vec<AclBinding>,
     remove_allows: Vec<AclBinding>,
     remove_denies: Vec<AclBinding>,
-    /// Why nothing may be added.
+    /// The source's entries that this cluster lacks, whether they can be added or not.
+    pub missing: Acls,
+    /// The updates of [`AclMark::Shared`].
+    marks: Vec<CoordinatorChange>,
+    /// Why access may not be widened, and no topic may be promoted.
     pub obstacle: Option<String>,
     pub findings: Vec<MirrorFinding>,
+}
+
+impl AclChanges {
+    fn refuse(&mut self, acl: &AclBinding, why: &str) {
+        self.findings.push(not_copied(acl, why));
+        self.obstacle.get_or_insert_with(|| format!("this cluster refuses an entry ({why})"));
+    }
 }
 
 /// `None` if the source has no authorizer.
@@ -56,18 +75,41 @@ pub async fn read(source: &Remote) -> Result<Option<Acls>, MirrorError> {
     }
 }
 
-/// Copies the ACLs if the mirror follows them, and stores the findings.
+/// Like [`copy_and_report`], and an obstacle is an error.
 pub async fn sync(run: &MirrorRun) -> Result<(), MirrorError> {
-    let mut findings = Vec::new();
-    let result = copy(run, &mut findings).await;
-    if let Err(error) = &result {
-        let finding = notice("acl", "*", format!("cannot copy the ACLs: {error}"));
-        findings.push(MirrorFinding { is_error: !error.is_retriable() && run.needs_source(), ..finding });
-    }
+    failure(&copy_and_report(run).await).map_or(Ok(()), Err)
+}
+
+/// Copies the ACLs, stores the findings and returns what remains. `None` if the mirror does not
+/// follow the ACLs.
+pub async fn copy_and_report(run: &MirrorRun) -> Result<Option<AclChanges>, MirrorError> {
+    let _turn = run.acl_turn.lock().await;
+    let began = Instant::now();
+    let result = copy(run).await;
+    let error = failure(&result);
+    let mut findings: Vec<_> = result.iter().flatten().flat_map(|changes| changes.findings.clone()).collect();
+    let needs_source = run.needs_source();
     let mut observations = run.observations.lock();
+    let failing_since = observations.acls_failing_since.take().unwrap_or(began);
+    if let Some(error) = &error {
+        observations.acls_failing_since = Some(failing_since);
+        let is_lasting = !error.is_retriable() || failing_since.elapsed() >= RETRY_PATIENCE;
+        let message = format!(
+            "cannot copy the ACLs, so users whom the source denies may still read the topics that are already here \
+             (`rookery acl deny` stops them): {error}"
+        );
+        findings.push(MirrorFinding { is_error: is_lasting && needs_source, ..notice("acl", "*", message) });
+    }
     observations.set_findings(Origin::Acls, findings);
-    observations.acl_obstacle = result.clone().err().filter(|error| !error.is_retriable());
+    observations.acl_obstacle = error.filter(|error| !error.is_retriable());
     result
+}
+
+fn failure(copy: &Result<Option<AclChanges>, MirrorError>) -> Option<MirrorError> {
+    match copy {
+        Ok(changes) => changes.as_ref()?.obstacle.clone().map(MirrorError::Invalid),
+        Err(error) => Some(error.clone()),
+    }
 }
 
 pub async fn differences(run: &MirrorRun) -> Result<Vec<MirrorFinding>, MirrorError> {
@@ -79,39 +121,75 @@ pub async fn differences(run: &MirrorRun) -> Result<Vec<MirrorFinding>, MirrorEr
     Ok(missing.chain(stale).chain(changes.findings).collect())
 }
 
-async fn copy(run: &MirrorRun, findings: &mut Vec<MirrorFinding>) -> Result<(), MirrorError> {
+async fn copy(run: &MirrorRun) -> Result<Option<AclChanges>, MirrorError> {
     if !is_followed(run) {
-        return Ok(());
+        return Ok(None);
     }
-    let changes = compare(run).await?;
+    let mut changes = compare(run).await?;
     // A failover may have happened during the read.
     if !is_followed(run) {
-        return Ok(());
+        return Ok(None);
     }
-    *findings = changes.findings;
-    let added = match changes.obstacle {
-        Some(obstacle) => Err(MirrorError::Invalid(obstacle)),
-        None => add(run, &changes.add).await,
-    };
-    added.and(remove(run, &changes.remove_allows).await)?;
-    remove(run, &changes.remove_denies).await
+    if run.ctx.image().cluster.authorizers().next().is_none() && changes.obstacle.is_some() {
+        return Ok(Some(changes));
+    }
+    let new = std::mem::take(&mut changes.add);
+    let (denies, allows) = new.split_at(new.partition_point(is_deny));
+    let mut added = add(run, denies, &mut changes).await;
+    if added.is_ok() && changes.obstacle.is_none() {
+        added = add(run, allows, &mut changes).await;
+    }
+    let mut stale = std::mem::take(&mut changes.remove_allows);
+    if added.is_ok() && changes.obstacle.is_none() {
+        stale.append(&mut changes.remove_denies);
+    }
+    let kept = last_acls(&run.ctx.image(), &changes.missing, &stale);
+    let message = "stays until the source's other ACLs are copied: without it, a topic would be open to everyone";
+    changes.findings.extend(kept.iter().map(|acl| problem("acl", describe(acl), message)));
+    stale.retain(|acl| !kept.contains(acl));
+    let (stale_allows, stale_denies) = stale.split_at(stale.partition_point(|acl| !is_deny(acl)));
+    added.and(remove(run, stale_allows).await)?;
+    remove(run, stale_denies).await?;
+    // The limits that refuse a mark also keep the mirror from restoring that ACL.
+    run.change(std::mem::take(&mut changes.marks)).await?;
+    Ok(Some(changes))
 }
 
-/// A single topic of a paused mirror can be promoted, and then needs current ACLs too.
+/// A single topic of a paused mirror can be resumed, resynced or promoted, and needs current ACLs.
 fn is_followed(run: &MirrorRun) -> bool {
     run.mirror().filter(|mirror| mirror.spec.acls).is_some_and(|mirror| match mirror.phase {
         MirrorPhase::Active | MirrorPhase::Promoting { .. } => true,
-        MirrorPhase::Paused => !run.promoting().is_empty(),
+        MirrorPhase::Paused => !run.topics(|state| state.is_fetching() || *state == TopicState::Resyncing).is_empty(),
         MirrorPhase::Closed => false,
     })
 }
 
-async fn add(run: &MirrorRun, added: &[AclBinding]) -> Result<(), MirrorError> {
-    let (denies, allows) = added.split_at(added.partition_point(is_deny));
-    for chunk in denies.chunks(ACLS_PER_REQUEST).chain(allows.chunks(ACLS_PER_REQUEST)) {
-        let request = acls::create(chunk)?;
-        run.change_all(ownership(chunk, true)).await?;
-        acls::created(&run.local.any(&request).await?)?;
+/// Records the outcome of each entry in `changes`. Fails if a retry is needed.
+async fn add(run: &MirrorRun, added: &[AclBinding], changes: &mut AclChanges) -> Result<(), MirrorError> {
+    for chunk in added.chunks(ACLS_PER_REQUEST) {
+        let marks = AclMark::Owned.set(chunk, true);
+        let refusals: BTreeMap<usize, String> = run.change(marks).await?.into_iter().collect();
+        let mut owned = Vec::new();
+        for (index, acl) in chunk.iter().enumerate() {
+            match refusals.get(&index) {
+                Some(why) => changes.refuse(acl, why),
+                None => owned.push(acl.clone()),
+            }
+        }
+        if owned.is_empty() {
+            continue;
+        }
+        let request = acls::create(&owned)?;
+        let response = run.local.any(&request).await?;
+        for (acl, result) in owned.iter().zip(response.results) {
+            match check(result.error_code, result.error_message.as_ref()).map_err(MirrorError::from) {
+                Ok(()) => {
+                    changes.missing.remove(acl);
+                }
+                Err(error) if error.is_retriable() => return Err(error),
+                Err(error) => changes.refuse(acl, &error.to_string()),
+            }
+        }
     }
     Ok(())
 }
@@ -120,15 +198,9 @@ async fn remove(run: &MirrorRun, removed: &[AclBinding]) -> Result<(), MirrorErr
     for chunk in removed.chunks(ACLS_PER_REQUEST) {
         let request = acls::delete(chunk.iter().map(Filter::exact))?;
         acls::deleted(run.local.any(&request).await?)?;
-        run.change_all(ownership(chunk, false)).await?;
+        run.change_all(AclMark::Owned.set(chunk, false)).await?;
     }
     Ok(())
-}
-
-/// The key of an ACL is its JSON in the HTTP API.
-fn ownership(acls: &[AclBinding], exists: bool) -> Vec<CoordinatorChange> {
-    let keys = acls.iter().map(|acl| serde_json::to_string(acl).expect("an ACL has only strings"));
-    keys.map(|key| CoordinatorChange::Copied { entry: CopiedEntry::Acl(key), exists }).collect()
 }
 
 async fn compare(run: &MirrorRun) -> Result<AclChanges, MirrorError> {
@@ -137,14 +209,16 @@ async fn compare(run: &MirrorRun) -> Result<AclChanges, MirrorError> {
         return Ok(AclChanges { findings: vec![no_source_authorizer()], ..Default::default() });
     };
     let image = run.ctx.image();
-    let owned = image.mirrors().copied(&run.name).filter_map(|entry| match entry {
-        CopiedEntry::Acl(key) => serde_json::from_str::<AclBinding>(key).ok(),
-        _ => None,
-    });
-    let owned: Acls = owned.collect();
+    let owned = AclMark::Owned.read(&image, &run.name);
     // A fence may have been lifted during the read.
-    source.retain(|acl| !is_fence(&before, acl, &owned));
-    Ok(changes(&image, source, &owned))
+    source.retain(|acl| !is_fence(&before, acl, &owned) && !is_fence(&image, acl, &owned));
+    let mut shared = &source - &owned;
+    let mut changes = changes(&image, source, &owned);
+    shared.retain(|acl| !changes.missing.contains(acl));
+    let marked = AclMark::Shared.read(&image, &run.name);
+    changes.marks = AclMark::Shared.set(marked.difference(&shared), false);
+    changes.marks.extend(AclMark::Shared.set(shared.difference(&marked), true));
+    Ok(changes)
 }
 
 pub fn no_source_authorizer() -> MirrorFinding {
@@ -169,13 +243,13 @@ fn is_fence(image: &MetadataImage, acl: &AclBinding, owned: &Acls) -> bool {
 
 fn decide(source: &Acls, local: &Acls, owned: &Acls, authorizer: Option<&AuthorizerSettings>) -> AclChanges {
     let (remove_denies, remove_allows) = owned.difference(source).cloned().partition(is_deny);
-    let mut changes = AclChanges { remove_allows, remove_denies, ..Default::default() };
+    let mut changes = AclChanges { remove_allows, remove_denies, missing: source - local, ..Default::default() };
     for acl in source.difference(local) {
         let Some(why) = unsupported(acl) else {
             changes.add.push(acl.clone());
             continue;
         };
-        changes.findings.push(problem("acl", describe(acl), format!("is not copied: {why}")));
+        changes.findings.push(not_copied(acl, why));
         if is_deny(acl) {
             changes.obstacle = Some(format!("`{}` is unsupported ({why}); replace it on the source", describe(acl)));
         }
@@ -185,26 +259,46 @@ fn decide(source: &Acls, local: &Acls, owned: &Acls, authorizer: Option<&Authori
         changes.findings.push(notice("acl", describe(acl), message));
     }
     changes.add.sort_by_key(|acl| !is_deny(acl));
-    let obstacle = match authorizer {
-        _ if changes.add.is_empty() => None,
-        None => Some("this cluster has no authorizer; set authorizer.class.name"),
-        Some(settings) => locks_out(&changes.add, local, owned, settings).then_some(
-            "they would lock out this cluster's operators; set super.users, or allow All on the cluster to an \
-             operator whom the source does not deny",
-        ),
-    };
-    changes.obstacle = obstacle.map(str::to_owned).or(changes.obstacle);
+    match authorizer {
+        _ if changes.missing.is_empty() => {}
+        None => changes.obstacle = Some("this cluster has no authorizer; set authorizer.class.name".to_owned()),
+        Some(settings) if locks_out(&changes.add, local, owned, settings) => {
+            let obstacle = "they would lock out this cluster's operators; set super.users, or allow All on the \
+                            cluster to an operator whom the source does not deny";
+            changes.obstacle = Some(obstacle.to_owned());
+            spare_operators(&mut changes, local, owned, settings);
+        }
+        Some(_) => {}
+    }
     changes
+}
+
+/// Leaves out the Deny entries that would lock out the last operator.
+fn spare_operators(changes: &mut AclChanges, local: &Acls, owned: &Acls, settings: &AuthorizerSettings) {
+    let mut local: Acls = local.iter().filter(|acl| is_on_cluster(acl)).cloned().collect();
+    for acl in std::mem::take(&mut changes.add) {
+        if is_deny(&acl) && is_on_cluster(&acl) {
+            if locks_out(std::slice::from_ref(&acl), &local, owned, settings) {
+                changes.findings.push(not_copied(&acl, "it would lock out this cluster's operators"));
+                continue;
+            }
+            local.insert(acl.clone());
+        }
+        changes.add.push(acl);
+    }
+}
+
+fn is_on_cluster(acl: &AclBinding) -> bool {
+    acl.resource_type == "CLUSTER"
 }
 
 /// Whether no principal that can alter the cluster without a copied ACL could still do so.
 fn locks_out(added: &[AclBinding], local: &Acls, owned: &Acls, settings: &AuthorizerSettings) -> bool {
-    let on_cluster = |acl: &AclBinding| acl.resource_type == "CLUSTER";
-    let alters = |acl: &AclBinding| on_cluster(acl) && matches!(acl.operation.as_str(), "ALL" | "ALTER");
-    if !settings.super_users.is_empty() || !added.iter().any(on_cluster) {
+    let alters = |acl: &AclBinding| is_on_cluster(acl) && matches!(acl.operation.as_str(), "ALL" | "ALTER");
+    if !settings.super_users.is_empty() || !added.iter().any(is_on_cluster) {
         return false;
     }
-    if !local.iter().any(on_cluster) {
+    if !local.iter().any(is_on_cluster) {
         return settings.allows_without_acl;
     }
     let denies = added.iter().chain(local).filter(|acl| alters(acl) && is_deny(acl));
@@ -235,7 +329,11 @@ pub fn is_deny(acl: &AclBinding) -> bool {
     acl.permission != "ALLOW"
 }
 
-fn describe(acl: &AclBinding) -> String {
+fn not_copied(acl: &AclBinding, why: &str) -> MirrorFinding {
+    problem("acl", describe(acl), format!("is not copied: {why}"))
+}
+
+pub fn describe(acl: &AclBinding) -> String {
     let AclBinding { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
     printable(format!(
         "{permission} {principal} {operation} on {pattern_type} {resource_type} {resource_name} from {host}"
@@ -276,6 +374,15 @@ mod tests {
             let changes = decide(&source, &Acls::new(), &Acls::new(), Some(&open()));
             assert_eq!((changes.obstacle.is_some(), changes.findings.len()), (stops, 1));
         }
+    }
+
+    #[test]
+    fn a_deny_that_would_lock_out_the_last_operator_holds_back_no_other() {
+        let local = [on_cluster("ALLOW", "a"), on_cluster("ALLOW", "b")].into();
+        let source = [on_cluster("DENY", "a"), on_cluster("DENY", "b"), on_cluster("DENY", "c"), acl("DENY", "z")];
+        let changes = decide(&source.into(), &local, &Acls::new(), Some(&open()));
+        assert_eq!(changes.add, [on_cluster("DENY", "a"), on_cluster("DENY", "c"), acl("DENY", "z")]);
+        assert!(changes.obstacle.is_some());
     }
 
     #[test]

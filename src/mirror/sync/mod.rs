@@ -7,14 +7,18 @@
 //! | `hidden_schemas` | reports that the source hides `_schemas` |
 //! | `configs` | decides which topic configs carry over |
 //! | `acls`, `quotas` | copy entries, and change or remove only those that the mirror created |
+//! | `acl_marks` | records which local ACLs the source has, so that their deletion is refused |
+//! | `protection` | holds a topic until its ACLs are here |
 //!
 //! Each step compares both clusters and applies the difference, so it can be repeated after a
 //! crash. An unchanged source causes no write.
 
+pub mod acl_marks;
 pub mod acls;
 pub mod configs;
 pub mod hidden_schemas;
 pub mod listing;
+pub mod protection;
 pub mod quotas;
 pub mod topics;
 

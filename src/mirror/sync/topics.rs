@@ -4,6 +4,7 @@ use super::configs::{self, Omissions, TOPICS_PER_READ};
 use super::followed_spec;
 use super::hidden_schemas::HiddenSchemas;
 use super::listing::{Listing, Presence, partition_count, topic_id};
+use super::protection::Protection;
 use crate::coordinator::{LocalTopic, MirrorRun, Origin, names_of};
 use crate::error::{MirrorError, printable};
 use rookery_raft::ids::TopicId;
@@ -126,6 +127,15 @@ async fn create(run: &MirrorRun, listing: &Listing, omissions: &mut Omissions) -
         } else {
             new.push(name);
         }
+    }
+    if !new.is_empty() {
+        let protection = Protection::establish(run).await;
+        let image = run.ctx.image();
+        new.retain(|name| {
+            let Err(error) = protection.check(&image, name) else { return true };
+            uncreated.add(name.clone(), error.is_retriable(), error.to_string());
+            false
+        });
     }
     for chunk in new.chunks(TOPICS_PER_READ) {
         let mut names = Vec::new();

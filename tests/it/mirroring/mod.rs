@@ -4,6 +4,7 @@ mod bad_sources;
 mod copying;
 mod cutover;
 mod migration_page;
+mod permissions;
 mod secured;
 mod way_back;
 

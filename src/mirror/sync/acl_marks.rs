@@ -1,0 +1,99 @@
+//! What the metadata records about a mirror's ACLs, and which deletions a mirror would undo.
+
+use super::acls::{Acls, describe};
+use rookery_api::AclBinding;
+use rookery_client::acls::binding;
+use rookery_raft::image::MetadataImage;
+use rookery_raft::mirror::{CoordinatorChange, CopiedEntry, MirrorPhase};
+use rookery_raft::record::AccessControlEntry;
+use std::collections::BTreeMap;
+
+/// How a local ACL relates to a mirror whose source has it too.
+#[derive(Clone, Copy)]
+pub enum AclMark {
+    /// The mirror created it, and removes it when the source does.
+    Owned,
+    /// It was here first, so the mirror never removes it.
+    Shared,
+}
+
+impl AclMark {
+    /// A stored key is this prefix and the ACL's JSON. Release 0.3.0 skips keys that are not JSON.
+    fn prefix(self) -> &'static str {
+        match self {
+            Self::Owned => "",
+            Self::Shared => "=",
+        }
+    }
+
+    fn key(self, acl: &AclBinding) -> String {
+        format!("{}{}", self.prefix(), serde_json::to_string(acl).expect("an ACL has only strings"))
+    }
+
+    fn parse(self, key: &str) -> Option<AclBinding> {
+        serde_json::from_str(key.strip_prefix(self.prefix())?).ok()
+    }
+
+    pub fn read(self, image: &MetadataImage, mirror: &str) -> Acls {
+        keys(image, mirror).filter_map(|key| self.parse(key)).collect()
+    }
+
+    pub fn set<'a>(self, acls: impl IntoIterator<Item = &'a AclBinding>, exists: bool) -> Vec<CoordinatorChange> {
+        let entries = acls.into_iter().map(|acl| CopiedEntry::Acl(self.key(acl)));
+        entries.map(|entry| CoordinatorChange::Copied { entry, exists }).collect()
+    }
+}
+
+fn keys<'a>(image: &'a MetadataImage, mirror: &'a str) -> impl Iterator<Item = &'a str> {
+    image.mirrors().copied(mirror).filter_map(|entry| match entry {
+        CopiedEntry::Acl(key) => Some(key.as_str()),
+        _ => None,
+    })
+}
+
+/// The ACLs that a mirror would create again after a deletion, at once or when it resumes.
+pub struct MirroredAcls<'a> {
+    mirror_by_key: BTreeMap<&'a str, &'a str>,
+}
+
+impl<'a> MirroredAcls<'a> {
+    /// `None` if there are none. The time grows with their number.
+    pub fn of(image: &'a MetadataImage) -> Option<Self> {
+        let copying = image.mirrors().iter().filter(|(_, it)| it.spec.acls && it.phase != MirrorPhase::Closed);
+        let marked = copying.flat_map(|(name, _)| keys(image, name).map(move |key| (key, name)));
+        let mirror_by_key: BTreeMap<_, _> = marked.collect();
+        (!mirror_by_key.is_empty()).then_some(Self { mirror_by_key })
+    }
+
+    /// The reason and the remedy, if a deletion of the ACL would not last.
+    pub fn objection(&self, entry: &AccessControlEntry) -> Option<String> {
+        let acl = binding(entry);
+        let marks = [AclMark::Owned, AclMark::Shared];
+        let mirror = marks.into_iter().find_map(|mark| self.mirror_by_key.get(mark.key(&acl).as_str()))?;
+        Some(format!(
+            "mirror {mirror} restores `{}` from its source; delete it there first, or stop copying ACLs with \
+             `rookery mirror alter NAME --acls=false`. To lock a user out at once, add a Deny here with \
+             `rookery acl deny`",
+            describe(&acl)
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::AclMark::{Owned, Shared};
+    use crate::coordinator::fence::deny_writes;
+
+    #[test]
+    fn the_stored_keys_are_pinned_and_a_shared_acl_never_reads_as_owned() {
+        let acl = deny_writes("t");
+        let owned = concat!(
+            r#"{"resource_type":"TOPIC","resource_name":"t","pattern_type":"LITERAL","#,
+            r#""principal":"User:*","host":"*","operation":"WRITE","permission":"DENY"}"#
+        );
+        let shared = format!("={owned}");
+        assert_eq!([Owned.key(&acl), Shared.key(&acl)], [owned, shared.as_str()]);
+        assert_eq!([Owned.parse(owned), Owned.parse(&shared)], [Some(acl.clone()), None]);
+        assert_eq!([Shared.parse(owned), Shared.parse(&shared)], [None, Some(acl)]);
+    }
+}

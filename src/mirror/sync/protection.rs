@@ -1,0 +1,143 @@
+//! Decides whether a topic's records may begin to arrive, given the ACLs that are not copied.
+//!
+//! A topic is created, and a resync or an adoption ends, only after a copy of the ACLs that began
+//! after the source had listed that topic. No earlier copy counts, so a new coordinator or another
+//! selection needs no state. A topic that already fetches continues: stopping it would hide none of
+//! its records, and would add to what a failover loses.
+
+use super::acls::{self, Acls, is_deny};
+use crate::coordinator::MirrorRun;
+use crate::error::MirrorError;
+use rookery_api::AclBinding;
+use rookery_client::acls::binding;
+use rookery_raft::image::MetadataImage;
+use rookery_raft::mirror::MirrorPhase;
+use rookery_raft::record::ResourceType;
+use rookery_raft::schemas::SCHEMAS_TOPIC;
+use std::collections::BTreeSet;
+
+/// The outcome of one copy of the ACLs.
+pub struct Protection(Result<UncopiedAcls, MirrorError>);
+
+impl Protection {
+    /// Copies the ACLs. The result holds for the topics that the source listed before this call.
+    pub async fn establish(run: &MirrorRun) -> Self {
+        if run.mirror().is_some_and(|mirror| !mirror.spec.acls || mirror.phase == MirrorPhase::Closed) {
+            return Self(Ok(UncopiedAcls::default()));
+        }
+        Self(acls::copy_and_report(run).await.and_then(|copy| {
+            let copy = copy.ok_or_else(|| MirrorError::Unavailable("the mirror has just changed".to_owned()))?;
+            Ok(UncopiedAcls::new(&copy.missing))
+        }))
+    }
+
+    /// The error quotes no ACL, because it becomes part of the topic's status.
+    pub fn check(&self, image: &MetadataImage, topic: &str) -> Result<(), MirrorError> {
+        let cause = match &self.0 {
+            Ok(uncopied) if !uncopied.exposes(image, topic) => return Ok(()),
+            Ok(_) => "the mirror's findings have the cause".to_owned(),
+            Err(error) if error.is_retriable() => {
+                return Err(MirrorError::Unavailable(format!("its ACLs are not copied ({error})")));
+            }
+            Err(error) => error.to_string(),
+        };
+        Err(MirrorError::Invalid(format!(
+            "held until the ACLs that protect it are copied ({cause}); fix that, or copy without ACLs after \
+             `rookery mirror alter NAME --acls=false`"
+        )))
+    }
+}
+
+/// The topics of the source's ACLs that this cluster lacks.
+#[derive(Default)]
+struct UncopiedAcls {
+    exist: bool,
+    denies: TopicPatterns,
+    all: TopicPatterns,
+}
+
+impl UncopiedAcls {
+    fn new(missing: &Acls) -> Self {
+        let denies = TopicPatterns::new(missing.iter().filter(|acl| is_deny(acl)));
+        Self { exist: !missing.is_empty(), denies, all: TopicPatterns::new(missing.iter()) }
+    }
+
+    fn exposes(&self, image: &MetadataImage, topic: &str) -> bool {
+        let Some((_, settings)) = image.cluster.authorizers().next() else { return self.exist };
+        // It holds the schemas of every topic.
+        if topic == SCHEMAS_TOPIC && !self.denies.is_empty() {
+            return true;
+        }
+        let is_open = settings.allows_without_acl && !image.acls.covers(ResourceType::Topic, topic);
+        if is_open { self.all.covers(topic) } else { self.denies.covers(topic) }
+    }
+}
+
+/// The `stale` ACLs that must stay until the `missing` ones are copied. With
+/// `allow.everyone.if.no.acl.found`, removing a topic's last ACL would open it to everyone.
+pub fn last_acls(image: &MetadataImage, missing: &Acls, stale: &[AclBinding]) -> Acls {
+    let mut kept = Acls::new();
+    if stale.is_empty() || !image.cluster.authorizers().any(|(_, settings)| settings.allows_without_acl) {
+        return kept;
+    }
+    let restricted = TopicPatterns::new(missing.iter());
+    let stale: BTreeSet<&AclBinding> = stale.iter().collect();
+    for topic in image.topics.iter_by_name().filter(|topic| restricted.covers(&topic.name)) {
+        let entries = image.acls.applying_to(None, ResourceType::Topic, &topic.name);
+        let bindings = || entries.iter().map(|entry| binding(entry));
+        if bindings().all(|acl| stale.contains(&acl) && !kept.contains(&acl)) {
+            kept.extend(bindings().min_by_key(|acl| !is_deny(acl)));
+        }
+    }
+    kept
+}
+
+#[derive(Default)]
+struct TopicPatterns {
+    names: BTreeSet<String>,
+    prefixes: BTreeSet<String>,
+}
+
+impl TopicPatterns {
+    fn new<'a>(acls: impl Iterator<Item = &'a AclBinding>) -> Self {
+        let mut patterns = Self::default();
+        for acl in acls.filter(|acl| acl.resource_type == "TOPIC") {
+            match acl.pattern_type.as_str() {
+                "LITERAL" if acl.resource_name != "*" => patterns.names.insert(acl.resource_name.clone()),
+                "PREFIXED" => patterns.prefixes.insert(acl.resource_name.clone()),
+                // The wildcard, or an unknown pattern type.
+                _ => patterns.prefixes.insert(String::new()),
+            };
+        }
+        patterns
+    }
+
+    fn is_empty(&self) -> bool {
+        self.names.is_empty() && self.prefixes.is_empty()
+    }
+
+    fn covers(&self, topic: &str) -> bool {
+        let mut prefixes = (0..=topic.len()).filter_map(|end| topic.get(..end));
+        self.names.contains(topic) || prefixes.any(|prefix| self.prefixes.contains(prefix))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coordinator::fence::deny_writes;
+
+    #[test]
+    fn a_wildcard_or_an_unknown_pattern_covers_every_topic() {
+        for (pattern, name, expected) in [
+            ("LITERAL", "pay", [true, false, false]),
+            ("PREFIXED", "pay", [true, true, false]),
+            ("LITERAL", "*", [true; 3]),
+            ("UNKNOWN", "pay", [true; 3]),
+        ] {
+            let acl = AclBinding { pattern_type: pattern.into(), ..deny_writes(name) };
+            let patterns = TopicPatterns::new([acl].iter());
+            assert_eq!(["pay", "payroll", "orders"].map(|topic| patterns.covers(topic)), expected, "{pattern} {name}");
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Copied ACLs fail closed. The commands and the mirror act as the anonymous user.
+
+use super::*;
+use crate::harness::{agent, expected};
+use rookery_protocol::messages::DeleteAclsRequest;
+use rookery_protocol::messages::delete_acls::DeleteAclsFilter;
+use rookery_raft::record::AclPermission;
+use serde_json::json;
+
+const AUTHORIZER: &str = "--set=authorizer.class.name=standard";
+const SUPER_USER: &str = "--set=super.users=User:ANONYMOUS";
+const ALLOW_EVERYONE: &str = "--set=allow.everyone.if.no.acl.found=true";
+const ENFORCING: &[&str] = &[AUTHORIZER, SUPER_USER];
+
+/// The source has the topic `orders`.
+fn pair_with(of_source: &[&str], of_target: &[&str]) -> [Cluster; 2] {
+    let [mut source, mut target] = planned_pair();
+    launch(&mut target, 0, &source.bootstrap(), of_target);
+    launch(&mut source, 0, &target.bootstrap(), of_source);
+    source.wait_ready(0);
+    create_topic(&source, "orders");
+    target.wait_ready(0);
+    [source, target]
+}
+
+fn mirror_with_acls(source: &Cluster, target: &Cluster) {
+    run(target, &format!("mirror create old --source {} --acls --exclude-topics later", source.bootstrap()));
+}
+
+fn acls_url(cluster: &Cluster) -> String {
+    let view = cluster.view(0).unwrap();
+    cluster.url(0, &format!("/v3/clusters/{}/acls", view["cluster_id"].as_str().unwrap()))
+}
+
+/// Adds an ACL that no mirror copies, because its principal is not a user.
+fn add_group_acl(cluster: &Cluster, permission: &str, topic: &str) {
+    let acl = json!({
+        "resource_type": "TOPIC", "resource_name": topic, "pattern_type": "LITERAL",
+        "principal": "Group:interns", "host": "*", "operation": "READ", "permission": permission,
+    });
+    agent().post(acls_url(cluster)).send_json(acl).unwrap();
+}
+
+fn has_acl(cluster: &Cluster, user: &str) -> bool {
+    run(cluster, "acl list").contains(&format!("User:{user}"))
+}
+
+/// Fails as soon as the topic is copied instead.
+fn await_hold(cluster: &Cluster, name: &str) {
+    await_topic(cluster, name, |topic| {
+        assert_ne!(topic["state"], "mirroring", "{name} is copied without its ACLs");
+        topic["error"].as_str().is_some_and(|error| error.contains("held until") && error.contains("--acls=false"))
+    });
+}
+
+#[test]
+fn no_topic_begins_to_arrive_while_the_acls_cannot_be_read() {
+    let [source, mut target] = pair_with(&[AUTHORIZER, ALLOW_EVERYONE], ENFORCING);
+    run(&source, "acl allow ANONYMOUS all --cluster --topic *");
+    create_topic(&source, "recreated");
+    create_topic(&source, "later");
+    mirror_with_acls(&source, &target);
+    await_end(&target, "recreated", 3);
+
+    run(&source, "acl deny ANONYMOUS describe --cluster");
+    run(&source, "acl deny analyst read --topic payroll --topic recreated --topic later");
+    create_topic(&source, "payroll");
+    run(&source, "topic delete recreated --yes");
+    run(&source, "topic create recreated --partitions 1");
+    source.produce("recreated", 10..15);
+    await_hold(&target, "payroll");
+    await_stop(&target, "recreated");
+    run(&target, "mirror resync old recreated --yes");
+    run(&target, "mirror alter old --exclude-topics none");
+    await_hold(&target, "later");
+
+    target.kill(0);
+    launch(&mut target, 0, &source.bootstrap(), ENFORCING);
+    target.wait_ready(0);
+    for topic in ["payroll", "recreated", "later"] {
+        await_hold(&target, topic);
+    }
+    assert_eq!(target.consume("recreated"), expected(3));
+    source.produce("orders", 3..6);
+    await_end(&target, "orders", 6);
+    target.until("health names the exposure", || {
+        target.get(0, "/admin/v1/health")?.to_string().contains("whom the source denies may still read").then_some(())
+    });
+
+    let cluster_deny = DeleteAclsFilter { permission_type: AclPermission::Deny as i8, ..acls_of("ANONYMOUS") };
+    assert_eq!(delete_acls(&source, vec![cluster_deny]), [0]);
+    await_end(&target, "payroll", 3);
+    assert!(has_acl(&target, "analyst"));
+    await_end(&target, "recreated", 5);
+    await_end(&target, "later", 3);
+}
+
+#[test]
+fn an_entry_that_cannot_be_copied_holds_back_no_deny_and_no_revocation() {
+    let [source, target] = pair_with(ENFORCING, ENFORCING);
+    run(&source, "acl allow leaver read --topic orders");
+    mirror_with_acls(&source, &target);
+    await_text(&target, "acl list", "User:leaver");
+
+    add_group_acl(&source, "DENY", "payroll");
+    // Too long for the controller's record of copied entries.
+    run(&source, &format!("acl deny {} read --topic bonuses", "x".repeat(4050)));
+    run(&source, "acl allow newcomer read --topic *");
+    run(&source, "acl deny analyst read --topic orders");
+    run(&source, "acl delete --principal leaver --yes");
+    for topic in ["payroll", "bonuses", "public"] {
+        create_topic(&source, topic);
+    }
+    await_end(&target, "public", 3);
+    assert_eq!(["analyst", "leaver", "newcomer"].map(|user| has_acl(&target, user)), [true, false, false]);
+    await_hold(&target, "payroll");
+    await_hold(&target, "bonuses");
+    run(&source, "topic create _schemas --partitions 1");
+    await_hold(&target, "_schemas");
+    run(&target, "mirror alter old --exclude-topics _schemas");
+
+    run(&target, "mirror promote old --no-wait");
+    await_topic(&target, "orders", |topic| topic["waiting_for"].as_str().is_some_and(|it| it.contains("the ACLs")));
+    run(&source, "acl delete --topic payroll --topic bonuses --yes");
+    await_topic(&target, "payroll", |topic| topic["state"] == "promoted");
+    assert_eq!(target.consume("payroll"), expected(3));
+    assert!(has_acl(&target, "newcomer"));
+}
+
+#[test]
+fn a_missing_allow_leaves_no_topic_open_to_everyone() {
+    let [source, target] = pair_with(ENFORCING, &[AUTHORIZER, SUPER_USER, ALLOW_EVERYONE]);
+    run(&source, "acl allow leaver read --topic orders");
+    mirror_with_acls(&source, &target);
+    await_end(&target, "orders", 3);
+
+    add_group_acl(&source, "ALLOW", "orders");
+    add_group_acl(&source, "ALLOW", "payroll");
+    run(&source, "acl delete --principal leaver --yes");
+    create_topic(&source, "payroll");
+    await_hold(&target, "payroll");
+    assert_contains(&exits(1, &target, "acl check stranger read --topic orders"), &["denied"]);
+
+    run(&source, "acl allow intern read --topic orders --topic payroll");
+    await_end(&target, "payroll", 3);
+    assert!(!has_acl(&target, "leaver"));
+}
+
+#[test]
+fn only_the_cluster_that_receives_acls_needs_an_authorizer() {
+    let [enforcing, open] = pair_with(ENFORCING, &[]);
+    run(&enforcing, "acl allow alice read --topic orders");
+    mirror_with_acls(&enforcing, &open);
+    await_hold(&open, "orders");
+    await_text(&open, "why mirror old", "authorizer.class.name");
+    run(&open, "mirror alter old --acls=false");
+    await_end(&open, "orders", 3);
+
+    create_topic(&open, "public");
+    mirror_with_acls(&open, &enforcing);
+    await_end(&enforcing, "public", 3);
+}
+
+#[test]
+fn a_topic_that_resumes_in_a_paused_mirror_gets_new_denies() {
+    let [source, target] = pair_with(ENFORCING, ENFORCING);
+    mirror_with_acls(&source, &target);
+    await_end(&target, "orders", 3);
+    run(&target, "mirror pause old");
+    run(&source, "acl deny analyst read --topic orders");
+    run(&target, "mirror resume old orders");
+    await_text(&target, "acl list", "User:analyst");
+}
+
+fn acls_of(user: &str) -> DeleteAclsFilter {
+    const ANY: i8 = 1;
+    DeleteAclsFilter {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: Some(format!("User:{user}").into()),
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    }
+}
+
+/// Returns the error code of each filter.
+fn delete_acls(cluster: &Cluster, filters: Vec<DeleteAclsFilter>) -> Vec<i16> {
+    let response = ask(cluster.nodes[0].kafka, 3, &DeleteAclsRequest { filters });
+    response.filter_results.iter().map(|result| result.error_code).collect()
+}
