@@ -241,9 +241,16 @@ async fn delete(mut client: KafkaClient, selection: &Selection, confirm: Confirm
     ensure!(!found.is_empty(), NotThere("no ACL matches: see `rookery acl list`".to_owned()));
     let losses = abridged(found.iter().map(|acl| format!("deleting {}", cells(acl).join(" "))));
     confirm.ask(losses, &format!("Delete {}?", counted(found.len(), "ACL")))?;
-    for part in found.chunks(DELETIONS_MAX) {
+    // Deny entries go last, so that a refused request leaves no user with more access.
+    let mut ordered = found.clone();
+    ordered.sort_by_key(|acl| acl.permission != "ALLOW");
+    for (number, part) in ordered.chunks(DELETIONS_MAX).enumerate() {
         let request = acls::delete(part.iter().map(Filter::exact))?;
-        client.patiently(async |client| Ok(acls::deleted(client.ask_any(&request).await?)?)).await?;
+        let result = client.patiently(async |client| Ok(acls::deleted(client.ask_any(&request).await?)?)).await;
+        if result.is_err() && number > 0 {
+            say(format!("the first {} of {} ACLs are deleted", number * DELETIONS_MAX, found.len()));
+        }
+        result?;
     }
     Ok(found)
 }

@@ -71,9 +71,9 @@ impl<'a> MirroredAcls<'a> {
         let marks = [AclMark::Owned, AclMark::Shared];
         let mirror = marks.into_iter().find_map(|mark| self.mirror_by_key.get(mark.key(&acl).as_str()))?;
         Some(format!(
-            "mirror {mirror} restores `{}` from its source; delete it there first, or stop copying ACLs with \
-             `rookery mirror alter NAME --acls=false`. To lock a user out at once, add a Deny here with \
-             `rookery acl deny`",
+            "mirror {mirror} restores `{}` from its source; delete it there and let the mirror copy that, or stop \
+             copying ACLs with `rookery mirror alter NAME --acls=false`. To lock a user out at once, add a Deny here \
+             with `rookery acl deny`",
             describe(&acl)
         ))
     }

@@ -144,14 +144,15 @@ async fn copy(run: &MirrorRun) -> Result<Option<AclChanges>, MirrorError> {
         stale.append(&mut changes.remove_denies);
     }
     let kept = last_acls(&run.ctx.image(), &changes.missing, &stale);
-    let message = "stays until the source's other ACLs are copied: without it, a topic would be open to everyone";
+    let message = "stays until the source's other ACLs are copied: without it, a resource would be open to everyone";
     changes.findings.extend(kept.iter().map(|acl| problem("acl", describe(acl), message)));
     stale.retain(|acl| !kept.contains(acl));
     let (stale_allows, stale_denies) = stale.split_at(stale.partition_point(|acl| !is_deny(acl)));
-    added.and(remove(run, stale_allows).await)?;
-    remove(run, stale_denies).await?;
+    let revoked = remove(run, stale_allows).await;
     // The limits that refuse a mark also keep the mirror from restoring that ACL.
-    run.change(std::mem::take(&mut changes.marks)).await?;
+    let marked = run.change(std::mem::take(&mut changes.marks)).await;
+    added.and(revoked).and(marked)?;
+    remove(run, stale_denies).await?;
     Ok(Some(changes))
 }
 

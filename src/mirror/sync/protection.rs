@@ -9,10 +9,10 @@ use super::acls::{self, Acls, is_deny};
 use crate::coordinator::MirrorRun;
 use crate::error::MirrorError;
 use rookery_api::AclBinding;
-use rookery_client::acls::binding;
+use rookery_client::acls::{RESOURCE_TYPES, binding};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::MirrorPhase;
-use rookery_raft::record::ResourceType;
+use rookery_raft::record::{PatternType, ResourceType};
 use rookery_raft::schemas::SCHEMAS_TOPIC;
 use std::collections::BTreeSet;
 
@@ -52,14 +52,14 @@ impl Protection {
 #[derive(Default)]
 struct UncopiedAcls {
     exist: bool,
-    denies: TopicPatterns,
-    all: TopicPatterns,
+    denies: ResourcePatterns,
+    all: ResourcePatterns,
 }
 
 impl UncopiedAcls {
     fn new(missing: &Acls) -> Self {
-        let denies = TopicPatterns::new(missing.iter().filter(|acl| is_deny(acl)));
-        Self { exist: !missing.is_empty(), denies, all: TopicPatterns::new(missing.iter()) }
+        let denies = ResourcePatterns::new(ResourceType::Topic, missing.iter().filter(|acl| is_deny(acl)));
+        Self { exist: !missing.is_empty(), denies, all: ResourcePatterns::new(ResourceType::Topic, missing.iter()) }
     }
 
     fn exposes(&self, image: &MetadataImage, topic: &str) -> bool {
@@ -74,34 +74,50 @@ impl UncopiedAcls {
 }
 
 /// The `stale` ACLs that must stay until the `missing` ones are copied. With
-/// `allow.everyone.if.no.acl.found`, removing a topic's last ACL would open it to everyone.
+/// `allow.everyone.if.no.acl.found`, removing a resource's last ACL would open it to everyone.
 pub fn last_acls(image: &MetadataImage, missing: &Acls, stale: &[AclBinding]) -> Acls {
     let mut kept = Acls::new();
     if stale.is_empty() || !image.cluster.authorizers().any(|(_, settings)| settings.allows_without_acl) {
         return kept;
     }
-    let restricted = TopicPatterns::new(missing.iter());
     let stale: BTreeSet<&AclBinding> = stale.iter().collect();
-    for topic in image.topics.iter_by_name().filter(|topic| restricted.covers(&topic.name)) {
-        let entries = image.acls.applying_to(None, ResourceType::Topic, &topic.name);
-        let bindings = || entries.iter().map(|entry| binding(entry));
-        if bindings().all(|acl| stale.contains(&acl) && !kept.contains(&acl)) {
-            kept.extend(bindings().min_by_key(|acl| !is_deny(acl)));
+    for kind in (0..=u8::MAX).filter_map(ResourceType::from_id) {
+        let restricted = ResourcePatterns::new(kind, missing.iter());
+        // Each name, and whether it is a prefix. Only topics need to be created before use.
+        let resources: BTreeSet<(&str, bool)> = if kind == ResourceType::Topic {
+            image.topics.iter_by_name().map(|topic| (&*topic.name, false)).collect()
+        } else {
+            let named = of_kind(kind, missing.iter().chain(stale.iter().copied()));
+            named.map(|acl| (acl.resource_name.as_str(), acl.pattern_type == "PREFIXED")).collect()
+        };
+        for (name, is_prefix) in resources.into_iter().filter(|(name, _)| restricted.covers(name)) {
+            let mut entries = image.acls.applying_to(None, kind, name);
+            entries.retain(|it| !is_prefix || it.pattern_type == PatternType::Prefixed || it.resource_name == "*");
+            let bindings = || entries.iter().map(|entry| binding(entry));
+            if bindings().all(|acl| stale.contains(&acl) && !kept.contains(&acl)) {
+                kept.extend(bindings().min_by_key(|acl| !is_deny(acl)));
+            }
         }
     }
     kept
 }
 
+fn of_kind<'a>(kind: ResourceType, acls: impl Iterator<Item = &'a AclBinding>) -> impl Iterator<Item = &'a AclBinding> {
+    let name = RESOURCE_TYPES.name(kind as i8);
+    acls.filter(move |acl| acl.resource_type == name)
+}
+
+/// The resources of one type that some ACLs match.
 #[derive(Default)]
-struct TopicPatterns {
+struct ResourcePatterns {
     names: BTreeSet<String>,
     prefixes: BTreeSet<String>,
 }
 
-impl TopicPatterns {
-    fn new<'a>(acls: impl Iterator<Item = &'a AclBinding>) -> Self {
+impl ResourcePatterns {
+    fn new<'a>(kind: ResourceType, acls: impl Iterator<Item = &'a AclBinding>) -> Self {
         let mut patterns = Self::default();
-        for acl in acls.filter(|acl| acl.resource_type == "TOPIC") {
+        for acl in of_kind(kind, acls) {
             match acl.pattern_type.as_str() {
                 "LITERAL" if acl.resource_name != "*" => patterns.names.insert(acl.resource_name.clone()),
                 "PREFIXED" => patterns.prefixes.insert(acl.resource_name.clone()),
@@ -116,9 +132,9 @@ impl TopicPatterns {
         self.names.is_empty() && self.prefixes.is_empty()
     }
 
-    fn covers(&self, topic: &str) -> bool {
-        let mut prefixes = (0..=topic.len()).filter_map(|end| topic.get(..end));
-        self.names.contains(topic) || prefixes.any(|prefix| self.prefixes.contains(prefix))
+    fn covers(&self, name: &str) -> bool {
+        let mut prefixes = (0..=name.len()).filter_map(|end| name.get(..end));
+        self.names.contains(name) || prefixes.any(|prefix| self.prefixes.contains(prefix))
     }
 }
 
@@ -136,7 +152,7 @@ mod tests {
             ("UNKNOWN", "pay", [true; 3]),
         ] {
             let acl = AclBinding { pattern_type: pattern.into(), ..deny_writes(name) };
-            let patterns = TopicPatterns::new([acl].iter());
+            let patterns = ResourcePatterns::new(ResourceType::Topic, [acl].iter());
             assert_eq!(["pay", "payroll", "orders"].map(|topic| patterns.covers(topic)), expected, "{pattern} {name}");
         }
     }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::harness::{agent, expected};
+use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::DeleteAclsRequest;
 use rookery_protocol::messages::delete_acls::DeleteAclsFilter;
 use rookery_raft::record::AclPermission;
@@ -128,9 +129,10 @@ fn an_entry_that_cannot_be_copied_holds_back_no_deny_and_no_revocation() {
 }
 
 #[test]
-fn a_missing_allow_leaves_no_topic_open_to_everyone() {
+fn a_missing_allow_leaves_no_resource_open_to_everyone() {
     let [source, target] = pair_with(ENFORCING, &[AUTHORIZER, SUPER_USER, ALLOW_EVERYONE]);
     run(&source, "acl allow leaver read --topic orders");
+    run(&source, "acl allow retired all --cluster --group *");
     mirror_with_acls(&source, &target);
     await_end(&target, "orders", 3);
 
@@ -144,6 +146,15 @@ fn a_missing_allow_leaves_no_topic_open_to_everyone() {
     run(&source, "acl allow intern read --topic orders --topic payroll");
     await_end(&target, "payroll", 3);
     assert!(!has_acl(&target, "leaver"));
+
+    add_group_acl(&source, "DENY", "bonuses");
+    run(&source, "acl allow successor all --cluster --group billing");
+    run(&source, "acl delete --principal retired --yes");
+    create_topic(&source, "bonuses");
+    await_hold(&target, "bonuses");
+    for action in ["alter --cluster", "read --group billing"] {
+        assert_contains(&exits(1, &target, &format!("acl check stranger {action}")), &["denied"]);
+    }
 }
 
 #[test]
@@ -189,4 +200,41 @@ fn acls_of(user: &str) -> DeleteAclsFilter {
 fn delete_acls(cluster: &Cluster, filters: Vec<DeleteAclsFilter>) -> Vec<i16> {
     let response = ask(cluster.nodes[0].kafka, 3, &DeleteAclsRequest { filters });
     response.filter_results.iter().map(|result| result.error_code).collect()
+}
+
+#[test]
+fn a_deletion_that_a_mirror_would_undo_is_refused_and_a_local_deny_lasts() {
+    let [source, target] = pair_with(ENFORCING, ENFORCING);
+    for (cluster, user) in [(&source, "leaver"), (&source, "both"), (&target, "both"), (&target, "local")] {
+        run(cluster, &format!("acl allow {user} read --topic orders"));
+    }
+    mirror_with_acls(&source, &target);
+    await_end(&target, "orders", 3);
+    run(&target, "mirror promote old orders");
+    run(&target, "acl deny leaver all --topic * --group * --transactional-id * --cluster");
+
+    let explanation = ["mirror old", "--acls=false", "rookery acl deny"];
+    for user in ["leaver", "both"] {
+        assert_contains(&exits(1, &target, &format!("acl delete --principal {user} --yes")), &explanation);
+    }
+    let refused = ErrorCode::PolicyViolation.code();
+    assert_eq!(delete_acls(&target, vec![acls_of("local"), acls_of("leaver")]), [refused; 2]);
+    let url = format!("{}?resource_type=ANY&pattern_type=ANY&operation=ANY&permission=ANY", acls_url(&target));
+    let mut response = agent().delete(url).config().http_status_as_error(false).build().call().unwrap();
+    assert_eq!(response.status(), 400);
+    assert_contains(&response.body_mut().read_to_string().unwrap(), &explanation);
+    run(&target, "acl delete --principal local --yes");
+
+    // The mirror did not create this one, so it only stops objecting.
+    run(&source, "acl delete --principal both --yes");
+    target.until("the deletion is accepted", || {
+        attempt(&target, "acl delete --principal both --yes").status.success().then_some(())
+    });
+    assert_contains(&exits(1, &target, "acl check leaver read --topic orders"), &["denied"]);
+
+    run(&target, "mirror pause old");
+    assert_eq!(delete_acls(&target, vec![acls_of("leaver")]), [refused]);
+    run(&target, "mirror alter old --acls=false");
+    run(&target, "acl delete --principal leaver --yes");
+    assert!(!has_acl(&target, "leaver"));
 }
