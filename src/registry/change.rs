@@ -27,6 +27,17 @@ pub enum Change {
     WriteMarker,
 }
 
+impl Change {
+    /// The topic whose share of the memory it may add to.
+    pub(crate) fn growing_topic(&self) -> Option<&str> {
+        match self {
+            Self::Register { subject, .. } => Some(subject.topic()),
+            Self::SetConfig { scope, .. } | Self::SetMode { scope, .. } => Some(scope.topic()),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Outcome {
     /// The new or existing version.
@@ -51,6 +62,8 @@ pub struct Conditions {
     pub registered_at: i64,
     pub now_ms: i64,
     pub bytes_max: usize,
+    /// Whether the topic that the change adds to exists.
+    pub has_topic: bool,
 }
 
 /// A record of `_schemas`. Without a value it is a tombstone.

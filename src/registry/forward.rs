@@ -75,6 +75,7 @@ impl Registry {
         let conditions = Conditions {
             metadata_offset: 0,
             registered_at: 0,
+            has_topic: true,
             id_epoch: route.and_then(|route| route.id_epoch).unwrap_or_default(),
             now_ms: self.parts.clock.wall_ms(),
             bytes_max: self.parts.bytes_max,

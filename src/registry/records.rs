@@ -9,7 +9,7 @@
 
 use crate::change::{Mode, Record};
 use crate::error::quoted;
-use crate::state::{Digest, StoredSchema, StoredVersion};
+use crate::state::{Digest, StoredSchema, StoredVersion, TopicKey};
 use crate::subject::Subject;
 use bytes::Bytes;
 use rookery_api::{SchemaBody, SchemaConfig, SchemaMode};
@@ -59,6 +59,9 @@ pub(crate) struct Pin {
     pub digest: Digest,
     /// The ids that its references resolved to, if they are known.
     pub targets: Box<[i32]>,
+    /// The topic that holds the pin's memory. Version 0.3.0 ignores this field.
+    #[serde(default)]
+    pub topic: Option<TopicKey>,
 }
 
 /// What a record does to the state.
@@ -225,7 +228,8 @@ impl Record {
         Key::Marker.with(json!(marker))
     }
 
-    pub(crate) fn pin(schema: &StoredSchema, targets: Box<[i32]>) -> Self {
-        Key::Pin(Subject::new(schema.context(), ""), schema.id).with(json!(Pin { digest: schema.digest, targets }))
+    pub(crate) fn pin(schema: &StoredSchema, targets: Box<[i32]>, subject: &Subject) -> Self {
+        let pin = Pin { digest: schema.digest, targets, topic: Some(TopicKey::of(subject)) };
+        Key::Pin(Subject::new(schema.context(), ""), schema.id).with(json!(pin))
     }
 }

@@ -54,6 +54,14 @@ impl Subject {
         &self.name
     }
 
+    /// The topic whose ACLs apply, and whose share of the memory the subject uses. It may not
+    /// exist, and is the same in all contexts.
+    pub fn topic(&self) -> &str {
+        let parts =
+            self.name.rsplit_once('-').filter(|(_, end)| matches!(*end, "key" | "value") || is_record_name(end));
+        parts.map_or(self.name(), |(topic, _)| topic)
+    }
+
     pub fn is_context(&self) -> bool {
         self.name.is_empty()
     }
@@ -102,6 +110,12 @@ impl Subject {
     fn invalid(&self, reason: &str) -> Result<()> {
         Err(Code::InvalidSubject.error(format!("Invalid subject {}: {reason}", self.quoted())))
     }
+}
+
+/// The capital letter distinguishes it from the end of `shared-types` or `shared-types.proto`.
+fn is_record_name(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.'))
+        && text.rsplit('.').next().is_some_and(|name| name.starts_with(|first: char| first.is_ascii_uppercase()))
 }
 
 impl fmt::Display for Subject {

@@ -150,6 +150,7 @@ async fn write(registry: &Registry, request: WriteChange) -> Result<Result<Writt
         registered_at,
         now_ms: parts.clock.wall_ms(),
         bytes_max: parts.bytes_max,
+        has_topic: change.growing_topic().is_some_and(|topic| image.topics.id_of(topic).is_some()),
     };
     let decide = move || {
         catalog.decide(&change, &conditions).map(|(records, outcome)| (batches(records, conditions.now_ms), outcome))

@@ -17,15 +17,7 @@ use rookery_security::acl::Action;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn action(operation: AclOperation, subject: &Subject) -> Action<'_> {
-    let name = subject.name();
-    let parts = name.rsplit_once('-').filter(|(_, end)| matches!(*end, "key" | "value") || is_record_name(end));
-    Action::topic(operation, parts.map_or(name, |(topic, _)| topic))
-}
-
-/// The capital letter distinguishes it from the end of `shared-types` or `shared-types.proto`.
-fn is_record_name(text: &str) -> bool {
-    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.'))
-        && text.rsplit('.').next().is_some_and(|name| name.starts_with(|first: char| first.is_ascii_uppercase()))
+    Action::topic(operation, subject.topic())
 }
 
 fn key(version: &StoredVersion) -> (&Subject, i32) {

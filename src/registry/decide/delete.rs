@@ -76,7 +76,7 @@ impl Decision<'_> {
         let mut stack: Vec<_> = versions.iter().map(|version| (version, false)).collect();
         while let Some((version, is_ready)) = stack.pop() {
             if is_ready && permanent {
-                self.pin(&version.schema);
+                self.pin(version);
                 let key = Key::Schema(version.subject.clone(), version.version);
                 self.records.extend(self.catalog.read().tombstones(key));
             } else if is_ready {

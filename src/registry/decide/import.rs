@@ -44,6 +44,7 @@ impl Decision<'_> {
             })?;
             imported += usize::from(self.records.len() > before);
         }
+        self.check_limit()?;
         Ok(ImportedSchemas { imported, unchanged: bodies.len() - imported })
     }
 

@@ -9,7 +9,7 @@
 //! 2. **A reference never changes its target.** Version -1 is stored as a number, and even a
 //!    soft-deleted referrer, whose id is still served, blocks a hard deletion.
 //! 3. **A change that is already in effect writes nothing**, not even a marker.
-//! 4. **Only growth is refused at the memory limit.**
+//! 4. **Only growth is refused at the memory limit** ([`memory`]).
 //! 5. **Work on many versions stops after a time slice**, with [`Code::Unavailable`]. The catalog
 //!    keeps the progress, so the next attempt continues.
 
@@ -17,6 +17,7 @@ mod compatibility;
 mod delete;
 mod import;
 mod lookup;
+mod memory;
 mod register;
 mod settings;
 #[cfg(test)]
@@ -45,12 +46,16 @@ struct Decision<'a> {
     records: Vec<Record>,
     /// The result of replaying only the records that add state.
     added: State,
+    /// An import checks the memory once, at its end.
+    is_import: bool,
 }
 
 impl Catalog {
     /// Blocks while it parses. The state must be at the log's end, and not change meanwhile.
     pub fn decide(&self, change: &Change, conditions: &Conditions) -> Result<(Vec<Record>, Outcome)> {
-        let mut decision = Decision { catalog: self, conditions, records: Vec::new(), added: State::default() };
+        let is_import = matches!(change, Change::Import { .. });
+        let mut decision =
+            Decision { catalog: self, conditions, records: Vec::new(), added: State::default(), is_import };
         let outcome = match change {
             Change::Register { subject, schema, normalize } => {
                 Outcome::Registered(Box::new(decision.register(subject, schema, *normalize)?.body()))
@@ -120,16 +125,16 @@ impl Decision<'_> {
         ids.collect::<Option<Box<[i32]>>>().unwrap_or_default()
     }
 
-    /// Binds the id of `schema` to what it serves now.
-    fn pin(&mut self, schema: &StoredSchema) {
+    /// Binds the id of a version to what it serves now.
+    fn pin(&mut self, StoredVersion { subject, schema, .. }: &StoredVersion) {
         if let Some(served) = self.find(|state| state.ids.get(schema.context(), schema.id).cloned()) {
-            self.records.push(Record::pin(&served, self.target_ids(&served)));
+            self.records.push(Record::pin(&served, self.target_ids(&served), subject));
         }
     }
 
     fn set_deleted(&mut self, version: &StoredVersion, deleted: bool) {
         if self.catalog.read().ids.is_contested(&version.schema) {
-            self.pin(&version.schema);
+            self.pin(version);
         }
         self.records.push(Record::version(&StoredVersion { deleted, ..version.clone() }));
     }
@@ -139,8 +144,7 @@ impl Decision<'_> {
         if !self.added.is_declared(context) && !self.catalog.read().is_declared(context) {
             self.add(Record::context(context))?;
         }
-        self.add(Record::version(version))?;
-        self.check_memory(&version.subject)
+        self.add(Record::version(version))
     }
 
     /// Replays the record first, so that nothing is acknowledged that readers would skip.
@@ -154,25 +158,5 @@ impl Decision<'_> {
         }
         self.records.push(record);
         Ok(())
-    }
-
-    /// A subject with over half of the limit must leave the last eighth to the others.
-    fn check_memory(&self, subject: &Subject) -> Result<()> {
-        let state = self.catalog.read();
-        let limit = self.conditions.bytes_max;
-        let largest = state.largest_subject();
-        let is_dominant = largest.is_some_and(|(bytes, largest)| largest == subject && *bytes > limit / 2);
-        if state.bytes() + self.added.bytes() <= if is_dominant { limit - limit / 8 } else { limit } {
-            return Ok(());
-        }
-        let holder = largest.map(|(bytes, name)| format!(" The largest subject is {}, with {bytes}.", name.quoted()));
-        Err(Code::NotPermitted.error(format!(
-            "The schema registry is full: it uses {} of {limit} bytes{}, and this change needs {}.{} Delete versions \
-             permanently, or raise schema.registry.max.bytes.",
-            state.bytes(),
-            if is_dominant { " (an eighth is reserved for other subjects)" } else { "" },
-            self.added.bytes(),
-            holder.unwrap_or_default(),
-        )))
     }
 }

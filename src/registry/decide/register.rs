@@ -88,7 +88,10 @@ impl Decision<'_> {
         match (mode, given(body.id)) {
             (Mode::Import, Some(_)) => {
                 let version = number.map_or_else(|| self.next_version(subject), Ok)?;
-                return self.import(subject, version, SchemaBody { deleted: false, ..body.clone() }, Origin::Client);
+                let body = SchemaBody { deleted: false, ..body.clone() };
+                let imported = self.import(subject, version, body, Origin::Client)?;
+                self.check_limit()?;
+                return Ok(imported);
             }
             (Mode::Import, None) => return refuse("is in IMPORT mode, so a schema needs an id"),
             (_, Some(_)) => return refuse("is not in IMPORT mode, so a schema cannot have an id"),
@@ -118,6 +121,7 @@ impl Decision<'_> {
         let schema = self.identify(subject, &candidate, &parsed, contract)?;
         let added = StoredVersion { subject: subject.clone(), version, deleted: false, schema };
         self.add_version(&added)?;
+        self.check_memory(subject)?;
         Ok(added)
     }
 

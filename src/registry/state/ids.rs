@@ -37,8 +37,8 @@ const ORIGIN_MS: i64 = 1_767_225_600_000;
 /// A marker lists the contexts with the highest ids, and its floor covers the others.
 const MARKER_CONTEXTS: usize = 256;
 const SCHEMAS_PER_ID: usize = 16;
-const ID_BYTES: usize = 120;
-const CONTEXT_BYTES: usize = 1200;
+pub(super) const ID_BYTES: usize = 120;
+pub(super) const CONTEXT_BYTES: usize = 1200;
 
 #[derive(Default)]
 pub(crate) struct Ids {
@@ -86,6 +86,17 @@ struct Entry {
 impl Ids {
     pub(super) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The bytes of the contexts, ids and schemas that both have. It visits all of `added`.
+    pub(super) fn shared_bytes(&self, added: &Self) -> usize {
+        let schemas = added.by_guid.keys().filter_map(|key| self.by_guid.get(key)).map(|schema| schema.bytes());
+        let contexts = added.contexts.iter().filter_map(|(name, context)| {
+            let known = self.contexts.get(name)?;
+            let ids = context.entries.keys().filter(|id| known.entries.contains_key(*id)).count();
+            Some(CONTEXT_BYTES + name.len() + ids * ID_BYTES)
+        });
+        schemas.chain(contexts).sum()
     }
 
     pub(super) fn schema_count(&self) -> usize {
@@ -199,7 +210,7 @@ impl Ids {
         });
         known.entries.entry(id).or_insert_with(|| {
             self.bytes += ID_BYTES;
-            Entry { pin: Pin { digest, targets: Box::default() }, schemas: Vec::new() }
+            Entry { pin: Pin { digest, targets: Box::default(), topic: None }, schemas: Vec::new() }
         })
     }
 

@@ -14,22 +14,25 @@
 //! 4. **An id never changes its schema** ([`ids`]).
 
 mod contract;
+mod holdings;
 mod ids;
 mod queries;
 mod settings;
 mod stored;
 
 pub(crate) use contract::{CONTRACT_BYTES, Contract, VERSION_PROPERTY};
+pub(crate) use holdings::TopicKey;
 pub(crate) use settings::{Level, config_bytes, inherit};
 pub use stored::{Deleted, StoredSchema, StoredVersion};
 pub(crate) use stored::{Digest, digest};
 
 use crate::change::{Mode, Record};
 use crate::error::quoted;
-use crate::records::{Key, KeyFields, Update};
+use crate::records::{Key, KeyFields, Pin, Update};
 use crate::subject::Subject;
 use bytes::Bytes;
-use ids::Ids;
+use holdings::Holdings;
+use ids::{ID_BYTES, Ids};
 use rookery_api::{RegistryStatus, SchemaConfig};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,6 +52,7 @@ pub struct State {
     /// The bytes of each subject. A shared schema counts for each of its versions.
     subjects: BTreeMap<Subject, usize>,
     by_size: BTreeSet<(usize, Subject)>,
+    pub(crate) holdings: Holdings,
     pub(crate) ids: Ids,
     configs: BTreeMap<Subject, Box<SchemaConfig>>,
     modes: BTreeMap<Subject, Mode>,
@@ -110,7 +114,7 @@ impl State {
             versions: self.versions.len(),
             schemas: self.ids.schema_count(),
             bytes: self.bytes(),
-            largest_subject: self.largest_subject().map(|(_, subject)| subject.to_string()),
+            largest_subject: self.by_size.last().map(|(_, subject)| subject.to_string()),
             skipped_records: self.skipped.count,
             last_skipped: self.skipped.last.clone(),
             id_conflicts: self.ids.conflicts.count,
@@ -119,9 +123,13 @@ impl State {
         }
     }
 
-    /// With its bytes.
-    pub(crate) fn largest_subject(&self) -> Option<&(usize, Subject)> {
-        self.by_size.last()
+    /// The bytes that applying the records of `added` would add. Its versions must be new.
+    pub(crate) fn growth(&self, added: &Self) -> usize {
+        let entries: BTreeSet<_> = added.subjects.keys().chain(added.modes.keys()).collect();
+        let known: usize = entries.into_iter().filter(|subject| self.has_entry(subject)).map(entry_bytes).sum();
+        let previous = added.configs.keys().filter_map(|scope| self.configs.get_key_value(scope));
+        let replaced: usize = previous.map(|(scope, config)| entry_bytes(scope) + config_bytes(config)).sum();
+        added.bytes().saturating_sub(known + replaced + self.ids.shared_bytes(&added.ids))
     }
 
     pub(crate) fn tombstones(&self, key: Key) -> Vec<Record> {
@@ -168,7 +176,15 @@ impl State {
             Update::Context(scope) => self.declare(scope, true),
             Update::Remove(Key::Context(scope)) => self.declare(scope, false),
             Update::Marker(marker) => self.ids.marker = Some(marker),
-            Update::Pin(scope, id, pin) => self.ids.set_pin(scope.context(), id, pin),
+            Update::Pin(scope, id, pin) => {
+                let previous = self.ids.pin(scope.context(), id).map(|previous| (previous, false));
+                for (Pin { topic, targets, .. }, is_added) in previous.into_iter().chain([(&pin, true)]) {
+                    if let Some(topic) = *topic {
+                        self.holdings.account_in(scope.context(), topic, ID_BYTES + size_of_val(&**targets), is_added);
+                    }
+                }
+                self.ids.set_pin(scope.context(), id, pin);
+            }
             Update::DeleteSubject(subject, last) => {
                 let live = self.keys_in(&subject, false).take_while(|key| key.0 == subject && key.1 <= last);
                 let live: Vec<VersionKey> = live.cloned().collect();
@@ -223,7 +239,21 @@ impl State {
             self.subjects.insert(subject.clone(), after);
             self.by_size.insert((after, subject.clone()));
         }
-        self.account(version.bytes() + if before.min(after) == 0 { entry_bytes(subject) } else { 0 }, is_present);
+        self.account(version.bytes(), is_present);
+        self.holdings.account(subject, bytes + ID_BYTES, is_present);
+        if before.min(after) == 0 && !self.modes.contains_key(subject) {
+            self.account_for(subject, entry_bytes(subject), is_present);
+        }
+    }
+
+    /// A subject's versions and its mode share one entry, so freezing it is never growth.
+    fn has_entry(&self, subject: &Subject) -> bool {
+        self.subjects.contains_key(subject) || self.modes.contains_key(subject)
+    }
+
+    fn account_for(&mut self, subject: &Subject, bytes: usize, is_added: bool) {
+        self.account(bytes, is_added);
+        self.holdings.account(subject, bytes, is_added);
     }
 
     fn account(&mut self, bytes: usize, is_added: bool) {

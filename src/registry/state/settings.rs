@@ -78,21 +78,21 @@ pub(crate) fn config_bytes(config: &SchemaConfig) -> usize {
 impl State {
     pub(super) fn set_config(&mut self, scope: Subject, config: Option<Box<SchemaConfig>>) {
         if let Some(previous) = self.configs.remove(&scope) {
-            self.bytes -= entry_bytes(&scope) + config_bytes(&previous);
+            self.account_for(&scope, entry_bytes(&scope) + config_bytes(&previous), false);
         }
         if let Some(config) = config {
-            self.bytes += entry_bytes(&scope) + config_bytes(&config);
+            self.account_for(&scope, entry_bytes(&scope) + config_bytes(&config), true);
             self.configs.insert(scope, config);
         }
     }
 
     pub(super) fn set_mode(&mut self, scope: Subject, mode: Option<Mode>) {
-        if self.modes.remove(&scope).is_some() {
-            self.bytes -= entry_bytes(&scope);
-        }
-        if let Some(mode) = mode {
-            self.bytes += entry_bytes(&scope);
-            self.modes.insert(scope, mode);
+        let scope = self.subjects.get_key_value(&scope).map_or(&scope, |(known, _)| known).clone();
+        let had_entry = self.has_entry(&scope);
+        self.modes.remove(&scope);
+        self.modes.extend(mode.map(|mode| (scope.clone(), mode)));
+        if had_entry != self.has_entry(&scope) {
+            self.account_for(&scope, entry_bytes(&scope), !had_entry);
         }
     }
 

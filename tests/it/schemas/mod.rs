@@ -5,6 +5,7 @@ mod api;
 mod commands;
 mod durability;
 mod fairness;
+mod memory;
 mod records;
 mod validation;
 mod wildcards;

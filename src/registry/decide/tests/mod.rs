@@ -3,6 +3,7 @@
 mod behaviour;
 mod deadline;
 mod foreign;
+mod memory;
 mod model;
 
 use crate::{Catalog, Change, Code, Conditions, Deleted, Mode, Outcome, Record, Subject, Version};
@@ -74,6 +75,7 @@ impl Fixture {
             registered_at: 0,
             now_ms: START_MS,
             bytes_max: usize::MAX,
+            has_topic: true,
         };
         Self { catalog: replay(&[]), log: Vec::new(), conditions }
     }

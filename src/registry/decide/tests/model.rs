@@ -24,7 +24,8 @@ fn observe(catalog: &Catalog, conditions: &Conditions) -> Value {
     let versions: Vec<Value> = versions.iter().map(describe).collect();
     let scopes = SCOPES.map(Subject::parse).map(|scope| {
         let next_id = state.ids.next(scope.context(), conditions);
-        json!([state.config(&scope, false), state.mode(&scope, false), state.summary(&scope), next_id])
+        let held = state.holdings.of_topic(&scope);
+        json!([state.config(&scope, false), state.mode(&scope, false), state.summary(&scope), next_id, held])
     });
     json!([versions, scopes, state.contexts(), state.status()])
 }
