@@ -541,6 +541,13 @@ export interface paths {
       responses: { 204: { content?: never } };
     };
   };
+  "/admin/v1/schemas/settings": {
+    get: {
+      parameters: { path?: never; query?: { after?: string } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Array<Schemas["ScopeSettings"]> } } };
+    };
+  };
   "/admin/v1/schemas/skip-ids": {
     post: {
       parameters: { path?: never; query?: never };
@@ -1069,7 +1076,7 @@ export interface paths {
     post: {
       parameters: {
         path: { subject: string };
-        query?: { normalize?: boolean; format?: string; referenceFormat?: string };
+        query?: { normalize?: boolean; format?: string; referenceFormat?: string; expectedSubject?: string };
       };
       requestBody: { content: { "application/json": Schemas["SchemaBody"] } };
       responses: { 200: { content: { "application/json": Schemas["SchemaBody"] } } };
@@ -2169,7 +2176,7 @@ interface Schemas {
   };
   HostedReplicaPage: { replicas: Array<Schemas["HostedReplica"]>; total: number };
   HostedReplicaRole: "offline" | "out_of_sync" | "copying" | "leader" | "follower";
-  ImportSchemas: { schemas: Array<Schemas["SchemaBody"]> };
+  ImportSchemas: { schemas: Array<Schemas["SchemaBody"]>; settings?: Array<Schemas["ScopeSettings"]> };
   ImportedSchemas: { imported: number; unchanged: number };
   JsonOperator: "EQUALS" | "NOT_EQUALS" | "CONTAINS" | "GREATER" | "GREATER_OR_EQUAL" | "LESS" | "LESS_OR_EQUAL";
   KeptTopic: { reason: string; topic_name: string };
@@ -3025,6 +3032,7 @@ interface Schemas {
   SchemaDiffLine: { change: string; text: string };
   SchemaMode: { mode?: string };
   SchemaReference: { name: string; subject: string; version: number };
+  ScopeSettings: { config?: Schemas["SchemaConfig"] | null; mode?: string | null; scope: string };
   SearchedPartition: { end_offset: Int64; partition_id: number; remaining_offsets: Int64; start_offset: Int64 };
   SecurityStatus: {
     nodes: Record<string, Schemas["NodeSecurity"]>;

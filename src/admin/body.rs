@@ -13,7 +13,7 @@ use crate::registry::dialect::is_registry_path;
 use crate::{Api, Caller, Problem};
 use axum::RequestExt;
 use axum::body::{Body, BodyDataStream};
-use axum::extract::{FromRequest, Request, State};
+use axum::extract::{DefaultBodyLimit, FromRequest, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
@@ -28,6 +28,8 @@ use tokio::time::timeout;
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// A schema of 1 MiB grows when it is quoted in JSON.
 const SCHEMA_BODY_BYTES_MAX: usize = 2 << 20;
+/// Above the registry's limit for a stored version, which can be larger than its registration.
+const IMPORT_BODY_BYTES_MAX: usize = 3 << 20;
 /// About 6,000 objects, or 65,000 other values.
 const TREE_BYTES_MAX: usize = 4 << 20;
 /// Clients that have not logged in must not use up the memory for requests.
@@ -55,7 +57,10 @@ pub async fn read_ahead(
         }
         memory.grow_to(bytes.len() * BODY_COST + tree)?;
     }
-    Ok(next.run(Request::from_parts(head, Body::from(bytes))).await)
+    let mut request = Request::from_parts(head, Body::from(bytes));
+    // The extractors would apply a second limit, which is below that of an import.
+    DefaultBodyLimit::disable().apply(&mut request);
+    Ok(next.run(request).await)
 }
 
 fn is_produce(caller: &Caller) -> bool {
@@ -65,7 +70,7 @@ fn is_produce(caller: &Caller) -> bool {
 
 fn has_schema(caller: &Caller) -> bool {
     let route = caller.route().strip_prefix("POST ").unwrap_or_default();
-    is_registry_path(route) || route == "/admin/v1/schemas/import"
+    is_registry_path(route)
 }
 
 /// A decompressed body without its byte-order mark. Produce routes take it as an extractor.
@@ -90,6 +95,7 @@ impl WholeBody {
         let bytes_max = match caller.identity().is_admitted {
             false => PUBLIC_BODY_BYTES_MAX,
             true if is_produce(caller) => api.memory.produce_bytes_max(),
+            true if caller.route() == "POST /admin/v1/schemas/import" => IMPORT_BODY_BYTES_MAX,
             true if has_schema(caller) => SCHEMA_BODY_BYTES_MAX,
             true => BODY_BYTES_MAX,
         };
@@ -140,7 +146,7 @@ impl WholeBody {
 }
 
 pub fn too_large(subject: &str, bytes_max: usize) -> Problem {
-    let hint = if bytes_max > SCHEMA_BODY_BYTES_MAX { ", the limit for this node's memory.budget" } else { "" };
+    let hint = if bytes_max > IMPORT_BODY_BYTES_MAX { ", the limit for this node's memory.budget" } else { "" };
     Problem::new(StatusCode::PAYLOAD_TOO_LARGE, format!("{subject} is larger than {bytes_max} bytes{hint}"))
 }
 

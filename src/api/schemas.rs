@@ -129,9 +129,23 @@ pub struct RegistryErrorBody {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ImportSchemas {
     pub schemas: Vec<SchemaBody>,
+    /// Stored after the versions. A config keeps the fields that it omits.
+    #[serde(default)]
+    pub settings: Vec<ScopeSettings>,
 }
 
-/// The result of an import, in versions.
+/// The settings of one scope, without those that it inherits.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct ScopeSettings {
+    /// A subject, `:.CONTEXT:`, or the empty string for the registry.
+    pub scope: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config: Option<SchemaConfig>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<String>,
+}
+
+/// The result of an import, in versions and scopes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ImportedSchemas {
     pub imported: usize,

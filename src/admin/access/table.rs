@@ -106,7 +106,7 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
             AsNode(&[Cluster(Alter)])
         }
         ("GET", "schemas") => DIAGNOSTIC,
-        ("GET", "schemas/subjects") => FILTERED,
+        ("GET", "schemas/subjects" | "schemas/settings") => FILTERED,
         ("GET", "schemas/subjects/{subject}/diff") => AsCaller(&[Subject(Describe)]),
         ("POST", "schemas/adopt" | "schemas/release" | "schemas/skip-ids" | "schemas/import") => {
             AsCaller(&[Cluster(Alter)])

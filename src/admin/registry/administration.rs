@@ -1,23 +1,28 @@
-//! `/admin/v1/schemas`: the registry's status and ownership, imports, and summaries of subjects.
+//! `/admin/v1/schemas`: the registry's status and ownership, imports, settings and summaries.
 
 use super::access::may_list;
 use super::call::{RegistryCall, respond};
-use crate::extract::{JsonBody, NoQuery};
+use crate::extract::{JsonBody, NoQuery, Query};
 use crate::pages::{Listing, SortKey, SummaryQuery};
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
-use rookery_api::{ImportSchemas, ImportedSchemas, RegistryStatus, SubjectList};
-use rookery_registry::{Change, Deleted, Subject};
+use rookery_api::{ImportSchemas, ImportedSchemas, RegistryStatus, ScopeSettings, SubjectList};
+use rookery_raft::record::AclOperation::Describe;
+use rookery_registry::{Change, Deleted, Outcome, Subject};
 use rookery_schema::Format;
+use rookery_security::acl::Action;
 use serde::Deserialize;
+use serde_json::json;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 /// The number of subjects that the audit entry of an import names.
 const AUDITED_SUBJECTS_MAX: usize = 20;
+/// A page of settings ends once it has this size.
+const SETTINGS_PAGE_BYTES: usize = 1 << 20;
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
@@ -26,6 +31,7 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(release_schemas))
         .routes(routes!(skip_schema_ids))
         .routes(routes!(import_schemas))
+        .routes(routes!(list_schema_settings))
         .routes(routes!(list_subject_summaries))
 }
 
@@ -60,7 +66,7 @@ async fn skip_schema_ids(caller: Caller, _: NoQuery) -> Result<StatusCode, Probl
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Store versions with their ids; repeating the request changes nothing
+/// Store versions with their ids, and settings; repeating the request changes nothing
 #[utoipa::path(
     post,
     path = "/admin/v1/schemas/import",
@@ -70,13 +76,60 @@ async fn skip_schema_ids(caller: Caller, _: NoQuery) -> Result<StatusCode, Probl
 async fn import_schemas(
     call: RegistryCall,
     _: NoQuery,
-    JsonBody(ImportSchemas { schemas }): JsonBody<ImportSchemas>,
+    JsonBody(ImportSchemas { schemas, settings }): JsonBody<ImportSchemas>,
 ) -> Result<Response, Problem> {
     let mut subjects: Vec<_> = schemas.iter().filter_map(|schema| schema.subject.as_deref()).collect();
+    subjects.extend(settings.iter().map(|settings| settings.scope.as_str()));
     subjects.dedup();
     subjects.truncate(AUDITED_SUBJECTS_MAX);
-    let detail = format!("versions={} first_subjects={subjects:?}", schemas.len());
-    call.change(&Subject::global(), &detail, Change::Import { schemas }).await.map(respond)
+    let detail = format!("versions={} first_subjects={subjects:?} settings={}", schemas.len(), settings.len());
+    let entries = schemas.len() + settings.len();
+    match call.change(&Subject::global(), &detail, Change::Import { schemas, settings }).await? {
+        Outcome::Imported(done) if done.imported + done.unchanged < entries => Err(Problem::new(
+            StatusCode::CONFLICT,
+            "the settings are not imported, because the leader of _schemas runs an older release: upgrade it",
+        )),
+        outcome => Ok(respond(outcome)),
+    }
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default, deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct SettingsPage {
+    /// The last scope of the previous page. The list ends with an empty page.
+    after: Option<String>,
+}
+
+/// List the stored configs and modes, also those of subjects without versions
+#[utoipa::path(
+    get,
+    path = "/admin/v1/schemas/settings",
+    params(SettingsPage),
+    responses((status = 200, body = Vec<ScopeSettings>))
+)]
+async fn list_schema_settings(call: RegistryCall, Query(page): Query<SettingsPage>) -> Result<Response, Problem> {
+    let catalog = call.current().await?;
+    call.compute(&catalog, move |call, catalog| {
+        let is_listed = |subject: &Subject| may_list(&call.caller, subject);
+        let is_context_listed = |scope: &Subject| {
+            scope.is_global()
+                || call.caller.may(Action::cluster(Describe))
+                || catalog.read().subjects(&scope.to_string(), Deleted::Include).any(is_listed)
+        };
+        let first = catalog.read().next_configured_scope(page.after.as_deref().map(Subject::parse).as_ref());
+        let mut bytes = 0;
+        let settings = std::iter::successors(first, |scope| catalog.read().next_configured_scope(Some(scope)))
+            .filter(|scope| if scope.is_context() { is_context_listed(scope) } else { is_listed(scope) })
+            .map(|scope| catalog.read().own_settings(&scope))
+            .take_while(|settings| {
+                let fits = bytes < SETTINGS_PAGE_BYTES;
+                bytes += json!(settings).to_string().len();
+                fits
+            });
+        call.list(settings)
+    })
+    .await
 }
 
 #[derive(Default, Deserialize, IntoParams)]

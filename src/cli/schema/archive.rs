@@ -1,13 +1,14 @@
 //! Reads a whole registry through the routes that every implementation has.
 //!
-//! No such route lists the configs of subjects without versions, so those are not found.
+//! No such route lists the settings of subjects without versions, or separates a scope's own from
+//! inherited ones. So a source that has Rookery's list of settings is read through that.
 
 use super::{if_present, qualify, qualify_beside, setting_path, status_of, version_path, versions_path};
 use crate::http::segment;
 use crate::output::{progress, say};
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
-use rookery_api::{SchemaBody, SchemaMode};
+use rookery_api::{SchemaBody, SchemaMode, ScopeSettings};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -18,6 +19,8 @@ const PARALLEL_REQUESTS: usize = 4;
 /// The pauses before the retries of one request.
 const RETRY_PAUSES_MS: [u64; 4] = [100, 500, 2000, 5000];
 const LIST_ITEMS_MAX: usize = 10_000_000;
+/// Fits into the smallest node's response, with names of any length.
+const SUBJECTS_PER_PAGE: usize = 2000;
 
 /// The file that `export` writes. Settings are by scope: a subject, `:.CONTEXT:`, or `""` for all.
 #[derive(Default, Deserialize, Serialize)]
@@ -51,23 +54,64 @@ pub struct RegistryReader<'a>(pub &'a (dyn Fn(&str) -> Result<Value> + Sync));
 impl RegistryReader<'_> {
     /// The versions are sorted by subject and number.
     pub fn read(&self) -> Result<Archive> {
-        let mut subjects = self.list::<String>("/subjects?deleted=true")?;
-        let contexts = if_present(self.list::<String>("/contexts"))?.unwrap_or_default();
         let archive = Mutex::new(Archive::default());
         self.read_settings("", &archive)?;
-        for scope in contexts.iter().map(|context| qualify(context, "")).filter(|scope| !scope.is_empty()) {
-            subjects.extend(self.list::<String>(&format!("/subjects?deleted=true&subjectPrefix={}", segment(&scope)))?);
-            self.read_settings(&scope, &archive)?;
-        }
+        let lists_settings = self.read_listed_settings(&mut archive.lock())?;
+        let mut subjects = match lists_settings {
+            true => self.list::<String>(&format!("/subjects?deleted=true&limit={SUBJECTS_PER_PAGE}"))?,
+            false => self.read_contexts(&archive)?,
+        };
         in_parallel(&subjects, &|subject| {
-            self.read_settings(subject, &archive)?;
+            if !lists_settings {
+                self.read_settings(subject, &archive)?;
+            }
             self.read_versions(subject, &archive)
         })?;
         self.read_referenced(&mut subjects, &archive)?;
         let mut archive = archive.into_inner();
         archive.schemas.sort_by(|a, b| (&a.subject, a.version).cmp(&(&b.subject, b.version)));
-        drop_inherited(&mut archive.modes, &subjects);
+        if !lists_settings {
+            drop_inherited(&mut archive.modes, &subjects);
+        }
         Ok(archive)
+    }
+
+    /// Returns `false` if the source lacks the route.
+    fn read_listed_settings(&self, archive: &mut Archive) -> Result<bool> {
+        const PATH: &str = "/admin/v1/schemas/settings";
+        let mut page = match self.get::<Vec<ScopeSettings>>(PATH) {
+            // Other registries and their gateways refuse an unknown path in many ways.
+            Err(error) if !is_transient(&error) && !error.is::<ureq::Error>() => {
+                say(format_args!(
+                    "warning: the source does not list the settings of subjects without versions; they are not copied"
+                ));
+                return Ok(false);
+            }
+            page => page?,
+        };
+        let mut seen = BTreeSet::new();
+        while let Some(last) = page.last().map(|last| segment(&last.scope)) {
+            for ScopeSettings { scope, config, mode } in page {
+                ensure!(seen.insert(scope.clone()) && seen.len() <= LIST_ITEMS_MAX, "{PATH} does not end");
+                if let Value::Object(fields) = serde_json::to_value(config)? {
+                    archive.configs.insert(scope.clone(), fields);
+                }
+                archive.modes.extend(mode.map(|mode| (scope, mode)));
+            }
+            page = self.get(&format!("{PATH}?after={last}"))?;
+        }
+        Ok(true)
+    }
+
+    /// Reads the settings of the contexts, and returns the subjects of all.
+    fn read_contexts(&self, archive: &Mutex<Archive>) -> Result<BTreeSet<String>> {
+        let mut subjects = self.list::<String>("/subjects?deleted=true")?;
+        let contexts = if_present(self.list::<String>("/contexts"))?.unwrap_or_default();
+        for scope in contexts.iter().map(|context| qualify(context, "")).filter(|scope| !scope.is_empty()) {
+            subjects.extend(self.list::<String>(&format!("/subjects?deleted=true&subjectPrefix={}", segment(&scope)))?);
+            self.read_settings(&scope, archive)?;
+        }
+        Ok(subjects)
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
@@ -123,11 +167,37 @@ impl RegistryReader<'_> {
         Ok(())
     }
 
+    /// An alias hides a subject's own versions from all routes but `/schemas`.
+    fn read_hidden_versions(&self, subject: &str, archive: &Mutex<Archive>) -> Result<()> {
+        let list = |deleted: bool| -> Result<BTreeMap<Option<i32>, SchemaBody>> {
+            // The subject sorts before the others with its prefix. A page must fit at any size.
+            let path = format!("/schemas?subjectPrefix={}&deleted={deleted}&limit=1", segment(subject));
+            let mut versions = BTreeMap::new();
+            loop {
+                let offset = versions.len();
+                ensure!(offset <= LIST_ITEMS_MAX, "{path} has over {LIST_ITEMS_MAX} items");
+                let page = if_present(self.get::<Vec<SchemaBody>>(&format!("{path}&offset={offset}")))?;
+                let own = page.into_iter().flatten().filter(|body| body.subject.as_deref() == Some(subject));
+                versions.extend(own.map(|body| (body.version, body)));
+                if versions.len() == offset {
+                    return Ok(versions);
+                }
+            }
+        };
+        let all = list(true)?;
+        let live = list(false)?;
+        if all.is_empty() {
+            say(format_args!("warning: the alias of subject {subject} hides its own versions; they are not copied"));
+        }
+        let bodies = all.into_values().map(|body| SchemaBody { deleted: !live.contains_key(&body.version), ..body });
+        archive.lock().schemas.extend(bodies);
+        Ok(())
+    }
+
     fn read_versions(&self, subject: &str, archive: &Mutex<Archive>) -> Result<()> {
         let alias = archive.lock().configs.get(subject).and_then(|config| config.get("alias").cloned());
         if alias.is_some_and(|alias| alias != "") {
-            say(format_args!("warning: the alias of subject {subject} hides its own versions; they are not copied"));
-            return Ok(());
+            return self.read_hidden_versions(subject, archive);
         }
         let path = versions_path(subject);
         // In this order, a version that is registered meanwhile does not count as deleted.

@@ -4,9 +4,11 @@
 //! order and only where they differ, so it can be repeated.
 
 use super::archive::{Archive, RegistryReader, with_retries};
-use super::import_versions::write_versions;
+use super::import_versions::{post_import, write_versions};
 use super::source::{SourceFlags, SourceRegistry};
-use super::{LATEST, if_present, parse_json, qualify, qualify_beside, read_text, setting_path, split_context};
+use super::{
+    LATEST, if_present, parse_json, qualify, qualify_beside, read_text, setting_path, split_context, status_of,
+};
 use crate::exit::WrongUsage;
 use crate::http::HttpAddress;
 use crate::output::{OutputArgument, Results, counted, say};
@@ -19,7 +21,8 @@ use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
-const FILE_BYTES_MAX: u64 = 1 << 30;
+/// For input that has no length, such as a pipe. An export can be larger than its registry.
+const STREAM_BYTES_MAX: u64 = 1 << 30;
 
 /// Copy another registry or an exported file, with the same ids and versions
 #[derive(Args)]
@@ -64,7 +67,11 @@ pub fn import(arguments: &ImportArguments, http: &HttpAddress, output: OutputArg
     );
     let mut settings = 0;
     for (scope, config) in archive.configs {
+        let alias = config.get("alias").and_then(Value::as_str).filter(|alias| !alias.is_empty()).map(str::to_owned);
         settings += usize::from(write_setting(http, "config", &scope, config)?);
+        if let Some(alias) = alias {
+            say(format_args!("subject {scope} is an alias of {alias}, as in the source"));
+        }
     }
     for (scope, mode) in archive.modes {
         let is_writable = mode == "READWRITE";
@@ -96,7 +103,8 @@ fn load(ImportArguments { source, flags }: &ImportArguments) -> Result<Archive> 
         let registry = SourceRegistry::new(source, flags)?;
         return RegistryReader(&|path| registry.get(path)).read().with_context(|| format!("cannot read {source}"));
     }
-    let archive = parse_json::<Archive>(&read_text(path, FILE_BYTES_MAX)?);
+    let bytes_max = path.metadata().map_or(0, |file| file.len()).max(STREAM_BYTES_MAX);
+    let archive = parse_json::<Archive>(&read_text(path, bytes_max)?);
     Ok(archive.map_err(|error| WrongUsage(format!("{source} is not from `rookery schema export`: {error}")))?)
 }
 
@@ -148,6 +156,15 @@ fn write_setting(http: &HttpAddress, setting: &str, scope: &str, mut fields: Map
         fields.insert("compatibility".to_owned(), level);
     }
     let update = Value::Object(fields);
-    with_retries(&|| http.put(&path, &update)).with_context(failed)?;
-    Ok(true)
+    let Err(error) = with_retries(&|| http.put(&path, &update)) else { return Ok(true) };
+    // Only an import may use the reserved memory, or carry a config that took several requests to
+    // build. Version 0.3.0 ignores its settings, and counts none.
+    if matches!(status_of(&error), Some(413 | 422)) {
+        let value = if setting == "mode" { &update["mode"] } else { &update };
+        let request = json!({ "schemas": [], "settings": [{ "scope": scope, setting: value }] });
+        if post_import(http, &request).with_context(failed)? != ImportedSchemas::default() {
+            return Ok(true);
+        }
+    }
+    Err(error.context(failed()))
 }

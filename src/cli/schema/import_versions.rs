@@ -17,6 +17,8 @@ use std::collections::BTreeMap;
 
 /// Well below the node's limit for a request. A larger version is sent alone.
 const BATCH_BYTES: usize = 256 << 10;
+/// What references add to a version's part of a batch. The node parses them again for each version.
+const REFERENCES_BYTES: usize = BATCH_BYTES / 16;
 
 /// A qualified subject, and a version number of the source.
 type VersionKey = (String, i32);
@@ -25,6 +27,13 @@ type Refused = BTreeMap<VersionKey, String>;
 
 fn key(body: &SchemaBody) -> VersionKey {
     (qualify("", body.subject.as_deref().unwrap_or_default()), body.version.unwrap_or_default())
+}
+
+pub fn post_import(http: &HttpAddress, request: &Value) -> Result<ImportedSchemas> {
+    // The HTTP client would indent it, which multiplies the size of nested metadata.
+    let compact = serde_json::value::to_raw_value(request)?;
+    Ok(Typed::<ImportedSchemas>::parse(with_retries(&|| http.post("/admin/v1/schemas/import", &compact, CHANGE_MAX))?)?
+        .body)
 }
 
 /// In `versions`, each follows those that it references.
@@ -40,7 +49,7 @@ pub fn write_versions(http: &HttpAddress, mut versions: &[&SchemaBody]) -> Resul
     while !versions.is_empty() {
         let mut bytes = 0;
         let fitting = versions.iter().take_while(|body| {
-            bytes += json!(body).to_string().len();
+            bytes += json!(body).to_string().len() + if body.references.is_empty() { 0 } else { REFERENCES_BYTES };
             bytes <= BATCH_BYTES
         });
         let (batch, rest) = versions.split_at(fitting.count().max(1));
@@ -83,12 +92,10 @@ impl VersionWriter<'_> {
 
     /// Returns the reason if the node refuses the versions.
     fn send(&mut self, bodies: &[SchemaBody]) -> Result<Option<String>> {
-        let request = json!({ "schemas": bodies });
-        let response = match with_retries(&|| self.http.post("/admin/v1/schemas/import", &request, CHANGE_MAX)) {
+        let done = match post_import(self.http, &json!({ "schemas": bodies })) {
             Err(error) if matches!(status_of(&error), Some(409 | 413 | 422)) => return Ok(Some(format!("{error:#}"))),
             response => response?,
         };
-        let done = Typed::<ImportedSchemas>::parse(response)?;
         self.total.imported += done.imported;
         self.total.unchanged += done.unchanged;
         Ok(None)
@@ -99,7 +106,9 @@ impl VersionWriter<'_> {
     fn renumber(&mut self, body: &SchemaBody, reason: String) -> Result<Option<String>> {
         let (subject, taken) = key(body);
         let stored = |number: i32| self.get::<SchemaBody>(&version_path(&subject, &number.to_string()));
-        let Some(holder) = stored(taken)?.filter(|holder| holder.id != body.id) else { return Ok(Some(reason)) };
+        // With an alias here, the response is a version of another subject.
+        let holder = stored(taken)?.filter(|holder| holder.id != body.id && key(holder).0 == subject);
+        let Some(holder) = holder else { return Ok(Some(reason)) };
         let numbers = self.get::<Vec<i32>>(&format!("{}?deleted=true", versions_path(&subject)))?.unwrap_or_default();
         let mut earlier = None;
         for number in numbers.iter().rev() {

@@ -138,14 +138,14 @@ fn qualify(context: &str, subject: &str) -> String {
     let (own, name) = split_context(subject);
     let bare = context.trim_matches(':');
     match own.unwrap_or(bare.strip_prefix('.').unwrap_or(bare)) {
-        "" => name.to_owned(),
+        "" if !name.starts_with(":.") => name.to_owned(),
         context => format!(":.{context}:{name}"),
     }
 }
 
 /// Spells the subject of a reference, which is relative to the context of `referrer`.
 fn qualify_beside(referrer: &str, subject: &str) -> String {
-    qualify(split_context(referrer).0.unwrap_or_default(), subject)
+    qualify(&format!(".{}", split_context(referrer).0.unwrap_or_default()), subject)
 }
 
 /// The subject of a response, if an alias has led from `named` to another one.

@@ -3,12 +3,13 @@
 use super::Decision;
 use super::lookup::prepare;
 use crate::catalog::Dependencies;
+use crate::change::Mode;
 use crate::error::{Code, Result};
 use crate::state::{Deleted, StoredSchema, StoredVersion};
 use crate::subject::Subject;
-use rookery_api::{ImportedSchemas, SchemaBody};
+use rookery_api::{ImportedSchemas, SchemaBody, ScopeSettings};
 use rookery_schema::{Format, SchemaError, Strictness};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -22,8 +23,8 @@ pub(super) enum Origin {
 }
 
 impl Decision<'_> {
-    /// Imports all versions or none.
-    pub(super) fn import_all(&mut self, bodies: &[SchemaBody]) -> Result<ImportedSchemas> {
+    /// Imports everything or nothing.
+    pub(super) fn import_all(&mut self, bodies: &[SchemaBody], settings: &[ScopeSettings]) -> Result<ImportedSchemas> {
         let mut imported = 0;
         let mut flags = BTreeMap::new();
         for (index, body) in bodies.iter().enumerate() {
@@ -44,8 +45,26 @@ impl Decision<'_> {
             })?;
             imported += usize::from(self.records.len() > before);
         }
+        let mut scopes = BTreeSet::new();
+        for ScopeSettings { scope, config, mode } in settings {
+            let scope = Subject::parse(scope);
+            if !scopes.insert(scope.clone()) {
+                return Err(Code::InvalidSubject.error(format!("The import repeats the scope {}", scope.quoted())));
+            }
+            let before = self.records.len();
+            // A repeated import must pass, also if it has made the scope read-only.
+            if let Some(config) =
+                config.as_ref().filter(|config| self.catalog.read().own_config(&scope) != Some(*config))
+            {
+                self.set_config(&scope, config)?;
+            }
+            if let Some(mode) = mode {
+                self.set_mode(&scope, Mode::parse(mode)?, true)?;
+            }
+            imported += usize::from(self.records.len() > before);
+        }
         self.check_limit()?;
-        Ok(ImportedSchemas { imported, unchanged: bodies.len() - imported })
+        Ok(ImportedSchemas { imported, unchanged: bodies.len() + settings.len() - imported })
     }
 
     /// `body` has an id. An existing version only takes over its `deleted` flag.
@@ -74,6 +93,9 @@ impl Decision<'_> {
             Some(old) if old.deleted == deleted => {}
             Some(old) => {
                 self.check_writable(subject)?;
+                if !deleted {
+                    self.check_importable(&imported, origin)?;
+                }
                 self.set_deleted(&old, deleted);
             }
             None => {
@@ -105,7 +127,7 @@ impl Decision<'_> {
         Ok(Arc::new(schema))
     }
 
-    fn check_importable(&self, version: &StoredVersion, origin: Origin) -> Result<()> {
+    pub(super) fn check_importable(&self, version: &StoredVersion, origin: Origin) -> Result<()> {
         let schema = &version.schema;
         schema.contract().check()?;
         let dependencies = Dependencies::collect(self.catalog, schema, |target| {

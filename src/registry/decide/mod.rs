@@ -30,7 +30,8 @@ use crate::state::{Deleted, State, StoredSchema, StoredVersion};
 use crate::subject::Subject;
 use tokio::time::Instant;
 
-/// The limit for the value of a new record. JSON escapes make it larger than its schema.
+/// The limit for the value of a new record. JSON escapes make it larger than its schema. The body
+/// of an import may be larger still, so every version fits into one.
 const RECORD_BYTES: usize = 5 << 19;
 
 fn check_deadline(deadline: Instant) -> Result<()> {
@@ -60,7 +61,7 @@ impl Catalog {
             Change::Register { subject, schema, normalize } => {
                 Outcome::Registered(Box::new(decision.register(subject, schema, *normalize)?.body()))
             }
-            Change::Import { schemas } => Outcome::Imported(decision.import_all(schemas)?),
+            Change::Import { schemas, settings } => Outcome::Imported(decision.import_all(schemas, settings)?),
             Change::DeleteVersion { subject, version, permanent } => {
                 Outcome::DeletedVersion(decision.delete_version(subject, *version, *permanent)?)
             }

@@ -19,7 +19,7 @@ use crate::error::{Code, Result};
 use crate::state::{Contract, Deleted, StoredSchema, StoredVersion, VERSION_PROPERTY, digest};
 use crate::subject::Subject;
 use rookery_api::SchemaBody;
-use rookery_schema::{Schema, Strictness};
+use rookery_schema::{Format, Schema, Strictness};
 use std::sync::Arc;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -120,6 +120,11 @@ impl Decision<'_> {
         contract.check()?;
         let schema = self.identify(subject, &candidate, &parsed, contract)?;
         let added = StoredVersion { subject: subject.clone(), version, deleted: false, schema };
+        // The stored text can be longer than the given one, and its references in another order. An
+        // import takes the other formats even if they do not parse with their references.
+        if added.schema.format == Format::Avro && !added.schema.references.is_empty() {
+            self.check_importable(&added, Origin::Registry)?;
+        }
         self.add_version(&added)?;
         self.check_memory(subject)?;
         Ok(added)

@@ -33,8 +33,9 @@ use crate::subject::Subject;
 use bytes::Bytes;
 use holdings::Holdings;
 use ids::{ID_BYTES, Ids};
-use rookery_api::{RegistryStatus, SchemaConfig};
+use rookery_api::{RegistryStatus, SchemaConfig, ScopeSettings};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 /// The estimated heap of a map entry with a subject, without the name.
 const ENTRY_BYTES: usize = 200;
@@ -130,6 +131,23 @@ impl State {
         let previous = added.configs.keys().filter_map(|scope| self.configs.get_key_value(scope));
         let replaced: usize = previous.map(|(scope, config)| entry_bytes(scope) + config_bytes(config)).sum();
         added.bytes().saturating_sub(known + replaced + self.ids.shared_bytes(&added.ids))
+    }
+
+    /// The first scope after `previous` that has a config or a mode of its own.
+    pub fn next_configured_scope(&self, previous: Option<&Subject>) -> Option<Subject> {
+        let rest = (previous.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let with_config = self.configs.range::<Subject, _>(rest).next().map(|(scope, _)| scope);
+        let with_mode = self.modes.range::<Subject, _>(rest).next().map(|(scope, _)| scope);
+        with_config.into_iter().chain(with_mode).min().cloned()
+    }
+
+    pub fn own_settings(&self, scope: &Subject) -> ScopeSettings {
+        ScopeSettings {
+            scope: scope.to_string(),
+            // Removing an alias can leave an empty config, which has no effect.
+            config: self.own_config(scope).filter(|config| **config != SchemaConfig::default()).cloned(),
+            mode: self.own_mode(scope).map(|mode| mode.name().to_owned()),
+        }
     }
 
     pub(crate) fn tombstones(&self, key: Key) -> Vec<Record> {

@@ -7,6 +7,7 @@ mod durability;
 mod fairness;
 mod memory;
 mod records;
+mod round_trip;
 mod validation;
 mod wildcards;
 

@@ -107,7 +107,7 @@ impl Fixture {
     }
 
     fn import(&mut self, schemas: &[SchemaBody]) -> Result<(), Code> {
-        self.change(Change::Import { schemas: schemas.to_vec() }).map(drop)
+        self.change(Change::Import { schemas: schemas.to_vec(), settings: Vec::new() }).map(drop)
     }
 
     fn delete(&mut self, subject: &str, permanent: bool) -> Result<(), Code> {

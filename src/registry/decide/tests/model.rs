@@ -39,7 +39,7 @@ fn random_change(rng: &mut StdRng) -> Change {
     let body = if rng.random_bool(0.2) { referencing("a", number) } else { avro(rng.random_range(0..12)) };
     match rng.random_range(0..22_u32) {
         0..8 => registration(name, body),
-        8..10 => Change::Import { schemas: vec![entry(name, number, rng.random_range(1..20), body)] },
+        8..10 => Change::Import { schemas: vec![entry(name, number, rng.random_range(1..20), body)], settings: vec![] },
         10..13 => Change::DeleteVersion { subject, version: Version::Number(number), permanent },
         13..17 => Change::DeleteSubject { subject, permanent },
         17 => Change::SetConfig { scope, config: serde_json::from_value(json!({ "compatibility": "NONE" })).unwrap() },
@@ -88,7 +88,7 @@ fn run(seed: u64) {
             _ => {
                 let change = random_change(&mut rng);
                 // The registry cannot know the schema of a lost id, so it trusts an import of one.
-                if matches!(&change, Change::Import { schemas } if lost.contains(&schemas[0].id.unwrap())) {
+                if matches!(&change, Change::Import { schemas, .. } if lost.contains(&schemas[0].id.unwrap())) {
                     continue;
                 }
                 let Ok((mut records, _)) = registry.catalog.decide(&change, &conditions) else { continue };
@@ -114,6 +114,33 @@ fn run(seed: u64) {
 #[test]
 fn an_id_keeps_its_schema_and_every_replay_gives_the_same_state() {
     (0..100).for_each(run);
+}
+
+#[test]
+fn a_copy_fits_into_exactly_the_memory_that_it_takes() {
+    for seed in 0..50 {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut source = Fixture::new();
+        for _ in 0..100 {
+            let _ = source.change(random_change(&mut rng));
+        }
+        let export = |registry: &Fixture| {
+            let mut bodies: Vec<_> = all_versions(&registry.catalog).iter().map(StoredVersion::body).collect();
+            bodies.sort_by_key(|body| body.references.len());
+            bodies
+        };
+        let mut unlimited = Fixture::new();
+        let mut copy = Fixture::new();
+        for batch in export(&source).chunks(2) {
+            unlimited.import(batch).unwrap_or_else(|code| panic!("seed {seed}: {code:?}"));
+            copy.conditions.bytes_max = unlimited.catalog.read().bytes() - 1;
+            assert_eq!(copy.import(batch), Err(Code::NotPermitted), "seed {seed}");
+            copy.conditions.bytes_max += 1;
+            assert_eq!(copy.import(batch), Ok(()), "seed {seed}");
+        }
+        assert!(copy.catalog.read().bytes() <= source.catalog.read().bytes(), "seed {seed}");
+        assert_eq!(export(&copy), export(&source), "seed {seed}");
+    }
 }
 
 #[test]
