@@ -10,6 +10,9 @@
 //! - **A writer that has restarted since the last marker writes another**, with [`RESTART_GAP`] and
 //!   the seconds. It cannot know whether all nodes started from snapshots. The gap is small, so
 //!   that a restore still skips the ids after many lost restarts.
+//! - **Two losses need the operator's `skip-ids`.** A snapshot from before the first marker equals
+//!   a new cluster, whose first id is 1. And only the clock outlasts a lost marker: at more than
+//!   one id per second, it would use up the 31 bits within a cluster's lifetime.
 //! - **An import leaves a gap** of [`IMPORT_GAP`] ids, which its source may have hard-deleted or
 //!   may still assign.
 //! - **If another registry gave an id several schemas**, each version keeps its own. The id serves
