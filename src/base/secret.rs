@@ -49,11 +49,13 @@ impl PartialEq for Secret {
 
 impl Eq for Secret {}
 
-/// A setting's value for display. If it is an HTTP URL, its user, password and query are hidden.
-/// The URL need not be valid, because errors quote it too.
+/// A setting's value for display. If it is a URL or an address, its user, password and query are
+/// hidden. It need not be valid, because errors quote it too.
 pub fn without_url_credentials(name: &str, value: &str) -> String {
-    let (scheme, rest) = value.split_at(value.find("://").map_or(0, |at| at + "://".len()));
-    if !name.ends_with(".url") && !["http://", "https://"].contains(&scheme) {
+    let scheme_end = value.find("://").filter(|at| !value[..*at].contains([':', '@', '?']));
+    let (scheme, rest) = value.split_at(scheme_end.map_or(0, |at| at + "://".len()));
+    let is_address = [".url", ".endpoint", "mirror.sources"].iter().any(|end| name.ends_with(end));
+    if !is_address && !["http://", "https://"].contains(&scheme) {
         return value.to_owned();
     }
     let start = rest.rfind('@').unwrap_or(0);
@@ -76,8 +78,11 @@ mod tests {
             ("https://u:p@/w@host/keys?key=k", "https://[hidden]@host/keys?[hidden]"),
             ("https://u:p?w@host/keys", "https://[hidden]"),
             ("u:pw@host", "[hidden]@host"),
+            ("u:pw@a:1,SSL://b:1", "[hidden]@a:1,SSL://b:1"),
         ] {
-            assert_eq!(without_url_credentials("endpoint.url", url), shown);
+            for name in ["endpoint.url", "remote.storage.endpoint", "mirror.sources"] {
+                assert_eq!(without_url_credentials(name, url), shown);
+            }
         }
         assert_eq!(without_url_credentials("controller.quorum.voters", "1@host:9093"), "1@host:9093");
     }
