@@ -7,7 +7,9 @@
 //! 1. No route other than a GET runs without a row in `table`, even if the audit log is off.
 //! 2. A change is recorded under its caller, or refused. A dry run is not a change.
 //! 3. Of a JSON object, an entry shows only the fields that `table` lists.
+//! 4. An entry shows an address only if it is `HOST:PORT`.
 
+mod addresses;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -116,6 +118,8 @@ struct Subject {
 impl Subject {
     /// `None` for a dry run.
     fn of<'a>(names: &[&str], parameters: impl Iterator<Item = (&'a str, &'a str)>, body: &[u8]) -> Option<Self> {
+        let rewritten = addresses::without_credentials(names, body);
+        let body = rewritten.as_deref().unwrap_or(body);
         let mut values = select(names, body);
         if values.remove("dry_run").is_some_and(|value| value == "true") {
             return None;
