@@ -95,7 +95,7 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         | ("PUT", "log/level") => AsNode(&[Cluster(Alter)]),
         ("GET", "audit") | ("POST", "audit/verify") => AsNode(&[Cluster(Alter)]),
         ("GET", "mirrors" | "mirrors/{mirror}" | "why/mirrors/{mirror}") => DIAGNOSTIC,
-        // A difference can quote a key or a config, so Describe is not enough for a verification.
+        // A difference can quote a config or a quota, so Describe is not enough for a verification.
         ("GET" | "POST", "mirrors/{mirror}/verification")
         | ("POST", "mirrors" | "mirrors/{mirror}/pause" | "mirrors/{mirror}/resume" | "mirrors/{mirror}/resync")
         | ("POST", "mirrors/{mirror}/promote" | "mirrors/{mirror}/failover" | "mirrors/{mirror}/reverse")

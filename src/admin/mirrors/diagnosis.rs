@@ -3,6 +3,7 @@
 //! A mirror's problem is `at risk`, never `degraded`: an unreachable source must not hold up a
 //! rolling restart of this cluster.
 
+use super::disclosure;
 use crate::extract::Path;
 use crate::{Api, Caller, Problem};
 use axum::Json;
@@ -45,10 +46,10 @@ fn condition(text: String) -> Reason {
 
 /// `None` in a cluster without mirrors.
 pub async fn check(caller: &Caller) -> Option<HealthCheck> {
-    let Ok(mirrors) = timeout(STATUS_TIMEOUT, caller.mirrors().ok()?.list()).await else {
+    let Ok(mirrors) = timeout(STATUS_TIMEOUT, disclosure::list(caller)).await else {
         return Some(HealthCheck::new(CHECK_NAME, HealthStatus::AtRisk, "state unknown: a broker does not respond"));
     };
-    (!mirrors.is_empty()).then(|| assess(&mirrors))
+    mirrors.ok().filter(|mirrors| !mirrors.is_empty()).map(|mirrors| assess(&mirrors))
 }
 
 /// Includes a notice that schemas may be missing, which the lag does not show.
@@ -90,7 +91,7 @@ fn remedy(mirror: &str, topic: &MirrorTopicStatus) -> Option<String> {
 /// Explain why a mirror is behind, has stopped or waits
 #[utoipa::path(get, path = "/admin/v1/why/mirrors/{mirror}", responses((status = 200, body = Why)))]
 async fn why_mirror(caller: Caller, Path(name): Path<String>) -> Result<Json<Why>, Problem> {
-    let mirror = caller.mirrors()?.status(&name, false).await?;
+    let mirror = disclosure::status(&caller, &name, false).await?;
     let mut reasons = problems(&mirror);
     let omitted = reasons.len().saturating_sub(REASONS_MAX);
     reasons.truncate(REASONS_MAX);
@@ -124,7 +125,7 @@ impl TopicInMirror {
     pub async fn find(caller: &Caller, topic: &str) -> Option<Self> {
         let image = caller.image();
         let mirror = image.mirrors().topic(image.topics.by_name(topic)?.id)?.mirror.clone();
-        let status = timeout(STATUS_TIMEOUT, caller.mirrors().ok()?.status(&mirror, false)).await.ok()?.ok()?;
+        let status = timeout(STATUS_TIMEOUT, disclosure::status(caller, &mirror, false)).await.ok()?.ok()?;
         Some(Self { mirror, topic: status.topics.into_iter().find(|status| status.name == topic)? })
     }
 

@@ -5,9 +5,11 @@
 //! | this one | create, list, show, alter and delete |
 //! | `actions` | changes of the topics' states, and verification |
 //! | `diagnosis` | the health check and `why` |
+//! | `disclosure` | reads a status for its caller; no other file reads one |
 
 mod actions;
 pub(super) mod diagnosis;
+mod disclosure;
 
 use crate::extract::{JsonBody, NoQuery, Path, Query};
 use crate::{Api, Caller, Problem};
@@ -48,7 +50,7 @@ impl From<MirrorError> for Problem {
 /// List the mirrors with their topics and lag
 #[utoipa::path(get, path = "/admin/v1/mirrors", responses((status = 200, body = MirrorList)))]
 async fn list_mirrors(caller: Caller) -> Result<Json<MirrorList>, Problem> {
-    Ok(Json(MirrorList { mirrors: caller.mirrors()?.list().await }))
+    Ok(Json(MirrorList { mirrors: disclosure::list(&caller).await? }))
 }
 
 /// Create a mirror, or only list what it would and would not copy
@@ -86,7 +88,7 @@ async fn mirror_status(
     Path(name): Path<String>,
     Query(query): Query<MirrorQuery>,
 ) -> Result<Json<MirrorStatus>, Problem> {
-    Ok(Json(caller.mirrors()?.status(&name, query.partitions).await?))
+    Ok(Json(disclosure::status(&caller, &name, query.partitions).await?))
 }
 
 /// Replace all settings of a mirror
