@@ -19,6 +19,7 @@ pub(super) mod tiering;
 mod tolerance;
 mod transactions;
 
+use super::registry::disclosure::visible_status;
 use super::stalls::ClusterStalls;
 use super::transactions::blocking;
 use super::why::Scene;
@@ -97,7 +98,7 @@ async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
             .chain(balancer)
             .chain(mirrors)
             .chain(tiering)
-            .chain(caller.schemas().ok().and_then(|registry| schemas::check(&registry.status())))
+            .chain(caller.schemas().ok().and_then(|registry| schemas::check(&visible_status(&caller, registry))))
             .fold(health, ClusterHealth::with),
     )
 }

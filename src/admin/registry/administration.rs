@@ -40,7 +40,7 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
 async fn registry_status(caller: Caller) -> Result<Json<RegistryStatus>, Problem> {
     let registry = caller.schemas()?;
     let failure = registry.current().await.err().map(|error| error.message);
-    let mut status = registry.status();
+    let mut status = super::disclosure::visible_status(&caller, registry);
     status.error = status.error.or(failure);
     Ok(Json(status))
 }

@@ -6,6 +6,7 @@
 //! | `connections` | the registry's share of a listener's connections |
 //! | `access` | maps subjects to topic ACLs |
 //! | `call` | the steps that routes share: authorize, catch up, list, change and audit |
+//! | `disclosure` | the status that a caller may see |
 //! | `parameters` | query parameters |
 //! | `ids` | `/schemas` |
 //! | `subjects` | `/subjects` and `/compatibility` |
@@ -24,6 +25,7 @@ mod call;
 pub mod connections;
 pub mod dialect;
 mod diff;
+pub mod disclosure;
 mod ids;
 mod parameters;
 mod settings;
