@@ -42,6 +42,7 @@ use rookery_raft::image::TopicImage;
 use rookery_replica::{
     AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, Partition, ReplicaError, RequiredAcks,
 };
+use rookery_security::acl::Access;
 use rookery_storage::{AppendInfo, AppendOrigin, CheckedAppendError, LeaderRecords, StorageError};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -150,6 +151,7 @@ struct Shared<'a> {
     validator: RecordValidator<'a>,
     verifications: Verifications,
     caught_up: CaughtUp,
+    access: Option<&'a Access>,
     /// Only if the session awaits them.
     local_writes: Option<Vec<oneshot::Receiver<Result<(), StorageError>>>>,
 }
@@ -180,7 +182,8 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     let verifications = Verifications::of(handlers, &image, &request, version, by_id).await;
     let validator = RecordValidator::new(handlers.replicas.unpackers());
     let local_writes = context.session.awaits_local_writes.then(Vec::new);
-    let mut shared = Shared { version, validator, verifications, caught_up: None, local_writes };
+    let access = context.session.access.as_deref();
+    let mut shared = Shared { version, validator, verifications, caught_up: None, access, local_writes };
     let mut record_errors_left = RECORD_ERRORS_MAX;
     for topic in request.topic_data {
         let named = NamedTopic::new(by_id, &topic.name, topic.topic_id);
@@ -367,7 +370,17 @@ async fn validate_schemas(
     }
     let image = handlers.broker.image();
     let context = image.schema_context(&topic.name);
-    let check = BatchCheck { validator, topic, partition, context, rules, caught_up: &mut shared.caught_up };
+    let check = BatchCheck {
+        validator,
+        topic,
+        partition,
+        context,
+        rules,
+        caught_up: &mut shared.caught_up,
+        access: shared.access,
+        acls: &image.acls,
+        quoted: Vec::new(),
+    };
     check.run(&mut shared.validator, RecordRules::new(config), batch).await.map_err(|refusal| match refusal {
         SchemaRefusal::Batch(invalid) => invalid.into(),
         SchemaRefusal::Records(records) => {

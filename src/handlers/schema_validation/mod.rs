@@ -15,7 +15,9 @@
 //! 3. At most one check of records uses the [`Unpackers`], which other topics need too.
 //! 4. One topic's checks leave a thread for the other topics.
 //! 5. A retry of a stored batch is not refused for its schemas, which may have changed since.
+//! 6. A response quotes a schema only to a producer that may read it.
 
+mod disclosure;
 mod inspectors;
 mod outage;
 mod rules;
@@ -24,6 +26,7 @@ mod subjects;
 pub use rules::SchemaRules;
 
 use super::record_validation::{RecordRules, RecordValidator, for_inspection};
+use disclosure::QuotedSchema;
 use inspectors::{Findings, PARTS, RecordCheck, Resolution, Resolutions, UsedIds};
 use outage::Outage;
 use parking_lot::Mutex;
@@ -32,9 +35,10 @@ use rookery_base::memory::{Held, Pool};
 use rookery_protocol::batch::{BatchError, InvalidRecords, RecordBatch};
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::TopicId;
-use rookery_raft::image::TopicImage;
+use rookery_raft::image::{AclsImage, TopicImage};
 use rookery_registry::{Catalog, Registry, RegistryError};
 use rookery_replica::{Partition, Unpackers};
+use rookery_security::acl::Access;
 use rookery_storage::blocking;
 use rookery_storage::process::CpuDeadline;
 use rules::Mode;
@@ -161,6 +165,11 @@ pub struct BatchCheck<'a> {
     pub context: &'a str,
     pub rules: SchemaRules,
     pub caught_up: &'a mut CaughtUp,
+    /// The producer's. `None` without an authorizer.
+    pub access: Option<&'a Access>,
+    pub acls: &'a AclsImage,
+    /// Starts empty.
+    pub quoted: Vec<QuotedSchema>,
 }
 
 impl BatchCheck<'_> {
@@ -196,7 +205,7 @@ impl BatchCheck<'_> {
         let findings = checked.map_err(|error| SchemaRefusal::Batch(error.into()))?;
         if let Some((_, first)) = findings.refused.first().filter(|_| !self.is_retry(&stored)) {
             self.report("refused", findings.refused.len() as u64, first);
-            return Err(SchemaRefusal::Records(findings.refused));
+            return Err(SchemaRefusal::Records(self.for_producer(findings.refused)));
         }
         if let Some(index) = findings.timed_out_at.filter(|_| !self.is_retry(&stored)) {
             let why = format!("checking the payloads took over {CHECK_TIME_MAX:?} of CPU time; send smaller batches");

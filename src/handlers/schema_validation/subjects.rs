@@ -2,6 +2,7 @@
 //! producers have cached their ids.
 
 use super::BatchCheck;
+use super::disclosure::QuotedSchema;
 use super::inspectors::Resolution;
 use super::rules::{Mode, Strategy};
 use rookery_base::fairness::Tenant;
@@ -37,7 +38,7 @@ impl BatchCheck<'_> {
     }
 
     async fn resolve_in(
-        &self,
+        &mut self,
         catalog: Arc<Catalog>,
         part: Part,
         strategy: Strategy,
@@ -49,6 +50,7 @@ impl BatchCheck<'_> {
             Ok(stored) => stored,
             Err(why) => return Ok(Resolution::Invalid(why)),
         };
+        self.quoted.push(QuotedSchema { catalog: catalog.clone(), stored: stored.clone() });
         let parsed = match catalog.cached(&stored) {
             Some(parsed) => parsed,
             None => {
