@@ -577,6 +577,11 @@ impl Socket for TcpStream {
 
 /// One request on an open connection.
 pub fn ask_on<R: Request>(stream: &mut impl Socket, version: i16, request: &R) -> R::Response {
+    read_response::<R>(response_bytes(stream, version, request).into(), version).unwrap().1
+}
+
+/// Like [`ask_on`], without decoding the response.
+pub fn response_bytes<R: Request>(stream: &mut impl Socket, version: i16, request: &R) -> Vec<u8> {
     stream.tcp().set_read_timeout(Some(PATIENCE)).unwrap();
     for piece in request_frame(request, version, 1, Some("test")).unwrap().parts() {
         stream.write_all(piece).unwrap();
@@ -585,7 +590,7 @@ pub fn ask_on<R: Request>(stream: &mut impl Socket, version: i16, request: &R) -
     stream.read_exact(&mut length).unwrap();
     let mut body = vec![0; usize::try_from(i32::from_be_bytes(length)).unwrap()];
     stream.read_exact(&mut body).unwrap();
-    read_response::<R>(body.into(), version).unwrap().1
+    body
 }
 
 /// Runs a server that must end by itself, not in order, with one line for the operator: that line, and the exit code.

@@ -18,7 +18,7 @@ pub struct Broker {
     pub cluster: Cluster,
     /// The topics `t` and `hidden`, with one partition each.
     pub topic_ids: BTreeMap<&'static str, Uuid>,
-    sasl_port: u16,
+    pub sasl_port: u16,
 }
 
 /// A connection of a user.
@@ -30,7 +30,7 @@ pub struct Client {
 }
 
 impl Broker {
-    fn planned() -> Self {
+    pub fn planned() -> Self {
         let [sasl_port] = free_ports();
         Self { cluster: Cluster::planned(&[Role::Both]), topic_ids: BTreeMap::new(), sasl_port }
     }
@@ -114,7 +114,7 @@ impl Broker {
         path.to_str().unwrap().to_owned()
     }
 
-    fn create_topics(&mut self) {
+    pub fn create_topics(&mut self) {
         for name in ["t", "hidden"] {
             let created = send(&self.cluster, 7, &super::requests::create_topics(&[name]), |r| r.topics[0].error_code);
             self.topic_ids.insert(name, created.topics[0].topic_id);

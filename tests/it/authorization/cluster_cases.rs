@@ -1,7 +1,7 @@
 //! The matrix cases for the administration of the cluster and of its security.
 
 use super::broker::{acl, acls_of};
-use super::matrix::Matrix;
+use super::matrix::Cases;
 use super::requests::{self, partition_zero};
 use rookery_protocol::messages::*;
 
@@ -10,12 +10,12 @@ const DESCRIBE: &[&str] = &["Describe Cluster"];
 /// A user that no case logs in as.
 const BYSTANDER: usize = 999;
 
-pub fn run(m: &mut Matrix<'_>) {
+pub fn run(m: &mut impl Cases) {
     cluster(m);
     security(m);
 }
 
-fn cluster(m: &mut Matrix<'_>) {
+fn cluster(m: &mut impl Cases) {
     m.case(&[], |_| ApiVersionsRequest::default());
     m.case(&["Describe Cluster", "Create Cluster"], |_| {
         message!(DescribeClusterRequest { include_cluster_authorized_operations: true })
@@ -57,7 +57,7 @@ fn cluster(m: &mut Matrix<'_>) {
     m.case(ALTER, |_| message!(RemoveRaftVoterRequest { cluster_id: Some("another".into()) }));
 }
 
-fn security(m: &mut Matrix<'_>) {
+fn security(m: &mut impl Cases) {
     m.case(ALTER, |_| CreateAclsRequest { creations: vec![acl(BYSTANDER, "Read Topic hidden")] });
     m.case(&["DescribeConfigs Cluster"], |_| DescribeClientQuotasRequest::default());
     m.case(&["AlterConfigs Cluster"], |_| {

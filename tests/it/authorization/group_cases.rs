@@ -1,12 +1,12 @@
 //! The matrix cases for groups and their offsets.
 
 use super::broker::Client;
-use super::matrix::Matrix;
+use super::matrix::Cases;
 use super::requests::{self, partition_zero};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::*;
 
-pub fn run(m: &mut Matrix<'_>) {
+pub fn run(m: &mut impl Cases) {
     administration(m);
     offsets(m);
     share_groups(m);
@@ -14,7 +14,7 @@ pub fn run(m: &mut Matrix<'_>) {
 }
 
 /// Describe suffices, although Kafka's documentation said Read (CVE-2026-41115).
-fn administration(m: &mut Matrix<'_>) {
+fn administration(m: &mut impl Cases) {
     let and_hidden = |group: &str| vec![SmolStr::new(group), "hidden".into()];
     for need in ["Describe Group g", "Describe Cluster"] {
         m.case(&[need], |_| ListGroupsRequest::default());
@@ -44,7 +44,7 @@ fn administration(m: &mut Matrix<'_>) {
     m.variant("of share state", 6.., &["ClusterAction Cluster"], |c| find(c, 2, "g"));
 }
 
-fn offsets(m: &mut Matrix<'_>) {
+fn offsets(m: &mut impl Cases) {
     let fetch = |c: &Client, is_named: bool| {
         if c.version < 8 {
             let topics =
@@ -74,7 +74,7 @@ fn offsets(m: &mut Matrix<'_>) {
     });
 }
 
-fn share_groups(m: &mut Matrix<'_>) {
+fn share_groups(m: &mut impl Cases) {
     for (label, is_named) in [("", true), ("of all", false)] {
         m.variant(label, .., &["Describe Group sharers", "Describe Topic t"], |c| {
             let topics = c.topics().map(|(topic_name, _)| {
@@ -121,7 +121,7 @@ fn share_groups(m: &mut Matrix<'_>) {
 }
 
 /// Most of these come from an unknown member, so that they change nothing once authorized.
-fn members(m: &mut Matrix<'_>) {
+fn members(m: &mut impl Cases) {
     m.case(&["Read Group g"], |_| message!(JoinGroupRequest { group_id: "g".into() }));
     m.case(&["Read Group g"], |_| {
         message!(SyncGroupRequest {

@@ -21,7 +21,7 @@ const FIXTURE: &str = "tests/fixtures/kafka_authorization.txt";
 /// The summary of each version's response, by `CASE | ACLS`.
 type Results = BTreeMap<String, BTreeMap<i16, String>>;
 
-pub struct Matrix<'a> {
+struct Matrix<'a> {
     broker: &'a Broker,
     newest_versions: BTreeMap<i16, i16>,
     /// A user for each set of ACLs.
@@ -30,14 +30,41 @@ pub struct Matrix<'a> {
     results: Results,
 }
 
-impl Matrix<'_> {
+/// Sends the requests of the `*_cases` modules.
+pub trait Cases {
     /// Runs a case in all versions.
-    pub fn case<R: Request<Response: Debug>>(&mut self, needs: &[&str], request: impl Fn(&mut Client) -> R) {
+    fn case<R: Request<Response: Debug>>(&mut self, needs: &[&str], request: impl Fn(&mut Client) -> R) {
         self.variant("", .., needs, request);
     }
 
     /// Runs one of several cases of an API.
-    pub fn variant<R: Request<Response: Debug>>(
+    fn variant<R: Request<Response: Debug>>(
+        &mut self,
+        label: &str,
+        range: impl RangeBounds<i16>,
+        needs: &[&str],
+        request: impl Fn(&mut Client) -> R,
+    );
+}
+
+pub fn run_cases(cases: &mut impl Cases) {
+    group_cases::run(cases);
+    transaction_cases::run(cases);
+    topic_cases::run(cases);
+    cluster_cases::run(cases);
+}
+
+pub fn assert_every_api(sent: &BTreeSet<(ApiKey, i16)>) {
+    // These two come before there is a principal.
+    for api in APIS.iter().filter(|api| !matches!(api.key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)) {
+        for version in api.accepted.clone() {
+            assert!(sent.contains(&(api.key, version)), "{} {version} has no case", api.key.name());
+        }
+    }
+}
+
+impl Cases for Matrix<'_> {
+    fn variant<R: Request<Response: Debug>>(
         &mut self,
         label: &str,
         range: impl RangeBounds<i16>,
@@ -59,7 +86,9 @@ impl Matrix<'_> {
             }
         }
     }
+}
 
+impl Matrix<'_> {
     fn login(&mut self, acls: &[String]) -> Client {
         let next = self.users.len() + 1;
         let user = *self.users.entry(acls.to_vec()).or_insert(next);
@@ -82,7 +111,7 @@ fn acl_sets(needs: &[&str]) -> Vec<Vec<String>> {
 }
 
 /// Creates what the responses could reveal: offsets, members, transactions and a token.
-fn populate(broker: &Broker) {
+pub fn populate(broker: &Broker) {
     let cluster = &broker.cluster;
     let mut owner = broker.login(0);
     let token = message!(CreateDelegationTokenRequest {
@@ -116,10 +145,7 @@ fn run(broker: &Broker) -> Matrix<'_> {
     let newest_versions = apis.iter().map(|api| (api.api_key, api.max_version)).collect();
     let mut matrix =
         Matrix { broker, newest_versions, users: BTreeMap::new(), sent: BTreeSet::new(), results: Results::new() };
-    group_cases::run(&mut matrix);
-    transaction_cases::run(&mut matrix);
-    topic_cases::run(&mut matrix);
-    cluster_cases::run(&mut matrix);
+    run_cases(&mut matrix);
     matrix
 }
 
@@ -167,12 +193,7 @@ fn record_kafka() {
 fn every_version_of_every_api_is_authorized_as_in_kafka() {
     let broker = Broker::rookery();
     let matrix = run(&broker);
-    // These two come before there is a principal.
-    for api in APIS.iter().filter(|api| !matches!(api.key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)) {
-        for version in api.accepted.clone() {
-            assert!(matrix.sent.contains(&(api.key, version)), "{} {version} has no case", api.key.name());
-        }
-    }
+    assert_every_api(&matrix.sent);
     let kafka = read_fixture();
     assert!(kafka.keys().eq(matrix.results.keys()), "the cases have changed: record the fixture again");
     let mut differences = Vec::new();

@@ -13,6 +13,7 @@ mod broker;
 mod cluster_cases;
 mod enforcement;
 mod group_cases;
+mod marks;
 mod matrix;
 mod requests;
 mod schemas;

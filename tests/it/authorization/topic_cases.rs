@@ -1,17 +1,17 @@
 //! The matrix cases for records, topics and configs.
 
-use super::matrix::Matrix;
+use super::matrix::Cases;
 use super::requests::{self, BROKER_CONFIGS, GROUP_CONFIGS, TOPIC_CONFIGS, partition_zero};
 use rookery_protocol::messages::*;
 
-pub fn run(m: &mut Matrix<'_>) {
+pub fn run(m: &mut impl Cases) {
     partitions(m);
     descriptions(m);
     changes(m);
     configs(m);
 }
 
-fn partitions(m: &mut Matrix<'_>) {
+fn partitions(m: &mut impl Cases) {
     m.case(&["Write Topic t"], |c| requests::produce(&c.topics(), false));
     m.case(&["Read Topic t"], |c| requests::fetch(&c.topics(), 0));
     m.case(&["Describe Topic t"], |c| {
@@ -38,7 +38,7 @@ fn partitions(m: &mut Matrix<'_>) {
     });
 }
 
-fn descriptions(m: &mut Matrix<'_>) {
+fn descriptions(m: &mut impl Cases) {
     let by_name = |name| message!(metadata::MetadataRequestTopic { name: Some(name) });
     let request = |version: i16, topics| {
         message!(MetadataRequest {
@@ -69,7 +69,7 @@ fn descriptions(m: &mut Matrix<'_>) {
     });
 }
 
-fn changes(m: &mut Matrix<'_>) {
+fn changes(m: &mut impl Cases) {
     for need in ["Create Topic missing", "Create Cluster"] {
         m.case(&[need, "DescribeConfigs Topic missing"], |_| CreateTopicsRequest {
             validate_only: true,
@@ -96,7 +96,7 @@ fn changes(m: &mut Matrix<'_>) {
     });
 }
 
-fn configs(m: &mut Matrix<'_>) {
+fn configs(m: &mut impl Cases) {
     let resources = [(TOPIC_CONFIGS, "t"), (TOPIC_CONFIGS, "missing"), (GROUP_CONFIGS, "g"), (BROKER_CONFIGS, "")];
     m.case(&["DescribeConfigs Topic t", "DescribeConfigs Group g", "DescribeConfigs Cluster"], |_| {
         let resources = resources.map(|(resource_type, name)| {

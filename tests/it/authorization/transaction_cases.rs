@@ -1,13 +1,13 @@
 //! The matrix cases for transactions. They use a wrong producer id, so they change nothing.
 
 use super::broker::Client;
-use super::matrix::Matrix;
+use super::matrix::Cases;
 use super::requests::{self, partition_zero};
 use rookery_protocol::messages::*;
 
 const WRITE: &str = "Write TransactionalId x";
 
-pub fn run(m: &mut Matrix<'_>) {
+pub fn run(m: &mut impl Cases) {
     let producer_id = 999_999;
     m.case(&["Describe TransactionalId x"], |_| ListTransactionsRequest::default());
     m.case(&["Describe TransactionalId x", "Describe Topic t"], |_| DescribeTransactionsRequest {

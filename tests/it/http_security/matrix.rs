@@ -8,31 +8,56 @@ const MATRIX: &str = include_str!("matrix.txt");
 const EVERYTHING: [&str; 4] = ["ALL:CLUSTER", "ALL:TOPIC:*", "ALL:GROUP:*", "ALL:TRANSACTIONAL_ID:*"];
 
 #[derive(Debug)]
-struct Row {
-    status: u16,
-    method: &'static str,
-    route: &'static str,
-    body: &'static str,
+pub(crate) struct Row<'a> {
+    pub(crate) status: u16,
+    pub(crate) method: &'a str,
+    pub(crate) route: &'a str,
+    pub(crate) body: &'a str,
 }
 
-impl Row {
-    fn parse(line: &'static str) -> Self {
+pub(crate) fn all_rows() -> Vec<Row<'static>> {
+    MATRIX.split("\n\n").skip(1).flat_map(|section| section.lines().skip(1)).map(Row::parse).collect()
+}
+
+/// Each `METHOD ROUTE` of the OpenAPI document.
+pub(crate) fn operations(client: &Client) -> Vec<String> {
+    let mut all = Vec::new();
+    for (route, item) in client.get("/openapi.json")["paths"].as_object().unwrap() {
+        let route = route.replace("/v3/clusters/{cluster_id}", "~");
+        let methods = item.as_object().unwrap().keys().filter(|key| *key != "parameters");
+        all.extend(methods.map(|method| format!("{} {route}", method.to_uppercase())));
+    }
+    all
+}
+
+impl<'a> Row<'a> {
+    pub(crate) fn parse(line: &'a str) -> Self {
         let fields: Vec<_> = line.splitn(4, ' ').chain([""]).collect();
         Self { status: fields[0].parse().unwrap(), method: fields[1], route: fields[2], body: fields[3] }
     }
 
+    /// As in [`operations`].
+    pub(crate) fn operation(&self) -> String {
+        format!("{} {}", self.method, self.route.split('?').next().unwrap())
+    }
+
     fn path(&self) -> String {
+        self.path_of("t", "g")
+    }
+
+    pub(crate) fn path_of(&self, topic: &str, group: &str) -> String {
+        let subject = format!("{topic}-value");
         let config = match self.route {
             route if route.starts_with("~/topics") => "retention.ms",
             route if route.starts_with("~/groups") => "share.session.timeout.ms",
             _ => "max.connections.per.ip",
         };
         let pieces = self.route.split(['{', '}']).map(|piece| match piece {
-            "topic" | "topic_name" => "t",
-            "group" | "group_id" | "consumer_group_id" | "share_group_id" => "g",
+            "topic" | "topic_name" => topic,
+            "group" | "group_id" | "consumer_group_id" | "share_group_id" => group,
             "partition" | "partition_id" => "0",
             "broker" | "broker_id" | "id" | "version" => "1",
-            "subject" => "t-value",
+            "subject" => subject.as_str(),
             "consumer_id" | "transactional_id" | "user" | "mirror" | "guid" | "context" => "x",
             "name" => config,
             fixed => fixed,
@@ -70,14 +95,10 @@ fn every_route_needs_exactly_its_grants() {
             expect(&alice, &[allowed, &[format!("!{need}").as_str()]].concat(), Some(403));
         }
         expect(&alice, &needs, None);
-        covered.extend(rows.iter().map(|row| format!("{} {}", row.method, row.route.split('?').next().unwrap())));
+        covered.extend(rows.iter().map(Row::operation));
     }
-    for (route, item) in admin.get("/openapi.json")["paths"].as_object().unwrap() {
-        let methods = item.as_object().unwrap().keys().filter(|key| *key != "parameters");
-        let routes = methods
-            .map(|method| format!("{} {}", method.to_uppercase(), route.replace("/v3/clusters/{cluster_id}", "~")));
-        wrong.extend(routes.filter(|route| !covered.contains(route)).map(|route| format!("matrix.txt lacks {route}")));
-    }
+    let missing = operations(&admin).into_iter().filter(|route| !covered.contains(route));
+    wrong.extend(missing.map(|route| format!("matrix.txt lacks {route}")));
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 

@@ -9,7 +9,7 @@ mod groups;
 mod history;
 mod listeners;
 mod login;
-mod matrix;
+pub(crate) mod matrix;
 mod records;
 mod topics;
 
