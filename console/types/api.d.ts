@@ -1076,7 +1076,12 @@ export interface paths {
     post: {
       parameters: {
         path: { subject: string };
-        query?: { normalize?: boolean; format?: string; referenceFormat?: string; expectedSubject?: string };
+        query?: {
+          normalize?: boolean;
+          format?: string;
+          referenceFormat?: string;
+          expectedSubject?: string;
+        };
       };
       requestBody: { content: { "application/json": Schemas["SchemaBody"] } };
       responses: { 200: { content: { "application/json": Schemas["SchemaBody"] } } };

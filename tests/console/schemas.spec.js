@@ -62,7 +62,7 @@ test("a new subject links to its references", async ({ page, cluster, open, uniq
   await expect(page.getByRole("heading", { name: used })).toBeVisible();
 });
 
-test("an alias names its target, and redirects no deletion", async ({ page, cluster, open, unique }) => {
+test("an alias names its target, and redirects no change", async ({ page, cluster, open, unique }) => {
   const subject = unique("scratch");
   const target = unique("orders");
   for (const name of [subject, target]) await cluster.registerSchema(name, order());
@@ -74,8 +74,17 @@ test("an alias names its target, and redirects no deletion", async ({ page, clus
   await button(dialog, "Delete").click();
   await expect(dialog.getByRole("alert")).toContainText(target);
 
-  await page.reload();
-  await expect(page.getByRole("link", { name: target })).toBeVisible();
+  await button(dialog, "Cancel").click();
+  await open("/schemas");
+  await button(page, "Register schema").click();
+  await textbox(page, "Subject").fill(subject);
+  await textbox(page, "Schema").fill(JSON.stringify(order({ name: "city", type: "string", default: "" })));
+  await button(dialog, "Register").click();
+  await expect(dialog.getByRole("alert")).toContainText(target);
+
+  await button(dialog, "Cancel").click();
+  await open(`/schemas/${subject}`);
+  await expect(page.locator(".notice").getByRole("link", { name: target })).toBeVisible();
   await expect(button(page, "More subject actions")).toHaveCount(0);
   await expectAccessible(page);
   await button(page, "Remove alias").click();

@@ -81,11 +81,11 @@ export function registerSchema(signal, denied, base) {
     canSubmit: () => !denied(),
     async onSubmit() {
       const sent = request();
-      const { id, version, subject } = await api.post("/subjects/{subject}/versions", sent);
-      // With an alias, this is its target.
-      const changed = subject ?? sent.path.subject;
-      toast(`Registered in ${changed} with id ${id}`);
-      navigate(href(["schemas", changed], { version }));
+      // An alias must not send the version to a subject that the dialog does not show.
+      const query = { expectedSubject: sent.path.subject };
+      const { id, version } = await api.post("/subjects/{subject}/versions", { ...sent, query });
+      toast(`Registered with id ${id}`);
+      navigate(href(["schemas", sent.path.subject], { version }));
     },
   });
 }

@@ -73,6 +73,14 @@ pub struct Normalization {
 }
 
 #[derive(Default, Deserialize, IntoParams)]
+#[serde(default, rename_all = "camelCase")]
+#[into_params(parameter_in = Query)]
+pub struct Destination {
+    /// Add a version only to this subject, whatever alias is set. Confluent's API lacks this.
+    pub expected_subject: Option<String>,
+}
+
+#[derive(Default, Deserialize, IntoParams)]
 #[serde(default)]
 #[into_params(parameter_in = Query)]
 pub struct Verbosity {

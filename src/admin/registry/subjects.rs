@@ -1,11 +1,14 @@
 //! `/subjects` and `/compatibility`: register, look up, test and delete versions.
 //!
 //! The only change that follows an alias is a registration without an id, which serializers need.
-//! The user who set the alias could also make it (`settings`), and the response names the target.
+//! Its response names the target. The CLI and the console send the subject that their user has seen
+//! as `expectedSubject`.
 
 use super::access::{ReadableSubject, action, authorize, authorize_references, may_list, read_subject, read_version};
 use super::call::{RegistryCall, respond};
-use super::parameters::{Normalization, Page, Permanence, Rendering, SubjectPrefix, Verbosity, Visibility};
+use super::parameters::{
+    Destination, Normalization, Page, Permanence, Rendering, SubjectPrefix, Verbosity, Visibility,
+};
 use crate::extract::{JsonBody, Query};
 use crate::{Api, Problem};
 use axum::Json;
@@ -175,7 +178,7 @@ async fn list_subject_versions(
 #[utoipa::path(
     post,
     path = "/subjects/{subject}/versions",
-    params(Normalization, Rendering),
+    params(Normalization, Rendering, Destination),
     request_body = SchemaBody,
     responses((status = 200, body = SchemaBody))
 )]
@@ -183,6 +186,7 @@ async fn register_schema(
     call: RegistryCall,
     Query(Normalization { normalize }): Query<Normalization>,
     Query(rendering): Query<Rendering>,
+    Query(Destination { expected_subject }): Query<Destination>,
     JsonBody(mut schema): JsonBody<SchemaBody>,
 ) -> Result<Response, Problem> {
     let catalog = call.current().await?;
@@ -218,6 +222,11 @@ async fn register_schema(
     if schema.id.is_some_and(|id| id > 0) {
         call.caller.authorize(Action::cluster(Alter))?;
         refuse_alias(&call, &subject, "an import")?;
+    }
+    if let Some(expected) = expected_subject.map(|name| call.qualify(&name)).filter(|expected| *expected != subject) {
+        let [actual, expected] = [&subject, &expected].map(Subject::quoted);
+        let message = format!("The version would go to subject {actual} instead of {expected}; check the alias");
+        return Err(Code::NotPermitted.error(message).into());
     }
     let detail = if subject == call.scope() { String::new() } else { format!("alias={}", call.scope()) };
     let change = Change::Register { subject: subject.clone(), schema: Box::new(schema), normalize };

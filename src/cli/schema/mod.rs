@@ -28,7 +28,7 @@ use crate::http::{HttpAddress, Refusal, segment};
 use crate::output::{OutputArgument, say};
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use rookery_api::SchemaBody;
+use rookery_api::{SchemaBody, SchemaConfig};
 use serde::de::DeserializeOwned;
 use std::path::Path;
 
@@ -64,7 +64,12 @@ enum SchemaCommand {
     List(subjects::ListArguments),
     Get(subjects::GetArguments),
     /// Add a version to a subject, unless the subject already has the schema
-    Register(register::RegisterArguments),
+    Register {
+        #[command(flatten)]
+        arguments: register::RegisterArguments,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
     /// Test whether a schema is compatible with a subject; exit code 1 if not
     Check(register::RegisterArguments),
     Diff(subjects::DiffArguments),
@@ -87,7 +92,7 @@ pub fn run(SchemaArguments { command, output, address: http }: &SchemaArguments)
         SchemaCommand::Status => settings::status(http, output),
         SchemaCommand::List(arguments) => subjects::list(arguments, http, output),
         SchemaCommand::Get(arguments) => subjects::get(arguments, http, output),
-        SchemaCommand::Register(arguments) => register::register(arguments, http, output),
+        SchemaCommand::Register { arguments, confirm } => register::register(arguments, *confirm, http, output),
         SchemaCommand::Check(arguments) => register::check(arguments, http, output),
         SchemaCommand::Diff(arguments) => subjects::diff(arguments, http, output),
         SchemaCommand::Delete(arguments) => subjects::delete(arguments, http, output),
@@ -146,6 +151,16 @@ fn qualify(context: &str, subject: &str) -> String {
 /// Spells the subject of a reference, which is relative to the context of `referrer`.
 fn qualify_beside(referrer: &str, subject: &str) -> String {
     qualify(&format!(".{}", split_context(referrer).0.unwrap_or_default()), subject)
+}
+
+/// The other subject that `subject` stands for. `None` also if the user may not read its config.
+fn read_alias(http: &HttpAddress, subject: &str) -> Result<Option<String>> {
+    let config = match if_present(http.get::<SchemaConfig>(&setting_path("config", subject))) {
+        Err(error) if status_of(&error) == Some(403) => None,
+        other => other?,
+    };
+    let alias = config.and_then(|config| config.body.alias).filter(|alias| !alias.is_empty());
+    Ok(alias.map(|alias| qualify_beside(subject, &alias)).filter(|target| *target != qualify("", subject)))
 }
 
 /// The subject of a response, if an alias has led from `named` to another one.

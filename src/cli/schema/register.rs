@@ -1,8 +1,9 @@
 //! `rookery schema register` and `check`.
 
-use super::{LATEST, alias_target, announce_alias, parse_json, read_text, split_context, subject, versions_path};
+use super::{LATEST, alias_target, parse_json, read_alias, read_text, split_context, subject, versions_path};
+use crate::confirm::Confirm;
 use crate::exit::WrongUsage;
-use crate::http::{CHANGE_MAX, HttpAddress, Typed};
+use crate::http::{CHANGE_MAX, HttpAddress, Typed, segment};
 use crate::output::{OutputArgument, joined, or_dash};
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -35,7 +36,7 @@ pub struct RegisterArguments {
 }
 
 impl RegisterArguments {
-    fn post(&self, http: &HttpAddress, prefix: &str) -> Result<Value> {
+    fn body(&self) -> Result<SchemaBody> {
         let unknown = || WrongUsage("the file name does not show the type: pass --type avro, protobuf or json".into());
         let format = self.format.or_else(|| format_of_file(&self.file)).ok_or_else(unknown)?;
         let body = SchemaBody {
@@ -50,8 +51,11 @@ impl RegisterArguments {
             let is_avro = parse_json::<Value>(&body.schema).is_ok_and(|json| json["type"] == "record");
             ensure!(!is_avro, WrongUsage("this .json file holds an Avro record: pass --type avro".to_owned()));
         }
-        let path = format!("{prefix}{}?verbose=true&normalize={}", versions_path(&self.subject), self.normalize);
-        http.post(&path, &body, CHANGE_MAX)
+        Ok(body)
+    }
+
+    fn path(&self) -> String {
+        format!("{}?verbose=true&normalize={}", versions_path(&self.subject), self.normalize)
     }
 }
 
@@ -80,15 +84,27 @@ fn reference(text: &str) -> Result<SchemaReference, &'static str> {
     Ok(SchemaReference { name: name.to_owned(), subject: subject.to_owned(), version })
 }
 
-pub fn register(arguments: &RegisterArguments, http: &HttpAddress, output: OutputArgument) -> Result<()> {
-    let found = Typed::<SchemaBody>::parse(arguments.post(http, "")?)?;
-    announce_alias(&arguments.subject, &found);
-    let subject = escape(alias_target(&arguments.subject, &found).unwrap_or(&arguments.subject));
+pub fn register(
+    arguments: &RegisterArguments,
+    confirm: Confirm,
+    http: &HttpAddress,
+    output: OutputArgument,
+) -> Result<()> {
+    let body = arguments.body()?;
+    let named = &arguments.subject;
+    let target = read_alias(http, named)?;
+    if let Some(target) = &target {
+        confirm.ask([format!("subject {named} is an alias of {target}")], &format!("Register in {target}?"))?;
+    }
+    let path = format!("{}&expectedSubject={}", arguments.path(), segment(target.as_ref().unwrap_or(named)));
+    let found = Typed::<SchemaBody>::parse(http.post(&path, &body, CHANGE_MAX)?)?;
+    let subject = escape(alias_target(named, &found).unwrap_or(named));
     output.show(&found, || format!("{subject} version {} has id {}", or_dash(&found.version), or_dash(&found.id)))
 }
 
 pub fn check(arguments: &RegisterArguments, http: &HttpAddress, output: OutputArgument) -> Result<()> {
-    let result = Typed::<SchemaCompatibility>::parse(arguments.post(http, "/compatibility")?)?;
+    let path = format!("/compatibility{}", arguments.path());
+    let result = Typed::<SchemaCompatibility>::parse(http.post(&path, &arguments.body()?, CHANGE_MAX)?)?;
     let shown = output.show(&result, || match result.is_compatible {
         true => "compatible".to_owned(),
         false => joined(result.messages.iter().flatten().map(|reason| escape(reason)), "\n"),

@@ -1,15 +1,13 @@
 //! `rookery schema list`, `get`, `diff` and `delete`.
 
 use super::fetch::format_of;
-use super::{
-    announce_alias, if_present, qualify, qualify_beside, setting_path, subject, version, version_path, versions_path,
-};
+use super::{announce_alias, if_present, qualify, read_alias, subject, version, version_path, versions_path};
 use crate::confirm::Confirm;
 use crate::http::{HttpAddress, segment};
 use crate::output::{OutputArgument, counted, or_dash, row, say, table};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail};
 use clap::Args;
-use rookery_api::{SchemaBody, SchemaConfig, SchemaDiff, SubjectList};
+use rookery_api::{SchemaBody, SchemaDiff, SubjectList};
 use rookery_base::text::escape;
 use serde_json::json;
 
@@ -157,24 +155,15 @@ pub fn diff(arguments: &DiffArguments, http: &HttpAddress, output: OutputArgumen
     })
 }
 
-/// The node refuses too, but only after a prompt that has counted the target's versions.
-fn refuse_alias(http: &HttpAddress, subject: &str) -> Result<()> {
-    let config = if_present(http.get::<SchemaConfig>(&setting_path("config", subject)))?;
-    let Some(alias) = config.and_then(|config| config.body.alias).filter(|alias| !alias.is_empty()) else {
-        return Ok(());
-    };
-    let target = qualify_beside(subject, &alias);
-    ensure!(
-        target == qualify("", subject),
-        "subject {subject} is an alias of {target}, so nothing is deleted; to delete its own versions, first remove \
-         its settings with `rookery schema config SUBJECT --reset`"
-    );
-    Ok(())
-}
-
 pub fn delete(arguments: &DeleteArguments, http: &HttpAddress, output: OutputArgument) -> Result<()> {
     let DeleteArguments { subject, version, permanent, confirm } = arguments;
-    refuse_alias(http, subject)?;
+    // The node refuses too, but only after a prompt that has counted the target's versions.
+    if let Some(target) = read_alias(http, subject)? {
+        bail!(
+            "subject {subject} is an alias of {target}, so nothing is deleted; to delete its own versions, first \
+             remove its settings with `rookery schema config SUBJECT --reset`"
+        );
+    }
     let (path, what) = if let Some(version) = version {
         // After the soft deletion, `latest` is another version.
         let number = http.get::<SchemaBody>(&version_path(subject, version))?.version;

@@ -109,6 +109,8 @@ fn only_a_writer_of_the_target_can_redirect_registrations() {
 
     admin.grant(&["ALL:TOPIC:mine", "WRITE:TOPIC:orders"]);
     alice.ok("PUT", "/config/mine-value", &alias);
+    let pinned = "POST /subjects/mine-value/versions?expectedSubject=mine-value";
+    assert!(refused(&admin, pinned, json!({ "schema": avro(&[]) }), NOT_PERMITTED).contains("orders-value"));
     let added = alice.ok("POST", "/subjects/mine-value/versions", json!({ "schema": avro(&["n", "m?"]) }));
     assert!(added["subject"] == "orders-value" && added["version"] == 2, "{added}");
     cluster.until("the audit log names the alias", || {

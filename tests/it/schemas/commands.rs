@@ -34,6 +34,7 @@ fn commands_name_the_target_of_an_alias() {
     exits(&cluster, "schema register scratch - --type avro", &avro(&["n", "m?"]), 0, "orders version 2");
     for (command, input, code) in [
         ("schema get scratch", "", 0),
+        ("schema register scratch - --type avro --yes", avro(&["n"]).as_str(), 0),
         ("produce scratch --schema scratch", r#"{"n":1}"#, 0),
         ("schema delete scratch --permanent --yes", "", 1),
         ("schema delete scratch --version 1 --yes", "", 1),
