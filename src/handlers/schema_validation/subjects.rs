@@ -57,7 +57,7 @@ impl BatchCheck<'_> {
                 let catalog = catalog.clone();
                 let stored = stored.clone();
                 let parse = move || catalog.parsed(&stored);
-                let tenant = Tenant::topic(&self.topic.name);
+                let tenant = self.access.map_or_else(|| Tenant::topic(&self.topic.name), |access| access.tenant());
                 Box::pin(self.validator.registry.compute(Workload::Records, tenant, parse)).await?
             }
         };

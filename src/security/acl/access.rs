@@ -7,6 +7,7 @@ use super::Authorizer;
 use super::policy::{Action, bit};
 use crate::audit::Actor;
 use parking_lot::Mutex;
+use rookery_base::fairness::Tenant;
 use rookery_base::memory::Held;
 use rookery_base::principal::Principal;
 use rookery_raft::image::{AclsImage, AclsRevision};
@@ -60,6 +61,10 @@ impl Access {
 
     pub fn authorizer(&self) -> &Arc<Authorizer> {
         &self.authorizer
+    }
+
+    pub fn tenant(&self) -> Tenant {
+        Tenant::client(&self.principal, self.address)
     }
 
     pub fn principal(&self) -> &Principal {
