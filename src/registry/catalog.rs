@@ -30,8 +30,9 @@ const CPU_TIME_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 1
 const PARSE_CACHES: usize = 4;
 /// What one parse may take at any budget.
 const PARSE_BYTES_MIN: usize = 16 << 20;
-/// Parses that need more memory run one at a time.
-const LARGE_BYTES: usize = 1 << 20;
+/// Parses above this fraction of their memory limit run one at a time, whatever their tenants.
+const LARGE_DIVISOR: usize = 32;
+const LARGE_BYTES_MIN: usize = 1 << 20;
 static LARGE_PARSE: ReentrantMutex<()> = ReentrantMutex::new(());
 
 pub struct Catalog {
@@ -227,8 +228,12 @@ impl Dependencies {
         )))
     }
 
+    fn is_large(&self, bytes: usize) -> bool {
+        bytes > LARGE_BYTES_MIN.max(self.bytes_max / LARGE_DIVISOR)
+    }
+
     fn wait_for_turn(&self) -> Option<ReentrantMutexGuard<'static, ()>> {
-        (self.parse_bytes > LARGE_BYTES).then(|| LARGE_PARSE.lock())
+        self.is_large(self.parse_bytes).then(|| LARGE_PARSE.lock())
     }
 
     pub fn parse(&self, schema: &StoredSchema, strictness: Strictness) -> Result<Schema, SchemaError> {
@@ -237,7 +242,7 @@ impl Dependencies {
         let references: Vec<_> = self.ordered.iter().map(|(name, used)| Reference { name, text: &used.text }).collect();
         let turn_for_patterns = OnceCell::new();
         let admits = |pattern_bytes: usize| {
-            if pattern_bytes > LARGE_BYTES {
+            if self.is_large(pattern_bytes) {
                 turn_for_patterns.get_or_init(|| LARGE_PARSE.lock());
             }
             self.parse_bytes + pattern_bytes <= self.bytes_max
@@ -250,6 +255,16 @@ impl Dependencies {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn an_ordinary_schema_does_not_wait_for_a_large_parse() {
+        let fields: String = (1..1000).map(|number| format!("optional int32 f{number} = {number};")).collect();
+        let body = json!({ "schemaType": "PROTOBUF", "schema": format!("message M {{ {fields} }}") });
+        let schema = StoredSchema::new(".", serde_json::from_value(body).unwrap()).unwrap();
+        let waits = |cache_bytes| Catalog::new(cache_bytes).dependencies(&schema).unwrap().wait_for_turn().is_some();
+        assert!(!waits(76 << 20), "with the default budget");
+        assert!(waits(4 << 20));
+    }
 
     #[test]
     fn the_budget_limits_a_parse() {
