@@ -52,7 +52,7 @@ impl Barrier {
         let mut cause = "neither the leader of _schemas nor the controller has responded".to_owned();
         while let Ok(found) = timeout_at(deadline, parts.stop.run_until_cancelled(self.next_round())).await {
             cause = match found.ok_or_else(|| unavailable(STOPPING))? {
-                Ok(None) => return Ok((None, Arc::new(Catalog::new(0)))),
+                Ok(None) => return Ok((None, Arc::new(Catalog::new(registry.parts.cache_bytes)))),
                 Ok(Some((route, end))) => {
                     match timeout_at(deadline, parts.while_on(route, registry.reader.reach(route, end))).await {
                         Ok(Some(catalog)) => return Ok((Some(route), catalog.map_err(unavailable)?)),

@@ -61,3 +61,13 @@ fn a_registration_overtakes_the_forwarded_changes_of_another_principal() {
     });
     assert!(pending > 2, "{pending}");
 }
+
+#[test]
+fn large_schemas_are_accepted_from_the_first_registration() {
+    let cluster = Cluster::start(1);
+    let client = Client::plain(&cluster, 0);
+    let names: Vec<_> = (0..9000).map(|number| format!("f{number}?")).collect();
+    let fields: Vec<_> = names.iter().map(String::as_str).collect();
+    assert_eq!(register(&client, "wide", "AVRO", &avro(&fields[1..])), 1);
+    assert_eq!(register(&client, "wide", "AVRO", &avro(&fields)), 2);
+}
