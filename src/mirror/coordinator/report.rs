@@ -55,6 +55,8 @@ pub struct Observations {
     pub has_polled: bool,
     pub source_error: Option<String>,
     pub findings: BTreeMap<Origin, Vec<MirrorFinding>>,
+    /// Whether the last poll has shown that `_schemas` does not remain to be created.
+    pub are_schemas_settled: bool,
     /// Why the ACLs cannot be copied without an operator.
     pub acl_obstacle: Option<MirrorError>,
     pub acls_failing_since: Option<Instant>,

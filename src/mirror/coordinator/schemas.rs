@@ -9,7 +9,7 @@ use rookery_raft::schemas::SCHEMAS_TOPIC;
 pub(super) fn check_copy(run: &MirrorRun, progress: &Progress) -> Result<(), String> {
     // With a local topic of that name, this cluster has its own schemas.
     let is_missing = run.ctx.image().topics.id_of(SCHEMAS_TOPIC).is_none();
-    if is_missing && run.observations.lock().uncreated.contains_key(SCHEMAS_TOPIC) {
+    if is_missing && run.selection.topic(SCHEMAS_TOPIC) && !run.observations.lock().are_schemas_settled {
         return Err("the creation of topic _schemas; see its status, or leave it out with --exclude-topics".to_owned());
     }
     let topics = run.topics(|state| state.is_mirrored());

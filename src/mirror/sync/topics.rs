@@ -10,6 +10,7 @@ use crate::error::{MirrorError, printable};
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::{CoordinatorChange, StopCause, TopicChange};
+use rookery_raft::schemas::SCHEMAS_TOPIC;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -30,10 +31,12 @@ struct Uncreated {
     stopped: BTreeMap<String, String>,
     /// The error of one that the next poll may create.
     delay: Option<MirrorError>,
+    has_schemas: bool,
 }
 
 impl Uncreated {
     fn add(&mut self, name: String, is_retriable: bool, cause: String) {
+        self.has_schemas |= name == SCHEMAS_TOPIC;
         if is_retriable {
             self.delay = Some(MirrorError::Unavailable(format!("cannot create {} yet: {cause}", printable(name))));
         } else {
@@ -79,6 +82,7 @@ impl TopicSync {
         }
         let mut observations = run.observations.lock();
         observations.has_polled = uncreated.delay.is_none();
+        observations.are_schemas_settled = !uncreated.has_schemas;
         observations.uncreated = uncreated.stopped;
         observations.topic_errors = errors;
         observations.set_findings(Origin::Topics, omissions.into_findings().into_iter().chain(hidden).collect());
@@ -123,7 +127,7 @@ async fn create(run: &MirrorRun, listing: &Listing, omissions: &mut Omissions) -
             continue;
         }
         if let Some(cause) = clash(&image, &name) {
-            uncreated.stopped.insert(name, cause);
+            uncreated.add(name, false, cause);
         } else {
             new.push(name);
         }
