@@ -83,7 +83,7 @@ impl RegistryReader<'_> {
             // Other registries and their gateways refuse an unknown path in many ways.
             Err(error) if !is_transient(&error) && !error.is::<ureq::Error>() => {
                 say(format_args!(
-                    "warning: the source does not list the settings of subjects without versions; they are not copied"
+                    "warning: the registry does not list the settings of subjects without versions; they are left out"
                 ));
                 return Ok(false);
             }

@@ -133,7 +133,7 @@ impl MirrorTask {
         let uncreated = Vec::from_iter(self.run.observations.lock().uncreated.keys().cloned());
         if !uncreated.is_empty() {
             let message = "the promotion waits for these topics, which could not be created; fix the cause in their \
-                           status, or leave them out with `rookery mirror alter --exclude-topics`";
+                           status, or leave them out with `rookery mirror alter NAME --exclude-topics REGEX`";
             return Err(problem("topic", listed(&uncreated), message));
         }
         self.sync_security().await.map_err(|error| waiting(format!("the ACLs: {error}")))?;

@@ -149,6 +149,6 @@ pub fn explain(conflict: &Conflict, mirror: &str, topic: &str) -> String {
         Conflict::GroupType => "it has another type on this cluster. Delete the local group",
         Conflict::Refused(cause) => &format!("{}. Fix that", cause.trim_end_matches('.')),
     };
-    let exclude = shell::command("rookery mirror alter {} --exclude-groups", &[&mirror]);
+    let exclude = shell::command("rookery mirror alter {} --exclude-groups REGEX", &[&mirror]);
     format!("its offsets for {topic} are not copied: {cause}, or use `{exclude}`")
 }
