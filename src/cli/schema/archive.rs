@@ -48,6 +48,16 @@ fn is_transient(error: &anyhow::Error) -> bool {
     matches!(status_of(error), Some(429 | 502..=504)) || matches!(error.downcast_ref(), Some(ureq::Error::Io(_)))
 }
 
+/// Other registries and their gateways refuse an unknown path with any client error, with 501, or
+/// with JSON of another shape. A server error does not show that a route is missing.
+fn lacks_route(error: &anyhow::Error) -> bool {
+    match status_of(error) {
+        Some(408 | 429) => false,
+        Some(status) => status < 500 || status == 501,
+        None => !error.is::<ureq::Error>(),
+    }
+}
+
 /// Holds the function that sends `GET` for a path.
 pub struct RegistryReader<'a>(pub &'a (dyn Fn(&str) -> Result<Value> + Sync));
 
@@ -80,8 +90,7 @@ impl RegistryReader<'_> {
     fn read_listed_settings(&self, archive: &mut Archive) -> Result<bool> {
         const PATH: &str = "/admin/v1/schemas/settings";
         let mut page = match self.get::<Vec<ScopeSettings>>(PATH) {
-            // Other registries and their gateways refuse an unknown path in many ways.
-            Err(error) if !is_transient(&error) && !error.is::<ureq::Error>() => {
+            Err(error) if lacks_route(&error) => {
                 say(format_args!(
                     "warning: the registry does not list the settings of subjects without versions; they are left out"
                 ));
@@ -272,6 +281,21 @@ mod tests {
         };
         let schemas = RegistryReader(&get).read().unwrap().schemas;
         assert_eq!(Vec::from_iter(schemas.into_iter().filter_map(|body| body.subject)), ["a", "b", "c"]);
+    }
+
+    #[test]
+    fn a_server_error_of_the_settings_route_fails_the_export() {
+        for (status, is_exported) in [(403, true), (404, true), (501, true), (500, false), (507, false)] {
+            let get = |path: &str| -> Result<Value> {
+                let status = match path {
+                    "/admin/v1/schemas/settings" => StatusCode::from_u16(status).unwrap(),
+                    _ if path.starts_with("/subjects?") => return Ok(json!([])),
+                    _ => StatusCode::NOT_FOUND,
+                };
+                Err(Refusal { status, detail: String::new() }.into())
+            };
+            assert_eq!(RegistryReader(&get).read().is_ok(), is_exported, "status {status}");
+        }
     }
 
     #[test]
