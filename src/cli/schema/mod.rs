@@ -168,9 +168,13 @@ fn alias_target<'a>(named: &str, found: &'a SchemaBody) -> Option<&'a str> {
     found.subject.as_deref().filter(|subject| qualify("", subject) != qualify("", named))
 }
 
+fn describe_alias(named: &str, target: &str) -> String {
+    format!("subject {named} is an alias of {target}")
+}
+
 fn announce_alias(named: &str, found: &SchemaBody) {
     if let Some(target) = alias_target(named, found) {
-        say(format_args!("subject {named} is an alias of {target}"));
+        say(format_args!("{}", describe_alias(named, target)));
     }
 }
 

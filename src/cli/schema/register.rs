@@ -1,6 +1,8 @@
 //! `rookery schema register` and `check`.
 
-use super::{LATEST, alias_target, parse_json, read_alias, read_text, split_context, subject, versions_path};
+use super::{
+    LATEST, alias_target, describe_alias, parse_json, read_alias, read_text, split_context, subject, versions_path,
+};
 use crate::confirm::Confirm;
 use crate::exit::WrongUsage;
 use crate::http::{CHANGE_MAX, HttpAddress, Typed, segment};
@@ -94,7 +96,7 @@ pub fn register(
     let named = &arguments.subject;
     let target = read_alias(http, named)?;
     if let Some(target) = &target {
-        confirm.ask([format!("subject {named} is an alias of {target}")], &format!("Register in {target}?"))?;
+        confirm.ask([describe_alias(named, target)], &format!("Register in {target}?"))?;
     }
     let path = format!("{}&expectedSubject={}", arguments.path(), segment(target.as_ref().unwrap_or(named)));
     let found = Typed::<SchemaBody>::parse(http.post(&path, &body, CHANGE_MAX)?)?;
