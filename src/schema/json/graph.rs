@@ -206,6 +206,14 @@ impl Graph {
         Ok(graph)
     }
 
+    /// The graph of the schema `false`.
+    pub fn rejecting_all() -> Self {
+        let mut root = Node::default();
+        root.asserts.refused_types = types::ALL;
+        root.weigh();
+        Self { weight: root.weight, nodes: vec![Arc::new(root)], targets: vec![ROOT], pattern_bytes: 0 }
+    }
+
     /// The longest chain and the fan-out of `id`.
     fn reach(&self, id: NodeId, depth: usize, reaches: &mut [Reach]) -> Result<(usize, usize), String> {
         match reaches[id] {

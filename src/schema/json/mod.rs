@@ -52,14 +52,13 @@ impl JsonSchema {
             documents.push((*name, document(text.trim_start_matches('\u{feff}')).map_err(invalid)?));
         }
         let graph = match strictness {
-            Strictness::TextOnly => parse::graph(&Value::Bool(false), &[], strictness, admits),
-            _ => parse::graph(&root, &documents, strictness, admits),
-        };
-        let graph = graph.map_err(match strictness {
-            Strictness::New => SchemaError::Invalid,
+            Strictness::New => parse::graph(&root, &documents, strictness, admits).map_err(SchemaError::Invalid)?,
             // Another registry may have fetched a URL, or have other limits.
-            Strictness::Stored | Strictness::TextOnly => SchemaError::Unsupported,
-        })?;
+            Strictness::Stored => {
+                parse::graph(&root, &documents, strictness, admits).map_err(SchemaError::Unsupported)?
+            }
+            Strictness::TextOnly => Graph::rejecting_all(),
+        };
         Ok(Self { canonical: json_text::minify(text), title: root["title"].as_str().map(str::to_owned), graph })
     }
 
