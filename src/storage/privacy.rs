@@ -39,6 +39,12 @@ fn chmod_keeps_setgid(directory: &Metadata) -> io::Result<bool> {
     Ok(is_root || getgroups()?.into_iter().chain([getegid()]).any(|group| group.as_raw() == directory.gid()))
 }
 
+/// Whether the mode of `directory` is another account's choice, as for a Kubernetes volume.
+#[cfg(feature = "rocksdb")]
+pub(crate) fn has_another_owner(directory: &Path) -> bool {
+    fs::metadata(directory).is_ok_and(|found| found.uid() != geteuid().as_raw())
+}
+
 /// Whether every account of this machine can enter `directory`, and all directories above it.
 pub fn is_open_to_others(directory: &Path) -> bool {
     let is_open = |path: &Path| fs::metadata(path).is_ok_and(|found| found.mode() & OTHERS_ENTER != 0);

@@ -7,7 +7,7 @@
 mod others;
 
 use crate::fs::{if_present, remove_durably, sync_parent, write_durably};
-use crate::privacy::{close_to_others, is_open_to_others};
+use crate::privacy::{close_to_others, has_another_owner, is_open_to_others};
 use rookery_raft::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,7 +140,12 @@ impl DataDirectory {
         if let Err(error) = close_to_others(path)
             && is_open_to_others(path)
         {
-            tracing::warn!(path = %path.display(), %error, "cannot close a log directory to other accounts");
+            if has_another_owner(path) {
+                // In a container, the host's directories above the volume may protect it.
+                tracing::info!(path = %path.display(), "a log directory has another owner, and keeps its mode");
+            } else {
+                tracing::warn!(path = %path.display(), %error, "cannot close a log directory to other accounts");
+            }
         }
         Ok(directory)
     }
