@@ -1,6 +1,7 @@
-//! What an entry of the metadata log costs every node that applies it: `make bench-micro`.
+//! The cost of applying one metadata log entry, which every node pays: `make bench-micro`.
 //!
-//! Images share what has not changed. So the limit is a copy of the way to each changed partition, which grows with the logarithm of their number.
+//! Images share their unchanged parts. The lower bound is therefore one copy of the path to each
+//! changed partition, which grows with the logarithm of the number of partitions.
 
 mod cluster;
 
@@ -13,7 +14,7 @@ fn main() {
     divan::main();
 }
 
-/// So many partitions change, each of another topic.
+/// Changes `CHANGES` partitions, each in a different topic.
 #[divan::bench(consts = [1, 100], args = [1_000, 100_000])]
 fn delta_applied<const CHANGES: usize>(bencher: Bencher, partitions: usize) {
     let log = Log::with(partitions);

@@ -1,7 +1,8 @@
-//! What the metadata cost as partitions get more: `make growth`.
+//! How the cost of metadata grows with the number of partitions: `make growth`.
 //!
-//! Topics of ten partitions with three replicas on ten brokers. Prints a table: memory, a snapshot written and read, what one change costs whoever
-//! applies it, and the controller's decisions that look at every partition.
+//! Uses topics of ten partitions with three replicas on ten brokers. Prints a table of memory use,
+//! the time to write and read a snapshot, the time to apply one change, and the time of the
+//! controller decisions that scan every partition.
 
 #![expect(clippy::print_stdout, reason = "the table is all there is to it")]
 

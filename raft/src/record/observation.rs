@@ -34,7 +34,7 @@ pub enum Finding {
     HeldBackLonely = 5,
     /// It was silent again soon after a fencing for silence, so only the session timeout applies.
     HeldBackAgain = 6,
-    /// The controller's failure watcher did not run for a while: every suspicion was dropped.
+    /// The controller's failure watcher did not run for a while, so it discarded every suspicion.
     WatcherLagged = 7,
     /// Its disk is healthy again.
     DiskInOrder = 8,
