@@ -1,6 +1,8 @@
-//! Which checks of real clients show what the page says. A check is named as `make test-clients` prints it: the client, then what it does.
+//! Maps the claims of the compatibility page to the real-client checks that test them. A check is
+//! named as `make test-clients` prints it: the client, then what it does.
 //!
-//! One is named where it fails unless the request, the tool or the config does what it is there for. Many others send the same requests.
+//! A check is listed only if it fails when the request, tool or config does not do its job. Many
+//! other checks send the same requests.
 
 use super::tools::TOOLS;
 use super::unit_tests;
@@ -25,7 +27,7 @@ pub fn of_request(key: ApiKey) -> &'static [&'static str] {
         }
         // Members learn from their heartbeats that one more has come.
         ApiKey::JoinGroup | ApiKey::SyncGroup | ApiKey::Heartbeat => &["java describe-group", "kafkajs group-admin"],
-        // Offsets of a topic are deleted only once nobody in the group reads it.
+        // A topic's offsets can be deleted only once no member of the group subscribes to it.
         ApiKey::LeaveGroup => &["java grow"],
         ApiKey::DescribeGroups => &["java describe-group", "tools groups-describe"],
         ApiKey::ListGroups => &["java describe-group", "tools groups-list"],

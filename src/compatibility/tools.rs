@@ -4,7 +4,8 @@
 pub struct Tool {
     /// Without `.sh`.
     pub name: &'static str,
-    /// Begins with `works` if it does, perhaps with a part that does not; else why not, and what to use instead.
+    /// Starts with `works` if the tool works, optionally followed by the part that does not.
+    /// Otherwise explains why not and what to use instead.
     pub here: &'static str,
     /// The [checks](super::checks) that run it.
     pub checks: &'static [&'static str],
