@@ -101,7 +101,8 @@ enum ProducerState {
     Waiting { at: NodeId, life: u64, epoch: LeaderEpoch, offset: i64, wait: DelayedProduce, until: u64 },
 }
 
-/// What happened in a run, and how often: one without faults, or without progress under them, shows nothing.
+/// Counts the events of a run. A run without faults, or without progress during them, proves
+/// nothing.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Seen(BTreeMap<&'static str, u64>);
 
@@ -438,7 +439,7 @@ impl World {
     }
 
     fn live(&mut self, at: usize) -> Result<(), Violation> {
-        // Where nobody waits for a sync there is one now and then.
+        // Sync occasionally even when no request is waiting for a sync.
         let unwaited = self.wishes.unsynced_counted && self.machines[at].store.unsynced() > 0;
         let is_written = unwaited && self.chance(50);
         let commits = {

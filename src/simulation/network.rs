@@ -1,8 +1,10 @@
-//! The network between simulated nodes: connections that keep order, delay, break and hang as TCP's do, and datagrams that get lost.
+//! The network between simulated nodes: connections that keep order, delay, break and hang like TCP
+//! connections, and datagrams that can be lost.
 //!
-//! A connection belongs to one lane between two processes, as in the peer room; what travels on it is whole requests and responses. A
-//! direction that is cut holds what is sent until it is mended or the connection's patience is over; the end of a process ends its
-//! connections at once, if the news can travel. Each end is told of its connections by the peer room's own events.
+//! As in the peer module, a connection belongs to one lane between two processes. It carries whole
+//! requests and responses. A direction that is cut holds messages until it is repaired or the
+//! connection times out. When a process ends, its connections close at once if the network can
+//! deliver the close. Each end learns about its connections through the peer module's own events.
 
 use bytes::Bytes;
 use futures_util::FutureExt;

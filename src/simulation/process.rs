@@ -41,9 +41,11 @@ use uuid::Uuid;
 pub(super) const SESSION: Duration = Duration::from_secs(2);
 /// Of records in memory, beside those that are not synced.
 const CACHED_BYTES: usize = 1000;
-/// So many milliseconds a process that nothing reaches may be behind the world: then its timers ring that much later, as on a busy machine.
+/// How many milliseconds an idle process may lag behind simulated time. Its timers then fire that
+/// much later, as on a busy machine.
 const BEHIND_MAX: u64 = 5;
-/// So long it is awake once something has reached it: whom a timer wakes in the last moment of a millisecond comes to it in the next.
+/// How many milliseconds a process keeps running after an event reaches it. A task that a timer
+/// wakes at the very end of one millisecond runs in the next.
 const AWAKE: u64 = 2;
 
 /// What a process starts from.
@@ -396,7 +398,7 @@ fn config(start: &Start) -> ServerConfig {
     config
 }
 
-/// The room on a disk; it outlives processes.
+/// The free space on a disk. It survives process restarts.
 #[derive(Default)]
 pub(super) struct DiskRoom(watch::Sender<SpaceReading>);
 

@@ -1,4 +1,5 @@
-//! A cluster for tests: a controller that decides alone, and what it leaves in the image. Its clock stands at the time of each request.
+//! A cluster for tests: a controller without a quorum, and the metadata image it produces. Its
+//! clock stays at the time of each request.
 
 use rookery_raft::controller::{
     AlterPartitionRequest, Author, Batch, BrokerHeartbeatRequest, CommandResponse, Controller, ControllerCommand,

@@ -1,4 +1,5 @@
-//! Idempotent producers with acks=all, one batch at a time: what ends without an answer is unknown, and is sent again.
+//! Idempotent producers with acks=all and one batch in flight. A request that gets no response has
+//! an unknown outcome and is retried.
 
 use super::machine::Machine;
 use super::{NODES, PRODUCERS, ProducerState, World, life_of};
@@ -31,7 +32,8 @@ impl World {
                 match result {
                     Some(Ok(())) => self.acknowledged(at, id, epoch, offset),
                     None if same && self.now < until => Ok(()),
-                    // An error after the append, a broken connection, a time-out: it may be there, or come to be.
+                    // An error after the append, a broken connection or a timeout: the record may
+                    // be in the log, or may still arrive there.
                     _ => {
                         self.seen.add("unknown");
                         let pause = self.rng.random_range(0..50);
@@ -71,7 +73,8 @@ impl World {
                 self.network
                     .trace
                     .note(|| format!("{} {to} refuses {} of {}: {refusal}", self.now, producer.value, id.partition));
-                // What it was told is in the log may be gone: it begins anew, as clients do.
+                // Acknowledged records may have been lost, so the producer restarts under a new
+                // producer id, as real clients do.
                 if matches!(refusal, ReplicaError::Append(AppendError::OutOfOrderSequence { .. }))
                     && self.partitions[&id].had_unclean_elections()
                 {
@@ -85,7 +88,7 @@ impl World {
         let (life, offset) = (life_of(process), outcome.info.last_offset);
         producer.state =
             ProducerState::Waiting { at: to, life, epoch: leader_epoch, offset, wait, until: self.now + patience };
-        // Whoever has the only copy needs nobody's word.
+        // A leader that has the only replica needs no confirmation from followers.
         if partition.with_leader(|term| term.follower_ids().next().is_none()) == Some(true) {
             return Ok(());
         }
@@ -118,7 +121,8 @@ impl World {
         let value = self.producers[at].value;
         let find = |records: &[Record]| records.iter().rev().find(|(o, _, v)| (*o, *v) == (offset, value)).copied();
         self.machines.iter_mut().for_each(|machine| machine.look_at(id));
-        // What is gone may be an earlier try at the same offset, in an earlier epoch: that is no copy of this one.
+        // A lost record may be an earlier attempt at the same offset in an earlier leader epoch.
+        // That does not count as a copy of this record.
         let present = self.machines.iter().filter_map(|m| m.on_disk(id, find)).max();
         let had = |m: &Machine| m.gone.get(&id).and_then(|gone| find(gone)).is_some_and(|gone| Some(gone) >= present);
         let held = |m: &Machine| m.on_disk(id, find).is_some() || had(m);

@@ -53,11 +53,13 @@ pub(super) enum Fault {
     MinInsync,
     /// An operator allows unclean elections, or asks for one.
     Unclean,
-    /// An operator moves replicas, or ends a move; in a schedule of its own, which leaves the others' seeds as they are.
+    /// An operator starts or cancels a reassignment. It has its own schedule, so that the seeds of
+    /// the other schedules keep their meaning.
     Move,
     /// An operator removes a voter, and takes it back; in a schedule of its own, too.
     Vote,
-    /// An operator lets records count before they are synced, or no longer; in a schedule of its own, too.
+    /// An operator switches whether records count before they are synced. It also has its own
+    /// schedule.
     Durability,
 }
 
@@ -85,7 +87,9 @@ impl Fault {
 }
 
 impl World {
-    /// A third of the seeds knows all kinds, the others some, and a sixth unclean elections; or those that `ROOKERY_SIM_FAULTS` names.
+    /// Chooses the run's fault kinds. A third of the seeds use all kinds and the rest a random
+    /// subset, except for unclean elections, which a sixth of the seeds use. `ROOKERY_SIM_FAULTS`
+    /// overrides the choice.
     pub(super) fn choose_climate(&mut self, seed: u64) {
         let all = seed.is_multiple_of(3);
         let named = std::env::var("ROOKERY_SIM_FAULTS").ok();
@@ -296,7 +300,8 @@ impl World {
         self.machines[at].room.fill(level, to_its_end && no_reserve);
     }
 
-    /// Bytes of a committed batch rot that the two other machines have as well: no two copies of anything go bad at once.
+    /// Corrupts a committed batch that the other two machines also hold. Two copies of the same
+    /// data are never corrupt at once.
     fn rot(&mut self, at: usize) {
         let elsewhere = self.rotten.iter().any(|rot| rot.at != at);
         let lost = self.machines.iter().any(|machine| machine.lost || !machine.voting.is_settled());
@@ -314,7 +319,8 @@ impl World {
         else {
             return;
         };
-        // It may have to give its log up. Who has the same bytes, but is in neither ISR nor ELR, would need an unclean election.
+        // The replica may have to discard its log. A replica that has the same bytes but is in
+        // neither the ISR nor the ELR could only take over by an unclean election.
         let registration = self.history.newest().and_then(|image| image.partition(id));
         if !registration.is_some_and(|p| has_other_candidate(p, self.machines[at].id)) {
             return;
@@ -329,14 +335,16 @@ impl World {
         self.rotten.push(Rot { at, id, offset });
     }
 
-    /// Forgets what is mended, or gone with the log it was in, and has the others scrubbed.
+    /// Forgets corrupt batches that have been repaired or removed with their log, and triggers a
+    /// scrub for the rest.
     pub(super) fn look_at_rot(&mut self) {
         if self.rotten.is_empty() || !self.now.is_multiple_of(20) {
             return;
         }
         let machines = &self.machines;
         let stored = |at: usize, rot: &Rot| machines[at].store.stored_batch(rot.id, rot.offset);
-        // Another machine has the same: after an unclean election that may be another record than it was.
+        // A batch is intact if another machine has the same bytes. After an unclean election it may
+        // be a different record from the original.
         let is_sound = |rot: &Rot, here: &Bytes| {
             (0..machines.len()).any(|at| at != rot.at && stored(at, rot).as_ref() == Some(here))
         };
@@ -383,7 +391,8 @@ impl World {
         !needed && spared && others_have_theirs && self.machines[at].voting.is_settled() && !self.machines[at].lost
     }
 
-    /// The disk of a process that runs fails in the middle of a commit, and comes back empty, if nothing committed goes with it; whether it did.
+    /// Fails the disk of a running process in the middle of a commit and brings it back empty,
+    /// unless that would lose committed data. Returns whether it did.
     pub(super) fn forget(&mut self, at: usize) -> bool {
         let forgets = std::mem::take(&mut self.machines[at].forgets);
         if !forgets || !self.is_spared(at) || self.machines[at].store.health() != StoreHealth::Online {
@@ -402,8 +411,9 @@ impl World {
         true
     }
 
-    /// A dead machine comes back without what was synced, if nothing committed goes with it: the records under their directory's id, or
-    /// the whole disk, with the vote, under a new one.
+    /// Crashes a machine and brings it back without its synced data, unless that would lose
+    /// committed data. It loses either its records, keeping its directory id, or (`whole`) the
+    /// entire disk including its quorum vote, and gets a new directory id.
     pub(super) fn lose_disk(&mut self, at: usize, down_for: u64, whole: bool) {
         if !self.is_spared(at) {
             return;
@@ -453,7 +463,7 @@ impl World {
     }
 }
 
-/// Whether somebody else could be elected cleanly.
+/// Whether a replica other than `than` could be elected cleanly.
 fn has_other_candidate(partition: &PartitionRegistration, than: NodeId) -> bool {
     partition.isr.iter().chain(&partition.elr).any(|other| *other != than)
 }

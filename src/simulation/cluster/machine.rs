@@ -31,7 +31,7 @@ pub(super) struct Machine {
     pub disk_hangs_until: u64,
     pub slow_disk: bool,
     pub room: Arc<DiskRoom>,
-    /// There is room again from then on.
+    /// The time at which the disk has free space again.
     pub full_until: u64,
     /// Its records are gone, and the metadata log does not know yet.
     pub lost: bool,
@@ -49,7 +49,8 @@ pub(super) struct Machine {
     pub forgets: bool,
     /// What was on its disk when it died, or when a sync failed.
     pub left: BTreeMap<TopicIdPartition, Vec<Record>>,
-    /// What went with a disk, or with the power before it was synced: it was there when its broker said so.
+    /// Records lost with a disk, or in a power cut before they were synced. They did exist when the
+    /// broker reported them.
     pub gone: BTreeMap<TopicIdPartition, Vec<Record>>,
     /// The metadata that it had when it was looked at last.
     pub image: Option<Arc<MetadataImage>>,
@@ -72,7 +73,7 @@ impl Voting {
     }
 }
 
-/// A stored batch that has rotted, and was not mended yet.
+/// A stored batch that is corrupt and not yet repaired.
 #[derive(Debug)]
 pub(super) struct Rot {
     /// On which machine.
@@ -156,7 +157,8 @@ impl Machine {
         self.open_replica(id).is_some_and(|replica| replica.log().held_from().is_some())
     }
 
-    /// Looks at a log. To be called whenever the process has lived on: nothing is cut away and written again in one millisecond.
+    /// Updates the cached view of a log. Call it whenever the process has advanced: it relies on no
+    /// log being truncated and rewritten within one millisecond.
     pub fn look_at(&mut self, id: TopicIdPartition) {
         let Some(partition) = self.open_replica(id) else {
             self.seen.remove(&id);
@@ -177,7 +179,7 @@ impl Machine {
         }
     }
 
-    /// Something of a log that could not be read was mended.
+    /// Drops the cached view of a log after an unreadable part of it has been repaired.
     pub fn look_again_at(&mut self, id: TopicIdPartition) {
         self.seen.remove(&id);
     }

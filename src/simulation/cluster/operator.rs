@@ -1,4 +1,5 @@
-//! The operator: creates the topic, changes its configs, moves its replicas, asks for elections, removes voters, and takes those in that have no vote.
+//! The simulated operator: creates the topic, changes its configs, reassigns its replicas, requests
+//! elections, removes voters, and adds nodes that have no vote as voters.
 
 use super::machine::{Machine, Voting};
 use super::{MIN_INSYNC, NODES, PARTITIONS, World};
@@ -21,13 +22,14 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 pub(super) const TOPIC: &str = "topic";
-/// After the healing, who is without leader for so long is asked about.
+/// After healing, the operator requests an unclean election once a partition has been leaderless
+/// for this many milliseconds.
 const LEADERLESS_MAX: u64 = 5_000;
 
 /// What the operator wants, until the metadata say so.
 pub(super) struct Wishes {
     min_insync: usize,
-    /// The least that it ever was: so many replicas may have been enough for a commit.
+    /// The lowest `min_insync` so far: that number of replicas may have been enough for a commit.
     pub least_insync: usize,
     /// `durability` is `os`.
     os: bool,
@@ -88,7 +90,8 @@ impl World {
         let machine = &mut self.machines[at];
         let directory_id = DirectoryId(Uuid::from_u128(machine.directory));
         let me = QuorumNodeId { node_id: machine.id, directory_id };
-        // What was answered may have been lost, and what was not may still be done: the metadata say how it is.
+        // A response may have been lost, and a request without a response may still take effect, so
+        // only the metadata shows the real state.
         let Some(voters) = self.history.newest().map(|image| image.cluster.voters()).filter(|v| !v.is_empty()) else {
             return;
         };
@@ -96,7 +99,8 @@ impl World {
         match &machine.voting {
             Voting::Votes if !votes => machine.voting = Voting::Without,
             Voting::Asked(task) if task.is_finished() => machine.voting = Voting::Without,
-            // While its earlier disk is listed beside it the change is half done, and the voters of before have to be a majority, too.
+            // While the node's previous directory is still listed, the change is half done and also
+            // needs a majority of the old voters.
             Voting::Without if votes && voters.iter().filter(|voter| voter.id.node_id == me.node_id).count() > 1 => {}
             Voting::Without if votes => machine.voting = Voting::Votes,
             Voting::Without if voters.iter().any(|voter| voter.id.node_id == me.node_id) => {}
@@ -128,7 +132,8 @@ impl World {
 
     pub(super) fn ask_for_min_insync(&mut self) {
         self.seen.add("min_insync_changes");
-        // An ELR that is no longer true is cleared; where the ISR has just lost its disk, or will give its rotten log up, nothing would be left.
+        // The change clears an ELR that is no longer valid. If the ISR has just lost its disk, or
+        // is about to discard a corrupt log, no candidate would remain.
         let in_danger = self.machines.iter().any(|machine| machine.lost) || !self.rotten.is_empty();
         let least = if in_danger { MIN_INSYNC } else { 1 };
         self.wishes.min_insync = self.rng.random_range(least..=NODES as usize);
@@ -152,7 +157,8 @@ impl World {
         (self.wishes.min_insync, self.wishes.least_insync) = (1, 1);
     }
 
-    /// Mostly so that they count before they are synced. When all who had them lose power, an election may take some.
+    /// Usually lets records count before they are synced. If every replica that had them then loses
+    /// power, an election may lose some.
     pub(super) fn ask_for_durability(&mut self) {
         self.seen.add("durability_changes");
         let os = self.chance(70);
@@ -171,7 +177,7 @@ impl World {
         let partition = TopicPartition { topic: TOPIC.into(), partition: self.rng.random_range(0..PARTITIONS) };
         let mut brokers: Vec<NodeId> = (1..=NODES).map(NodeId).collect();
         brokers.shuffle(&mut self.rng);
-        // Mostly so many that a loss of one disk is borne.
+        // Usually keep enough replicas to survive the loss of one disk.
         brokers.truncate(if self.chance(10) { 1 } else { self.rng.random_range(2..=brokers.len()) });
         if brokers.len() < MIN_INSYNC {
             self.wishes.least_insync = 1;
@@ -216,7 +222,7 @@ impl World {
         let leaderless = image.topics.partitions().any(|(_, partition)| !partition.has_leader());
         self.wishes.leaderless_since =
             self.wishes.leaderless_since.filter(|_| leaderless).or(leaderless.then_some(self.now));
-        // What was allowed once may have left a partition to nobody who is complete.
+        // An earlier unclean election may have left a partition without any complete replica.
         let is_waited_for = self.wishes.healing
             && self.wishes.unclean_was_allowed
             && self.wishes.leaderless_since.is_some_and(|since| self.now > since + LEADERLESS_MAX);

@@ -1,4 +1,5 @@
-//! Runs in which a certain thing happens; what is left to the seed is when, to whom, and everything else.
+//! Runs that force a particular scenario. The seed decides when it happens, to which node, and
+//! everything else.
 
 use super::faults::Fault;
 use super::{HEALED_WITHIN, NODES, ProducerState, Seen, Violation, World, run_world, stuck};
@@ -60,7 +61,7 @@ pub(crate) fn administration(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, |world| world.run_administration(seed % 3 == 2)).0
 }
 
-/// So long the cluster is without a quorum.
+/// How long the cluster is without a quorum, in milliseconds.
 const NO_QUORUM: u64 = 15_000;
 /// No producer waits longer for an acknowledgement.
 const ACK_WITHIN: u64 = 1_000;
@@ -76,8 +77,9 @@ impl World {
         })
     }
 
-    /// A voter is cut off and misses what is committed; one of the two others comes back with an empty disk, and the last one is dead
-    /// when the first is heard again. The two that are there hold no majority of what was promised.
+    /// One voter is cut off and misses commits. A second comes back with an empty disk, and the
+    /// third is down when the first reconnects. The two reachable nodes do not form a majority that
+    /// holds the committed entries.
     fn run_without_majority(&mut self) -> Result<Seen, Violation> {
         self.until_whole()?;
         let stale = self.rng.random_range(0..self.machines.len());
@@ -94,7 +96,9 @@ impl World {
         self.end_whole()
     }
 
-    /// At first its log has gaps for what producers send; then they begin anew, and it has none. Only its lease stops it, not the want of replicas.
+    /// Isolates a leader. At first the producers' batches would leave sequence gaps in its log;
+    /// then the producers restart and the gaps disappear. Only its lease stops it from accepting
+    /// writes, not a lack of replicas.
     fn run_deposed(&mut self) -> Result<Seen, Violation> {
         self.let_one_replica_do();
         self.until_whole()?;
@@ -132,7 +136,8 @@ impl World {
         Ok(self.seen.clone())
     }
 
-    /// All but rot and unclean elections: where the only sound copy is moved away, or the loss of records was allowed, nothing has to hold.
+    /// Uses every fault except corruption and unclean elections: the invariants need not hold if
+    /// the only intact copy is reassigned away, or if losing records is allowed.
     fn run_moving(&mut self) -> Result<Seen, Violation> {
         self.climate.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean));
         let moves = self.climate.len().max(1);
@@ -146,7 +151,8 @@ impl World {
         self.run()
     }
 
-    /// All but rot and lost disks: beside a machine that has lost power, the copy that they strike may be the last one.
+    /// Uses every fault except corruption and lost disks: once another machine has lost power,
+    /// those could destroy the last copy.
     fn run_caching(&mut self) -> Result<Seen, Violation> {
         self.climate.retain(|fault| !matches!(fault, Fault::Rot | Fault::LoseDisk));
         self.climate.extend([Fault::Durability, Fault::Crash, Fault::PowerCut]);

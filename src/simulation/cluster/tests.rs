@@ -5,7 +5,7 @@ use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_replica::partition::Role;
 use rookery_testing::{every_seed, number, seeds};
 
-/// So many seeds see everything that there is to see.
+/// This number of seeds is enough to produce every event in `SEEN`.
 const MANY: u64 = 100;
 /// What some run at least has to have seen.
 const SEEN: [&str; 25] = [
@@ -60,7 +60,8 @@ enum Silence {
     DiskHangs,
 }
 
-/// Virtual milliseconds from the falling silent of the controller, or of another node, until every partition has another leader that serves.
+/// Virtual milliseconds from the moment the controller, or another node, goes silent until every
+/// partition has a new leader that serves requests.
 fn gap(seed: u64, silence: Silence, of_controller: bool) -> u64 {
     inline::turn_on();
     seed_thread(Some(seed));

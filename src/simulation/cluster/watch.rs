@@ -1,4 +1,4 @@
-//! Who looks on: after every millisecond, with the eyes of somebody who sees all machines at once.
+//! The observer: checks the state of all machines at once after every simulated millisecond.
 
 use super::machine::{Machine, both_tiers, durable};
 use super::{NODES, PARTITIONS, ProducerState, World};
@@ -83,7 +83,8 @@ impl World {
         Ok(())
     }
 
-    /// A fence of which the others have not heard takes nothing from a leader yet: their fetches confirm it.
+    /// A fence counts only once the other brokers know of it. Until then, their fetches still
+    /// confirm the leader.
     fn look_at_fences(&mut self, image: &MetadataImage) {
         let now = Duration::from_millis(self.now);
         for broker in image.cluster.brokers() {
@@ -180,7 +181,8 @@ impl World {
         let Some(image) = self.history.newest() else { return Ok(()) };
         for (id, invariants) in &self.partitions {
             let Some(registration) = image.partition(*id) else { continue };
-            // Whoever is left has the most there is, and an election will say that it may not be everything.
+            // The remaining replicas hold all that survives, and the election will report that
+            // records may be missing.
             if registration.is_in_doubt() {
                 continue;
             }

@@ -1,7 +1,7 @@
 use super::Violation;
 use rookery_raft::ids::NodeId;
 
-/// Nobody is in an ISR whose broker is fenced or leaving (KIP-841).
+/// No ISR contains a broker that is fenced or shutting down (KIP-841).
 pub fn fenced_isr<'n>(
     isr: impl IntoIterator<Item = &'n NodeId>,
     is_active: impl Fn(NodeId) -> bool,

@@ -17,8 +17,9 @@ impl FencedLeader {
         entry.1 = if fenced { entry.1.or(Some(now)) } else { None };
     }
 
-    /// A broker has just taken a produce with acks=all as the life `epoch`. Its process runs since `running`: one that was stopped finds what
-    /// waited for it, which confirms it for another lease.
+    /// Checks a broker that has just accepted an acks=all produce request under broker epoch
+    /// `epoch`. Its process has been running since `running`: a resumed process finds queued
+    /// requests, which confirm it for one more lease.
     pub fn took_a_record(
         &self,
         id: NodeId,

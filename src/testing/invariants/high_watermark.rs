@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 pub struct HighWatermarks(BTreeMap<(NodeId, LeaderEpoch), i64>);
 
 impl HighWatermarks {
-    /// A leader's high watermark now; whether it is another than before. (That nothing below one ever changes is `one_value`.)
+    /// Records a leader's current high watermark and returns whether it changed. (`one_value`
+    /// checks that nothing below a high watermark ever changes.)
     pub fn at(&mut self, node: NodeId, epoch: LeaderEpoch, high_watermark: i64) -> Result<bool, Violation> {
         match self.0.insert((node, epoch), high_watermark) {
             Some(before) if before > high_watermark => {

@@ -1,30 +1,32 @@
-//! What must never happen, one file per invariant, over everything that was ever acknowledged, visible or in office.
+//! The invariants, one file each, checked over every acknowledgement, visible record and leader of
+//! a run.
 //!
 //! | file | invariant |
 //! |---|---|
 //! | `single_leader` | one leader in a leader epoch |
-//! | `acked_durable` | what was acknowledged is on the disks of min.insync replicas then, and of every later leader |
-//! | `one_value` | an offset never holds two committed values; one (leader epoch, offset) is one record on whatever replica |
-//! | `high_watermark` | it never goes back within a leader epoch |
-//! | `fenced_leader` | a fenced broker takes no record once its lease is over, unless it has the only copy |
-//! | `fenced_isr` | nobody is in an ISR whose broker is fenced or leaving |
+//! | `acked_durable` | an acknowledged record is on disk on min.insync replicas at that time, and on every later leader |
+//! | `one_value` | an offset never holds two committed values; one (leader epoch, offset) is one record on every replica |
+//! | `high_watermark` | the high watermark never decreases within a leader epoch |
+//! | `fenced_leader` | a fenced broker accepts no record after its lease expires, unless it has the only copy |
+//! | `fenced_isr` | no ISR contains a broker that is fenced or shutting down |
 //! | `unfenced` | a broker is unfenced only once it has applied its own registration |
-//! | `present_life` | the controller acts on nothing that names an earlier life of a broker |
-//! | `candidates` | every member of ISR and ELR, and whoever is elected, holds everything committed |
+//! | `present_life` | the controller acts on nothing that names an earlier broker epoch |
+//! | `candidates` | every member of ISR and ELR, and every elected leader, holds everything committed |
 //! | `compacted` | no replica revives a deleted key, loses a live one, or serves an aborted record |
-//! | `no_duplicate` | an idempotent producer's value lies at one offset |
+//! | `no_duplicate` | an idempotent producer's value is at only one offset |
 //! | `in_order` | no batch of an idempotent producer overtakes an earlier one, whichever brokers they go to |
 //! | `no_gap` | ordered batches never get a sequence gap error (in `replica/testing`) |
-//! | `one_history` | the metadata log has one content at one offset, on whatever node; what was answered stays |
+//! | `one_history` | the metadata log has one content at one offset, on every node; acknowledged changes stay |
 //! | `kept_out` | a broker with newer metadata than the quorum neither serves nor changes its logs |
 //! | `one_cluster` | there is one cluster id, ever |
-//! | `unclean` | an unclean election happens only where it was allowed, is told of, and takes nothing that the new leader has on its disk |
+//! | `unclean` | an unclean election happens only where it was allowed, is reported, and loses nothing that the new leader has on its disk |
 //! | `exactly_once` | `read_committed` sees whole committed transactions, and nothing else |
 //! | `queue` | a share group finishes each record once, on time and in the order of its key |
 //! | `retained` | an acknowledged record stays until it is deleted on request, and stays in its topic |
 //! | `liveness` | once everything is healed, everything works again |
 //!
-//! They know no simulation: whoever runs one tells them what it sees.
+//! The invariants do not depend on any simulation. Each simulation reports its observations to
+//! them.
 
 mod acked_durable;
 mod candidates;

@@ -4,7 +4,7 @@ use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The metadata log as whoever applied it first has it.
+/// The metadata log as seen by the first node to apply each offset.
 #[derive(Default)]
 pub struct OneHistory(BTreeMap<MetadataOffset, (NodeId, Arc<MetadataImage>)>);
 

@@ -31,7 +31,8 @@ impl OneValue {
     }
 }
 
-/// One (leader epoch, offset) is one record, on whatever replica: what truncation by epochs rests on.
+/// A (leader epoch, offset) pair identifies the same record on every replica. Truncation by leader
+/// epoch depends on this.
 pub fn logs_match(logs: &[(NodeId, Vec<Record>)]) -> Result<(), Violation> {
     let mut seen: BTreeMap<(i32, i64), (NodeId, u64)> = BTreeMap::new();
     for (node, log) in logs {

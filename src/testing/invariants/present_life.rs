@@ -1,7 +1,8 @@
 use super::Violation;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
 
-/// What the controller acts on names the newest registration of a broker, not an earlier one (KIP-380, KIP-903).
+/// The controller acts only on requests that name a broker's latest registration (KIP-380,
+/// KIP-903).
 pub fn present_life(node: NodeId, named: BrokerEpoch, present: BrokerEpoch) -> Result<(), Violation> {
     if named == present {
         return Ok(());

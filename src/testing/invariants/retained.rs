@@ -98,7 +98,7 @@ impl Retained {
         records
     }
 
-    /// A record was found in the topic with this id.
+    /// Checks that a record read from the topic `topic_id` was sent to that topic.
     pub fn check_topic(&self, value: Value, topic_id: TopicId) -> Result<(), Violation> {
         match self.destinations.get(&value).filter(|sent_to| **sent_to != topic_id) {
             Some(sent_to) => {

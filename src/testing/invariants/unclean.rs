@@ -2,11 +2,12 @@ use super::acked_durable::value_at;
 use super::{AckedDurable, OneValue, PartitionInvariants, Record, Violation};
 use rookery_raft::ids::{LeaderEpoch, NodeId};
 
-/// The histories of a partition. An unclean election ends one and begins another.
+/// The histories of a partition. An unclean election ends one history and starts the next.
 ///
-/// What the new leader has on its disk when it begins goes over into the new history, and holds there as everything does. What else was
-/// committed may be lost, and so may what leaders of the old epochs commit until they hear of it; but each history by itself stays one:
-/// no offset has two values in it.
+/// Whatever the new leader has on disk when it takes over carries into the new history, where the
+/// usual invariants apply to it. Other committed records may be lost, as may records that leaders
+/// of old epochs commit before they learn of the election. Each history is still consistent in
+/// itself: no offset has two values.
 #[derive(Default)]
 pub struct Histories {
     /// The first leader epoch of the present one.
@@ -55,7 +56,8 @@ impl PartitionInvariants {
         }
     }
 
-    /// A producer was told by a leader of this epoch that its value is committed at `offset`; `copies` disks hold it.
+    /// Records that a leader of `epoch` acknowledged `value` as committed at `offset`, and that
+    /// `copies` disks hold it.
     pub fn acknowledged(
         &mut self,
         epoch: LeaderEpoch,
