@@ -1,4 +1,5 @@
-//! What every measurement needs: the lab, topics whose leaders are placed by hand, clients, and a look for what was lost.
+//! What every measurement needs: the lab, topics with explicitly assigned leaders, clients, and a
+//! check for lost records.
 
 use crate::cluster::Cluster;
 use crate::facts::Facts;
@@ -34,7 +35,7 @@ pub struct Bench {
 }
 
 impl Bench {
-    /// A lab with so many nodes, and a directory for a measurement of this name.
+    /// Creates a lab with `nodes` nodes and a directory for the measurement `name`.
     pub fn create(nodes: i32, place: &Place, stop: Stop, name: &str, versions: &[String]) -> Result<Bench> {
         let lab = Lab::create(nodes)?;
         let dir = place.directory_for(name)?;
@@ -68,8 +69,9 @@ impl Bench {
         plan.start(&self.lab, &self.place.runtimes, &self.dir, target)
     }
 
-    /// Wait until a producer has had an acknowledgement of every partition, and for so much longer: a first one may take a
-    /// cold broker seconds, and before it there is nothing that a fault could interrupt.
+    /// Waits until a producer has an acknowledgement from every partition, then for `longer`. A
+    /// cold broker may take seconds to send the first one, and until then a fault has nothing to
+    /// interrupt.
     pub fn await_acks(&self, producer: &mut Client, target: &Target, longer: Duration) -> Result<()> {
         let end = Instant::now() + CLIENT_PATIENCE;
         loop {
@@ -95,7 +97,8 @@ impl Bench {
         Ok(History { by: vec![(client.to_owned(), lines)], ..Default::default() })
     }
 
-    /// A whole partition. Its leader may change meanwhile: leaderships go back to where they were meant to be.
+    /// Reads a whole partition. Retries, because leadership may move back to the preferred replica
+    /// during the read.
     pub fn whole(&self, brokers: &[i32], target: &Target, p: i32) -> Result<Whole> {
         let end = Instant::now() + READ_MAX;
         loop {
@@ -143,7 +146,7 @@ impl Bench {
     pub fn end(self, data: &[PathBuf]) -> Result<ExitCode> {
         let met = self.figures.show()?;
         let (dir, keep) = (self.dir.clone(), self.place.keep);
-        // Whoever still runs ends with the lab.
+        // Dropping the lab ends any process that is still running.
         drop(self);
         if met && !keep {
             data.iter().filter(|data| data.exists()).try_for_each(std::fs::remove_dir_all)?;
@@ -153,8 +156,9 @@ impl Bench {
     }
 }
 
-/// What clients told their users of since then: records that failed or may have, errors of readers. What a library mends by
-/// itself is a notice, and does not count.
+/// The errors that clients reported to the application since `since`: records that failed or may
+/// have failed, and consumer errors. Errors that a library recovers from by itself are notices and
+/// do not count.
 pub fn errors_since(history: &History, since: Time) -> Vec<&str> {
     history.lines().filter(|(_, line)| line.t >= since).filter_map(|(_, line)| error_of(&line.op)).collect()
 }
@@ -189,7 +193,8 @@ pub fn milliseconds(time: Time) -> f64 {
     time as f64 / 1e6
 }
 
-/// So long a partition may have no leader, or another than it was said, after everything is well.
+/// How long a partition may have no leader, or a leader other than the reported one, after the
+/// cluster is healthy.
 const READ_MAX: Duration = Duration::from_secs(10);
 /// What a producer has in hand may take as long as its own limit.
 pub const CLIENT_PATIENCE: Duration = Duration::from_secs(150);

@@ -1,7 +1,9 @@
-//! Nothing is broken, but conditions are harsh ([`hogs`](crate::hogs)): nobody may be fenced and nobody elected for it.
+//! Runs the cluster under harsh conditions ([`hogs`](crate::hogs)) but without faults. The
+//! conditions must cause no fencing and no election.
 //!
-//! The usual clients run; what happened is what the cluster's own event log says (`GET /admin/v1/events`), and what terms the
-//! quorum went through. Every fence, election and ISR change is shown with why.
+//! The usual clients run. The results come from the cluster's event log (`GET /admin/v1/events`)
+//! and from the terms that the quorum went through. Every fence, election and ISR change is shown
+//! with its cause.
 
 use crate::bench::{Bench, CLIENT_PATIENCE, Case, errors_since, milliseconds};
 use crate::cluster::Cluster;
@@ -27,7 +29,7 @@ const WARM: Duration = Duration::from_secs(5);
 const AFTER: Duration = Duration::from_secs(3);
 /// Between two looks at the event log.
 const LOOK: Duration = Duration::from_secs(1);
-/// An event log that nobody shows for so long is not looked at any more.
+/// The measurement fails if no node serves the event log for this long.
 const BLIND_MAX: Duration = Duration::from_secs(60);
 
 /// What to measure.
@@ -49,8 +51,10 @@ pub struct CalmArguments {
     place: Place,
 }
 
-/// What is counted: a name, the kinds of events, whether there may be any. Another controller is another term of the quorum, which is
-/// counted apart; one whom nobody answers for a while, since the disk stands still under all of them, takes its own office up again.
+/// The counters: a name, the event kinds, and whether any such events are allowed. A change of
+/// controller starts a new quorum term, which is counted separately. Controller activations are
+/// allowed, because a controller that gets no responses for a while (the shared disk stalls)
+/// reactivates itself.
 const COUNTED: [(&str, &[&str], bool); 5] = [
     ("fences", &["broker_fenced"], false),
     ("leader changes", &["leader_elected", "leader_lost", "unclean_leader", "leader_renewed"], false),
@@ -69,9 +73,9 @@ const SHOWN_TOO: [&str; 8] = [
     "deposed",
     "isr_grown",
 ];
-/// So many lines of one kind are shown; all are in the history.
+/// The maximum number of lines shown per kind. The history has all of them.
 const SAID_MAX: usize = 40;
-/// Of a line so much; all of it is in the history.
+/// The maximum width of a shown line. The history has the full line.
 const WIDTH_MAX: usize = 240;
 /// A commit that takes longer is one of a disk that hangs, and leaderships move for it by design.
 const HANGS: f64 = 2000.0;

@@ -1,5 +1,6 @@
-//! A cluster of nodes in the lab, whichever broker they run: what a measurement needs of it to break it and to know when
-//! it is well again. Rookery's is [`nodes`](crate::nodes), Apache Kafka's [`kafka`](crate::kafka).
+//! A cluster in the lab, independent of the broker it runs: the operations that a measurement needs
+//! to inject faults and to detect recovery. [`nodes`](crate::nodes) implements it for Rookery and
+//! [`kafka`](crate::kafka) for Apache Kafka.
 
 use crate::history::Clock;
 use crate::lab::{Lab, Port, Stop};

@@ -1,10 +1,11 @@
-//! A file system of its own for each node: ext4 in a file, on a loop device, mounted in the run's directory.
+//! A separate file system for each node: an ext4 image on a loop device, mounted in the run's
+//! directory.
 //!
-//! In: which node's disk is to hang, to fill up, to go and come back. Out: where data lies, how much room there is. The
-//! machine's own file systems are not touched: an image takes no more of them than was written to it. Images are named
-//! `rkf-PID-nID.img`; disks whose process is gone are swept away by the next lab. Programs are started without mount
-//! namespaces of their own ([`Lab::command`](crate::lab::Lab::command)): one that kept a copy of a mount would keep a disk
-//! alive that has lost its power.
+//! In: which node's disk should hang, fill up, or disappear and return. Out: data paths and free
+//! space. The host's file systems are not modified, and an image uses only the space written to it.
+//! Images are named `rkf-PID-nID.img`, and the next lab removes disks whose process is gone.
+//! Programs start without their own mount namespaces ([`Lab::command`](crate::lab::Lab::command)),
+//! because a copy of a mount would keep a disk alive after its simulated power loss.
 
 use anyhow::{Context, Result, bail};
 use std::fs::{self, File};
@@ -40,7 +41,7 @@ pub struct Disks {
 }
 
 impl Disks {
-    /// Not set up: nobody has chosen faults of disks.
+    /// No disks, for a run without disk faults.
     pub fn none() -> Disks {
         Disks { all: Vec::new(), missing: Some("disks were not set up".to_owned()) }
     }
@@ -142,7 +143,7 @@ impl Disk {
         run("fstrim", &["--quiet-unsupported", &text(&self.mount)]).map(drop)
     }
 
-    /// Whoever writes to it waits.
+    /// Freezes the file system, so that writes block.
     pub fn freeze(&self) -> Result<()> {
         run("fsfreeze", &["--freeze", &text(&self.mount)]).map(drop)
     }
@@ -172,7 +173,8 @@ impl Disk {
         run("mount", &["-o", "errors=remount-ro", &self.device, &text(&self.mount)]).map(drop)
     }
 
-    /// Whoever had it open is gone: the kernel forgets the file system, also what was not written of it.
+    /// Unmounts the file system once no process has it open. The kernel drops its state, including
+    /// unwritten data.
     pub fn unmount(&self) -> Result<()> {
         let end = Instant::now() + PATIENCE;
         // Processes that were killed a moment ago may still be going.
@@ -182,7 +184,7 @@ impl Disk {
             }
             std::thread::sleep(PAUSE);
         }
-        // A file system that somebody still had in another mount would come back as it was.
+        // If another mount still held the file system, it would come back unchanged.
         while Path::new("/sys/fs/ext4").join(self.name()).exists() {
             if Instant::now() > end {
                 bail!("{} is unmounted, but the kernel keeps its file system", self.mount.display());

@@ -225,14 +225,15 @@ impl<'a> Facts<'a> {
         }
         facts.faults = faults.into_values().collect();
         facts.queue.link_redrives();
-        // An acknowledgement of something that was never sent keeps its own time; a checker will tell of it.
+        // An ack for a value that was never sent uses its own time as the send time. A checker
+        // reports it.
         let sent = |v: Value, t: Time| facts.sent.get(&v).map_or(t, |s| s.0);
         facts.acks = acks.into_iter().map(|(t, v, p, o)| Ack { t, sent: sent(v, t), v, p, o }).collect();
         facts.acks.sort_by_key(|a| a.t);
         facts
     }
 
-    /// Everything that anybody says about which value an offset holds: when, who, partition, offset, value.
+    /// Every observation of a value at an offset, as (time, observer, partition, offset, value).
     pub fn placed(&self) -> impl Iterator<Item = (Time, String, i32, Offset, Value)> + '_ {
         let acks = self.acks.iter().filter(|a| a.o >= 0).map(|a| (a.t, "an ack".to_owned(), a.p, a.o, a.v));
         let row = |t: Time, who: String, p: i32| move |&(o, v): &(Offset, Value)| (t, who.clone(), p, o, v);

@@ -1,5 +1,6 @@
-//! What was measured: kept as JSON lines in `figures.jsonl` of the run's directory, shown as a table in the format of
-//! Markdown. The table depends only on those lines, so it can be rebuilt, also from several runs.
+//! Measurement results, stored as JSON lines in `figures.jsonl` in the run's directory and shown as
+//! a Markdown table. The table depends only on those lines, so it can be rebuilt, also from several
+//! runs.
 
 use crate::report::say;
 use anyhow::{Context, Result};
@@ -37,7 +38,7 @@ impl Goal {
         Some(Goal { sum: Some(0.0), ..Goal::default() })
     }
 
-    /// No worse than so many times another case's.
+    /// The p99 must be at most `times` times the p99 of `case`.
     pub fn against(times: f64, case: &str) -> Option<Goal> {
         Some(Goal { p99_against: Some((times, case.to_owned())), ..Goal::default() })
     }

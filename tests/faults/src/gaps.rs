@@ -1,11 +1,14 @@
-//! How long nothing is acknowledged when a node is killed, stopped or cut off: once more each time, as a distribution.
+//! Measures how long acknowledgements stop when a node is killed, stopped or cut off, repeating
+//! each fault to get a distribution.
 //!
-//! Two views of each: the longest time between two acks of one partition as a librdkafka producer with default settings sees
-//! it, and the time from the fault to the first ack of the [`probe`]. Each repetition has a topic of its own whose leaders
-//! are placed by hand. What was acknowledged is read back.
+//! Each repetition gives two figures: the longest time between two acks of one partition, as seen
+//! by a librdkafka producer with default settings, and the time from the fault to the first ack of
+//! the [`probe`]. Each repetition uses its own topic with explicitly assigned leaders. Acknowledged
+//! records are read back.
 //!
-//! Several brokers are measured in turn: all repetitions of one fault on the first, then on the next, then the next fault, so
-//! that a slow hour of the machine meets all of them. Only one cluster runs at a time, at the same addresses.
+//! Several broker implementations are measured in turn: all repetitions of one fault on the first,
+//! then on the next, and only then the next fault, so that a slow period on the machine affects
+//! them all. Only one cluster runs at a time, at the same addresses.
 
 use crate::bench::{Bench, CLIENT_PATIENCE, Case};
 use crate::cluster::Cluster;
@@ -32,8 +35,9 @@ const AFTER: Duration = Duration::from_millis(2500);
 /// Long enough for connections to time out, and for leaderships to return if they flap.
 const AFTER_PARTIAL_CUT: Duration = Duration::from_secs(8);
 
-/// From one fault of a node to the next one of the same node: a broker that has just been fenced for silence is not fenced
-/// for it again within ten seconds (flapping), and a repetition that comes sooner would measure that.
+/// The minimum time between two faults on the same node. To prevent flapping, a broker just fenced
+/// for silence is not fenced for it again within ten seconds, and an earlier repetition would
+/// measure that delay.
 const APART: Duration = Duration::from_secs(15);
 
 /// What to measure.
@@ -112,7 +116,7 @@ fn goals(action: Action, victim: Victim) -> (Option<Goal>, Option<Goal>) {
 /// A cluster under measurement.
 struct Subject {
     cluster: Box<dyn Cluster>,
-    /// When each node was last mended.
+    /// When each node was last healed.
     mended: BTreeMap<i32, Instant>,
 }
 

@@ -1,8 +1,9 @@
-//! What is kept of a run: JSON lines, one file per process that took part, and a header.
+//! The stored record of a run: a header, and one file of JSON lines per participating process.
 //!
-//! `run.json` is the header. `history/NAME.jsonl` holds what NAME did, in its own order; `t` is the machine's monotonic
-//! clock in nanoseconds when the line was made. An operation with a beginning and an end on one line carries the beginning
-//! as `since`. Values are numbers, each sent at most once in a run: writer × 10⁹ + count.
+//! `run.json` is the header. `history/NAME.jsonl` holds the operations of NAME in order. `t` is the
+//! machine's monotonic clock, in nanoseconds, when the line was written. A line that covers both
+//! the start and the end of an operation has the start time in `since`. Values are numbers, each
+//! sent at most once per run: writer × 10⁹ + count.
 
 use crate::exactly_once::{Event, Workload};
 use anyhow::{Context, Result};
@@ -91,20 +92,21 @@ pub enum Op {
     Deliver { group: String, p: i32, rows: Vec<(Offset, Value)> },
     /// A commit of a group has ended: what is next to be read.
     Commit { group: String, since: Time, offsets: Vec<(i32, Offset)>, outcome: Outcome },
-    /// Somebody has asked what a group has committed; a negative offset is none.
+    /// A read of a group's committed offset. A negative offset means that there is none.
     Committed { group: String, since: Time, p: i32, o: Offset },
     /// A topic was asked for.
     CreateTopic { name: String, since: Time, outcome: Outcome },
     /// All topics, after healing.
     Topics { names: Vec<String> },
-    /// A whole partition, after healing, from its start to its end; `pass` counts how often everything was read.
+    /// A whole partition, read from start to end after healing. `pass` numbers the passes over all
+    /// partitions.
     Read {
         pass: u32,
         p: i32,
         leader: i32,
         epoch: i32,
         rows: Vec<(Offset, Value)>,
-        /// For whoever looks for a cause: the batches they came in.
+        /// The batches that contained the rows, for debugging.
         #[serde(default)]
         batches: Vec<Batch>,
     },
@@ -118,7 +120,7 @@ pub enum Op {
     Account(crate::faults::Account),
     /// A client told of an error that it goes on after.
     Trouble { error: String },
-    /// A client's library told of something that it mends by itself.
+    /// A client library reported a problem that it recovers from by itself.
     Notice { error: String },
     /// A part of the test begins.
     Phase { name: Phase },

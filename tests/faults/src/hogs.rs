@@ -1,5 +1,6 @@
-//! Conditions that are harsh, but no fault: other processes take all cores, packets come late, other writers keep the disk
-//! busy. Each is seen to be there, or the measurement shows nothing.
+//! Harsh conditions that are not faults: other processes use all cores, packets are delayed, or
+//! other writers keep the disk busy. Each condition is verified, since otherwise the measurement
+//! would prove nothing.
 
 use crate::faults::{Delay, Order, Pump};
 use crate::history::Clock;
@@ -30,7 +31,7 @@ const PROBE_EVERY: Duration = Duration::from_millis(100);
 pub enum Condition {
     /// One process per core that never sleeps, at the nodes' priority
     Cpu,
-    /// What a node sends comes 0 to 100 ms late, each packet for itself, in order within a connection
+    /// Each packet from a node is delayed by 0 to 100 ms, keeping the order within a connection
     Jitter,
     /// Two writers that stream, 8 MiB a sync, two that write small blocks and sync each
     Disk,
@@ -71,8 +72,8 @@ impl Harsh {
         if conditions.contains(&Condition::Disk) {
             for n in 0..STREAMS {
                 let file = harsh.files.join(format!("stream-{n}"));
-                // In pieces that are synced each: the disk is never idle, but a sync of somebody else waits for a piece, not for
-                // seconds, which would be a disk that hangs.
+                // Sync each piece separately. The disk is never idle, but another process's sync
+                // waits for only one piece. A wait of seconds would amount to a hung disk.
                 let write = format!("dd if=/dev/zero of='{}' bs=8M count=32 oflag=dsync status=none", file.display());
                 start(format!("while {write}; do :; done"))?;
             }
@@ -122,7 +123,7 @@ impl Drop for Harsh {
     fn drop(&mut self) {
         for process in &mut self.processes {
             let children = format!("/proc/{0}/task/{0}/children", process.id());
-            // A shell that is killed leaves its dd behind; that one ends by itself, but only after a while.
+            // Killing the shell leaves its dd running, which would take a while to exit by itself.
             let children = fs::read_to_string(children).unwrap_or_default();
             let _ = process.kill();
             let _ = process.wait();

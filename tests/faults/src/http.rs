@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Status and body; in vain after so long: a node that hangs must not hold up the test.
+/// Returns the status and body. Fails after `patience`, so that a hung node cannot block the test.
 pub fn get(address: SocketAddr, path: &str, patience: Duration) -> Result<(u16, String)> {
     ask(address, &format!("GET {path} HTTP/1.0\r\n"), "", patience)
 }

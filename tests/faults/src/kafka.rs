@@ -1,7 +1,9 @@
-//! Apache Kafka's nodes, each broker and controller, and what they say of themselves over its protocol.
+//! Apache Kafka nodes, each both broker and controller, and their state as reported over the Kafka
+//! protocol.
 //!
-//! Its defaults, but for what three nodes need: internal topics of three replicas, of which two must be in sync. Data of a
-//! node lies in `kafka-ID` of the run's directory, beside its `server.properties`.
+//! They use Kafka's defaults, except for what three nodes need: internal topics with three
+//! replicas, two of which must be in sync. A node's data is in `kafka-ID` in the run's directory,
+//! next to its `server.properties`.
 
 use crate::cluster::{Cluster, KAFKA_PORT, address};
 use crate::lab::{Lab, Port};
@@ -224,7 +226,8 @@ impl Cluster for KafkaNodes {
         trouble
     }
 
-    /// The last one may wait long for a controller that has left before it: its log is whole after a kill, too.
+    /// The last node may wait a long time for a controller that has already exited. It is then
+    /// killed, which also leaves its log intact.
     fn stop_all(&mut self) -> Result<()> {
         let running: Vec<i32> = self.ids().into_iter().filter(|id| self.runs(*id)).collect();
         for id in &running {

@@ -1,9 +1,10 @@
-//! Network namespaces: one per node, two for clients, one for this process, each with one cable to a bridge in a
-//! namespace of its own.
+//! Network namespaces: one per node, two for clients and one for this process. Each has one link to
+//! a bridge in a separate namespace.
 //!
-//! In: who is to be cut off from whom. Out: programs started in a namespace, and how many packets a cut has dropped. The
-//! machine's own network is not touched: namespaces bring their own addresses, ports and rules. Names begin with
-//! `rkf-PID-`; a lab whose process is gone is swept away by the next one.
+//! In: which endpoints to cut off from which. Out: programs started in a namespace, and the number
+//! of packets a cut has dropped. The host's network is not modified, because namespaces have their
+//! own addresses, ports and rules. Names start with `rkf-PID-`, and the next lab removes a lab
+//! whose process is gone.
 
 use anyhow::{Context, Result, bail};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -16,12 +17,12 @@ use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Somebody at the end of a cable.
+/// An endpoint linked to the bridge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Port {
     /// A node by its id.
     Node(i32),
-    /// One of the two rooms of clients, 1 and 2.
+    /// One of the two client namespaces, 1 or 2.
     Clients(u8),
     /// This process: it starts, watches and probes.
     Observer,
@@ -89,7 +90,8 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// Make the namespaces and the cables, and move this thread into the observer's: threads that it starts follow.
+    /// Creates the namespaces and links, and moves this thread into the observer's namespace.
+    /// Threads that it starts inherit the namespace.
     pub fn create(nodes: i32) -> Result<Lab> {
         if !rustix::process::geteuid().is_root() {
             bail!("needs root, for network namespaces: run it as root, or with sudo");
@@ -126,7 +128,8 @@ impl Lab {
             .with_context(|| format!("cannot enter {path}"))
     }
 
-    /// Do something at the end of that cable, where no cut is between the observer and whoever lives there.
+    /// Runs `work` in the namespace of `port`, where no cut separates the observer from the
+    /// processes in it.
     pub fn visit<T>(&self, port: Port, work: impl FnOnce() -> T) -> Result<T> {
         self.enter(port)?;
         let done = work();
@@ -199,7 +202,8 @@ impl Lab {
     }
 }
 
-/// Only the network is another: `ip netns exec` would give the program mounts of its own, too, and they would outlive ours.
+/// Enters only the network namespace. `ip netns exec` would also give the program its own mounts,
+/// which would outlive ours.
 fn within(namespace: &str, program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net=/run/netns/{namespace}")).arg("--").arg(program);
@@ -279,7 +283,7 @@ fn ip(arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Set once somebody asks the test to end.
+/// A flag that is set when the test is asked to stop.
 #[derive(Clone, Default)]
 pub struct Stop(Arc<AtomicBool>);
 

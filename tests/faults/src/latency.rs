@@ -1,9 +1,11 @@
-//! Whether clients notice that the controller changes: how long acknowledgements and records take while all is well, and in
-//! the seconds after the controller was handed over or a node that is only the controller was killed.
+//! Measures whether clients notice a controller change. Compares the latency of acknowledgements
+//! and records in steady state with the seconds after a controller handover or the kill of a
+//! controller-only node.
 //!
-//! Two views: from giving a record to a librdkafka producer to its acknowledgement, and from there to a librdkafka consumer
-//! having it (default settings, both). A record counts to the window in which it was sent, however late it comes. Each
-//! repetition has a steady window of its own just before, so that what else the machine does meets both.
+//! There are two figures: the time from passing a record to a librdkafka producer until its
+//! acknowledgement, and until a librdkafka consumer receives it (both with default settings). A
+//! record belongs to the window in which it was sent, however late it arrives. Each repetition has
+//! its own steady window just before it, so that other load on the machine affects both.
 
 use crate::bench::{Bench, CLIENT_PATIENCE, Case, errors_since, milliseconds};
 use crate::cluster::Cluster;
@@ -26,7 +28,7 @@ use std::time::Duration;
 const WARM: Duration = Duration::from_secs(5);
 /// From "all is well" to the next window.
 const SETTLE: Duration = Duration::from_secs(3);
-/// So much more than steady may the 99th of a hundred take.
+/// The allowed ratio of the p99 latency to the steady-state p99.
 const ALLOWED: f64 = 1.2;
 /// Brokers, where controllers are apart.
 const BROKERS: usize = 3;
@@ -175,7 +177,8 @@ fn measure(bench: &mut Bench, nodes: &mut Nodes, change: Change, arguments: &Lat
     nodes.stop_all()
 }
 
-/// Milliseconds from sending to the acknowledgement, and to the consumer, of what was sent in that time.
+/// Milliseconds from send to acknowledgement, and from send to consumption, for the records sent in
+/// `from..to`.
 fn latencies(facts: &Facts<'_>, came: &HashMap<i64, Time>, (from, to): (Time, Time)) -> (Vec<f64>, Vec<f64>) {
     let of = facts.acks.iter().filter(|a| (from..to).contains(&a.sent));
     let mut fetches = Vec::new();

@@ -1,11 +1,11 @@
-//! Fault tests of real processes: three nodes in network namespaces, real Kafka clients, faults from a seed, and
-//! checkers that look for each anomaly the cluster promises not to have.
+//! Fault tests of real processes: three nodes in network namespaces, real Kafka clients, faults
+//! chosen from a seed, and a checker for each anomaly that the cluster promises to prevent.
 //!
 //! ```text
-//! run ── lab ── disks ── nodes   the cluster: namespaces, cables, file systems, processes
+//! run ── lab ── disks ── nodes   the cluster: namespaces, links, file systems, processes
 //!  ├─ workload ── clients/   real clients as processes; each writes what it did
 //!  ├─ schedule ── faults/    what is broken when, from the seed
-//!  ├─ wire ── reader, probe  what the test asks itself, over Kafka's protocol
+//!  ├─ wire ── reader, probe  the test's own Kafka protocol requests
 //!  └─ history ── facts ── checkers/ ── report ── picture
 //! ```
 //!
@@ -15,31 +15,33 @@
 //! | the distribution of gaps and of crash → first ack, beside Apache Kafka | [`gaps`] |
 //! | whether clients notice that the controller changes | [`latency`] |
 //! | what a rolling restart costs | [`rolling`] |
-//! | whether anybody is fenced or elected where nothing is broken | [`calm`], the harsh conditions: [`hogs`] |
-//! | what measurements share: topics placed by hand, what was lost | [`bench`], their lines and table: [`figures`] |
-//! | namespaces, cables, cuts | [`lab`] |
+//! | whether fencing or elections happen without faults | [`calm`], the harsh conditions: [`hogs`] |
+//! | what measurements share: topics with assigned leaders, the check for lost records | [`bench`], their lines and table: [`figures`] |
+//! | namespaces, links, cuts | [`lab`] |
 //! | a file system per node: freeze, fill, lose power | [`disks`] |
 //! | a cluster to measure, whichever broker | [`cluster`], its processes: [`processes`] |
 //! | `rookery server`, its health over HTTP | [`nodes`], [`http`] |
 //! | the S3 server of tiered topics | [`bucket`] |
 //! | a secured cluster | [`security`] |
 //! | Apache Kafka's nodes | [`kafka`] |
-//! | what can be broken, how it heals, how it is seen to have worked: one file per family | [`faults`] |
+//! | the faults, how each heals and how its effect is confirmed: one file per family | [`faults`] |
 //! | which fault comes when | [`schedule`] |
 //! | the clients' command lines | [`workload`]; the programs are in `clients/` |
 //! | the transactional and compacted workloads | [`exactly_once`] |
 //! | the queue workload | [`queue`] |
 //! | the administration workload | [`administration`] |
-//! | what is kept of a run | [`history`], and put in order, [`facts`] |
+//! | the stored record of a run | [`history`]; indexed for the checkers: [`facts`] |
 //! | one file per anomaly | [`checkers`] |
 //! | table, verdict | [`report`]; the picture: [`picture`] |
 //!
-//! The package sees the cluster as a user does: it starts the binary it is given and speaks Kafka and HTTP. It never
-//! depends on the broker's own package, so that it needs no RocksDB and cannot ask the broker for favours.
+//! The package sees the cluster as a user does: it starts the given binary and uses the Kafka
+//! protocol and HTTP. It never depends on the broker's package, so it needs no RocksDB and has no
+//! access to broker internals.
 //!
-//! Rules: everything a verdict rests on is in the history, so that `check` on the directory says the same again. All times
-//! are the machine's monotonic clock in nanoseconds, which every process shares. An operation without an answer has an
-//! unknown outcome. A fault counts only if it was seen to take effect.
+//! Rules: the history contains everything that a verdict depends on, so `check` on the directory
+//! reproduces the verdict. All times are in nanoseconds of the machine's monotonic clock, which
+//! every process shares. An operation without a response has an unknown outcome. A fault counts
+//! only if its effect was observed.
 
 #![allow(clippy::disallowed_methods, reason = "the nodes under test run on the real clock")]
 
@@ -92,7 +94,7 @@ struct Arguments {
 enum Command {
     /// Break things for a while, heal, read everything back, look for anomalies
     Run(run::RunArguments),
-    /// Look for anomalies in the history of an earlier run
+    /// Check the history of a stored run for anomalies
     Check {
         /// The directory of the run
         run: PathBuf,
@@ -103,7 +105,8 @@ enum Command {
     Latency(latency::LatencyArguments),
     /// Restart all nodes in turn, over and over, and show what clients see of it
     Rolling(rolling::RollingArguments),
-    /// Break nothing, but keep cores, network or disk busy: nobody may be fenced, nobody elected
+    /// Keep cores, network or disk busy without faults, and check that this causes no fencing or
+    /// election
     Calm(calm::CalmArguments),
     /// Show the table of measurements that are kept, again
     Table {

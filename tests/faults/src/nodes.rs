@@ -261,7 +261,7 @@ impl Nodes {
             let (_, body) = http::get(admin(id), &path, VIEW_MAX)?;
             serde_json::from_str::<EventPage>(&body).context("the answer of /admin/v1/events")
         };
-        // Whoever is furthest.
+        // Use the node whose event log is furthest ahead.
         let pages = self.ids().into_iter().filter_map(|id| ask(id).ok());
         pages.max_by_key(|page| page.next).context("no node tells events")
     }
@@ -407,7 +407,8 @@ pub fn live(id: i32) -> bool {
     http::get(admin(id), "/health/live", HEALTH_MAX).is_ok()
 }
 
-/// Why the node says that it is not ready; nothing if it is, or says nothing also when asked again. It may be cut off.
+/// The node's reason for not being ready. `None` if it is ready, or does not respond even after
+/// retries. Also works while the node is cut off.
 pub fn complaint(lab: &Lab, id: i32) -> Result<Option<String>> {
     let ask = || (0..ASKED).find_map(|_| readiness(Port::Node(id)).ok());
     Ok(lab.visit(Port::Node(id), ask)?.and_then(|(status, body)| (status != 200).then_some(body)))

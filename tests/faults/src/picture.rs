@@ -1,4 +1,5 @@
-//! The picture of a run, as SVG: acknowledgements a second and their latency over time, with the faults shaded.
+//! An SVG chart of a run: acknowledgements per second and their latency over time, with the faults
+//! shaded.
 
 use crate::facts::Facts;
 use crate::history::{Header, Time};

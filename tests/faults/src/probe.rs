@@ -1,5 +1,6 @@
-//! Raw clients that know nothing: one per address, all at once. [`first_ack`] makes a new connection each time, with 200 ms for
-//! each attempt, until one of them acknowledges; [`Writers`] keep theirs and go on, to see who acknowledges when.
+//! Raw clients without metadata, one per address, running concurrently. [`first_ack`] opens a new
+//! connection for each attempt, with a 200 ms timeout, until one node acknowledges. [`Writers`]
+//! keep their connections and keep writing, to record which node acknowledges when.
 
 use crate::cluster::address;
 use crate::history::{Clock, Time, Value};
@@ -19,7 +20,8 @@ const WRITE_MAX: Duration = Duration::from_secs(2);
 /// Between two of a writer: it is to see when, not how much.
 const BETWEEN: Duration = Duration::from_millis(2);
 
-/// When a record was first acknowledged; nothing if none was in time. `values` gives each attempt a value of its own.
+/// The time of the first acknowledgement, or `None` if none came within `patience`. Each attempt
+/// sends a distinct value, counting up from `values`.
 pub fn first_ack(nodes: &[i32], topic: &str, p: i32, values: Value, patience: Duration) -> Option<Time> {
     let end = Instant::now() + patience;
     let (first, values) = (Arc::new(AtomicU64::new(Time::MAX)), Arc::new(AtomicI64::new(values)));

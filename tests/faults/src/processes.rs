@@ -1,4 +1,5 @@
-//! The nodes of a cluster as processes: whatever program they run, it is started, signalled, waited for and read here.
+//! The processes of a cluster's nodes: starts them, signals them, waits for them and reads their
+//! output, whichever program they run.
 
 use crate::history::Clock;
 use anyhow::{Context, Result, bail};

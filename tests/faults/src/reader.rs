@@ -1,4 +1,5 @@
-//! Reads everything back: whole partitions from whoever leads them, topics, what groups have committed.
+//! Reads everything back: whole partitions from their current leaders, topics, and the committed
+//! offsets of groups.
 
 use crate::cluster::address;
 use crate::history::{Batch, Offset, Value};

@@ -1,4 +1,5 @@
-//! What came of a run: a table with a row per fault, a verdict, an exit code. Everything from the history.
+//! The result of a run: a table with one row per fault, a verdict and an exit code, all derived
+//! from the history.
 
 use crate::checkers::{self, Anomaly};
 use crate::exactly_once::coverage;
@@ -14,7 +15,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// Of each kind of anomaly, so many are shown.
+/// The maximum number of anomalies shown per kind.
 const SHOWN: usize = 5;
 
 /// How a run ended.
@@ -28,7 +29,7 @@ pub enum Verdict {
     Invalid(Vec<String>),
 }
 
-/// Print a line at once. Whoever reads may have gone away: the test goes on.
+/// Prints a line immediately. The test continues if stdout is closed.
 pub fn say(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
@@ -127,7 +128,8 @@ fn window<'f>(facts: &'f Facts<'_>, n: usize) -> (&'f Injected, Time, Time) {
     (fault, fault.inject, facts.faults.get(n + 1).map_or(Time::MAX, |f| f.inject))
 }
 
-/// The longest time between two acks of one partition that meets this stretch. Only what clients sent counts.
+/// The longest gap between two acks of one partition that overlaps `from..=to`. Only records from
+/// the producer clients count.
 pub fn longest_gap(facts: &Facts<'_>, from: Time, to: Time) -> Option<Time> {
     longest_gaps(facts, from, to).into_values().max()
 }
@@ -148,7 +150,8 @@ pub fn longest_gaps(facts: &Facts<'_>, from: Time, to: Time) -> BTreeMap<i32, Ti
     longest
 }
 
-/// When, after healing, every partition had acknowledged something sent since: the clients are well again.
+/// The time by which every partition had acknowledged a record sent after healing, meaning that the
+/// clients have recovered.
 fn clients_well(facts: &Facts<'_>, healed: Time) -> Option<Time> {
     let mut first: BTreeMap<i32, Time> = BTreeMap::new();
     for ack in facts.acks.iter().filter(|a| a.sent >= healed) {

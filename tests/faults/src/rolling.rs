@@ -1,11 +1,13 @@
-//! A rolling restart as an operator does it, over and over: SIGTERM to each node in turn, started again, the next one when all
-//! is well. What clients with default settings see of it, and how long the broker itself takes to hand a partition over.
+//! Repeats a rolling restart as an operator would do it: SIGTERM to each node in turn, restart it,
+//! and move on when the cluster is healthy. Measures the effect on clients with default settings,
+//! and how long the broker takes to hand over a partition.
 //!
-//! The hand-over is seen by raw connections to all three nodes at once, which write one record after the other to a
-//! partition that the leaving node leads, and ask again at once when they are refused: from the last acknowledgement of the
-//! old leader to the first one of another node. A client's acknowledgements would measure its own pauses before it asks
-//! again (100 ms in librdkafka), and the nodes' clocks when they think it happened, not when it could be used. The
-//! resolution is one write: some milliseconds.
+//! Raw connections to all three nodes measure the handover. They write one record at a time to a
+//! partition that the stopping node leads, and retry immediately when refused. The handover lasts
+//! from the old leader's last acknowledgement to the first one from another node. A real client
+//! would measure its own retry backoff (100 ms in librdkafka), and the nodes' timestamps would show
+//! when they consider the handover done, not when clients could use the new leader. The resolution
+//! is one write: a few milliseconds.
 
 use crate::bench::{Bench, CLIENT_PATIENCE, Case, errors_since, milliseconds};
 use crate::cluster::Cluster;
@@ -72,7 +74,7 @@ pub fn run(arguments: &RollingArguments, stop: Stop) -> Result<ExitCode> {
 /// All three nodes once.
 fn once(bench: &mut Bench, nodes: &mut Nodes, arguments: &RollingArguments, n: usize) -> Result<()> {
     nodes.await_well(&bench.stop)?;
-    // Each node leads something of both until its turn comes; where it is led after that does not matter.
+    // Each node leads a partition of both topics until its turn comes. Later leaders do not matter.
     let target = bench.topic(nodes, "rolling", &[1, 2, 3, 1, 2, 3])?;
     let probed = bench.topic(nodes, "handover", &[1, 2, 3])?;
     let mut clients = Vec::new();
@@ -125,7 +127,8 @@ fn restart(bench: &Bench, nodes: &mut Nodes, node: i32, probed: &Target) -> Resu
     Ok(Restart { node, began, well, hand_over, left })
 }
 
-/// From the last acknowledgement of the old leader to the first one of another after it was asked to leave.
+/// The time from the old leader's last acknowledgement to the first one from another node after the
+/// stop began.
 fn hand_over(acks: &[(Time, i32)], old: i32, began: Time) -> Option<Time> {
     let first = acks.iter().filter(|(t, node)| *node != old && *t >= began).map(|(t, _)| *t).min()?;
     // One that comes late was on its way when the other led already.

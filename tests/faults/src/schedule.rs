@@ -1,4 +1,5 @@
-//! Which fault comes when: everything from the seed, except which node it hits, which depends on who leads by then.
+//! The fault schedule. The seed determines everything except the target node, which depends on the
+//! leaders at that time.
 
 use crate::faults::{Kind, Need};
 use anyhow::{Result, bail};
@@ -41,7 +42,8 @@ pub struct Schedule<'a> {
 }
 
 impl<'a> Schedule<'a> {
-    /// `wanted`: names or groups of faults, or `all`, each for itself; two of such words with a `+` between them; or `mix`.
+    /// Each entry of `wanted` is a fault name, a fault group or `all`, whose faults run one at a
+    /// time; two such words joined by `+`, whose faults run in pairs; or `mix`.
     pub fn new(all: &'a [Kind], wanted: &[String]) -> Result<Schedule<'a>> {
         Self::build(all, wanted, &[ALL, MIX])
     }

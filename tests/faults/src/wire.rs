@@ -50,7 +50,8 @@ impl Wire {
         Ok(wire)
     }
 
-    /// Ask, and wait for the answer until the deadline. After an error the connection is of no use.
+    /// Sends a request and waits for its response until `deadline`. After an error the connection
+    /// is unusable.
     pub fn ask<R: Request>(&mut self, request: &R, version: i16, deadline: Instant) -> Result<R::Response> {
         self.correlation_id += 1;
         let frame = request_frame(request, version, self.correlation_id, Some(CLIENT_ID))?.into_bytes();
@@ -130,7 +131,8 @@ impl Wire {
         request.topic_data[0].partition_data.iter().map(result_of).collect()
     }
 
-    /// Create a topic whose replicas are placed by hand: the first of each is the one that should lead.
+    /// Creates a topic with an explicit replica assignment. The first replica of each partition is
+    /// its preferred leader.
     pub fn create_topic(&mut self, name: &str, replicas: &[Vec<i32>], deadline: Instant) -> Result<()> {
         let assignment = |(p, brokers): (i32, &Vec<i32>)| CreatableReplicaAssignment {
             partition_index: p,

@@ -1,8 +1,10 @@
-//! Real clients as processes. Each writes its own file of the run's history and ends when its standard input does.
+//! Real clients as processes. Each writes its own file of the run's history and exits when its
+//! standard input closes.
 //!
-//! Producers are idempotent with acks=all and send unique values to every partition at a steady rate; consumers follow all
-//! partitions by themselves and note every record; members of a group handle, then commit; one client creates topics. All
-//! else is the library's default.
+//! Producers are idempotent with acks=all and send unique values to every partition at a steady
+//! rate. Consumers read all partitions without a group and log every record. Group members process
+//! records and then commit. One client creates topics. All other settings are the library's
+//! defaults.
 
 use crate::history::{self, Line, Op, Time};
 use crate::lab::{self, Lab, Port, Stop};
@@ -57,7 +59,7 @@ impl Library {
         }
     }
 
-    /// Which clients' room it lives in.
+    /// The client namespace that it runs in.
     fn room(self) -> Port {
         match self {
             Library::Librdkafka => Port::Clients(1),
@@ -275,7 +277,8 @@ impl Client {
         }
     }
 
-    /// Writes down where its threads are: a library that is deadlocked tells nothing else of itself. Says where that is.
+    /// Dumps the client's thread stacks, since a deadlocked library reports nothing else. Returns a
+    /// message that says where the dump is.
     fn keep_stacks(&self) -> String {
         let path = self.run.join(format!("{}.stacks", self.plan.name));
         let pid = self.process.id().to_string();

@@ -4,12 +4,13 @@ use crate::facts::Facts;
 use crate::history::{Offset, Time, Value, shown};
 use std::collections::HashMap;
 
-/// Over all acks, polls and reads: a value that was at one offset first and is at another now was written twice, too.
+/// Checks all acks, polls and reads. A value seen first at one offset and later at another also
+/// counts as written twice.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let mut place: HashMap<Value, Vec<(i32, Offset)>> = HashMap::new();
     let mut found = Vec::new();
     for (t, who, p, o, v) in facts.placed() {
-        // Values that nobody sent are another checker's.
+        // The phantom checker reports values that were never sent.
         if !facts.sent.contains_key(&v) {
             continue;
         }
@@ -26,7 +27,8 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     found
 }
 
-/// Who wrote both: under one producer epoch a broker has let the second pass; under two, the client sent it anew.
+/// Describes the producers of both copies. With one producer epoch, the broker accepted a
+/// duplicate. With two, the client sent the value again.
 fn producers(facts: &Facts<'_>, one: (i32, Offset), other: (i32, Offset)) -> String {
     let of = |(p, o)| facts.reads.iter().find(|r| r.p == p).and_then(|r| r.producer_of(o));
     match (of(one.min(other)), of(one.max(other))) {

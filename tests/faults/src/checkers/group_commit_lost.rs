@@ -1,8 +1,9 @@
-//! group-commit-lost: an acknowledged committed offset goes back.
+//! group-commit-lost: an acknowledged committed offset moves backwards.
 //!
-//! What a group has committed of a partition is a register: a read may show a commit unless another one, acknowledged, lies
-//! wholly between that commit and the read. A commit of unknown outcome may take effect at any time after it began. Going
-//! forward is never wrong here.
+//! A group's committed offset for a partition is a register: a read may return a commit unless
+//! another acknowledged commit lies entirely between that commit and the read. A commit with an
+//! unknown outcome may take effect at any time after it started. Moving forward is never an anomaly
+//! here.
 
 use crate::facts::Facts;
 use crate::history::Time;

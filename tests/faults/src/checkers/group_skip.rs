@@ -4,7 +4,8 @@ use crate::facts::Facts;
 use crate::history::{Offset, Time};
 use std::collections::{BTreeMap, HashSet};
 
-/// Members write down what they were given before they commit it, so an acknowledged commit covers only what is there.
+/// Members log the records they receive before they commit, so an acknowledged commit must cover
+/// only logged records.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let mut delivered: BTreeMap<(&str, i32), HashSet<Offset>> = BTreeMap::new();
     for (group, poll) in &facts.delivered {

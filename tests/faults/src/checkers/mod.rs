@@ -155,7 +155,7 @@ pub mod hand_made {
     }
 
     impl Story {
-        /// Whoever it was, this happened next.
+        /// Appends `op` to the history of `who` as the next event.
         pub fn by(mut self, who: &str, op: Op) -> Self {
             self.t += STEP;
             let line = Line { t: self.t, op };
@@ -212,7 +212,7 @@ pub mod hand_made {
             check(&Facts::of(&self.history)).into_iter().map(|(_, what)| what).collect()
         }
 
-        /// That nobody finds anything.
+        /// Asserts that no checker finds an anomaly.
         pub fn is_clean(&self) {
             assert_eq!(all(&Facts::of(&self.history)), vec![]);
         }

@@ -1,10 +1,12 @@
-//! nonmonotonic-poll: a consumer that keeps its partitions goes back, or is told that its place is not there any more.
+//! nonmonotonic-poll: a consumer that keeps its partitions moves backwards, or gets an error that
+//! its position no longer exists.
 
 use crate::facts::Facts;
 use crate::history::{Offset, Time};
 use std::collections::HashMap;
 
-/// Errors by which a client says that the log in front of it is gone: nothing is ever deleted in these runs.
+/// Client errors that mean the log at the consumer's position is gone. These runs never delete
+/// records.
 const OUT_OF_PLACE: &[&str] =
     &["_AUTO_OFFSET_RESET", "OFFSET_OUT_OF_RANGE", "_LOG_TRUNCATION", "LogTruncation", "NoOffsetForPartition"];
 

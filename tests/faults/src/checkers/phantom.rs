@@ -1,4 +1,5 @@
-//! phantom: a value that nobody sent, or that its client said it had never sent, or in a partition it was not sent to.
+//! phantom: a value that no client sent, that its client reported as never sent, or that appears in
+//! a partition it was not sent to.
 
 use crate::facts::Facts;
 use crate::history::{Time, shown};

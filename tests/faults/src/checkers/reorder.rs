@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 /// When sent, what, at which offset, when acknowledged.
 type Acked = (Time, Value, Offset, Time);
 
-/// Per writer and partition, in the order of sending. Where an ack did not tell the offset, the last read does.
+/// Checks each writer and partition in send order. If an ack has no offset, the final read supplies
+/// it.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let read: std::collections::HashMap<(i32, Value), Offset> =
         facts.reads.iter().flat_map(|r| r.rows.iter().map(move |(o, v)| ((r.p, *v), *o))).collect();

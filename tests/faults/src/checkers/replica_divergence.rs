@@ -1,5 +1,6 @@
-//! replica-divergence: after healing, with nobody writing any more, the log reads differently from another leader.
-//! Each replica compacts at its own pace, so for a compacted topic only the key maps must be equal.
+//! replica-divergence: after healing, with all writers stopped, a different leader returns a
+//! different log. Each replica compacts at its own pace, so for a compacted topic only the key maps
+//! must be equal.
 
 use crate::exactly_once::{COMPACTED, Scan};
 use crate::facts::{Facts, Read};

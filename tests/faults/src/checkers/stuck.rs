@@ -1,5 +1,6 @@
-//! stuck: after healing, something that must come true did not in its generous time: all nodes ready with full ISRs, every
-//! partition acknowledging every producer, every group at the end, every client ended when asked.
+//! stuck: after healing, a required condition was not met within its generous timeout. All nodes
+//! must be ready with full ISRs, every partition must acknowledge every producer, every group must
+//! reach the log end, and every client must exit on request.
 
 use crate::facts::Facts;
 use crate::history::{Phase, Time};

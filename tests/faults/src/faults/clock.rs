@@ -1,6 +1,6 @@
-//! The wall clock of one node is wrong: it jumps once, or to and fro. A library that is loaded into every node adds to the
-//! time of day what stands in a file (`clients/clock.c`); the monotonic clock is right. Seen by: the library counts how
-//! often it has given a wrong answer.
+//! The wall clock of one node is wrong: it jumps once, or back and forth. A library preloaded into
+//! every node (`clients/clock.c`) adds an offset, read from a file, to the time of day. The
+//! monotonic clock stays correct. Seen by: the library counts the wrong times it has returned.
 
 use super::{Active, Kind, Need, Target, World, shim};
 use anyhow::Result;

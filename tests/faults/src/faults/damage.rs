@@ -1,13 +1,13 @@
-//! Damage to what lies on one node's disk: after a power loss of the node its files are edited, then it is started. Seen by: the
-//! edit, and the node's own message where it has to say something.
+//! Damages the files on one node's disk: the node loses power, its files are edited, and it
+//! restarts. Seen by: the edit, and the node's own message where it must report the damage.
 //!
 //! | damage | what the node does |
 //! |---|---|
-//! | garbage behind the end of its journal and of its metadata log, as a torn write leaves it | starts, nothing is missing |
-//! | the newest segment of the journal is cut | says that synced data is missing, fetches what it lost from others |
-//! | a bit in it is flipped | corrects the bit and says so; nothing is missing |
+//! | garbage after the end of its journal and of its metadata log, as a torn write leaves it | starts, nothing is missing |
+//! | the newest segment of the journal is truncated | reports that synced data is missing, fetches what it lost from others |
+//! | a bit in it is flipped | corrects the bit and reports it; nothing is missing |
 //! | bits flipped in a table, a sealed segment and all sorted files | never serves them; an operator replaces the node |
-//! | the newest write-ahead log of the metadata log is cut | keeps that log aside, and rebuilds it from the other voters |
+//! | the newest write-ahead log of the metadata log is truncated | sets that log aside, and rebuilds it from the other voters |
 
 use super::{Active, Kind, Need, Target, World, journal, power, wiped};
 use crate::cluster::Cluster;
@@ -294,8 +294,8 @@ fn listen(world: &mut World, node: i32, before: u64, what: &str) -> Result<Optio
     }
 }
 
-/// Read every partition that the node leads from it: what it serves is kept with the history, and checkers look at it. What it
-/// refuses to serve is what it has noticed.
+/// Reads every partition that the node leads from that node. The records it serves go into the
+/// history for the checkers. A refusal shows that it has detected the damage.
 fn read_from(world: &mut World, node: i32, tag: &str, before: u64) -> Result<Option<String>> {
     let end = Instant::now() + LEADS_WITHIN;
     let journal = Journal::create(&world.scratch, &format!("reader-{tag}"))?;

@@ -1,6 +1,6 @@
-//! Packets come late, also in another order. The node's cable is taken from the bridge and a pump (`clients/pump.py`)
-//! carries its frames, each some time later: kernels without netem have this, too. Seen by: the pump has carried frames, none
-//! of them quicker than it should.
+//! Packets are delayed and possibly reordered. The node's link is detached from the bridge, and a
+//! pump (`clients/pump.py`) forwards each frame after a delay, which also works on kernels without
+//! netem. Seen by: the pump has forwarded frames, none faster than the minimum delay.
 
 use super::{Active, Kind, Need, Target, World};
 use crate::lab::{Lab, Port};
@@ -29,7 +29,8 @@ pub struct Delay {
 pub enum Order {
     /// As they were sent.
     Kept,
-    /// As they were sent within each flow (addresses, protocol, ports), as on networks that keep a connection to one path.
+    /// In send order within each flow (addresses, protocol, ports), as on networks that keep a
+    /// connection on one path.
     OfFlows,
     /// Any.
     Any,
@@ -136,7 +137,7 @@ impl Pump {
         if self.process.try_wait()?.is_some() {
             return Ok(None);
         }
-        // A node that somebody else has cut off or killed may have had no frame yet.
+        // A node that another fault has cut off or killed may have had no frames yet.
         let Ok(said) = fs::read_to_string(&self.file) else { return Ok(None) };
         let [carried, quickest, slowest] = said.split_whitespace().collect::<Vec<_>>()[..] else {
             bail!("the pump's file says {said:?}")

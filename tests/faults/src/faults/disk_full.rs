@@ -1,5 +1,5 @@
-//! Somebody else fills a node's disk, and makes room again. Seen by: the node says that its disk is nearly full, or full.
-//! Nobody restarts it.
+//! Another file fills a node's disk and is then removed. Seen by: the node reports that its disk is
+//! nearly full or full. The node is not restarted.
 
 use super::{Active, Kind, Need, Target, World};
 use crate::disks::Disk;

@@ -1,5 +1,5 @@
-//! A disk that hangs: no error, no progress. The node's file system is frozen. Seen by: threads of the node wait in the
-//! kernel and cannot be interrupted. Nobody restarts the node.
+//! A disk hangs, with no errors and no progress: the node's file system is frozen. Seen by: threads
+//! of the node are in uninterruptible sleep in the kernel. The node is not restarted.
 
 use super::{Active, Kind, Need, Target, World};
 use anyhow::Result;

@@ -1,7 +1,7 @@
-//! A slow disk: a node may write only so many times a second to its own (the kernel's throttle of a control group). Seen by:
-//! synced writes of the test's own, made as the node makes them, take as long as that says.
+//! A slow disk: the kernel's cgroup throttle limits a node's writes per second. Seen by: the test's
+//! own synced writes, made the way the node makes them, take as long as the limit implies.
 //!
-//! Control groups of version 1 with `blkio`, or of version 2 where `io` is handed on by the root group already.
+//! Needs cgroup v1 with `blkio`, or cgroup v2 where the root group already delegates `io`.
 
 use super::{Active, Kind, Need, Target, World, insist};
 use crate::cluster::Cluster;
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-/// So many writes are made to see it.
+/// The number of test writes that confirm the throttle.
 const WRITES: u32 = 6;
 
 /// Where limits are made, and in which words.

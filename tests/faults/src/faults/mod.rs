@@ -1,8 +1,9 @@
-//! What can be broken. One file per family; each fault knows how to break something, how to mend it, and how to see that
-//! it was really broken.
+//! The faults, one file per family. Each fault can inject itself, heal itself, and confirm that it
+//! took effect.
 //!
-//! In: the [`World`] of a run. Out: changes to processes, cables, disks and files. Never here: when ([`schedule`](crate::schedule)), and
-//! what clients make of it ([`checkers`](crate::checkers)).
+//! In: the [`World`] of a run. Out: changes to processes, network links, disks and files. This
+//! module does not decide when faults happen ([`schedule`](crate::schedule)) or judge what clients
+//! observe ([`checkers`](crate::checkers)).
 
 mod balancer;
 mod clock;
@@ -268,13 +269,13 @@ impl Kind {
 pub trait Active {
     /// What is broken.
     fn detail(&self) -> String;
-    /// How it is seen to be broken, asked just before it is mended; nothing if it is not seen.
+    /// Evidence that the fault took effect, or `None`. Called just before the fault is healed.
     fn effect(&mut self, world: &mut World) -> Result<Option<String>>;
-    /// Whether the other nodes must be well before it can be mended.
+    /// Whether the other nodes must be healthy before this fault can be healed.
     fn needs_the_others(&self) -> bool {
         false
     }
-    /// Mend it.
+    /// Undoes the fault.
     fn heal(self: Box<Self>, world: &mut World) -> Result<()>;
 }
 

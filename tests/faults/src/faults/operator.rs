@@ -1,5 +1,5 @@
-//! An operator who takes something from a node and gives it back, over and over, whatever else is broken meanwhile. Seen by: the cluster has said of
-//! a change that it is made.
+//! An operator repeatedly takes something from a node and gives it back, regardless of other active
+//! faults. Seen by: the cluster has reported a change as complete.
 
 use super::{Active, World};
 use crate::history::{Clock, Journal, Op};

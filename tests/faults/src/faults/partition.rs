@@ -47,7 +47,8 @@ fn rest(world: &World, but: &[Port]) -> Vec<Port> {
     Port::all(count).into_iter().filter(|p| !but.contains(p)).collect()
 }
 
-/// Isolated from everyone, from its peers, with clients on either side; a bridge; one way in and out.
+/// The network partitions: a node isolated from everyone or only from its peers, a split with
+/// clients on both sides, a bridge, and one-way loss in each direction.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target, losses: fn(&World, i32) -> Vec<Loss>| Kind {
         name,

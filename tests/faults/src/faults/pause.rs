@@ -1,5 +1,5 @@
-//! SIGSTOP and SIGCONT: a process that hangs and comes back as if no time had passed (the zombie leader). Seen by: the
-//! kernel's state of the process is T, and nobody answers there.
+//! SIGSTOP and SIGCONT: a process hangs and resumes as if no time had passed (the zombie leader).
+//! Seen by: the kernel reports process state T, and the node does not respond.
 
 use super::{Active, Kind, Need, Target, World};
 use anyhow::Result;

@@ -1,9 +1,10 @@
-//! Power loss: a node's process ends, and with it everything that its disk was given but not made to keep. Each node has a
-//! file system of its own, which is shut down without writing out its journal at the moment when the process is killed
-//! (`clients/power.py`), unmounted and mounted again. Seen by: the processes ended by signal 9, and what was written to each
-//! disk a moment before and not synced is gone.
+//! Power loss: a node's process ends and all its unsynced writes are lost. Each node has its own
+//! file system. When the process is killed, the file system is shut down without flushing its
+//! journal (`clients/power.py`), then unmounted and mounted again. Seen by: the processes ended
+//! with signal 9, and data written to each disk just before, without a sync, is gone.
 //!
-//! The loop device's own file keeps what the file system has sent it: a disk with a cache that lies about syncs is not tried.
+//! The loop device's backing file keeps everything the file system sent to it, so a disk whose
+//! cache ignores syncs is not tested.
 
 use super::{Active, Kind, Need, Target, World};
 use crate::cluster::Cluster;

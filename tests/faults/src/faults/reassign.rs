@@ -1,5 +1,6 @@
-//! An [operator](super::operator) moves the replicas of all topics away from a node, and back: it loses its logs, and copies everything anew. Seen
-//! by: no partition has a replica there.
+//! An [operator](super::operator) reassigns the replicas of all topics away from a node and back,
+//! so the node deletes its logs and copies everything again. Seen by: no partition has a replica on
+//! the node.
 
 use super::operator::{Way, to_and_fro};
 use super::{Kind, Need, Target, World};
@@ -17,7 +18,7 @@ pub const GROUP: &str = "reassign";
 /// Longer than a fault lasts: what is asked is not left on its way.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 
-/// Versions spoken.
+/// The API versions of the requests.
 const ALTER: i16 = 0;
 const LIST: i16 = 0;
 

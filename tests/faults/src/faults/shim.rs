@@ -1,5 +1,6 @@
-//! Libraries that every node loads before its own, and by which its system calls are made to lie: one C file each in
-//! `clients/`, and for each node a file of two numbers by which it is told what to do and tells how often it did.
+//! Libraries preloaded into every node to falsify the results of its system calls. Each is one C
+//! file in `clients/`. Each node has a file of two numbers: the command for the library, and how
+//! often the library has carried it out.
 
 use super::World;
 use anyhow::{Context, Result, bail};
@@ -16,12 +17,13 @@ pub struct Shim {
 }
 
 impl Shim {
-    /// Not set up: nobody has chosen its faults.
+    /// No library, for a run without its faults.
     pub fn none() -> Shim {
         Shim { files: Vec::new(), missing: Some("its library was not loaded".to_owned()) }
     }
 
-    /// Compile `NAME.c`, and let every node that starts from now on load it; it finds its file in the variable `FAULTS_NAME`.
+    /// Compiles `NAME.c` and preloads it into every node started from now on. The variable
+    /// `FAULTS_NAME` gives the library the path of its file.
     pub fn set_up(world: &mut World, name: &str) -> Shim {
         Shim::make(world, name)
             .unwrap_or_else(|error| Shim { files: Vec::new(), missing: Some(format!("not available here: {error:#}")) })

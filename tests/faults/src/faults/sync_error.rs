@@ -1,6 +1,6 @@
-//! A disk that cannot sync: every fsync of a node fails with EIO and syncs nothing, then all is well again. A library that is
-//! loaded into every node does it (`clients/sync.c`); with device-mapper a device could, but not every kernel has that. Seen
-//! by: the library counts how often it has. Nobody restarts the node.
+//! A disk that cannot sync: for a while, every fsync of a node fails with EIO and syncs nothing. A
+//! library preloaded into every node injects the error (`clients/sync.c`), because not every kernel
+//! has device-mapper. Seen by: the library counts the failed calls. The node is not restarted.
 
 use super::{Active, Kind, Need, Target, World, shim};
 use anyhow::Result;

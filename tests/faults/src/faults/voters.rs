@@ -1,5 +1,6 @@
-//! An [operator](super::operator) takes a node's vote in the metadata quorum and gives it back (`rookery quorum remove`, `add`). Seen by: the
-//! active controller lists the voters so.
+//! An [operator](super::operator) removes a node from the voters of the metadata quorum and adds it
+//! back (`rookery quorum remove`, `add`). Seen by: the active controller's voter list shows the
+//! change.
 
 use super::operator::{Way, to_and_fro};
 use super::{Kind, Need, Target, World};

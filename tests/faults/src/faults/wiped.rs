@@ -19,7 +19,8 @@ struct Wiped {
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target| Kind {
         name,
-        // No two faults of one group come at once: two voters that lose everything are more than a minority.
+        // Faults of one group never overlap. Two voters that lose all their data would be more than
+        // a minority.
         group: super::damage::GROUP,
         about,
         need: Need::Nothing,
@@ -77,7 +78,8 @@ pub fn start_empty(world: &mut World, node: i32) -> Result<()> {
     world.nodes.start(&world.lab, node)
 }
 
-/// The directory of a node that does not run is of no use any more: it starts with an empty one and is made a voter again.
+/// Replaces the unusable directory of a stopped node: starts the node with an empty one and makes
+/// it a voter again.
 pub fn replace(world: &mut World, node: i32) -> Result<()> {
     start_empty(world, node)?;
     await_vote(world, node)

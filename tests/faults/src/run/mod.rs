@@ -37,8 +37,8 @@ pub const PARTITIONS: i32 = 6;
 pub const TOPIC: &str = "faults";
 /// Steady before the first fault.
 const WARM: Duration = Duration::from_secs(5);
-/// What healing, groups and clients may take before something is stuck: also a store whose disk has failed several times is
-/// opened again by then.
+/// How long healing, groups and clients may take before they count as stuck. It is long enough to
+/// reopen a store whose disk has failed several times.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 /// A producer may keep what it holds for two minutes.
 const CLIENT_PATIENCE: Duration = Duration::from_secs(150);
@@ -383,7 +383,7 @@ impl Run {
                     }
                     active.push(fault);
                 }
-                // The second of a mixture may find nobody left to hit.
+                // The second fault of a mixture may have no node left to target.
                 Err(error) if n > 0 => report::say(&format!("      {} was not possible: {error:#}", kind.name)),
                 Err(error) => return Err(error.context(format!("injecting {}", kind.name))),
             }
@@ -407,7 +407,7 @@ impl Run {
             let effect = effects.into_iter().zip(&turn.faults).map(told).collect::<Vec<_>>().join("; ");
             tell(&self.journal, FaultPhase::Effect, effect)?;
         }
-        // The last one first; but one that has to be mended with the others' help comes after them.
+        // Heal in reverse order, except that faults that need the other nodes healthy come last.
         let (later, sooner): (Vec<_>, Vec<_>) = active.into_iter().rev().partition(|fault| fault.needs_the_others());
         for fault in sooner.into_iter().chain(later) {
             fault.heal(&mut self.world)?;
@@ -447,7 +447,8 @@ impl Run {
         self.rest(turn.rest, &name).map(|()| checked)
     }
 
-    /// For so long, and until records flow: a client may be slow to start, and TCP to try again after a cut. A fault that meets none would show nothing.
+    /// Waits for `time`, and then until records are acknowledged: a client may be slow to start,
+    /// and TCP slow to retry after a cut. A fault injected without traffic would prove nothing.
     fn rest(&mut self, time: Duration, after: &str) -> Result<()> {
         let over = Clock::now();
         self.world.stop.sleep(time)?;
@@ -496,8 +497,9 @@ impl Run {
         }
     }
 
-    /// A record of this process's own is acknowledged in every partition: not by an idempotent producer, but each with a
-    /// value of its own, so that all checkers hold.
+    /// Writes a record from this process to every partition and waits for its acknowledgement. The
+    /// writes are not idempotent, but each attempt has a distinct value, so all checkers still
+    /// apply.
     fn all_acknowledge(&mut self, what: &str) -> Result<()> {
         let nodes = self.world.nodes.ids();
         let mut values = self.own_values();
@@ -567,7 +569,8 @@ impl Run {
         self.await_transactions()?;
         self.scan_all(0)?;
         self.read_administered(0)?;
-        // Every partition from another leader: each node is away once, so that what it led is led by another.
+        // Read every partition from a different leader: each node is killed once, so that another
+        // node leads its partitions.
         for (pass, id) in (1..).zip(nodes) {
             let nodes = &mut self.world.nodes;
             nodes.signal(id, rustix::process::Signal::KILL)?;
