@@ -1,7 +1,9 @@
-//! What the log costs on one core, without its disk: `make bench-micro`.
+//! The cost of the log on one core, excluding disk I/O: `make bench-micro`.
 //!
-//! An append goes over the bytes of a batch three times: the checksum, the copy that the log keeps, and offset and epoch, which are written into that.
-//! A read from the tail touches none of them: it hands on what lies in memory, so it costs the same for any size.
+//! An append touches the bytes of a batch three times: to verify the checksum, to make the copy
+//! that the log keeps, and to write the offset and epoch into that copy. A read from the tail
+//! touches none of them. It returns the bytes already in memory, so its cost does not depend on
+//! size.
 
 use bytes::Bytes;
 use divan::counter::BytesCount;

@@ -1,8 +1,9 @@
-//! Whatever is sent to Kafka's port is answered, refused or cut off: every API that is offered, in every version, with
-//! random and extreme values, damaged, and with lengths that cannot be meant. The node goes on, and what nobody named
-//! is as it was.
+//! The node responds to, rejects or disconnects anything sent to its Kafka port. Tests every
+//! supported API and version with random and extreme values, corrupted frames and impossible
+//! lengths. The node keeps running, and topics that no request names are unchanged.
 //!
-//! Random names are often a single character, so that some requests meet topics that are there. None can say `orders`.
+//! Random names are often a single character, so some requests hit existing topics. No random name
+//! can be `orders`.
 
 use crate::harness::{Cluster, ask, expected, metadata};
 use crate::http::Api;
@@ -20,7 +21,7 @@ use std::time::{Duration, Instant};
 
 /// Every API in every version comes once, also if that takes longer.
 const LASTS: Duration = Duration::from_secs(12);
-/// Many requests ask for an answer that comes much later.
+/// How long to wait for a response. Many requests ask the broker to delay theirs much longer.
 const ANSWER_MAX: Duration = Duration::from_millis(50);
 const CLIENTS: usize = 4;
 /// Topics with names that random requests have, too.
@@ -71,8 +72,8 @@ fn no_request_ends_a_node_or_changes_what_it_does_not_name() {
     assert!(panics.is_empty() && cluster.is_running(0), "{panics:?}\n{}", cluster.tails());
 }
 
-/// Sends what cannot be meant, of each API and version, until it is time; how many requests that can be read were
-/// answered.
+/// Sends nonsensical requests of every API and version until `until`. Returns how many well-formed
+/// requests got a response.
 fn attack(port: u16, offered: &[(ApiKey, i16)], dice: &mut Dice, until: Instant) -> usize {
     let mut answers = 0;
     for (count, &(key, version)) in offered.iter().cycle().enumerate() {

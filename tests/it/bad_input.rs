@@ -1,7 +1,8 @@
-//! Whatever is sent to the HTTP API is answered, and what is wrong with it is told in a problem document (RFC 9457): every operation that
-//! `/openapi.json` names, with paths, parameters and bodies that cannot be meant.
+//! The HTTP API responds to any input and describes errors in a problem document (RFC 9457). Tests
+//! every operation in `/openapi.json` with invalid paths, parameters and bodies.
 //!
-//! The cluster has a topic `orders` and a group `g`, and is afterwards as it was: what changes something gets only input that must be refused.
+//! The cluster has a topic `orders` and a group `g`, and is unchanged afterwards: mutating
+//! operations receive only input that they must reject.
 
 use crate::harness::{Cluster, PATIENCE};
 use crate::http::Api;
@@ -76,7 +77,7 @@ impl Operation<'_> {
         }
     }
 
-    /// Only where nothing is changed: what nobody reads is no reason to refuse a change.
+    /// Tests only read-only operations: a mutating one need not reject a parameter that it ignores.
     fn with_parameters_of_another_type(&self) {
         if self.method != "GET" {
             return;
@@ -125,7 +126,8 @@ impl Operation<'_> {
         self.described.get("requestBody").is_some()
     }
 
-    /// The request is refused, or in a stream the record, and this field or parameter is named as the reason.
+    /// Asserts that the request, or the record in a stream, is rejected, and that the error names
+    /// this field or parameter.
     fn is_refused_for(&self, field: &str, query: &str, body: &str) {
         let path = self.path_with("", "") + query;
         let (status, told) = answered(self.port, &self.method, &path, JSON, body);
@@ -163,7 +165,8 @@ fn is_text(schema: &Value) -> bool {
     schema["type"] == "string" || schema["type"][0] == "string"
 }
 
-/// Every place in a schema that has a type, such as `.configs[0].name`, and a value with another type there.
+/// Every typed location in a schema, such as `.configs[0].name`, each with a value that has the
+/// wrong type there.
 fn mistyped(document: &Value, schema: &Value) -> Vec<(String, Value)> {
     if let Some(reference) = schema["$ref"].as_str() {
         return mistyped(document, document.pointer(reference.strip_prefix('#').unwrap()).unwrap());
@@ -305,7 +308,8 @@ fn refused(port: u16, method: &str, path: &str, kind: &str, body: &str) -> u16 {
     status
 }
 
-/// The status, and the answer if it is done, or the detail of a problem document that says what is wrong with the request.
+/// Returns the status, with the response body on success, or otherwise the detail of the problem
+/// document that explains the error.
 fn answered(port: u16, method: &str, path: &str, kind: &str, body: &str) -> (u16, String) {
     let asked = format!("{method} {path:.300} {kind} {body:.300}");
     let length = body.len();

@@ -64,7 +64,7 @@ fn what_was_written_is_there_once_and_whole() {
         assert_eq!(load["idempotent"], matches!(topic, "none" | "lz4" | "zstd"));
         assert_eq!(written["brokers"].is_object(), topic == "nobody");
 
-        // Without acknowledgement nobody knows when they are there.
+        // Without acknowledgements, the producer cannot know when the records are readable.
         cluster.until("everything can be read", || (count(&cluster, topic) == 3000).then_some(()));
         let read = bench(&cluster, "consume", topic, &["--verify", "--connections", "2"]);
         let consumed = &read["consumed"];
@@ -122,7 +122,7 @@ fn a_leader_that_is_killed_loses_and_repeats_nothing() {
         assert_eq!(consumed[what], expected, "{what}: {report}");
     }
     assert!(!produced["errors"].as_object().unwrap().is_empty() && !consumed["errors"].as_object().unwrap().is_empty());
-    // Whatever was due while nobody answered waited for it.
+    // Records that were due while the broker was not responding include that wait in their latency.
     let (p50, max) = (produced["ack_ms"]["p50"].as_f64().unwrap(), produced["ack_ms"]["max"].as_f64().unwrap());
     assert!(max > p50, "{report}");
 }

@@ -1,4 +1,5 @@
-//! Brokers that join a running cluster, get their share, are emptied and leave, while records are written.
+//! Brokers join a running cluster, receive their share of replicas, are drained and leave, while
+//! records are being written.
 
 use crate::harness::{Cluster, Role, expected, metadata, rookery};
 use crate::http::Api;
@@ -71,7 +72,7 @@ fn brokers_come_and_go_under_load() {
     cluster.admin_well(&["reassign", "balance"]);
     assert_eq!(cluster.replicas(), [(1, 12), (2, 12), (3, 12), (4, 12)]);
 
-    // One dies for good: what it had is made anew from the others.
+    // One broker dies permanently. Its replicas are rebuilt from the others.
     cluster.kill(3);
     cluster.until("it is fenced", || cluster.admin_well(&["broker", "list"]).contains("fenced").then_some(()));
     let said = cluster.admin_well(&["broker", "drain", "4"]);

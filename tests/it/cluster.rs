@@ -1,5 +1,5 @@
-//! Real nodes as processes, driven through the command line: records survive the kill -9 of a leader, and a node
-//! that was killed comes back from its disk.
+//! Real node processes, driven through the command line: records survive kill -9 of a leader, and a
+//! killed node recovers from its disk.
 
 use crate::harness::{Cluster, expected};
 

@@ -1,4 +1,5 @@
-//! What a person at the command line meets, and a program: addresses that lead nowhere, exit codes, JSON, readers that have seen enough.
+//! The command line as people and scripts use it: unreachable addresses, exit codes, JSON output,
+//! and pipes that close early.
 
 use crate::harness::{Cluster, Role, free_ports, rookery};
 use serde_json::{Value, json};

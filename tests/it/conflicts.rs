@@ -1,4 +1,5 @@
-//! Two clients change the same thing at once, through two nodes: one of them wins, the other is told so, and every node shows the same afterwards.
+//! Two clients change the same resource at once through two nodes. One wins, the other gets an
+//! error, and every node shows the same state afterwards.
 
 use crate::harness::{Cluster, metadata};
 use crate::http::Api;
@@ -106,7 +107,8 @@ fn replicas(cluster: &Cluster, i: usize) -> Vec<i32> {
     contested.partitions.iter().find(|p| p.partition_index == 0).unwrap().replica_nodes.clone()
 }
 
-/// How many partitions `contested` has, as every node tells clients; nothing if there is no such topic.
+/// The partition count of `contested` that every node reports to clients, or `None` if the topic
+/// does not exist.
 fn partitions_everywhere(cluster: &Cluster) -> Option<usize> {
     same_everywhere(cluster, |i| {
         let topics = metadata(cluster.nodes[i].kafka).topics;
@@ -114,7 +116,8 @@ fn partitions_everywhere(cluster: &Cluster) -> Option<usize> {
     })
 }
 
-/// What all nodes show, once they show the same. It stays so: whoever was asked for a change shows it, or a later one, before it answers.
+/// Waits until all nodes show the same value and returns it. The value is final, because a node
+/// applies a change, or a later one, before it responds to the request for it.
 fn same_everywhere<T: PartialEq>(cluster: &Cluster, shown: impl Fn(usize) -> T) -> T {
     cluster.until("every node shows the same", || {
         let mut all = (0..cluster.nodes.len()).map(&shown);

@@ -1,4 +1,5 @@
-//! Nodes live through their disks' faults, on real file systems: one that fills up, one that is full, one that hangs.
+//! Nodes survive disk faults on real file systems: a disk that fills up, one that is already full,
+//! and one that hangs.
 
 use crate::harness::{Cluster, Role, ask, expected};
 use crate::settings::{TOPIC, alter};
@@ -17,7 +18,7 @@ fn lines(records: std::ops::Range<usize>) -> Vec<String> {
     records.map(|n| format!("record-{n:06}-{}", "x".repeat(4000))).collect()
 }
 
-/// So many at once.
+/// The number of records written at a time.
 const CHUNK: usize = 1500;
 
 /// Writes chunks until a condition holds; how many records were acknowledged, all of them.
@@ -61,7 +62,8 @@ fn growing_a_full_volume_makes_the_cluster_healthy_without_a_restart() {
     assert_eq!(cluster.consume("big"), lines(0..written));
 }
 
-/// One disk of three fills up with the topic `big`, and an operator makes room by this command.
+/// One of three disks fills up with the topic `big`, and an operator frees space with the command
+/// `makes_room`.
 fn fills_up_until(makes_room: &[&str]) {
     let Some(disk) = SmallDisk::new(192) else { return };
     let mut cluster = Cluster::planned(&[Role::Both; 3]);
@@ -80,7 +82,8 @@ fn fills_up_until(makes_room: &[&str]) {
 
     let written = fill(&cluster, "big", 0, || says(&cluster, 0, "nearly full") || says(&cluster, 0, "is full"));
     cluster.until("others lead", || (!leads(&cluster, "kept") && !leads(&cluster, "big")).then_some(()));
-    // It may be full for a moment only, until what is in memory has found its place: then there is room for more.
+    // The disk may be full only briefly: once the data in memory is flushed, there can be space for
+    // more.
     let written = fill(&cluster, "big", written, || in_sync(&cluster, "big") == 0);
     // Others have space.
     cluster.produce("kept", 500..1000);
@@ -110,7 +113,8 @@ fn a_node_alone_with_a_disk_nearly_full_refuses_records_and_does_everything_else
     }
     cluster.produce("kept", 0..500);
     assert_eq!(cluster.produce_once(0, "kept", 0), "NONE");
-    // The last chunk may find the disk full in its middle: then it is refused, and nobody knows how much of it was taken.
+    // The disk may fill up in the middle of the last chunk. That chunk then fails, and an unknown
+    // part of it is written.
     let (mut written, mut unknown) = (0, 0..0);
     cluster.until("the disk is full", || {
         let chunk = written..written + CHUNK;
@@ -143,7 +147,7 @@ fn a_store_that_met_the_end_of_the_disk_is_opened_again_in_the_process_when_ther
     cluster.wait_ready(0);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1"], "");
     let mut written = 0;
-    // The first chunk that fails is the one that met the end: nobody knows how much of it was taken.
+    // The first chunk to fail is the one that filled the disk. An unknown part of it is written.
     while cluster.try_produce("t", &lines(written..written + CHUNK)) {
         written += CHUNK;
         assert!(written < 200 * CHUNK, "never full");
@@ -330,7 +334,7 @@ fn metadata_changes_fill_the_disk(roles: &[Role], stores: &[&str]) {
     cluster.wait_ready(0);
     assert_eq!(cluster.consume("kept"), expected(500));
     disk.fill();
-    // Long, and another one each time. Its file has some room allocated already.
+    // Use a long value that differs each time: the store's file has some preallocated space.
     let value = vec!["0:1"; 15_000].join(",");
     let reserve = disk.data().join("reserve");
     let mut changes = 0;

@@ -86,7 +86,8 @@ impl Drop for Server {
 /// Nodes that know each other, from 0 here and from 1 in their own eyes. Dropping it ends them.
 pub struct Cluster {
     pub nodes: Vec<Node>,
-    /// So many are listed as voters, from the first on; those that are no controllers are left out.
+    /// How many nodes, counting from the first, are listed as voters. Broker-only nodes among them
+    /// are skipped.
     pub listed: usize,
     /// The binary that subsequent launches and client commands run.
     pub binary: PathBuf,
@@ -433,7 +434,8 @@ impl Cluster {
         ErrorCode::from_code(response.responses[0].partition_responses[0].error_code).unwrap().name()
     }
 
-    /// Commits an offset of partition 0 of a topic for a group without members, asked of one node and once: the name of the error.
+    /// Commits an offset for partition 0 of a topic, for a group without members. Sends the commit
+    /// once, to node `i`, and returns the name of the error code.
     pub fn commit_offset(&self, i: usize, topic: &str, offset: i64) -> &'static str {
         let port = self.nodes[i].kafka;
         let find = FindCoordinatorRequest { key_type: 0, coordinator_keys: vec!["g".into()], ..Default::default() };
@@ -518,7 +520,8 @@ impl Stream {
         self.given.load(Ordering::Relaxed)
     }
 
-    /// How many records were written; every one of them was acknowledged, or this fails with what the producer said.
+    /// Returns the number of records written. Panics with the producer's output unless all were
+    /// acknowledged.
     pub fn finish(self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
         let output = self.process.wait_with_output().unwrap();
@@ -593,7 +596,8 @@ pub fn response_bytes<R: Request>(stream: &mut impl Socket, version: i16, reques
     body
 }
 
-/// Runs a server that must end by itself, not in order, with one line for the operator: that line, and the exit code.
+/// Runs a server that must exit by itself with an error and one line for the operator. Returns that
+/// line and the exit code.
 pub fn refused(args: &[impl AsRef<str>]) -> (String, Option<i32>) {
     refused_by(Path::new(BINARY), args)
 }

@@ -1,4 +1,5 @@
-//! The cluster in the resource model of Confluent's REST API, on a node that is not the controller: what it answers there is asked of others.
+//! The cluster in the resource model of Confluent's REST API. The tested node is not the
+//! controller, so it must get its responses from other nodes.
 
 use crate::harness::{Cluster, agent, ask, metadata};
 use crate::{bad_input, conflicts};
@@ -28,7 +29,8 @@ impl Api {
         self.cluster.rsplit('/').next().unwrap()
     }
 
-    /// The status, and the JSON objects of the answer. The path is one in the cluster, or whole.
+    /// Returns the status and the JSON objects of the response. `path` is relative to the cluster
+    /// resource, unless it starts with `/admin`.
     pub fn ask(&self, method: &str, path: &str, body: &str) -> (u16, Vec<Value>) {
         let cluster = if path.starts_with("/admin") { "" } else { &self.cluster };
         let request = Request::builder().method(method).uri(format!("{}{cluster}{path}", self.node));
@@ -147,7 +149,8 @@ fn configs(api: &Api, broker: usize) {
     assert!(shared.contains(&json!("log.retention.ms")), "{shared:?}");
 }
 
-/// Those of all topics, and of all brokers, are those of one after the other, also where a page ends inside of one.
+/// The config listing for all topics, or all brokers, equals the individual listings concatenated,
+/// even when a page ends in the middle of one.
 fn all_configs(api: &Api) {
     for (owners, id) in [("topics", "topic_name"), ("brokers", "broker_id")] {
         let of = |owner: &Value| {
@@ -231,7 +234,8 @@ fn groups(cluster: &Cluster, i: usize, api: &Api) {
     assert_eq!(api.ask("GET", "/consumer-groups/other", "").0, 404);
 }
 
-/// Becomes the only member of `g`, which reads partitions 0 and 2 of `orders`: its id, if this is the coordinator's port.
+/// Joins `g` as its only member, assigned partitions 0 and 2 of `orders`. Returns the member id, or
+/// `None` if `port` is not the coordinator's.
 fn join(port: u16) -> Option<String> {
     let request = JoinGroupRequest {
         group_id: "g".into(),

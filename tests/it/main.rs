@@ -5,13 +5,13 @@
 //! | `authentication` | SCRAM credentials, delegation tokens, a flood of logins |
 //! | `authorization` | ACLs on every API and version, compared with Kafka; sessions; indirect access |
 //! | `backup` | backups under load, restores of a node and of a cluster, kills and refusals |
-//! | `bench` | the load tool: what it says is what is there |
-//! | `brokers` | brokers join, get their share, are emptied and leave, under load |
+//! | `bench` | the load tool: its report matches the stored records |
+//! | `brokers` | brokers join, get their share of replicas, are drained and leave, under load |
 //! | `cluster` | records survive kill -9 of any node and of all; a node alone is a cluster |
 //! | `audit`, `quotas` | the audit log and the first admin; throttled connections |
 //! | `http_security` | logins, ACLs and quotas in the HTTP API and the command line |
-//! | `http` | the HTTP API's resource model of the cluster, asked of a node that is not the controller |
-//! | `conflicts`, `bad_input` | on the same cluster: changes that contradict each other, and requests that cannot be meant |
+//! | `http` | the HTTP API's resource model of the cluster, served by a node that is not the controller |
+//! | `conflicts`, `bad_input` | on the same cluster: changes that contradict each other, and invalid requests |
 //! | `bad_frames` | on Kafka's port: every API with random values, damaged, and with impossible lengths |
 //! | `queues` | `rookery queue`, its HTTP routes, redrive, and the examples of docs/develop/queues.md |
 //! | `quorum` | the first formation, a majority, wiped voters |
@@ -27,28 +27,28 @@
 //! | `stalls` | work that keeps failing shows in health and `why`; 503 from a node without metadata |
 //! | `shutdown` | SIGTERM hands over what the node leads; a rolling restart |
 //! | `refusals` | starts that are refused in one line, and change nothing |
-//! | `command_line` | what commands say, and how they end, when nobody answers and when nobody reads |
+//! | `command_line` | output and exit codes of commands when no node responds or stdout is closed |
 //! | `confirmations`, `produce_input`, `client_text` | prompts, `produce` from files, escaping |
 //! | `containers` | large requests and records with little memory; low limits; the image's default config |
 //! | `disks` | disks that fill up, are full, also at a start, or hang, on small file systems of their own (root) |
 //! | `exactly_once_admin` | transactions and new group types in the CLI, the HTTP API and `why` |
 //! | `group_offsets` | offsets of recreated topics; readers of `__consumer_offsets` |
 //! | `manual`, `manual_links` | the examples, links and source paths of the manual |
-//! | `memory` | clients that do not read, stall, or send what unpacks to much take no more than `memory.budget` |
+//! | `memory` | clients that do not read, stall, or send highly compressed data use no more than `memory.budget` |
 //! | `mirroring` | copies between two clusters, promotion, failover, the way back, bad sources |
 //! | `health` | status commands with topics at risk, a lagging group, a node down and no quorum |
-//! | `no_quorum` | brokers serve on when the controllers are gone, until they cannot be sure of each other either |
-//! | `post_mortem` | what a node says of a death: the event log, and why a partition, a broker, a group is as it is |
+//! | `no_quorum` | brokers keep serving without controllers, until they also lose contact with each other |
+//! | `post_mortem` | reports about a dead node: the event log, and `why` for a partition, a broker and a group |
 //! | `reclaim` | a deletion frees space on a full disk (root), and leaves a hard-linked backup intact |
 //! | `record_search` | browsing, tailing, downloading and deleting records over HTTP |
 //! | `released` | released data directories open; the released interface and Rust API still exist |
 //! | `retention` | a trickle of records expires; a backfill stays, also after a restart or a failover |
-//! | `scrub` | flipped bits, in segments and in tables, are found, and mended or copied anew from another replica |
+//! | `scrub` | flipped bits, in segments and in tables, are detected, and repaired or copied again from another replica |
 //! | `slow_clients` | slow readers and idle connections do not stall other clients or the store |
 //! | `state_limits` | groups, offsets and producer ids are counted, warned about and limited, and stored state always loads |
 //! | `storage_kill` | the store under kill -9 |
 //! | `tiering` | readers of the bucket, retention, damaged objects, a real S3 server, restores |
-//! | `unclean` | leaders elected by hand; unclean elections, asked for and allowed |
+//! | `unclean` | manual leader elections; unclean elections, on request or allowed by config |
 //! | `without_gossip` | failures are found with gossip switched off |
 #![allow(clippy::unwrap_used)] // a test that cannot go on stops
 
@@ -210,7 +210,8 @@ mod upgrade;
 #[cfg(feature = "rocksdb")]
 mod without_gossip;
 
-/// The binary has the same library as this test. Dev-dependencies had put the simulations' runtime into both.
+/// The binary links the same library as this test, so a dev-dependency could put the simulation
+/// runtime into both.
 #[test]
 fn the_tested_binary_has_the_production_runtime() {
     use rookery_raft::quorum::{MetadataQuorum, TokioRuntime};

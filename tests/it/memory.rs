@@ -35,7 +35,8 @@ fn connect(port: u16) -> TcpStream {
     socket.into()
 }
 
-/// Asks so many times on a new connection, as far as the kernel takes it, and reads no answer.
+/// Sends `request` `times` times on a new connection, as far as the kernel's buffers allow, and
+/// reads no response.
 pub fn unread<R: Request>(port: u16, version: i16, request: &R, times: usize) -> TcpStream {
     let mut stream = connect(port);
     stream.set_nonblocking(true).unwrap();
@@ -225,7 +226,8 @@ fn connections_that_the_budget_has_no_room_for_wait_until_others_go() {
 
 const PARTITIONS: i32 = 1000;
 
-/// Commits the longest metadata there may be for these partitions of `t`: the name of the first one's error.
+/// Commits offsets with the longest allowed metadata for these partitions of `t`. Returns the name
+/// of the first partition's error code.
 fn commit(port: u16, group: &str, partitions: impl Iterator<Item = i32>) -> &'static str {
     let of = |partition_index| OffsetCommitRequestPartition {
         partition_index,

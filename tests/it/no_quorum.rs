@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 const CONTROLLERS: [usize; 3] = [0, 1, 2];
 const BROKERS: [usize; 3] = [3, 4, 5];
-/// Several leases and session time-outs.
+/// Longer than several leases and session timeouts.
 const LONG: Duration = Duration::from_secs(15);
 
 fn create_topic(cluster: &Cluster, i: usize, name: &str) -> &'static str {
@@ -96,8 +96,9 @@ fn brokers_serve_on_without_controllers_until_one_of_them_is_missing_too() {
     }
     assert_eq!(cluster.leader("t", "0"), leader);
 
-    // Whether a broker is gone or whether this one is cut off from it: nobody can say, and no ISR can change. Who is not
-    // confirmed by its whole ISR stops, for readers too; who needs nobody goes on.
+    // A leader cannot tell whether the other broker is down or it is itself cut off, and no ISR can
+    // change. A leader that its whole ISR does not confirm stops serving, including reads. A leader
+    // without followers continues.
     let victim = BROKERS.into_iter().find(|i| *i != leader).unwrap();
     cluster.kill(victim);
     let refused = "NOT_LEADER_OR_FOLLOWER";

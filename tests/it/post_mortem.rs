@@ -1,4 +1,5 @@
-//! What any node says of a death, by HTTP and at the command line; and what its metrics say before there is one.
+//! What each node reports about a dead node, over HTTP and on the command line, and what its
+//! metrics show before any node dies.
 
 use crate::harness::{Cluster, agent, rookery};
 use serde_json::Value;
@@ -75,7 +76,8 @@ fn another_node_says_why_a_partition_has_no_leader_when_its_only_replica_was_kil
     assert_eq!(output.status.code(), Some(3));
     assert!(String::from_utf8_lossy(&output.stderr).contains("broker 77 is not registered"));
 
-    // The verdict did not wait for gossip, which comes to the same a moment later, unless the node is back before.
+    // The fencing decision did not wait for gossip. Gossip reaches the same conclusion a moment
+    // later, unless the node returns first.
     let down = "rookery_gossip_changes_total{liveness=\"down\"}";
     cluster.until("gossip holds it down", || cluster.metrics(other).contains(down).then_some(()));
 

@@ -1,4 +1,5 @@
-//! The metadata quorum on real processes: how it comes into being, what it needs, and how a wiped voter comes back.
+//! The metadata quorum on real processes: how it forms, what it needs, and how a wiped voter
+//! rejoins.
 
 mod repeated_add;
 mod rollbacks;
@@ -97,7 +98,8 @@ fn a_wiped_voter_on_another_address_has_no_vote_until_it_is_added() {
         assert_eq!(quorum["has_majority"], true, "asked node {}: {quorum}", asked + 1);
     }
 
-    // The others go on, and its broker fetches its replicas anew: it only lacks the vote.
+    // The other nodes continue, and the wiped node's broker fetches its replicas again. It lacks
+    // only its vote.
     cluster.produce("t", 1000..2000);
     cluster.wait_in_sync(0);
     cluster.produce("t", 2000..3000);
@@ -267,7 +269,7 @@ fn a_cluster_of_one_grows_to_three_voters_and_moves_to_others_under_load() {
     cluster.wait_ready(0);
     cluster.rookery(&["topic", "create", "t", "--partitions", "3"], "");
     let stream = cluster.stream("t");
-    // Nobody misses their votes: they are ready, and brokers.
+    // The quorum does not need their votes, so they become ready without being voters.
     for i in [1, 2, 3] {
         cluster.launch(i);
         cluster.wait_ready(i);
@@ -285,7 +287,8 @@ fn a_cluster_of_one_grows_to_three_voters_and_moves_to_others_under_load() {
         cluster.until("every node knows them", || (voters(&cluster, i) == ["votes"; 3]).then_some(()));
     }
 
-    // The first one, which has led so far, goes; another comes, which is no broker and has to be found.
+    // Remove the first voter, which has been the leader so far. Then add a controller-only node,
+    // whose address must be given.
     let (is_done, told) = said(cluster.quorum(&["remove", "1"], 2));
     assert!(is_done && told.contains("is no longer a voter"), "{told}\n{}", cluster.tails());
     let (is_done, told) = said(cluster.add_voter(3, 1));
@@ -297,7 +300,8 @@ fn a_cluster_of_one_grows_to_three_voters_and_moves_to_others_under_load() {
     assert!(!is_done && told.contains("node 1 is not a voter"), "{told}");
     cluster.rookery(&["topic", "create", "u"], "");
 
-    // The one that was removed serves on, also after a restart with settings that still call it the only voter.
+    // The removed node keeps serving, even after a restart with settings that still list it as the
+    // only voter.
     assert_eq!(cluster.not_ready(0), None);
     assert!(cluster.terminate(0).success());
     cluster.launch(0);

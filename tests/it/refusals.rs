@@ -1,4 +1,5 @@
-//! Starts that are refused: one line that says what, why and what to do, an exit code, and nothing changed.
+//! Refused starts: the node prints one line with the problem, its cause and the remedy, exits with
+//! an error code, and changes nothing.
 
 use crate::harness::{Cluster, Role, expected, free_ports, refused, server_args};
 use std::collections::{BTreeMap, BTreeSet};
@@ -159,7 +160,7 @@ fn a_node_of_another_cluster() {
     cluster.rookery(&["topic", "create", "t"], "");
     let stream = cluster.stream("t");
     let before = cluster.view(0).unwrap();
-    // The disk of a cluster of one, which needs nobody else to begin.
+    // The disk of a single-node cluster, which needs no other node to start.
     let mut place = [other.nodes[0].kafka, other.nodes[0].peer, other.nodes[0].http];
     let voters = cluster.voters().replace(&format!(":{}", cluster.nodes[0].peer), &format!(":{}", place[1]));
     assert_refused(&server_args(1, Role::Both, &other.data_dir(0), place, &voters), "belongs to cluster", 1);

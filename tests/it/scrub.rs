@@ -1,4 +1,5 @@
-//! Bytes go bad on a node's disk: a scrub finds them, and they are mended from another replica.
+//! Bytes are corrupted on a node's disk. A scrub finds them, and the node repairs them from another
+//! replica.
 
 use crate::harness::Cluster;
 use serde_json::Value;
@@ -11,7 +12,8 @@ pub fn lines() -> Vec<String> {
     (0..RECORDS).map(|n| format!("record-{n:06}-{}", "x".repeat(1000))).collect()
 }
 
-/// Flips one bit in the largest segment of a node that is down: in an early record of the only topic with data.
+/// Flips one bit in the largest segment of a stopped node, in an early record of the only topic
+/// with data.
 pub fn flip(cluster: &Cluster, i: usize) {
     let files = std::fs::read_dir(cluster.data_dir(i).join("log")).unwrap().map(|file| file.unwrap().path());
     let segments = files.filter(|path| path.extension().is_some_and(|extension| extension == "journal"));

@@ -1,5 +1,5 @@
-//! Settings that are defaults of topics' configs: a node's own, and those that the cluster decides. Configs change while
-//! it runs.
+//! Settings that act as defaults for topic configs, per node and cluster-wide, and config changes
+//! while the cluster runs.
 
 mod values;
 

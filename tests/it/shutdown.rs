@@ -1,4 +1,5 @@
-//! SIGTERM on three nodes: what the node leads is handed over before it goes, and clients notice nothing.
+//! SIGTERM on three nodes: each hands over its leaderships before it exits, and clients notice
+//! nothing.
 
 use crate::harness::{Cluster, agent, expected};
 use std::sync::Arc;

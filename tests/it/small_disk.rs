@@ -103,13 +103,14 @@ impl SmallDisk {
         std::os::unix::fs::symlink(self.data(), path).unwrap();
     }
 
-    /// Somebody else's file on it.
+    /// Takes up space with a file that does not belong to the node.
     pub fn ballast(&self, mebibytes: u32) {
         let length = format!("{mebibytes}MiB");
         run(Command::new("fallocate").args(["-l", &length]).arg(self.mount().join("ballast")));
     }
 
-    /// Somebody else's file takes all that is left, to the last byte.
+    /// Takes up all remaining space, to the last byte, with a file that does not belong to the
+    /// node.
     pub fn fill(&self) {
         use std::io::Write as _;
         let mut file = std::fs::File::create(self.filling()).unwrap();
@@ -165,7 +166,7 @@ impl SmallDisk {
         run(Command::new("mount").args(["-o", "loop,errors=remount-ro"]).arg(&image).arg(self.mount()));
     }
 
-    /// Whoever writes to it waits until the guard is dropped: declare the guard after the cluster.
+    /// Blocks writes to the disk until the guard is dropped. Declare the guard after the cluster.
     pub fn freeze(&self) -> Frozen {
         run(Command::new("fsfreeze").arg("-f").arg(self.mount()));
         Frozen { mount: self.mount() }

@@ -88,7 +88,8 @@ fn child() {
     });
 }
 
-/// Runs the child until it has acknowledged `count` appends, kills it, and returns all it acknowledged.
+/// Runs the child until it has acknowledged `count` appends, kills it, and returns every
+/// acknowledged append.
 fn run_and_kill(path: &Path, count: usize) -> Vec<(i32, i64, String)> {
     let mut child = Command::new(std::env::current_exe().expect("this binary"))
         .args(["storage_kill::child", "--exact", "--ignored", "--nocapture"])

@@ -1,4 +1,5 @@
-//! Leaders elected by hand, and unclean elections: only where an operator or the topic says so, and told as what they are.
+//! Manual leader elections and unclean elections. An unclean election happens only if an operator
+//! or the topic's config allows it, and is reported as unclean.
 
 use crate::harness::{Cluster, Role, expected, rookery};
 use crate::terminal::on_terminal;
@@ -46,8 +47,9 @@ fn isr(cluster: &Cluster) -> usize {
     trouble.iter().find(|p| p["topic"] == TOPIC).map_or(3, |p| p["isr"].as_array().unwrap().len())
 }
 
-/// A partition of three replicas. One broker dies before the last hundred records, the two that have them die later and lose their
-/// disks. All three are down then; returns the one that has what it had.
+/// Sets up a partition with three replicas. One broker dies before the last hundred records. The
+/// two that have those records die later and lose their disks. All three are then down. Returns the
+/// cluster and the node that kept its data.
 fn two_of_three_disks_gone(configs: &[&str]) -> (Cluster, usize) {
     let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker, Role::Broker, Role::Broker]);
     cluster.launch_all();
@@ -141,7 +143,8 @@ fn a_topic_that_allows_it_is_led_again_by_itself_and_the_loss_is_told() {
     assert_eq!(unclean_elections(&cluster).len(), 1);
 }
 
-/// The only replica lost its disk: nothing is left to lose, and still nobody leads an empty log without being asked.
+/// The only replica has lost its disk. Nothing is left to lose, but it still does not lead an empty
+/// log until an operator requests it.
 #[test]
 fn the_only_replica_without_its_disk_leads_an_empty_log_when_it_is_asked_to_and_is_well_then() {
     let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);

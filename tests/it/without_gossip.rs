@@ -1,4 +1,5 @@
-//! Gossip switched off: failures are found by heartbeats and connections alone, a little later and never wrongly.
+//! With gossip switched off, heartbeats and connections alone detect failures: slightly later, and
+//! without false positives.
 
 use crate::harness::{Cluster, Role, expected};
 use std::collections::BTreeSet;
