@@ -25,7 +25,7 @@ const ADDRESSES: Rpc<AddressRequest, AddressResponse> = Rpc::new(Lane::Controlle
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
-/// While a voter responds and the metadata's addresses do not change.
+/// The longest pause while a voter responds and the metadata's addresses do not change.
 const SETTLED_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The content of `addresses.json`.
@@ -171,7 +171,8 @@ impl AddressExchange {
         })
     }
 
-    /// Such a voter must announce its address before it can register (`voter_admission`).
+    /// Whether this controller's broker is registered at another address. Such a voter must
+    /// announce its address before it can register (`voter_admission`).
     fn is_registered_elsewhere(&self) -> bool {
         let image = self.metadata.image();
         let broker = image.cluster.broker(self.config.node_id).filter(|_| self.config.is_controller);

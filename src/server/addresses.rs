@@ -25,15 +25,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 
-/// Beyond this many confirmed addresses, those that the metadata does not name are dropped.
+/// Beyond this number of confirmed addresses, those that the metadata does not name are dropped.
 const CONFIRMED_MAX: usize = 4096;
-/// A DNS name and a port.
+/// Enough for a DNS name and a port.
 pub const ADDRESS_BYTES_MAX: usize = 300;
 
 /// Which addresses of the metadata a node uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Trust {
-    /// The directory does not say where it ran. Holds the addresses of the node's settings.
+    /// The directory has no record of its last address. Holds the addresses of the node's settings.
     Undecided(BTreeSet<String>),
     #[default]
     Metadata,
@@ -50,7 +50,7 @@ impl Trust {
     }
 }
 
-/// Keeps the address book and the gossip seeds.
+/// Keeps the address book and the gossip seeds up to date.
 pub struct Addresses {
     me: NodeId,
     book: AddressBook,
@@ -70,7 +70,7 @@ struct State {
     callers: BTreeMap<NodeId, IncarnationId>,
 }
 
-/// What the metadata says about a node.
+/// A node's addresses and identity in the metadata.
 #[derive(Default, PartialEq)]
 struct Recorded {
     peer: String,

@@ -256,7 +256,7 @@ impl BrokerRole {
         }
     }
 
-    /// Has the controller move this broker's leaderships away, then ends the heartbeats.
+    /// Asks the controller to move this broker's leaderships away, then stops the heartbeats.
     pub async fn controlled_shutdown(&self, node: &NodeContext) {
         self.lifecycle.shut_down(node.config.timing.controlled_shutdown + CLOSE_MAX).await;
     }

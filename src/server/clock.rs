@@ -6,19 +6,19 @@ use rookery_replica::Clock;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time since the process began, and the wall clock for timestamps.
+/// Monotonic time since the node started, and the wall clock for timestamps.
 #[derive(Debug, Clone, Copy)]
 pub struct NodeClock {
     began: Instant,
 }
 
 impl NodeClock {
-    /// From now on.
+    /// Starts a clock whose monotonic time is zero now.
     pub fn start() -> Self {
         Self { began: Instant::now() }
     }
 
-    /// A moment in this clock's terms; zero for one before it began.
+    /// Converts `moment` to the time since the clock started; zero if it is earlier.
     pub fn at(&self, moment: Instant) -> Duration {
         moment.saturating_duration_since(self.began)
     }

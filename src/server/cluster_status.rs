@@ -50,7 +50,7 @@ impl View {
         };
         let voter_states =
             scene.voters.iter().map(|(id, state)| VoterSummary { node_id: id.0, state: name(*state) }).collect();
-        // Whom a voter asks it may know from before it lost the majority.
+        // Not `scene.controller`, which a voter may remember from before it lost the majority.
         let in_sight = match self.metadata.get() {
             Some(LocalMetadata::Voter { quorum, .. }) if quorum.no_vote().is_none() => quorum.controller_in_sight(),
             // Other nodes try the voters in turn, so they always have a candidate.

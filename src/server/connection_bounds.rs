@@ -1,5 +1,5 @@
-//! Holds the listeners to what the configs say about connections, whenever they change.
-//! The limit on open files caps those settings.
+//! Applies the connection limits of the broker configs to the listeners whenever they change. The
+//! limit on open files caps those settings.
 
 use crate::net::{Admission, ConnectionBounds};
 use rookery_base::config::ServerConfig;
@@ -11,7 +11,7 @@ use rookery_storage::open_files::ListenerShares;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// From the metadata log to the listeners.
+/// Publishes the connection limits from the metadata log to the listeners.
 pub struct FollowedBounds {
     configs: Arc<BrokerConfigs>,
     admission: Arc<Admission>,

@@ -178,7 +178,7 @@ impl NodeContext {
         }
     }
 
-    /// What this node's controller needs to know of the bucket.
+    /// The tiered storage settings that this node's controller needs.
     pub(super) fn bucket_settings(&self) -> Option<BucketSettings> {
         let tiers_new_topics = self.tiering.as_ref()?.settings.tier_new_topics;
         Some(BucketSettings { tiers_new_topics, topic_configs: self.config.topic_configs.clone() })

@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Every node polls, and each response lists every broker, so a large cluster polls less often.
 const POLL_INTERVAL_PER_BROKER: Duration = Duration::from_millis(20);
 const FORMATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Longer than an election, including the time lost on a controller that hangs.
+/// Longer than an election, including the time spent waiting for a controller that hangs.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 

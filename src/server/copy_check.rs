@@ -31,7 +31,8 @@ impl CopyCheck {
         me.cluster_id.map(|_| Self { me, config: node.config.clone(), pool: node.pool.clone() })
     }
 
-    /// Fails if another process is this node at `address`. Returns whether this process is there.
+    /// Fails if another process with this node's identity responds at `address`. Returns whether
+    /// this process itself responds there.
     pub async fn check(&self, address: &str) -> Result<bool, StartError> {
         let is_my_node = |peer: &PeerIdentity| (peer.cluster_id, peer.node_id) == (self.me.cluster_id, self.me.node_id);
         let Some(found) = self.pool.identify(address, RESPONSE_MAX).await.filter(is_my_node) else { return Ok(false) };

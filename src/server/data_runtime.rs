@@ -12,7 +12,7 @@ use tokio::runtime::{Builder, Runtime};
 
 /// The threads of the stores, the control runtime and replication, and the main thread.
 const OTHER_THREADS: usize = 24;
-/// What the control runtime and a bucket add in a burst.
+/// The threads that the control runtime and tiered storage add in a burst.
 const OTHER_BURST_THREADS: usize = 56;
 const THREADS_MIN: usize = 32;
 /// tokio's default.

@@ -36,7 +36,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// How often the mark of the metadata log follows its commits.
+/// How often the metadata log's sync mark is updated to its latest commit.
 pub const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A further log directory that takes longer for one sync during the start stays offline.
@@ -72,7 +72,7 @@ pub struct Disk {
     pub space: Arc<SpaceWatch>,
     /// What the start is waiting for, as the HTTP API reports it.
     pub obstacle: watch::Sender<Option<String>>,
-    /// By device.
+    /// The background I/O budget of each device.
     budgets: Mutex<BTreeMap<u64, IoBudget>>,
 }
 
@@ -143,7 +143,7 @@ impl Disk {
         })
     }
 
-    /// The stores divide the memory equally.
+    /// Creates a store without opening it. The stores divide the memory equally.
     fn closed_store(
         &self,
         node: &NodeContext,
@@ -276,7 +276,7 @@ async fn load_logs(
     blocking(move || store.reopen().and_then(|_| LogDirectory::open(store, config, now))).await
 }
 
-/// Logs what an open store has lost, and watches its space and its commit thread.
+/// Logs any data loss of an open store, and monitors its space and its commit thread.
 fn supervise(node: &NodeContext, store: &Arc<RocksDbStore>, logs: &LogDirectory, space: &SpaceWatch) {
     space.count(store.clone());
     if node.config.log_dirs().len() > 1 {
@@ -300,7 +300,7 @@ fn supervise(node: &NodeContext, store: &Arc<RocksDbStore>, logs: &LogDirectory,
 pub async fn close_store(store: Arc<dyn LogStore>) {
     match timeout(CLOSE_MAX, blocking(move || store.close())).await {
         Ok(Ok(Ok(()))) => {}
-        // A disk that hangs must not hold the process.
+        // A disk that hangs must not keep the process from exiting.
         outcome => tracing::warn!(?outcome, "the store did not close cleanly; no acknowledged records are lost"),
     }
 }

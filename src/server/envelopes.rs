@@ -14,18 +14,18 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// A frame is not counted while it waits for the budget.
+/// The longest wait for the request budget. A frame is not counted against it while it waits.
 const BUDGET_TIMEOUT: Duration = Duration::from_secs(5);
 /// The sender has timed out by then.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a waiting request may still take once the node stops.
 const STOP_GRACE: Duration = Duration::from_secs(1);
-/// Listeners count their connections upwards from one.
+/// Collides with no client connection, because listeners count theirs upwards from one.
 const CONNECTION_ID: u64 = u64::MAX;
 
 #[derive(Clone)]
 pub struct EnvelopeDispatcher {
-    /// The peer listener outlives the broker role.
+    /// Weak, because the peer listener outlives the broker role.
     pub handlers: Weak<Handlers>,
     pub budget: RequestBudget,
     pub frame_bytes_max: usize,

@@ -1,38 +1,38 @@
-//! Why a node does not start, or stops.
+//! The errors that prevent a node from starting, or stop it.
 
 use crate::net::ListenerError;
 
-/// Why a node does not start, or cannot go on: one line each.
+/// Why a node cannot start or continue. Each error prints as one line.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StartError {
-    /// A port.
+    /// A port cannot be bound.
     #[error(transparent)]
     Listener(#[from] ListenerError),
-    /// The data directory.
+    /// The data directory cannot be used.
     #[error("{0}")]
     Directory(String),
-    /// An address that means nothing.
+    /// An address does not resolve.
     #[error("{setting}: {address} cannot be resolved: {reason}")]
     Address {
-        /// Which setting.
+        /// The name of the setting.
         setting: &'static str,
-        /// As set.
+        /// The configured address.
         address: String,
-        /// As the resolver says.
+        /// The resolver's error.
         reason: String,
     },
-    /// The metadata log.
+    /// The metadata log cannot be opened.
     #[error("{0}")]
     Metadata(String),
-    /// Something that has to run as long as the node does has ended.
+    /// A task that the node cannot run without has ended.
     #[error("{task}: {why}; the node cannot run without it")]
     Vital {
-        /// What.
+        /// The name of the task.
         task: &'static str,
-        /// In words.
+        /// Why it ended.
         why: String,
     },
-    /// The cluster does not take this process as this node.
+    /// The cluster refuses this process as this node, or the node refuses its own settings.
     #[error("{0}")]
     Refused(String),
 }

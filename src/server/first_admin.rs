@@ -88,7 +88,7 @@ fn read_credentials(user: &str, path: &str) -> Result<Vec<UserScramCredential>, 
         return Err(format!("the file must have one line of 1 to {PASSWORD_BYTES_MAX} bytes"));
     }
     let mechanisms = [ScramMechanism::Sha256, ScramMechanism::Sha512];
-    // The common salt makes them a pair, so a new password for one ends both.
+    // The common salt marks them as a pair, so a new password for one invalidates both.
     let salt = random_salt();
     Ok(mechanisms
         .map(|mechanism| new_credential(user, mechanism, password, salt.clone(), *SCRAM_ITERATIONS.start()))

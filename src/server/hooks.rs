@@ -1,4 +1,4 @@
-//! What the broker's life means for its store and its replicas.
+//! Connects the broker lifecycle (registration and heartbeats) to the stores and the replicas.
 
 use super::NodeClock;
 use futures_util::future::BoxFuture;
@@ -17,26 +17,28 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// What the controller is told of the data directory, and what of it has been committed.
+/// The state of one log directory as reported to the controller, and whether a report of data loss
+/// has been committed.
 ///
-/// A loss is reported with a registration, and counts as told only once **that** registration is in the log: the report remembers
-/// under which open of the store it was made. Under a broker epoch that began before the loss, leaders could still count what they
-/// have heard of the log, and a proposal that is on its way could bring it into an ISR.
+/// A loss is reported in a registration, and counts as reported only once **that** registration is
+/// committed. The report therefore records the store generation in which it was made. Under a
+/// broker epoch that began before the loss, leaders could still count the replica's earlier fetch
+/// positions, and an ISR proposal in flight could add it to an ISR.
 pub struct DirectoryReports {
     pub store: Arc<dyn LogStore>,
     pub local: Arc<LocalStore>,
-    // Held for a glance only, never over a call.
+    // Held only briefly, never across a call.
     losses: Mutex<Losses>,
 }
 
 struct Losses {
-    /// The open whose logs were looked at last, ...
+    /// The store generation whose logs were checked last.
     looked_at: StoreGeneration,
-    /// ... and those of them that may lack records which had counted before they were synced.
+    /// The logs of that generation that may lack records which were acknowledged before a sync.
     in_doubt: Vec<TopicIdPartition>,
-    /// Under which open the last registration was made.
+    /// The store generation in which the last registration was built.
     registered_under: Option<StoreGeneration>,
-    /// Of which open the metadata log knows the loss.
+    /// The store generation whose loss is committed in the metadata log.
     committed: Option<StoreGeneration>,
 }
 
@@ -48,7 +50,8 @@ impl DirectoryReports {
         Self { store: logs.store().clone(), local, losses: Mutex::new(losses) }
     }
 
-    /// The store was opened anew, and these are its logs: whether it lacks what the metadata log does not know of.
+    /// Records the `logs` of a reopened store. Returns whether the store has lost data that the
+    /// metadata log does not record yet.
     pub fn finds_a_loss(&self, logs: &LogDirectory) -> bool {
         let in_doubt = logs.in_doubt();
         let mut losses = self.losses.lock();
@@ -57,7 +60,8 @@ impl DirectoryReports {
         self.owes_a_loss()
     }
 
-    /// The directory as it is now, for a broker that is registered: offline from the failure of its store until its replicas have the next open.
+    /// The directory's current state, for a registered broker. It is offline from the failure of
+    /// its store until the replicas use the reopened store.
     pub fn now(&self) -> Directory {
         let state = match () {
             () if !self.local.is_online() => DirectoryState::Offline,
@@ -67,18 +71,20 @@ impl DirectoryReports {
         Directory { id: self.store.identity().directory_id, state }
     }
 
-    /// The same for a registration. The replicas get a log that has lost data only when its loss is committed.
+    /// The directory's state for a registration. A reopened store with lost data counts as
+    /// `LogLost` rather than offline, because the replicas get its logs only after the loss is
+    /// committed.
     fn for_registration(&self) -> Directory {
         let generation = self.store.generation();
         let is_lost = self.store.log_lost() && self.store.health() == StoreHealth::Online;
         let mut losses = self.losses.lock();
-        // Of an open whose logs are still being loaded nothing is said that counts.
+        // A report does not count while the logs of this generation are still loading.
         losses.registered_under = Some(generation).filter(|open| *open == losses.looked_at);
         drop(losses);
         if is_lost { Directory { state: DirectoryState::LogLost, ..self.now() } } else { self.now() }
     }
 
-    /// What the last registration said has been committed.
+    /// Called when the last registration, which contained `reported`, has been committed.
     fn registered(&self, reported: Directory) {
         let is_told = match self.store.loss() {
             Loss::Nothing => false,
@@ -101,7 +107,7 @@ impl DirectoryReports {
         }));
     }
 
-    /// Whether the store lacks what the metadata log does not know of.
+    /// Whether the store has lost data that the metadata log does not record yet.
     pub fn owes_a_loss(&self) -> bool {
         self.store.loss() != Loss::Nothing && self.losses.lock().committed != Some(self.store.generation())
     }
@@ -109,7 +115,7 @@ impl DirectoryReports {
 
 /// The reports of all of `log.dirs`, in their order.
 pub struct BrokerDirectories {
-    /// The id alone of a directory that did not open.
+    /// A directory that did not open has only its id.
     reports: Vec<Result<Arc<DirectoryReports>, DirectoryId>>,
     void: Notify,
 }
@@ -136,21 +142,21 @@ impl BrokerDirectories {
         self.reports.iter().map(|reports| reports.as_deref().map_or_else(offline, state)).collect()
     }
 
-    /// What was said under the present broker epoch is void.
+    /// Makes the broker register again, which invalidates all reports under its current epoch.
     pub fn ask_for_another_epoch(&self) {
         self.void.notify_one();
     }
 }
 
-/// Ties a broker's life to its store and its replicas.
+/// Gives the broker lifecycle access to the stores and the replicas.
 pub struct Hooks {
     pub clock: NodeClock,
     pub replicas: Arc<ReplicaManager>,
     pub directories: Arc<BrokerDirectories>,
     pub space: watch::Receiver<SpaceReading>,
-    /// The metadata log lies on the same disk, if this node has one.
+    /// For disk stalls of the metadata log, which is on the same disk if this node has one.
     pub metadata: MetadataCell,
-    /// Of the replicas: the tasks that they start when they have an epoch run there.
+    /// The replicas' runtime, for the tasks that they start once the broker has an epoch.
     pub runtime: Handle,
 }
 

@@ -1,12 +1,14 @@
-//! Whether this node may be who its settings say it is, asked of the listed voters' peer ports at start.
+//! Checks this node's cluster id and node id at startup, by probing the listed voters' peer ports.
 //!
-//! Two mistakes would otherwise make a node that tries on for ever: a data directory of another cluster, and a voter's node id given to
-//! a second process. Both are facts only other nodes know. Refusing peers protect the cluster without this check; it gives the
-//! operator one line and an end.
+//! Two mistakes would otherwise make a node retry forever: a data directory of another cluster, and
+//! a voter's node id given to a second process. Only other nodes can reveal either. Peers refuse
+//! such a node, so the cluster is safe without this check. The check stops the node and gives the
+//! operator a one-line error.
 //!
-//! A node ends only if **most** listed voters belong to another cluster than it does: one voter on a wrong directory must not
-//! end the others that meet it. Nor does it end where a voter that its metadata name still belongs to its cluster: then the settings are old, and who
-//! they name has founded another cluster on a new disk.
+//! A node stops only if **most** listed voters belong to another cluster, so that one voter with a
+//! wrong directory does not stop the nodes that contact it. The node also keeps running if a voter
+//! in its own metadata still belongs to its cluster. Its settings are then outdated, and the nodes
+//! that they list have formed another cluster on new disks.
 
 use futures_util::future::join_all;
 use rookery_base::config::Voter;
@@ -16,18 +18,19 @@ use rookery_raft::ids::{ClusterId, IncarnationId, NodeId};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// An answer takes longer only where a node is not well, and is asked again.
+/// Only an unhealthy node takes longer to respond. It is probed again.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(1);
-/// The process before this one may still be ending, on a host that the name leads to no longer.
+/// How long another process may respond with this node's id. The previous process may still be
+/// shutting down, on the host that this node's name resolved to earlier.
 const ENDING_MAX: Duration = Duration::from_secs(10);
-/// The voters of the metadata may be starting as well.
+/// How long to wait for the voters in the metadata, which may be starting too.
 const STARTING_MAX: Duration = Duration::from_secs(5);
 
 pub struct IdentityCheck {
     pub me: NodeId,
     pub incarnation: IncarnationId,
-    /// What the data directory says; nothing to compare before the node has formed or joined a cluster.
+    /// The data directory's cluster id; `None` until the node has formed or joined a cluster.
     pub cluster_id: Option<ClusterId>,
     pub data_dir: String,
     pub voters: Vec<Voter>,
@@ -36,7 +39,8 @@ pub struct IdentityCheck {
 }
 
 impl IdentityCheck {
-    /// Ends when every listed voter has answered as it should, or with the reason why this process cannot be this node.
+    /// Returns the reason why this process cannot be this node. Returns `None` once every listed
+    /// voter has responded as expected, or the list turns out to be outdated.
     pub async fn run(self) -> Option<String> {
         let mut friends = BTreeSet::new();
         let mut other: Option<(IncarnationId, Instant)> = None;
@@ -94,7 +98,7 @@ impl IdentityCheck {
         }
     }
 
-    /// Those that this node's own metadata name.
+    /// Probes the other voters in this node's own metadata.
     async fn other_voters(&self) -> OtherVoters {
         let image = self.metadata.image();
         let others = image.cluster.voters().iter().filter(|voter| voter.id.node_id != self.me);
@@ -129,14 +133,14 @@ enum Answer {
     Silent,
     Friend,
     Foreign(ClusterId),
-    /// From this start of another process.
+    /// Another process, with this incarnation, has this node's id.
     MyId(IncarnationId),
 }
 
 enum OtherVoters {
-    /// The metadata name nobody else.
+    /// The metadata names no other voter.
     None,
     Silent,
-    /// One at least belongs to this node's cluster.
+    /// At least one belongs to this node's cluster.
     Friends,
 }

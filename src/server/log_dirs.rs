@@ -48,8 +48,8 @@ pub async fn send_assignments(broker: NodeId, replicas: Arc<ReplicaManager>, cha
     }
 }
 
-/// Repeats the moves in `file`, and returns the task that keeps it current. The file is only a
-/// hint, so that replicas can leave a first directory that is full. Blocks.
+/// Resumes the log directory moves in `file`, and returns the task that keeps the file current. It
+/// is only a hint, so that replicas can leave a first directory that is full. Blocks.
 pub fn resume_moves(file: PathBuf, replicas: Arc<ReplicaManager>) -> impl Future<Output = ()> {
     let content = std::fs::read(&file).unwrap_or_default();
     let mut saved: Vec<(TopicIdPartition, DirectoryId)> = serde_json::from_slice(&content).unwrap_or_default();
@@ -74,7 +74,7 @@ pub fn resume_moves(file: PathBuf, replicas: Arc<ReplicaManager>) -> impl Future
 }
 
 /// Takes a store offline when its directory disappears. It would otherwise acknowledge writes to
-/// its open files, and take every batch that it cannot read for damaged.
+/// its open files, and treat every batch that it cannot read as damaged.
 pub async fn watch_mount(store: Arc<dyn LogStore>) {
     loop {
         let store = store.clone();
@@ -89,9 +89,9 @@ pub struct DirectoryMonitor {
     pub replicas: Arc<ReplicaManager>,
     /// All of `log.dirs`.
     pub paths: Vec<PathBuf>,
-    /// Of those that have opened.
+    /// The free space of the directories that have opened.
     pub spaces: Vec<Arc<dyn Room>>,
-    /// Has the best level, because the controller applies it to all replicas of the broker.
+    /// Has the best directory's level, because the controller applies it to all local replicas.
     pub total: watch::Sender<SpaceReading>,
 }
 

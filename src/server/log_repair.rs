@@ -26,14 +26,14 @@ use std::time::Duration;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
 
-/// The other controllers may be starting too.
+/// How long to wait for a response. The other controllers may be starting too.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const IDENTIFY_MAX: Duration = Duration::from_secs(1);
 /// Includes the responder's request to the active controller.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(500);
 
-/// After a rebuild, the node has a new voter identity.
+/// Opens the log, or rebuilds a damaged one. After a rebuild, the node has a new voter identity.
 pub async fn open_log(node: &NodeContext, disk: &Disk, directory: &mut DataDirectory) -> Result<QuorumLog, StartError> {
     let error = match open_checked(disk, directory).await {
         Ok(log) => return Ok(log),

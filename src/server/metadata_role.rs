@@ -132,7 +132,8 @@ fn addresses(node: &NodeContext) -> Arc<Addresses> {
     node.addresses.clone()
 }
 
-/// In the order in which they see each delta. The schema registry relies on the broker's replicas.
+/// The publishers, in the order in which they see each delta. The schema registry relies on the
+/// broker's replicas.
 fn publishers(node: &NodeContext, addresses: Arc<Addresses>) -> Vec<Arc<dyn MetadataPublisher>> {
     vec![
         addresses,

@@ -77,7 +77,7 @@ impl Node {
         let (mut directory, others) = open_others(&config, open_directory(&config).await?).await?;
         let mut node = tokio::select! {
             started = Node::start(config, security, ports, control, &mut directory, prometheus, on_bound) => started?,
-            // It may wait for disk space, or for the bootstrap servers.
+            // The start may wait for disk space, or for the bootstrap servers.
             () = &mut stop => return Ok(()),
         };
         let vital = node.context.tasks.vital.clone();

@@ -1,4 +1,4 @@
-//! What is measured when somebody asks for metrics, because it is in the metadata or in the replicas anyway.
+//! The metrics that are computed on each scrape, from the metadata and the replicas.
 
 use super::view::View;
 use metrics::Gauge;
@@ -15,7 +15,7 @@ use rookery_replica::Role;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
 
-/// Gauges of the state budgets and the quorum, and on the active controller of the cluster.
+/// Sets the gauges of the state budgets and the quorum and, on the active controller, the cluster.
 pub fn measure(view: &View) {
     view.state_budgets.get().into_iter().flatten().for_each(StateBudget::export);
     if let Some(shares) = view.shares.get() {
@@ -35,14 +35,14 @@ pub fn measure(view: &View) {
         for (queue, queued) in [("controller", status.queued_for_controller), ("disk", status.queued_for_disk)] {
             metrics::gauge!("rookery_quorum_queued_requests", "queue" => queue).set(queued as f64);
         }
-        // One without a majority leads still, as far as it knows, and decides nothing.
+        // A leader that has lost its majority may still believe it leads, but is not active.
         is_controller = status.leadership.in_office;
         measure_voters(&status);
     }
     metrics::gauge!("rookery_quorum_is_controller").set(f64::from(u8::from(is_controller)));
     let (mut all, mut offline, mut moving, mut fenced, mut serving) = (0u32, 0u32, 0u32, 0u32, 0u32);
     let mut retired = 0u32;
-    // Others tell nothing, so that sums are right.
+    // Other nodes report zero, so that sums over all nodes are correct.
     if is_controller {
         for (_, partition) in image.topics.partitions() {
             all += 1;
@@ -65,8 +65,8 @@ pub fn measure(view: &View) {
     metrics::gauge!("rookery_cluster_brokers", "state" => "retired").set(f64::from(retired));
 }
 
-/// How far the other voters are behind, which only the leader knows. A gauge stays as it was set last: so everybody else tells 0 of them, and the leader of
-/// those that have no vote any more.
+/// Sets the lag of the other voters, which only the leader knows. A gauge keeps its last value, so
+/// the other nodes report 0 for every voter, and the leader reports 0 for former voters.
 fn measure_voters(status: &QuorumStatus) {
     static TOLD: Mutex<BTreeMap<NodeId, Gauge>> = Mutex::new(BTreeMap::new());
     let lag_of = |voter: &QuorumNodeId| {
@@ -103,11 +103,13 @@ impl Lines {
     }
 }
 
-/// What [`ON_REQUEST`] lists: of the partitions that are led here, of the topics that clients use here, and of the groups that are coordinated here.
+/// Renders the [`ON_REQUEST`] metrics: those of the partitions that this broker leads, the topics
+/// that clients use on it, and the groups that it coordinates.
 ///
-/// A group's lag is the high watermark, which its partition's leader knows, less the committed offset, which its coordinator knows. Each broker tells its own
-/// part: that is complete however few of the brokers have a replica, and nobody is asked over the network while somebody looks at metrics.
-/// `docs/alerts.yml` has the rule that subtracts.
+/// A group's lag is the high watermark, which the partition's leader knows, minus the committed
+/// offset, which the group's coordinator knows. Each broker reports its own part. The result is
+/// complete however few brokers hold a replica, and a scrape sends no request to another node.
+/// `docs/alerts.yml` has the rule that subtracts the two.
 pub async fn of_partitions(view: &View, text: &mut String) {
     let mut lines = Lines::default();
     add_partitions(view, &mut lines);
@@ -194,7 +196,7 @@ fn add_share_partitions(view: &View, lines: &mut Lines) {
 async fn add_committed_offsets(view: &View, lines: &mut Lines) {
     let Some(groups) = view.groups.get() else { return };
     let image = view.metadata.image();
-    // A coordinator that loads tells nothing yet.
+    // A coordinator that is still loading reports nothing.
     for group in groups.list_groups(&ListGroupsFilter::default()).await.unwrap_or_default() {
         let request = OffsetFetchRequest { group_id: group.group_id.clone(), topics: None, require_stable: false };
         for topic in groups.fetch_offsets(request).await.unwrap_or_default() {
@@ -222,7 +224,7 @@ fn of_group(id: &str) -> String {
     if printable == id { label } else { format!("{label},group_encoded=\"{}\"", segment(id)) }
 }
 
-/// A label's value may hold anything but these.
+/// Escapes the three characters that a label value must not contain literally.
 fn escaped(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

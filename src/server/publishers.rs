@@ -1,4 +1,4 @@
-//! Who acts on metadata, and when they begin to.
+//! Registers the metadata publishers that start after the metadata log.
 
 use parking_lot::Mutex;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
@@ -6,10 +6,12 @@ use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
-/// Publishers that come later than the metadata log: replicas need a store, and a store needs to know its cluster.
+/// Publishers that start after the metadata log: replicas need a store, and a store needs the
+/// cluster id.
 ///
-/// One lock orders publications and [`LatePublishers::begin`], so that a publisher that begins is told everything there is
-/// and then every delta, without a gap and in order. It is held over publications, which never block.
+/// One lock orders updates and [`LatePublishers::begin`], so a new publisher receives the whole
+/// image and then every delta, in order and without a gap. The lock is held while the publishers
+/// run, and they never block.
 #[derive(Default)]
 pub struct LatePublishers {
     state: Mutex<Late>,
@@ -28,7 +30,8 @@ impl Default for Late {
 }
 
 impl LatePublishers {
-    /// These act from now on, in this order. The tasks that they start run in the runtime that calls this, whoever publishes.
+    /// Publishes the current image and all later updates to `publishers`, in this order. Tasks that
+    /// they spawn run on the caller's runtime, whichever thread publishes.
     pub fn begin(&self, publishers: Vec<Arc<dyn MetadataPublisher>>) {
         let mut state = self.state.lock();
         let delta = MetadataDelta::between(MetadataImage::empty(), &state.image);

@@ -1,4 +1,4 @@
-//! A broker says that it lives only while the runtime that serves its clients does.
+//! Suspends a broker's heartbeats while the runtime that serves its clients is stalled.
 
 use rookery_raft::control_runtime::until_tick;
 use std::time::Duration;
@@ -6,10 +6,10 @@ use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
 const EVERY: Duration = Duration::from_millis(500);
-/// Longer than a runtime that is only busy takes for a task.
+/// Longer than a runtime that is merely busy takes to run a task.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Runs `work` here, but holds it still while no task is run `there`.
+/// Runs `work` on the current runtime, but does not poll it while the runtime `there` is stalled.
 pub async fn while_it_beats<T>(there: Handle, work: impl Future<Output = T>) -> T {
     tokio::pin!(work);
     loop {
@@ -33,7 +33,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_broker_that_cannot_serve_sends_no_heartbeats() {
-        // Nothing runs there until it is driven.
+        // This runtime runs no task until it is driven.
         let data = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let mut heartbeat = Box::pin(while_it_beats(data.handle().clone(), sleep(PATIENCE * 2)));
         assert!(timeout(PATIENCE * 10, &mut heartbeat).await.is_err());

@@ -1,18 +1,19 @@
-//! Brings this node's part in the metadata quorum back after its disk failed: full, an error, or hanging under the leader. (What only hangs
-//! under a follower the quorum bears by itself.)
+//! Restores this node's part in the metadata quorum after a disk failure: a full disk, an I/O
+//! error, or a hang on the leader. (The quorum itself tolerates a disk that hangs on a follower.)
 //!
 //! # States
 //!
-//! | quorum here | becomes | when |
+//! | local quorum | becomes | when |
 //! |---|---|---|
-//! | running | offline | Raft has stopped, and the disk is why ([`MetadataQuorum::disk_failure`]) |
-//! | offline | running | the log was closed, and opened anew: after a full disk with the space of the reserve, or once there is enough, otherwise in growing steps |
-//! | any | the node ends | Raft has stopped for another reason, or what is on the disk is not what was synced: such a voter must not vote again |
+//! | running | offline | Raft has stopped because of the disk ([`MetadataQuorum::disk_failure`]) |
+//! | offline | running | the log was closed and reopened: after a full disk, once releasing the reserve or other deletions free enough space; otherwise with exponential backoff |
+//! | any | the node stops | Raft has stopped for another reason, or the disk does not hold what was synced: such a voter must not vote again |
 //!
-//! While it is offline this node follows the metadata as one without a vote does ([`MetadataQuorum::observe`]), and asks the other
-//! voters for the controller: its broker need not notice. Images come from both sources until the log itself has come as far.
+//! While the log is offline, this node follows the metadata as an observer
+//! ([`MetadataQuorum::observe`]) and asks the other voters for the controller, so its broker can
+//! keep running. Images come from both sources until the log has caught up with the observer.
 //!
-//! One task per node; it alone stops and reopens the quorum while the node runs.
+//! Each node has one such task. Nothing else stops or reopens the quorum while the node runs.
 
 use super::quorum_membership::rebuild_advice;
 use super::room::{Room, Steps, until_there_is_room};
@@ -28,16 +29,16 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// Between two looks at how far the log has come.
+/// Between two checks of whether the log has caught up with the observer.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Watches the quorum's disk.
+/// Reopens the metadata log after a disk failure.
 pub struct QuorumKeeper {
     pub quorum: MetadataQuorum,
     /// The data directory.
     pub path: PathBuf,
     pub mark_interval: Duration,
-    /// What this process has synced into the log.
+    /// The last commit that this process has synced to the log.
     pub synced: SyncedCommit,
     pub controller: ControllerConfig,
     pub bucket: Option<BucketSettings>,
@@ -45,7 +46,7 @@ pub struct QuorumKeeper {
 }
 
 impl QuorumKeeper {
-    /// Why the node cannot go on; never while it can, nor after `stop`.
+    /// Returns only if the node cannot continue, with the reason. Never returns after `stop`.
     pub async fn run(self, stop: CancellationToken) -> String {
         metrics::gauge!("rookery_quorum_offline").set(0.0);
         tokio::select! {
@@ -76,7 +77,7 @@ impl QuorumKeeper {
         }
     }
 
-    /// Until Raft has stopped, and why it has.
+    /// Waits until Raft has stopped, and returns the cause.
     async fn until_it_fails(&self) -> String {
         let mut leadership = self.quorum.leadership();
         let failed = leadership.wait_for(|l| l.failure.is_some()).await.map(|l| l.failure.clone());
@@ -85,7 +86,7 @@ impl QuorumKeeper {
 
     async fn bring_back(&self, mut error: QuorumStorageError, steps: &mut Steps) -> Result<(), String> {
         loop {
-            // With a disk that hangs this takes as long as the disk does.
+            // This waits for as long as the disk hangs.
             self.quorum.stop().await;
             if let QuorumStorageError::DiskFull(_) = error {
                 self.space.clone().met_the_end().await;

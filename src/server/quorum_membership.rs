@@ -29,7 +29,7 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longer than the controller waits for a new voter to catch up.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// What an error about a metadata log that cannot be read ends with.
+/// The advice at the end of an error about a metadata log that cannot be read.
 pub fn rebuild_advice(data_dir: &Path) -> String {
     format!(
         "if the metadata log is damaged or missing, `{}` rebuilds it from the other voters and keeps the \

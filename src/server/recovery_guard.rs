@@ -70,7 +70,7 @@ async fn check_log(config: &ServerConfig, quorum: &MetadataQuorum, pool: &PeerPo
     )))
 }
 
-/// Whether two nodes were recovered separately, and the other one has done more since.
+/// Whether two nodes were recovered separately, and the other one has the longer log.
 fn yields_to(own: &MetadataState, other: &MetadataState) -> bool {
     own.recovered_at.is_some()
         && own.recovered_at == other.recovered_at

@@ -1,4 +1,4 @@
-//! The room on the disk, as those see it who open stores there, and how long they wait before they try again.
+//! The free disk space as seen by the code that opens stores, and the backoff between attempts.
 
 use futures_util::future::BoxFuture;
 use rookery_raft::controller::DiskSpace;
@@ -8,11 +8,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// The room on the disk.
+/// The free space of one log directory's disk.
 pub trait Room: Send + Sync {
     /// The last reading.
     fn reading(&self) -> watch::Receiver<SpaceReading>;
-    /// The bytes that can be written while a quarter more than the soft watermark stays free.
+    /// The bytes that can be written while 125% of the soft watermark stays free.
     fn spare_bytes(&self) -> Option<u64> {
         None
     }
@@ -22,16 +22,17 @@ pub trait Room: Send + Sync {
         0
     }
 
-    /// A store has met the end of the disk: its reserve is given free. What there is from now on.
+    /// Reports that a store found the disk full. Releases the reserve, and returns the new level.
     fn met_the_end(self: Arc<Self>) -> BoxFuture<'static, DiskSpace>;
 }
 
-/// Between two attempts to open a store again, at first and at most.
+/// The first delay between two attempts to reopen a store. It doubles up to [`RETRY_MAX`].
 pub const RETRY: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// How long to wait before a disk is tried again: longer each time, until it has gone well for as long as the longest wait.
-/// (A disk that opens and fails its next write would otherwise move leaderships to and fro every few seconds.)
+/// The delay before a disk is tried again. It doubles each time, and resets once the disk has
+/// worked for [`RETRY_MAX`]. A disk that opens but fails its next write would otherwise move
+/// leaderships back and forth every few seconds.
 #[derive(Default)]
 pub struct Steps {
     last: Option<(Duration, Instant)>,
@@ -49,7 +50,7 @@ impl Steps {
     }
 }
 
-/// After the end of the disk was met: a pause, and then until there is as much as stores need to open.
+/// After a full disk, waits for the next backoff delay and then for enough space to open a store.
 pub async fn until_there_is_room(space: &dyn Room, steps: &mut Steps) {
     sleep(steps.next()).await;
     while space.reading().borrow().is_too_full_to_open {

@@ -67,7 +67,7 @@ pub fn spawn(node: &NodeContext) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Sends the settings whenever the metadata has others. An unsecured cluster stores nothing.
+/// Sends the settings whenever those in the metadata differ. An unsecured cluster stores nothing.
 async fn publish_policy(channel: SecurityChannel, node: NodeId, settings: Option<NodePolicy>) {
     let command = ControllerCommand::Policy { node, settings: settings.clone() };
     let is_due = |image: &Arc<MetadataImage>| {

@@ -1,12 +1,12 @@
 //! Monitors the free space on the data directory's disk, and maintains the reserve file.
 //!
 //! One task measures, and the others use its last reading. Near the watermarks it measures every
-//! [`INTERVAL`], in which only a fraction of them can be written. A writer reports a full disk
-//! ([`Room::met_the_end`]): the reserve is given free, and the space measured at once.
+//! [`INTERVAL`], in which a broker can write only a fraction of a watermark. When a writer reports
+//! a full disk ([`Room::met_the_end`]), the reserve is released and the space is measured at once.
 //!
-//! The reserve is released by whoever needs it and made by this task alone, once there is room for it (see
-//! [`disk_reserve`](rookery_storage::disk_reserve)). `gauge` is held over a measurement and its
-//! publication, so that an older one never replaces a newer.
+//! Any task may release the reserve. Only this task creates it, once there is enough free space
+//! (see [`disk_reserve`](rookery_storage::disk_reserve)). The `gauge` lock is held during a
+//! measurement and its publication, so that an older reading never replaces a newer one.
 
 use super::room::Room;
 use futures_util::FutureExt;
@@ -38,7 +38,7 @@ const AMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const AMPLE_BYTES: u64 = 4 << 30;
 /// More than a store allocates at once, and than it frees by closing.
 const PROBE_BYTES_MIN: u64 = 128 << 20;
-/// Between two attempts to make the reserve that could not be made.
+/// The delay after a failed attempt to create the reserve.
 const MAKE_AGAIN: Duration = Duration::from_secs(10);
 
 pub struct SpaceWatch {
@@ -47,7 +47,7 @@ pub struct SpaceWatch {
     reserve: DiskReserve,
     quota: Arc<DiskQuota>,
     gauge: Mutex<SpaceGauge>,
-    /// What it still has to write counts as written, once it is open.
+    /// Set once the store is open. Its unflushed bytes count as used space.
     store: OnceLock<Arc<RocksDbStore>>,
     reading: watch::Sender<SpaceReading>,
     spare_bytes: AtomicU64,
@@ -63,12 +63,14 @@ struct SpaceMetrics {
 }
 
 impl SpaceWatch {
-    /// Of the file system that holds the data directory, with a reserve of so many bytes; before anything in the directory is opened:
-    /// gives the reserve free where an open needs it, and takes it for out where there is none and no room for it. Blocks.
+    /// Measures the file system that holds `path`, with a reserve of `reserve_bytes`. Call it
+    /// before any store in the directory is opened. Releases the reserve if opening a store needs
+    /// its space, and marks it as released if it is missing and cannot be created. Blocks.
     pub fn open(path: PathBuf, watermarks: Watermarks, reserve_bytes: u64) -> io::Result<Arc<Self>> {
         let space = FileSystemSpace::of(&path)?;
         let reserve = DiskReserve::open(&path, reserve_bytes, space.total)?;
-        // Of the partition logs an open writes little but the index; if there is no room for that, it asks for the reserve.
+        // Only the metadata log's replay counts. Opening the partition logs writes little besides
+        // the index, and releases the reserve itself if that does not fit.
         let replay = write_ahead_bytes(&path.join("quorum/log"));
         let headroom = space.available.saturating_sub(replay.saturating_add(reserve.owed()));
         let cannot_be_made = reserve.owed() > 0 && !reserve.is_due(headroom, watermarks.within(space.total).soft);
@@ -100,7 +102,7 @@ impl SpaceWatch {
         Ok(watch)
     }
 
-    /// The store is open.
+    /// Counts the unflushed bytes of this open store as used space from now on.
     pub fn count(&self, store: Arc<RocksDbStore>) {
         self.store.get_or_init(|| store);
     }
@@ -109,10 +111,10 @@ impl SpaceWatch {
         &self.reserve
     }
 
-    /// Measure until told to stop.
+    /// Measures periodically until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, stalls: Stalls, stop: CancellationToken) {
         let mut next = Instant::now();
-        // Beside the measurements: it may have to be written.
+        // A separate task creates the reserve, because writing it must not delay the measurements.
         let mut making: Option<tokio::task::JoinHandle<()>> = None;
         let _releasing = AbortOnDropHandle::new(tokio::spawn(self.clone().release_backup_pins(stalls.clone())));
         loop {
@@ -121,7 +123,7 @@ impl SpaceWatch {
                 () = sleep_until(next) => {}
             }
             let this = self.clone();
-            // A disk that hangs may hold the measurement up: the last reading stays.
+            // A disk that hangs may block the measurement. The last reading then stays in effect.
             let measured = tokio::select! {
                 () = stop.cancelled() => return,
                 measured = tokio::task::spawn_blocking(move || this.measure()) => measured,
@@ -186,7 +188,7 @@ impl SpaceWatch {
         }
     }
 
-    /// Measures and publishes; whether the reserve could be made now. Blocks.
+    /// Publishes a new reading. Returns whether the reserve can be created now. Blocks.
     fn measure(&self) -> bool {
         self.measure_with(&mut self.gauge.lock())
     }
@@ -229,7 +231,7 @@ impl SpaceWatch {
     /// Releases the reserve after a write has failed for lack of space, finds out whether a quota
     /// is the cause, and measures. Blocks.
     fn release_reserve(&self) -> io::Result<()> {
-        // Keeps a measurement from taking the released space for free space.
+        // Keeps a concurrent measurement from counting the released space as free.
         let mut gauge = self.gauge.lock();
         // Both stores report the same shortage. The second would measure without the reserve.
         let is_short = self.reading.borrow().level != DiskSpace::Ample;
@@ -301,7 +303,7 @@ impl Room for SpaceWatch {
     }
 }
 
-/// What an open of a database will replay; nothing where there is none.
+/// The size of the write-ahead logs that opening `database` replays; 0 if it does not exist.
 fn write_ahead_bytes(database: &Path) -> u64 {
     let is_log = |path: &Path| path.extension().is_some_and(|extension| extension == "log");
     let files = std::fs::read_dir(database).into_iter().flatten().flatten();

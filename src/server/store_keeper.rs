@@ -1,27 +1,38 @@
-//! Keeps the store of the data directory: says how much room it has, and brings it back when it went offline.
+//! Supervises the store of one log directory: passes its free space to the replicas, and reopens it
+//! after it has gone offline.
 //!
 //! # States
 //!
 //! | store | becomes | when |
 //! |---|---|---|
-//! | online | offline | a commit failed (`ReplicaManager::store_failure`): the replicas have resigned by then |
-//! | offline | online | it was closed, and opened anew; its replicas wait for new leader epochs |
+//! | online | offline | a commit failed (`ReplicaManager::store_failure`); the replicas have resigned by then |
+//! | offline | online | it was closed and reopened; its replicas wait for new leader epochs |
 //!
-//! A failed commit is final for the open store (architecture, invariant 10). So the controller is told (it leads elsewhere), the
-//! store is closed, and opened anew as another generation: after a full disk with the space of the reserve, or, if that is used up,
-//! once there is enough again; after any other error in steps of [`RETRY`] to [`RETRY_MAX`], because a disk that fails once will fail again and every open
-//! moves leaderships. What an open recovers it writes out and syncs before anything builds on it, so that nothing rests on pages
-//! that the failed sync left in memory only. The controller hears that the directory is back, and that it was reopened: it gives every
-//! partition that this broker leads by its books a new leader epoch (invariant 5).
+//! A failed commit is final for the open store (architecture, invariant 10). The keeper reports it
+//! to the controller, which moves the leaderships away. It then closes the store and reopens it as
+//! a new generation:
 //!
-//! An open that finds synced data missing is to everybody else a start of another broker: the replicas get its logs only when the loss is in the
-//! metadata log, with a new broker epoch, and the image here holds that. Until then this broker neither follows nor can be
-//! elected with what it has not; and what leaders heard of its logs before, or have on its way to the controller, is of an epoch that is over.
+//! - After a full disk, it uses the space of the reserve or, if that is used up, waits until enough
+//!   space is free.
+//! - After any other error, it backs off from [`RETRY`] to `RETRY_MAX`, because a disk that fails
+//!   once is likely to fail again, and every reopen moves leaderships.
 //!
-//! Beside that the controller is told of logs that the replicas have given up, as often as they say so, until it is in the metadata; and
-//! of the directory whenever the metadata says something else of it than what is so: a report may get lost, or be overtaken by a later one.
+//! The store writes and syncs everything that it recovers before it accepts new writes, so nothing
+//! depends on pages that the failed sync left only in memory. The keeper then reports the directory
+//! as online and reopened. The controller gives a new leader epoch to every partition that this
+//! broker leads according to the metadata (invariant 5).
 //!
-//! Each directory has one such task, so nothing here is locked.
+//! If the reopened store lacks synced data, the other nodes must see that as a broker restart. The
+//! replicas get its logs only once the loss is committed with a new broker epoch, and the local
+//! image includes that registration. Until then, this broker neither follows a leader nor can be
+//! elected on the strength of records that it has lost. The fetch positions that leaders recorded
+//! earlier, and their ISR proposals in flight, belong to the old broker epoch.
+//!
+//! The keeper also reports failed logs whenever the replica manager signals them, until they are in
+//! the metadata. It reports the directory's state whenever the metadata differs from it, because a
+//! report may be lost or overtaken by a later one.
+//!
+//! Each directory has one such task, so this module needs no lock.
 
 use super::hooks::{BrokerDirectories, DirectoryReports};
 use super::room::{RETRY, Room, Steps, until_there_is_room};
@@ -38,7 +49,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// Watches the store of one data directory.
+/// Supervises the store of one log directory.
 pub struct StoreKeeper {
     pub store: Arc<dyn LogStore>,
     pub logs: LogConfig,
@@ -53,11 +64,11 @@ pub struct StoreKeeper {
 }
 
 const TELL_MAX: Duration = Duration::from_secs(5);
-/// Until the metadata should say what was told.
+/// How long a report normally takes to appear in the metadata.
 const TELL_AGAIN: Duration = Duration::from_millis(500);
 
 impl StoreKeeper {
-    /// Until told to stop.
+    /// Runs until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let working = async {
             let mut failure = self.reports.local.failure();
@@ -97,7 +108,7 @@ impl StoreKeeper {
         }
     }
 
-    /// Tells the controller how the directory is until the metadata says so.
+    /// Reports the directory's state to the controller whenever the metadata differs from it.
     async fn keep_the_books(&self) {
         let (mut images, mut failure) = (self.images.clone(), self.reports.local.failure());
         let mut registration = self.registration.clone();
@@ -147,14 +158,14 @@ impl StoreKeeper {
         metrics::gauge!("rookery_storage_offline").set(u8::from(!are_online));
     }
 
-    /// The store has failed: until it is open again and the controller knows.
+    /// Reopens the failed store, and returns once the controller has accepted the report.
     async fn bring_back(&self, mut error: StorageError, steps: &mut Steps) {
         loop {
             let store = self.store.clone();
-            // Why it was closed is known.
+            // An error adds nothing, because the store has already failed.
             let _ = storage::blocking(move || store.close()).await;
             if let StorageError::DiskFull(_) = error {
-                // What leads again must know before its first record that there is no room.
+                // A new leader must know before its first append that the disk is full.
                 self.set_space(self.space.clone().met_the_end().await);
                 until_there_is_room(&*self.space, steps).await;
             } else {

@@ -40,10 +40,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A disk that is at one commit for longer is told of: the controller moves leaderships about then.
+/// A commit that is pending for longer is shown as a disk stall. The controller moves leaderships
+/// at about that time.
 const STALL_SHOWN: Duration = Duration::from_secs(1);
 
-/// A node as it comes up: what is not there yet is empty.
+/// A node's state for the admin API. The parts that have not started yet are empty.
 pub struct View {
     pub node: NodeId,
     pub is_broker: bool,
@@ -120,7 +121,7 @@ impl View {
         self.shares.get_or_init(|| broker.shares.clone());
     }
 
-    /// Where the node is in its life, in words.
+    /// Describes the node's lifecycle state.
     pub(super) fn state(&self) -> String {
         let broker = self.broker.get().map(|state| *state.borrow());
         match (broker, self.metadata.get()) {

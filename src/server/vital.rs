@@ -1,15 +1,19 @@
-//! [`Vital`]: what a node must not go on without.
+//! [`Vital`]: stops a node when a task that it cannot run without ends.
 //!
-//! A node whose lifecycle, replicas, commit thread, controller, ... has ended, by a bug that panicked or in any other way, is half
-//! alive: it answers some, promises others, and nobody fences it. So it stops, in order as far as it can, with one line and
-//! an exit code that says so; its supervisor starts it anew, and the others have its partitions meanwhile.
+//! If the broker lifecycle, the replica manager, the commit thread, the controller or a similar
+//! task ends, by a panic or otherwise, the node is only half alive: it serves some requests, leaves
+//! others waiting, and is not fenced. So it shuts down, as cleanly as it can, with a one-line error
+//! and a non-zero exit code. Its supervisor restarts it, and other brokers lead its partitions
+//! meanwhile.
 //!
-//! Every such task is either run inside [`Vital::task`], or, where a room runs it itself, the room hands out a future that
-//! resolves when it has ended, which goes into [`Vital::task`] or [`Vital::failure`]. A guard that is dropped with the task
-//! reports, so an end by a panic is seen as well; the panic's own message is printed where it happens.
+//! Each such task runs inside [`Vital::task`]. A module that spawns its own task instead returns a
+//! future that resolves when the task ends, which goes into [`Vital::task`] or [`Vital::failure`].
+//! A guard reports the end when it is dropped with the task, so a panic is detected too. The
+//! panic's own message is printed where it happens.
 //!
-//! Not vital: a client's or a peer's connection (a panic there ends that connection), one HTTP or peer request, one group
-//! partition (its coordinator loads anew), the file that follows the commits (`sync.mark`).
+//! These are not vital: a client or peer connection (a panic closes that connection), one HTTP or
+//! peer request, one coordinator partition (the coordinator reloads it), and the updates of the
+//! `sync.mark` file.
 
 use super::StartError;
 use std::sync::Arc;
@@ -20,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(Clone)]
 pub struct Vital {
     first_end: Arc<watch::Sender<Option<StartError>>>,
-    /// From here on tasks may end.
+    /// Cancelled when the node begins to shut down, after which tasks may end.
     stopping: CancellationToken,
 }
 
@@ -29,7 +33,7 @@ impl Vital {
         Self { first_end: Arc::new(watch::Sender::new(None)), stopping: CancellationToken::new() }
     }
 
-    /// A task that may end only when the node stops.
+    /// Wraps a task that may end only when the node stops.
     pub fn task<F: Future<Output = ()>>(&self, name: &'static str, task: F) -> impl Future<Output = ()> + use<F> {
         let guard = Guard { name, vital: self.clone() };
         async move {
@@ -38,7 +42,7 @@ impl Vital {
         }
     }
 
-    /// Something that tells why it has failed, if it does.
+    /// Stops the node if `failure` resolves. Its output is the cause.
     pub fn failure<F: Future<Output = String>>(
         &self,
         name: &'static str,
@@ -48,7 +52,7 @@ impl Vital {
         async move { vital.report(name, failure.await) }
     }
 
-    /// Resolves when one of them has ended, or something else has ended the node.
+    /// Resolves when a vital task has ended, or [`Self::end`] has been called.
     pub async fn ended(&self) -> StartError {
         let mut first_end = self.first_end.subscribe();
         let ended = first_end.wait_for(Option::is_some).await;
@@ -61,7 +65,7 @@ impl Vital {
         self.first_end.borrow().clone()
     }
 
-    /// Ends the node for this reason, unless it stops already or another came first.
+    /// Stops the node with this error, unless it is already stopping or has an earlier error.
     pub fn end(&self, reason: StartError) {
         if self.stopping.is_cancelled() {
             return;
@@ -73,7 +77,7 @@ impl Vital {
         });
     }
 
-    /// The node stops: they may end.
+    /// Marks the node as stopping, so that vital tasks may end without an error.
     pub fn let_go(&self) {
         self.stopping.cancel();
     }

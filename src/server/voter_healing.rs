@@ -2,7 +2,7 @@
 //!
 //! | request | sent by | served by |
 //! |---|---|---|
-//! | [`MAY_REBUILD`] | `log_repair`, before it gives up a damaged log | any controller |
+//! | [`MAY_REBUILD`] | `log_repair`, before it replaces a damaged log | any controller |
 //! | [`REPLACE_VOTER`] | `quorum_membership`, for an empty log | the active controller |
 //!
 //! An empty log has a new directory id, so it forgets no vote (KIP-853). It replaces the old
