@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Clocks that differ by at most this much agree, and a smaller step is no jump.
+/// Clocks that differ by at most this amount agree, and a smaller step does not count as a jump.
 pub const TOLERANCE_MS: u64 = 60_000;
 /// How long a clock that no peers confirm must run steadily before it is trusted.
 pub const STABLE_PERIOD: Duration = Duration::from_secs(10 * 60);

@@ -1,14 +1,21 @@
-//! Counts bytes against a part of `memory.budget`. Which parts there are, and how large, is in [`config::memory`](crate::config::memory).
+//! Counts bytes against one share of `memory.budget`. [`config::memory`](crate::config::memory)
+//! defines the shares and their sizes.
 //!
-//! A [`Pool`] allocates nothing: who is about to hold bytes takes their number, and gives it back by dropping what it got. First come, first served.
+//! A [`Pool`] allocates nothing. A caller reserves the number of bytes that it is about to hold,
+//! and releases them by dropping the returned [`Held`]. Waiters are served in arrival order.
 //!
-//! Two rules keep every wait finite, and each user of a pool says how it keeps them: nobody waits for a pool while holding bytes of the same one, and who holds
-//! bytes of a pool does not wait for those who wait for it. So what turns out larger than was taken is [tried](Held::try_grow_to); failing that it is let go of,
-//! and made again [when there is room](Held::wait_for).
+//! Two rules keep every wait finite, and each user of a pool documents how it follows them:
+//!
+//! - A caller never waits for a pool while it holds bytes of the same pool.
+//! - A caller that holds bytes of a pool never waits for a task that is waiting for that pool.
+//!
+//! So if a buffer turns out larger than its reservation, the caller
+//! [tries to grow](Held::try_grow_to) the reservation. If that fails, it drops the buffer,
+//! [waits for enough bytes](Held::wait_for) and builds the buffer again.
 //!
 //! A task can record which pools it holds bytes of (`track_holdings`) and check whether any of them
-//! has a waiter or was recently missed (`holdings_are_awaited`). A connection uses this to decide
-//! whether its slow client delays others.
+//! has a waiter or was recently found full (`holdings_are_awaited`). A connection uses this to
+//! decide whether its slow client delays others.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -22,7 +29,7 @@ use tokio::time::Instant;
 /// How long a pool counts as awaited after [`Pool::note_missed`].
 const MISSED_FOR: Duration = Duration::from_secs(5);
 
-/// So many bytes. Cloning shares them.
+/// A fixed number of bytes that callers reserve and release. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Pool(Arc<Shared>);
 
@@ -36,7 +43,7 @@ struct Shared {
     missed_at: Mutex<Option<Instant>>,
 }
 
-/// Bytes taken; given back when dropped.
+/// A reservation of bytes in a [`Pool`]. Dropping it releases them.
 #[derive(Debug)]
 pub struct Held {
     pool: Pool,
@@ -87,12 +94,13 @@ impl Drop for Waiter<'_> {
 }
 
 impl Pool {
-    /// `part` is its name in metrics.
+    /// Creates a pool of `total` bytes. `part` is its name in metrics.
     pub fn new(part: &'static str, total: usize) -> Self {
         Self::above(0, part, total)
     }
 
-    /// One in which up to `uncounted` bytes count as none, and so never wait: for where the number of those who ask has a bound of its own.
+    /// Creates a pool in which reservations of up to `uncounted` bytes count as zero, and so never
+    /// wait. Use it only where something else limits the number of callers.
     pub fn above(uncounted: usize, part: &'static str, total: usize) -> Self {
         let total = total.min(Semaphore::MAX_PERMITS);
         Self(Arc::new(Shared {
@@ -105,12 +113,12 @@ impl Pool {
         }))
     }
 
-    /// All of it.
+    /// The size of the pool, in bytes.
     pub fn total(&self) -> usize {
         self.0.total
     }
 
-    /// Bytes that are taken, or set aside for the first who waits.
+    /// The bytes that are reserved, or set aside for the first waiter.
     pub fn in_use(&self) -> usize {
         self.0.total - self.0.free.available_permits()
     }
@@ -131,13 +139,14 @@ impl Pool {
         self.waiting() > 0 || self.0.missed_at.lock().is_some_and(|at| at.elapsed() < MISSED_FOR)
     }
 
-    /// Nothing yet.
+    /// Returns an empty reservation, which can grow later.
     #[inline]
     pub fn nothing(&self) -> Held {
         Held { pool: self.clone(), bytes: 0, listed_in: None }
     }
 
-    /// Waits until there is room for so many bytes. More than there are count as all of them: what is so large is alone.
+    /// Waits until `bytes` are free, and reserves them. A request for more than the pool's size
+    /// reserves the whole pool, so it runs alone.
     pub async fn take(&self, bytes: usize) -> Held {
         let mut held = self.nothing();
         if !held.try_grow_to(bytes) {
@@ -149,7 +158,7 @@ impl Pool {
         held
     }
 
-    /// Never waits, nor goes before one who does.
+    /// Reserves `bytes` if they are free. Never waits, and never overtakes a waiter.
     #[inline]
     pub fn try_take(&self, bytes: usize) -> Option<Held> {
         let mut held = self.nothing();
@@ -162,23 +171,24 @@ impl Pool {
     }
 }
 
-/// Counts that a part had no room for somebody.
+/// Records in the metrics that the share `part` was too full for a reservation.
 pub fn was_spent(part: &'static str) {
     metrics::counter!("rookery_memory_spent_total", "part" => part).increment(1);
 }
 
 impl Held {
-    /// How many they are.
+    /// The number of reserved bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether its holder may have so many bytes.
+    /// Whether the reservation is large enough for a buffer of `bytes`.
     pub fn covers(&self, bytes: usize) -> bool {
         self.pool.counted(bytes) <= self.bytes
     }
 
-    /// Whether it [covers](Self::covers) so many afterwards; else it is as it was. Never waits, nor goes before one who does.
+    /// Grows the reservation until it [covers](Self::covers) `bytes`. Returns false and changes
+    /// nothing if they are not free. Never waits, and never overtakes a waiter.
     #[inline]
     pub fn try_grow_to(&mut self, bytes: usize) -> bool {
         let missing = self.pool.counted(bytes).saturating_sub(self.bytes);
@@ -203,13 +213,14 @@ impl Held {
         }
     }
 
-    /// Gives everything back, and waits for room for something of so many bytes that is to be made again. An eighth more: else what keeps growing would never fit.
+    /// Releases everything, then waits for enough memory to rebuild a buffer of `bytes`. Reserves
+    /// an eighth more, because a buffer that keeps growing would otherwise never fit.
     pub async fn wait_for(&mut self, bytes: usize) {
         self.keep(0);
         *self = self.pool.take(bytes.saturating_add(bytes / 8)).await;
     }
 
-    /// Gives back all that it does not need for so many bytes.
+    /// Shrinks the reservation to what `bytes` need. Never grows it.
     #[inline]
     pub fn keep(&mut self, bytes: usize) {
         let spare = self.bytes.saturating_sub(self.pool.counted(bytes));
@@ -225,7 +236,7 @@ impl Held {
         }
     }
 
-    /// The same `bytes`, which hold this until the last piece of them is gone.
+    /// Returns the same `bytes`, which keep this reservation until their last slice is dropped.
     pub fn attach(self, bytes: Bytes) -> Bytes {
         struct Counted(Bytes, #[allow(dead_code, reason = "it is held")] Held);
         impl AsRef<[u8]> for Counted {

@@ -1,11 +1,12 @@
-//! A response as a queue of shared pieces, written with one vectored system call where the kernel takes them all.
+//! A response as a queue of shared buffers. One vectored write sends them, if the kernel accepts
+//! them all.
 
 use bytes::{Buf, Bytes};
 use rookery_protocol::codec::Segments;
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
-/// Pieces that are written one after the other without being joined.
+/// Buffers that are written in order, without being copied into one.
 #[derive(Debug, Default)]
 pub struct Outgoing {
     pieces: VecDeque<Bytes>,

@@ -471,7 +471,7 @@ mod switch {
         RegisterBeforeCommit,
         /// The log of a removed replica is deleted without a comparison with its leader.
         DeleteRemovedUncompared,
-        /// A damaged log gives up although no other replica is in sync.
+        /// A damaged log goes offline although no other replica is in sync.
         LastCopyGivesUp,
         /// A leader adopts objects of another history that have its offsets and leader epochs.
         AdoptByOffsetAndEpoch,

@@ -127,8 +127,8 @@ pub struct Stall {
     pub cause: String,
 }
 
-/// Records that a follower saved before it truncated them. This is no stall, but health and `why`
-/// gather it with them.
+/// Records that a follower saved before it truncated them. This is not a stall, but health and
+/// `why` collect it together with the stalls.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SavedTailNote {
     pub partition: TopicIdPartition,
@@ -248,7 +248,7 @@ impl Stalls {
         budgets.iter().filter_map(StateBudget::warning).collect()
     }
 
-    /// The node's clock guard. It is no stall, but every component that needs it has this handle.
+    /// The node's clock guard, kept here because every component that needs it has this handle.
     pub fn clock(&self) -> &ClockGuard {
         &self.0.clock
     }

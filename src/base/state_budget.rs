@@ -45,7 +45,7 @@ const WARN_UNTIL_PERCENT: usize = 75;
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The holders that a warning names.
 const NAMED_HOLDERS: usize = 3;
-/// Tracking the first few hundred holders is part of the node's own memory.
+/// The memory that tracks the first few hundred holders is part of the node's fixed overhead.
 const UNCOUNTED_TRACKING_BYTES: usize = 64 << 10;
 
 /// The kinds of state. Each has its own limit, so that one cannot crowd out the other.

@@ -29,7 +29,7 @@ const USABLE: &[(&str, RangeInclusive<i64>)] = &[
 ];
 
 pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
-    // To Kafka this means "no limit of its own". `memory.budget` still applies.
+    // In Kafka this means that there is no separate limit. `memory.budget` still applies.
     if s.number::<i64>("queued.max.request.bytes")? <= 0 {
         s.reset("queued.max.request.bytes");
     }

@@ -1,7 +1,8 @@
-//! Every setting of a node by its name. `rookery server --help-settings` prints those that do something.
+//! The definitions of all node settings. `rookery server --help-settings` prints those that have an
+//! effect.
 //!
-//! Kafka's broker configs are settings by Kafka's names, also those that do nothing here ([`config_def`]); the table of this file has what only this
-//! broker knows.
+//! All of Kafka's broker configs are settings under Kafka's names, including those without effect
+//! here ([`config_def`]). The table in this file has only Rookery's own settings.
 
 use rookery_raft::image::config_def::ConfigType::{Boolean, Int, Long, OneOf, Password, Text};
 use rookery_raft::image::config_def::{self, ConfigDef};
@@ -398,18 +399,18 @@ pub fn all() -> impl Iterator<Item = &'static ConfigDef> {
     OWN.iter().chain(config_def::broker_configs())
 }
 
-/// The definition of a name.
+/// The definition of the setting `name`, if there is one.
 pub fn find(name: &str) -> Option<&'static ConfigDef> {
     OWN.iter().find(|d| d.name == name).or_else(|| config_def::definition(ConfigResourceType::Broker, name))
 }
 
-/// The known name that is nearest to a wrong one, if one is near enough to be meant.
+/// The known name that is closest to `name`, if the difference is small enough to be a typo.
 pub fn nearest(name: &str) -> Option<&'static str> {
     let (distance, found) = all().map(|d| (edit_distance(name, d.name), d.name)).min()?;
     (distance <= 2 + name.len() / 5).then_some(found)
 }
 
-/// What there is to say of a setting that is the default of a topic config, in brackets; else nothing.
+/// A note in parentheses for a setting that is the default of a topic config; otherwise empty.
 pub fn remark(name: &str) -> String {
     match config_def::topic_config_of_broker_config(name) {
         None => String::new(),

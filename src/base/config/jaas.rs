@@ -79,7 +79,7 @@ pub fn parse(text: &str) -> Result<LoginModule, &'static str> {
     scanner.module().filter(|_| scanner.is_at_end()).ok_or(SYNTAX)
 }
 
-/// The text that is left.
+/// Holds the text that remains to be parsed.
 struct Scanner<'a>(&'a str);
 
 impl Scanner<'_> {

@@ -13,12 +13,12 @@ const CONTROLLER_NAMES: &str = "controller.listener.names";
 pub struct HostPort {
     /// Name or address; an IPv6 address without its brackets.
     pub host: String,
-    /// From 1, or 0 for "any free one" where that makes sense.
+    /// The port. Where that is allowed, 0 selects any free port.
     pub port: u16,
 }
 
 impl HostPort {
-    /// Read `HOST:PORT`; IPv6 addresses stand in brackets.
+    /// Parses `HOST:PORT`. An IPv6 address must be in brackets.
     pub fn parse(text: &str) -> Option<HostPort> {
         let (host, port) = text.trim().rsplit_once(':')?;
         let host = match host.strip_prefix('[') {
@@ -33,7 +33,7 @@ impl HostPort {
         Some(HostPort { host: host.to_owned(), port: port.parse().ok()? })
     }
 
-    /// Also takes an IPv6 address without brackets, as Kafka does.
+    /// Also accepts an IPv6 address without brackets, as Kafka does.
     pub(super) fn parse_as_kafka(text: &str) -> Option<HostPort> {
         Self::parse(text).or_else(|| {
             let (host, port) = text.trim().rsplit_once(':')?;
@@ -41,12 +41,12 @@ impl HostPort {
         })
     }
 
-    /// True for an address that means "every interface" and so cannot be told to others.
+    /// Whether the address means every interface, and so cannot be advertised.
     pub fn is_wildcard(&self) -> bool {
         self.host.is_empty() || self.host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
     }
 
-    /// What to bind to: an empty host is every interface, on IPv4 and IPv6.
+    /// The address to bind to. An empty host means every interface, on IPv4 and IPv6.
     pub fn bind_address(&self) -> (&str, u16) {
         (if self.host.is_empty() { host::all_interfaces() } else { &self.host }, self.port)
     }
@@ -62,14 +62,14 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// One listener: where it binds and what clients are told.
+/// A listener, with its bind address and its advertised address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, upper case.
+    /// The listener's name, in upper case.
     pub name: String,
-    /// Where it binds.
+    /// The address that it binds to.
     pub bind: HostPort,
-    /// What clients are told.
+    /// The address that is advertised to clients.
     pub advertised: HostPort,
 }
 

@@ -1,7 +1,7 @@
-//! One number for memory: `memory.budget`, and what has which part of it.
+//! Divides `memory.budget` into shares for the node's buffers and caches.
 //!
-//! `docs/operate/memory.md` lists the parts, what happens when one is exhausted, and the memory
-//! outside the budget. The parts are counted with [`crate::memory`].
+//! `docs/operate/memory.md` lists the shares, what happens when one is exhausted, and the memory
+//! outside the budget. [`crate::memory`] counts their usage.
 
 use super::sources::{Settings, Source};
 use super::{ConfigError, SecurityProtocol, definitions, size};
@@ -9,25 +9,26 @@ use crate::state_budget::StateKind;
 use std::fs;
 
 const MIB: u64 = 1 << 20;
-/// Without a setting, on a machine that has twice as much.
+/// The default budget, on a machine with at least twice this memory.
 const DEFAULT: u64 = 1280 * MIB;
-/// Not shared out.
+/// The node's fixed overhead, which is not divided into shares.
 const OWN: u64 = 64 * MIB;
-/// With less, a usual fetch or a few producers would wait for each other.
+/// The smallest budget. With less, a typical fetch or a few producers would wait for each other.
 const LEAST: u64 = OWN + 64 * MIB;
-/// As its definition has it.
+/// The largest budget, as in the setting's definition.
 const MOST: u64 = 1 << 45;
-/// More of them would only be written away later, and read again at a start.
+/// Larger write buffers would only be flushed later, and take longer to replay at startup.
 const WRITE_BUFFERS_MAX: usize = 256 << 20;
-/// What a connection takes beside its requests and answers.
+/// The memory of one connection, without its requests and responses.
 const CONNECTION: usize = 12 << 10;
 /// The same with the keys and record buffers of TLS.
 const TLS_CONNECTION: usize = 32 << 10;
-/// Those that the node's own part has room for.
+/// The number of connections that the fixed overhead covers.
 const OWN_CONNECTIONS: usize = (16 << 20) / CONNECTION;
-/// Unless more are asked for: each takes a file descriptor, too.
+/// The cap on the default of `max.connections`, because each also takes a file descriptor.
 const CONNECTIONS_MAX: usize = 10_000;
-/// The read cache and the upload buffers of a bucket each take this fraction of what is shared out.
+/// The bucket's read cache and its upload buffers each take this fraction of the budget minus the
+/// fixed overhead.
 const REMOTE_DIVISOR: u64 = 8;
 const NAME: &str = "memory.budget";
 const SCHEMAS: &str = "schema.registry.max.bytes";
@@ -39,41 +40,41 @@ const STATE_LEAST: u64 = 64 << 10;
 /// Bytes for each kind of buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryShares {
-    /// `memory.budget`: all of them, and the node's own.
+    /// `memory.budget`: all shares plus the fixed overhead.
     pub budget: u64,
     /// `queued.max.request.bytes`.
     pub requests: usize,
-    /// What waits of produces, beyond their frames.
+    /// The state of pending produce requests, in addition to their frames.
     pub produces: usize,
-    /// What is made of consumers' fetches.
+    /// The per-partition state of consumer fetches.
     pub fetches: usize,
-    /// What is made of other requests, and their answers.
+    /// Other decoded requests, and their responses.
     pub other_requests: usize,
     /// `queued.max.response.bytes`.
     pub answers: usize,
-    /// Connections of clients, beyond the first ones.
+    /// Client connections, beyond those that the fixed overhead covers.
     pub connections: usize,
-    /// What is remembered of consumers' fetches.
+    /// The fetch sessions of consumers.
     pub fetch_sessions: usize,
-    /// Answers to followers, and of leaders.
+    /// Replica fetch responses, both sent to followers and received from leaders.
     pub replication: usize,
-    /// Requests of other nodes, and answers to those that observe the metadata.
+    /// Requests from other nodes, and responses to metadata observers.
     pub peers: usize,
     /// Records that coordinators read or write.
     pub coordinators: usize,
-    /// Of the partition store.
+    /// The write buffers of the partition store.
     pub write_buffers: usize,
     /// Writes that wait for the disk.
     pub commit_queue: usize,
     /// `log.cache.bytes`.
     pub log_cache: usize,
-    /// Batches that are unpacked.
+    /// Batches that are being decompressed.
     pub unpacking: usize,
-    /// Large requests and answers of the HTTP API.
+    /// Large requests and responses of the HTTP API.
     pub http: usize,
 }
 
-/// The setting, which is 0 by default, and the budget that follows from it.
+/// Returns the setting, which is 0 by default, and the effective budget.
 fn budget(s: &Settings, machine: Option<u64>) -> Result<(u64, u64), ConfigError> {
     let set = size::bytes(s.text(NAME).trim()).filter(|set| *set == 0 || (LEAST..=MOST).contains(set));
     let set = set.ok_or_else(|| {
@@ -87,18 +88,20 @@ fn remote_share(budget: u64) -> usize {
 }
 
 impl MemoryShares {
-    /// By the settings, and by the memory there is.
+    /// Computes the shares from the settings and the machine's memory.
     pub fn new(s: &Settings) -> Result<Self, ConfigError> {
         Self::of_machine(s, machine_bytes())
     }
 
-    /// Bytes of requests that may wait for their answers before connections are muted: twice as much does not fill the disk's queue, and is by default the tail cache.
+    /// The bytes of requests that may wait for their responses before connections are muted. Twice
+    /// this amount still fits the commit queue, and by default equals the tail cache.
     pub fn backlog(&self) -> usize {
         self.commit_queue / 4
     }
 
-    /// For the transaction coordinator's records, and as much again for other brokers' requests.
-    /// They overlap the shares: groups keep all of `coordinators`, which limits an OffsetCommit.
+    /// Bytes for the transaction coordinator's records, and the same again for other brokers'
+    /// requests. They overlap the shares: groups keep all of `coordinators`, which limits an
+    /// OffsetCommit.
     #[doc(hidden)]
     pub fn transaction_coordinator(&self) -> usize {
         self.coordinators / 8
@@ -142,8 +145,8 @@ impl MemoryShares {
         usize::try_from(self.budget.saturating_sub(OWN) / 16).unwrap_or(usize::MAX)
     }
 
-    /// The limit for one kind of state, in bytes: its setting, or a third of what is shared out (an
-    /// eighth for transactions and for share-partitions).
+    /// The limit for one kind of state, in bytes: its setting, or a third of the budget minus the
+    /// fixed overhead (an eighth for transactions and for share-partitions).
     ///
     /// State is not one of the shares. Those bound bursts and are mostly unused, so they overlap.
     pub fn state_limit(&self, s: &Settings, kind: StateKind) -> Result<usize, ConfigError> {
@@ -151,7 +154,8 @@ impl MemoryShares {
         self.limit(s, kind.setting(), divisor)
     }
 
-    /// The limit for the schema registry's state: its setting, or a sixth of what is shared out.
+    /// The limit for the schema registry's state: its setting, or a sixth of the budget minus the
+    /// fixed overhead.
     #[doc(hidden)]
     pub fn schemas(&self, s: &Settings) -> Result<usize, ConfigError> {
         self.limit(s, SCHEMAS, 6)
@@ -174,7 +178,7 @@ impl MemoryShares {
         Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
-    /// Makes the settings that are not set say what they are with these shares, and the budget its bytes.
+    /// Stores the computed values in the settings that are not set, and the budget in bytes.
     pub(super) fn set_defaults(&self, s: &mut Settings) -> Result<(), ConfigError> {
         let has_tls = s
             .listener_protocols()
@@ -198,7 +202,7 @@ impl MemoryShares {
         OWN_CONNECTIONS + self.connections / CONNECTION
     }
 
-    /// Each with its setting, or what it is for.
+    /// Each share, named by its setting or else by its purpose.
     fn parts(&self) -> [(&'static str, usize); 15] {
         [
             ("queued.max.request.bytes", self.requests),
@@ -229,7 +233,7 @@ impl MemoryShares {
         let (set, budget) = budget(s, machine)?;
         let has_bucket = !s.text("remote.storage.url").trim().is_empty();
         let reserved = if has_bucket { OWN + 2 * ((budget - OWN) / REMOTE_DIVISOR) } else { OWN };
-        // By its MiB of the default.
+        // Scales a share that has `mib` MiB under the default budget.
         let part =
             |mib: u64| usize::try_from((budget - reserved) / ((DEFAULT - OWN) / MIB) * mib).unwrap_or(usize::MAX);
         let or_set = |name: &str, mib: u64| if s.is_set(name) { s.number(name) } else { Ok(part(mib)) };

@@ -1,20 +1,21 @@
-//! Settings: where they come from, what they may be, what a node makes of them.
+//! Reads, checks and converts the settings of a node.
 //!
-//! In: flags, environment, a file (TOML, or Kafka's `server.properties`), the table of defaults. Out: one [`ServerConfig`]. A wrong setting is one
-//! line that names the setting, its value, where it came from and what was expected. This room reads the file and
-//! the environment once and never again; settings that change while a node runs live in the metadata log.
+//! In: flags, environment variables, a file (TOML, or Kafka's `server.properties`) and the table of
+//! defaults. Out: one [`ServerConfig`]. An invalid setting gives a one-line error with its name,
+//! its value, its source and what was expected. This module reads the file and the environment only
+//! once. Settings that change while a node runs are stored in the metadata log.
 //!
-//! - [`definitions`]: every setting by its name (Kafka's where the setting is Kafka's), with default and meaning
+//! - [`definitions`]: every setting's name (Kafka's, if Kafka has it), default and description
 //! - `file`, [`text`], [`properties`]: a config file's format and encoding
 //! - `environment`, `providers`: Kafka's `KAFKA_*` variables and `${provider:key}` references
-//! - [`sources`]: flags over environment over file over defaults, each value with its [`sources::Source`]
-//! - [`memory`]: `memory.budget`, and what has which part of it
+//! - [`sources`]: the order of precedence, and each value's [`sources::Source`]
+//! - [`memory`]: divides `memory.budget` into shares
 //! - [`size`]: bytes with a unit
 //! - [`listeners`]: `listeners` and `advertised.listeners`
 //! - `quorum`, `host`: the peer port and the voters; this machine's name and addresses
 //! - `images`, `jvm`, `jaas`: the security variables of Kafka's images, `KAFKA_OPTS` and JAAS files
 //! - `security`: the protocol of each listener and of the peer port
-//! - `unenforced`: protections that cannot be enforced stop the start
+//! - `unenforced`: refuses protections that cannot be enforced
 //! - `remote`: the bucket of tiered storage
 //! - `scope`: settings by listener and SASL mechanism
 //! - `adjustments`: values that Kafka accepts and that this node replaces, with a warning
@@ -75,40 +76,40 @@ pub use security::PeerMode;
 pub use server::{ServerConfig, Voter};
 pub use sources::{Settings, Source};
 
-/// A setting that cannot be used, in one line.
+/// Why the settings cannot be used. Each error prints as one line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// The value does not fit the setting.
+    /// The value is not valid for the setting.
     #[error("{name} = `{value}` ({source_text}): expected {expected}")]
     Invalid {
-        /// The setting.
+        /// The name of the setting.
         name: String,
-        /// What was given.
+        /// The configured value.
         value: String,
-        /// Where it was given.
+        /// The source of the value.
         source_text: String,
-        /// What would fit.
+        /// A description of the valid values.
         expected: String,
     },
     /// No setting has this name.
     #[error("unknown setting `{name}` ({source_text}){hint}")]
     Unknown {
-        /// As given.
+        /// The name as it was written.
         name: String,
-        /// Where it was given.
+        /// The source of the name.
         source_text: String,
-        /// The nearest known name, or nothing.
+        /// A suggestion of the closest known name, or empty.
         hint: String,
     },
-    /// The file cannot be read or is no TOML.
+    /// The file cannot be read, is invalid TOML, or contains no broker setting.
     #[error("config file {path}: {reason}")]
     File {
-        /// Which file.
+        /// The path of the file.
         path: String,
-        /// What is wrong with it, with line and column where it is the text.
+        /// The cause, with the line number for a syntax error.
         reason: String,
     },
-    /// Settings that are fine alone and wrong together.
+    /// Settings that are valid individually, but not together.
     #[error("{0}")]
     Conflict(String),
 }

@@ -1,7 +1,8 @@
-//! The format of Kafka's `server.properties`, which is Java's: `name=value` or `name: value` in each line, `#` and `!` before remarks, a
-//! backslash before what is meant literally and at the end of a line that goes on in the next one.
+//! Parses Java properties, the format of Kafka's `server.properties`. Each line is `name=value` or
+//! `name: value`, and `#` or `!` starts a comment line. A backslash escapes the next character, or
+//! continues the line if it is the last one.
 
-/// All pairs in their order. Everything is a pair of this format, even if it is not meant to be: there are no errors.
+/// Returns all pairs in their order. Any text is valid in this format, so there are no errors.
 pub fn parse(text: &str) -> Vec<(String, String)> {
     parse_numbered(text).into_iter().map(|(_, name, value)| (name, value)).collect()
 }
@@ -27,7 +28,7 @@ pub fn parse_numbered(text: &str) -> Vec<(usize, String, String)> {
     pairs
 }
 
-/// An even number of them is as many backslashes, half as often.
+/// Whether the line continues. An even number of trailing backslashes only escape each other.
 fn ends_in_backslash(line: &str) -> bool {
     line.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1
 }

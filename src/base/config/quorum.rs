@@ -19,7 +19,7 @@ const ADVERTISED_PEER: &str = "advertised.peer.listener";
 pub struct Voter {
     /// Its `node.id`.
     pub node_id: NodeId,
-    /// Its `peer.listener` as others reach it.
+    /// Its advertised peer address.
     pub address: HostPort,
 }
 

@@ -1,4 +1,4 @@
-//! What a node makes of its settings.
+//! [`ServerConfig`]: the checked and typed settings of a node.
 
 use super::host::is_loopback;
 use super::listeners::{self, HostPort, Listener};
@@ -20,18 +20,18 @@ pub use super::quorum::Voter;
 /// Stands for "never", and is far from overflowing when added to a point in time.
 const FOREVER: Duration = Duration::from_secs(30 * 365 * 86_400);
 
-/// Everything a node must know before it starts.
+/// The settings that a node needs to start.
 #[derive(Debug, Clone)]
 pub struct ServerConfig {
     /// `node.id`.
     pub node_id: NodeId,
-    /// Whether partitions live here.
+    /// Whether this node has the broker role, and so hosts partitions.
     pub is_broker: bool,
     /// Whether this node can be a voter of the metadata quorum.
     pub is_controller: bool,
     /// The first of `log.dirs`, which also holds the metadata log.
     pub data_dir: PathBuf,
-    /// `listeners` with what is advertised for each.
+    /// `listeners`, each with its advertised address.
     pub listeners: Vec<Listener>,
     /// `peer.listener`.
     pub peer_bind: HostPort,
@@ -46,25 +46,25 @@ pub struct ServerConfig {
     pub voters: Vec<Voter>,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// Topics made without saying how.
+    /// The defaults for new topics.
     pub topics: TopicDefaults,
-    /// What topics' configs are on this broker.
+    /// Resolves topic configs, with this broker's settings as defaults.
     pub topic_configs: Arc<TopicConfigs>,
-    /// What this broker's own configs are while the cluster runs.
+    /// Resolves this broker's configs, including dynamic changes.
     pub broker_configs: Arc<BrokerConfigs>,
-    /// Settings that the cluster takes from the node that forms it, and from no node later.
+    /// Cluster-wide settings. They apply only if this node forms the cluster.
     pub first_cluster_configs: BTreeMap<String, String>,
-    /// The group coordinator.
+    /// The settings of the group coordinator.
     pub groups: GroupSettings,
-    /// Replication and detection of failures.
+    /// The timing of replication and failure detection.
     pub timing: Timing,
-    /// Bounds on what clients can make this node hold.
+    /// Limits on the memory and disk space that clients can use.
     pub limits: Limits,
-    /// All of it as text, for those who ask what is set.
+    /// All settings as text, for DescribeConfigs and other lookups by name.
     pub settings: Settings,
 }
 
-/// Topics made without saying how, and what clients may do to topics.
+/// The defaults for new topics, and whether topics can be auto-created and deleted.
 #[derive(Debug, Clone)]
 pub struct TopicDefaults {
     /// `num.partitions`.
@@ -77,7 +77,7 @@ pub struct TopicDefaults {
     pub may_delete: bool,
 }
 
-/// The group coordinator.
+/// The settings of the group coordinator.
 #[derive(Debug, Clone)]
 pub struct GroupSettings {
     /// `offsets.topic.num.partitions`.
@@ -102,7 +102,7 @@ pub struct GroupSettings {
     pub size_max: usize,
 }
 
-/// Replication and detection of failures.
+/// The timing of replication and failure detection.
 #[derive(Debug, Clone)]
 pub struct Timing {
     /// `broker.heartbeat.interval.ms`.
@@ -121,7 +121,7 @@ pub struct Timing {
     pub replica_fetch_wait: Duration,
     /// `log.retention.check.interval.ms`.
     pub retention_check: Duration,
-    /// `log.scrub.interval.ms`; zero: never.
+    /// `log.scrub.interval.ms`; zero scrubs only on request.
     pub scrub_interval: Duration,
     /// `controlled.shutdown.timeout.ms`.
     pub controlled_shutdown: Duration,
@@ -137,13 +137,13 @@ pub struct Timing {
     pub gossip_fast: bool,
 }
 
-/// Bounds on what clients can make this node hold.
+/// Limits on the memory and disk space that clients can use.
 #[derive(Debug, Clone)]
 pub struct Limits {
     /// The largest request that is held in memory: `socket.request.max.bytes`, or less with a small
     /// `memory.budget`. Listeners read larger ones as a stream.
     pub request_bytes: usize,
-    /// `memory.budget`, shared out.
+    /// `memory.budget`, divided into shares.
     pub memory: MemoryShares,
     /// `connections.max.idle.ms`.
     pub connection_idle: Duration,
@@ -168,7 +168,7 @@ pub struct Limits {
 }
 
 impl ServerConfig {
-    /// Check everything; the first thing wrong comes back as one line.
+    /// Checks and converts all settings. Fails on the first invalid one.
     pub fn new(mut settings: Settings) -> Result<ServerConfig, ConfigError> {
         settings.take_other_names();
         resolve_references(&mut settings)?;
@@ -257,13 +257,13 @@ impl ServerConfig {
         self.settings.has_kafka_source() && !self.settings.is_set(setting)
     }
 
-    /// This node alone is the cluster.
+    /// Whether this node is the only configured voter.
     pub fn is_single_node(&self) -> bool {
         self.voters.len() == 1 && self.voters[0].node_id == self.node_id
     }
 }
 
-/// The settings that are defaults of topic configs and were really set, by the names of broker configs.
+/// The explicitly set defaults of topic configs, by their broker config names.
 fn topic_defaults(s: &Settings) -> Result<BTreeMap<&'static str, String>, ConfigError> {
     let mut set = BTreeMap::new();
     for (name, value, source) in s.iter() {
@@ -275,7 +275,7 @@ fn topic_defaults(s: &Settings) -> Result<BTreeMap<&'static str, String>, Config
             }
         }
     }
-    // Kafka's older units of the same setting; the finest that is set counts.
+    // Kafka's older units of the same setting. The finest unit that is set takes precedence.
     for (name, unit_ms) in [("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)] {
         if s.is_set(name) && !s.text(name).is_empty() {
             let units: i64 = s.number(name)?;
@@ -286,7 +286,7 @@ fn topic_defaults(s: &Settings) -> Result<BTreeMap<&'static str, String>, Config
     Ok(set)
 }
 
-/// The settings that can also be changed while the cluster runs and were really set.
+/// The explicitly set values of the settings that are also dynamic broker configs.
 fn dynamic_settings(s: &Settings) -> Result<Vec<(&'static str, String)>, ConfigError> {
     // The defaults of these depend on this node's memory.
     let scaled = super::memory::STATE_KINDS.into_iter().map(|kind| kind.setting()).chain(["max.connections"]);
@@ -329,7 +329,7 @@ fn roles(s: &Settings) -> Result<(bool, bool), ConfigError> {
 /// Resolves `${…}` in all settings, and a leading `~` in the data directory.
 fn resolve_references(s: &mut Settings) -> Result<(), ConfigError> {
     let written = s.text("log.dirs").to_owned();
-    // Earlier versions took both literally. A node must not lose sight of the data it put there.
+    // Earlier versions took both literally. A node must still find the data that it stored there.
     let is_literal =
         (written.starts_with('~') || written.contains("${")) && Path::new(&written).join("directory.json").exists();
     if is_literal {
@@ -382,7 +382,7 @@ fn data_dir(s: &Settings) -> Result<PathBuf, ConfigError> {
 }
 
 impl ServerConfig {
-    /// Addresses that only this machine can use, where the cluster is on others.
+    /// The loopback addresses that this node advertises, if a controller is on another host.
     pub fn unreachable_addresses(&self) -> Vec<String> {
         let others = self.voters.iter().filter(|voter| voter.node_id != self.node_id).map(|voter| &voter.address);
         if others.chain(&self.bootstrap_servers()).all(|address| is_loopback(&address.host)) {
@@ -550,7 +550,7 @@ mod tests {
         assert!(with(&[]).unwrap().first_cluster_configs.is_empty());
     }
 
-    /// Names and values as in the file that Apache Kafka comes with, and some that people add.
+    /// Uses the settings of Apache Kafka's example file, and some common additions.
     #[test]
     fn the_settings_of_a_kafka_broker_start_a_node() {
         let dir = tempfile::tempdir().unwrap();

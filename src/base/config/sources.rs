@@ -1,4 +1,5 @@
-//! Flags over environment over file over defaults; every value remembers where it came from.
+//! Merges flags, environment variables, the file and the defaults, in falling order of precedence.
+//! Each value records its source.
 
 use super::listeners::HostPort;
 use super::scope::{self, ScopedValue};
@@ -15,7 +16,7 @@ use std::str::FromStr;
 /// Where a value came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
-    /// The table of definitions.
+    /// The default in the setting's definition.
     Default,
     /// A file.
     File(String),
@@ -44,7 +45,7 @@ pub struct Settings {
     pub(super) scoped: BTreeMap<String, ScopedValue>,
     /// The unresolved text of `ssl.*` settings with provider references, by their full names.
     pub(super) references: BTreeMap<String, super::Secret>,
-    /// What belongs to a Kafka broker and is no setting here, with why.
+    /// Kafka's names that are not settings here, each with the reason.
     foreign: BTreeMap<String, &'static str>,
     /// Names in a properties file or in `KAFKA_*` variables that neither Kafka nor Rookery knows.
     unknown: BTreeSet<String>,
@@ -59,7 +60,7 @@ pub struct Settings {
     warnings: Vec<String>,
 }
 
-/// Kafka's other names for settings: they count where the first name is not set.
+/// Settings and their aliases in Kafka. An alias applies only if the setting is not set.
 const OTHER_NAMES: &[(&str, &str)] = &[("node.id", "broker.id"), ("log.dirs", "log.dir")];
 
 /// Other options of a config provider may be secrets, and are not kept.
@@ -84,7 +85,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Set one value; later calls win, so call in rising order of precedence.
+    /// Sets one value. Later calls win, so call it in rising order of precedence.
     pub fn set(&mut self, name: &str, value: impl Into<String>, source: Source) -> Result<(), ConfigError> {
         let value: String = value.into();
         let Some(definition) = definitions::find(name) else {
@@ -182,7 +183,7 @@ impl Settings {
         line.into_iter().chain(self.warnings.iter().cloned()).collect()
     }
 
-    /// Let Kafka's other names for settings count.
+    /// Applies Kafka's aliases, `broker.id` and `log.dir`, unless `node.id` or `log.dirs` is set.
     pub fn take_other_names(&mut self) {
         for (name, other) in OTHER_NAMES {
             if *self.source(name) == Source::Default && *self.source(other) != Source::Default {
@@ -191,7 +192,8 @@ impl Settings {
         }
     }
 
-    /// What was set and does nothing here, with why, in one line; `None` if there is nothing of the kind.
+    /// One line that lists the settings that are set but have no effect, with the reasons. `None`
+    /// if there are none.
     pub fn without_effect(&self) -> Option<String> {
         let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         let plain = self.values.keys().filter(|name| self.is_set(name)).filter_map(|name| definitions::find(name));
@@ -249,7 +251,7 @@ impl Settings {
         if is_chosen("log.dirs") {
             return Ok(());
         }
-        // A node that has data in the built-in default directory must not lose sight of it.
+        // A node that has data in the built-in default directory must keep using it.
         let built_in = definitions::find("log.dirs").map(|definition| Path::new(definition.default));
         if is_chosen("log.dir") || built_in.is_some_and(|directory| directory.join("directory.json").exists()) {
             self.reset("log.dirs");
@@ -262,9 +264,10 @@ impl Settings {
         Ok(())
     }
 
-    /// Take `ROOKERY_NODE_ID` for `node.id`, and so on. Returns variables that begin like ours and name no setting:
-    /// they are worth a warning and no more, as container platforms make such names up (`ROOKERY_SERVICE_HOST`).
-    /// `KAFKA_*` variables are read as Kafka's container images read them, with lower precedence.
+    /// Reads `ROOKERY_NODE_ID` as `node.id`, and so on. Returns the `ROOKERY_*` variables that name
+    /// no setting. They deserve only a warning, because container platforms generate such names
+    /// (`ROOKERY_SERVICE_HOST`). `KAFKA_*` variables are read as Kafka's container images read
+    /// them, with lower precedence.
     pub fn read_environment(&mut self, variables: impl Iterator<Item = (String, String)>) -> Vec<String> {
         let mut strange = Vec::new();
         let mut variables: Vec<(String, String)> = variables.collect();
@@ -299,7 +302,7 @@ impl Settings {
         strange
     }
 
-    /// The text of a setting; empty is "not set".
+    /// The text of a setting; empty if it has no value.
     pub fn text(&self, name: &str) -> &str {
         &self.entry(name).0
     }
@@ -327,7 +330,7 @@ impl Settings {
         !self.from_kafka.is_empty()
     }
 
-    /// The names that have a value, belong to Kafka and are no settings here.
+    /// Kafka's names that have a value but are not settings here.
     pub(super) fn foreign_names(&self) -> impl Iterator<Item = &str> {
         self.foreign.keys().map(String::as_str)
     }
@@ -336,7 +339,7 @@ impl Settings {
         self.provider_options.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// Where the text came from.
+    /// The source of a setting's value.
     pub fn source(&self, name: &str) -> &Source {
         &self.entry(name).1
     }
@@ -345,12 +348,12 @@ impl Settings {
         self.values.get(name).expect("every setting that is read is in the table of definitions")
     }
 
-    /// The setting as a value of its type, or the line that says why not.
+    /// Parses a setting as `T`. The error names `expected` as the valid form.
     pub fn get<T: FromStr>(&self, name: &str, expected: &str) -> Result<T, ConfigError> {
         self.text(name).trim().parse().map_err(|_| self.invalid(name, expected))
     }
 
-    /// A whole number within the bounds that its definition has.
+    /// Parses a whole number, and checks it against the bounds in its definition.
     pub fn number<T: FromStr>(&self, name: &str) -> Result<T, ConfigError> {
         let kind = definitions::find(name).expect("every setting that is read has a definition").kind;
         let expected = expected_number(kind);
@@ -360,7 +363,7 @@ impl Settings {
         }
     }
 
-    /// The line for a value that does not fit.
+    /// The error for an invalid value of this setting.
     pub fn invalid(&self, name: &str, expected: impl Into<String>) -> ConfigError {
         let (value, source) = self.entry(name);
         ConfigError::Invalid {

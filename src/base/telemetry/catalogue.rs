@@ -1,24 +1,24 @@
 //! The list of all metrics. It supplies the help texts of `GET /metrics`, generates
 //! `docs/reference/metrics.md`, and limits what the dashboard and the alerts may query.
 //!
-//! Names are `rookery_ROOM_WHAT_UNIT`, with Prometheus' base units; counters end in `_total`.
+//! Names are `rookery_COMPONENT_WHAT_UNIT`, with Prometheus' base units; counters end in `_total`.
 //! The `process_` metrics keep their standard names.
 
 use Kind::{Counter, Gauge, Histogram};
 
-/// How a metric moves.
+/// The Prometheus type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Only grows.
     Counter,
     /// Goes up and down.
     Gauge,
-    /// Counts values by size.
+    /// Counts samples in buckets.
     Histogram,
 }
 
 impl Kind {
-    /// As Prometheus writes it.
+    /// The type's name in Prometheus' text format.
     pub fn as_str(self) -> &'static str {
         match self {
             Counter => "counter",
@@ -31,13 +31,13 @@ impl Kind {
 /// One metric.
 #[derive(Clone, Copy, Debug)]
 pub struct Metric {
-    /// With its unit.
+    /// The name, including its unit.
     pub name: &'static str,
-    /// How it moves.
+    /// The Prometheus type.
     pub kind: Kind,
-    /// Comma-separated; empty if it has none.
+    /// The label names, comma-separated; empty if there are none.
     pub labels: &'static str,
-    /// What it tells.
+    /// The help text.
     pub help: &'static str,
 }
 
@@ -45,7 +45,7 @@ const fn metric(name: &'static str, kind: Kind, labels: &'static str, help: &'st
     Metric { name, kind, labels, help }
 }
 
-/// Sorted by name.
+/// The metrics of `GET /metrics`, sorted by name.
 #[rustfmt::skip]
 pub const METRICS: &[Metric] = &[
     metric("process_cpu_seconds_total", Counter, "", "user and system CPU time"),
@@ -261,7 +261,8 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_tiering_upload_lag_seconds", Gauge, "", "longest time that a record of a led partition has waited for its upload"),
 ];
 
-/// Those that `?partitions=true` adds, a line for each topic, partition, or offset of a group. Sorted by name.
+/// The metrics that `?partitions=true` adds, with a series for each topic, partition or committed
+/// offset. Sorted by name.
 #[rustfmt::skip]
 pub const ON_REQUEST: &[Metric] = &[
     metric("rookery_group_committed_offset", Gauge, "topic,partition,group", "committed offset of the group; reported by its coordinator"),
@@ -279,13 +280,13 @@ pub const ON_REQUEST: &[Metric] = &[
     metric("rookery_topic_sent_records_total", Counter, "topic,durability", "records that consumers fetched from this broker"),
 ];
 
-/// Tells the recorder what each of them is, once it is there.
+/// Registers the help text of each metric. Call it after the recorder is installed.
 pub fn describe() {
     for Metric { name, kind, help, labels } in METRICS {
         match kind {
             Counter => {
                 metrics::describe_counter!(*name, *help);
-                // One that first appears with its first event has not grown since.
+                // A series must exist before its first event, or Prometheus misses that increase.
                 // The server renders the fractional CPU time without the recorder.
                 if labels.is_empty() && *name != "process_cpu_seconds_total" {
                     metrics::counter!(*name).increment(0);

@@ -1,7 +1,8 @@
-//! The process's own log and its metrics.
+//! The process's log output and its metrics.
 //!
-//! In: `tracing` events and `metrics` from every room. Out: lines on standard error (for people, or JSON for machines)
-//! and the text that `GET /metrics` answers. This room decides nothing and is imported by all.
+//! In: `tracing` events and `metrics` from every module. Out: lines on standard error, as text or
+//! JSON, and the body of `GET /metrics`. Every module may use this one, and it makes no decisions
+//! for them.
 
 pub mod catalogue;
 mod escaping;
@@ -17,44 +18,44 @@ use std::time::Duration;
 use targets::PublicTarget;
 use tracing_subscriber::{EnvFilter, fmt, reload};
 
-/// Why the process's log could not be set up.
+/// Why logging or metrics could not be set up or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
-    /// The filter's text.
+    /// The log filter is invalid.
     #[error("log.level = `{filter}`: {reason}")]
     Filter {
-        /// As set.
+        /// The configured filter.
         filter: String,
-        /// As `tracing` explains it.
+        /// Why it is invalid.
         reason: String,
     },
-    /// Set up twice in one process.
+    /// Logging or metrics were initialized twice in one process.
     #[error("logging or metrics are already initialized: {0}")]
     Twice(String),
-    /// Never set up.
+    /// Logging was never initialized.
     #[error("logging is not initialized in this process")]
     NoLog,
 }
 
-/// How lines look.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// What of the process's log can be changed while it runs.
+/// The log filter, which can be replaced while the process runs.
 struct LogFilter {
     current: Mutex<String>,
     replace: Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>,
 }
 
-/// There is one log, as `tracing` has one subscriber.
+/// A process has one filter, because `tracing` has one global subscriber.
 static LOG: OnceLock<LogFilter> = OnceLock::new();
 
-/// Send the process's log to standard error.
+/// Sends the process's log to standard error.
 pub fn init_log(format: LogFormat, filter: &str) -> Result<(), TelemetryError> {
     // Reporting a failed write on stderr would panic, for example after the terminal has closed.
     let builder = fmt().with_env_filter(parsed(filter)?).with_writer(std::io::stderr).log_internal_errors(false);
@@ -76,12 +77,12 @@ pub fn init_log(format: LogFormat, filter: &str) -> Result<(), TelemetryError> {
     Ok(())
 }
 
-/// What goes into the process's log; nothing if it was never set up.
+/// The current log filter; `None` if logging was never initialized.
 pub fn log_level() -> Option<String> {
     LOG.get().map(|log| log.current.lock().clone())
 }
 
-/// Change what goes into the process's log from now on.
+/// Replaces the log filter of the running process.
 pub fn set_log_level(filter: &str) -> Result<(), TelemetryError> {
     let replacement = parsed(filter)?;
     let log = LOG.get().ok_or(TelemetryError::NoLog)?;
@@ -95,7 +96,7 @@ pub fn set_log_level(filter: &str) -> Result<(), TelemetryError> {
 
 fn parsed(filter: &str) -> Result<EnvFilter, TelemetryError> {
     let wrong = |reason: String| TelemetryError::Filter { filter: filter.to_owned(), reason };
-    // A word alone would be taken for a part of the program, and everything else be silent.
+    // `tracing` would read a mistyped level as a target, and silence all other targets.
     let is_level = |word: &str| word.parse::<tracing::level_filters::LevelFilter>().is_ok();
     let is_known = |part: &&str| part.is_empty() || part.contains(['=', '[', ':']) || is_level(part);
     let parts: Vec<&str> = filter.split(',').map(str::trim).collect();
@@ -128,7 +129,7 @@ macro_rules! cached {
 #[doc(hidden)]
 pub use cached;
 
-/// Seconds, from what a cache answers to what a person gives up on.
+/// Bucket bounds in seconds, from a cache hit to a wait that a user would abandon.
 const TIMES: [f64; 15] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
 const COUNTS: [f64; 10] = [1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1000.0];
@@ -171,8 +172,8 @@ pub fn init_metrics() -> Result<PrometheusHandle, TelemetryError> {
     Ok(handle)
 }
 
-/// Folds the samples of histograms into their distributions, for ever. Rendering does so as well; where nobody asks for `/metrics` every
-/// sample would stay in memory.
+/// Periodically folds histogram samples into their distributions. Never returns. Rendering also
+/// folds them, but without scrapes of `/metrics` every sample would stay in memory.
 #[deprecated(note = "call `PrometheusHandle::run_upkeep` periodically")]
 pub async fn keep_metrics(handle: PrometheusHandle) {
     let mut ticks = tokio::time::interval(Duration::from_secs(5));
