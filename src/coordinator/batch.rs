@@ -1,4 +1,4 @@
-//! Record batches of a coordinator's topic: one batch out of many records, and back.
+//! Encodes and decodes the record batches of a coordinator's topic.
 
 use super::CoordinatorRecord;
 use bytes::Bytes;
@@ -7,22 +7,22 @@ use rookery_protocol::batch::{
 };
 use rookery_raft::image::config_def::MESSAGE_BYTES_MAX;
 
-/// No coordinator writes a batch that unpacks to more; a foreign one that does is refused.
+/// No coordinator writes a batch that decompresses to more than this. Such a batch is refused.
 const UNPACKED_BYTES_MAX: usize = 256 << 20;
 
 /// The most bytes of records in a batch that the log stores and followers copy.
 pub(super) const RECORD_BYTES_MAX: usize = MESSAGE_BYTES_MAX as usize - HEADER_BYTES;
 
-/// A batch that was read.
+/// A decoded batch of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DecodedBatch {
     /// Offset of the first record.
     pub base_offset: i64,
-    /// Offset of the last record, also when that record is gone.
+    /// Offset of the last record, even if that record has been removed.
     pub last_offset: i64,
-    /// Offset and record, in order; empty for a control batch or one of a transaction, see `skipped`.
+    /// The records with their offsets, in order. Empty if the batch is `skipped`.
     pub records: Vec<(i64, CoordinatorRecord)>,
-    /// A control batch, or one written inside a transaction.
+    /// Whether this is a control batch or a transactional batch.
     pub skipped: bool,
 }
 
@@ -47,12 +47,12 @@ pub(crate) struct LogBatch {
     pub kind: BatchKind,
     /// When the coordinator wrote it, in milliseconds since 1970; 0 if unknown.
     pub unix_ms: i64,
-    /// Each with its offset; empty for a control batch.
+    /// The records with their offsets; empty for a control batch.
     pub records: Vec<(i64, CoordinatorRecord)>,
 }
 
 impl LogBatch {
-    /// Every batch in `bytes`; lengths, counts and checksums are checked.
+    /// Decodes every batch in `bytes`, and checks lengths, counts and checksums.
     pub fn decode_all(bytes: &Bytes) -> Result<Vec<Self>, BatchError> {
         RecordBatches::new(bytes.clone()).map(|batch| decode_batch(&batch?)).collect()
     }
@@ -82,8 +82,9 @@ impl From<DecodedBatch> for LogBatch {
     }
 }
 
-/// One uncompressed batch of all `records` (Kafka's default for its coordinators), with base offset 0 and no leader epoch: the log
-/// sets both. `records` holds at least one record and less than 2 GiB.
+/// Encodes `records` as one uncompressed batch, as Kafka's coordinators do by default. The batch
+/// has base offset 0 and no leader epoch: the log sets both. `records` must hold at least one
+/// record and less than 2 GiB.
 pub fn encode_batch<'a>(records: impl IntoIterator<Item = &'a CoordinatorRecord>, unix_ms: i64) -> Bytes {
     build(RecordBatchBuilder::new(), records, unix_ms)
 }
@@ -113,7 +114,7 @@ fn build<'a>(
     builder.build().expect("an append has records, and the event loop bounds their bytes").into_bytes()
 }
 
-/// Every batch in `bytes`, back to back; lengths, counts and checksums are checked.
+/// Decodes the consecutive batches in `bytes`, and checks lengths, counts and checksums.
 pub fn decode_batches(bytes: &Bytes) -> Result<Vec<DecodedBatch>, BatchError> {
     let without_transactions = |batch: LogBatch| {
         let skipped = batch.kind != BatchKind::Plain;
@@ -128,7 +129,7 @@ fn decode_batch(batch: &RecordBatch) -> Result<LogBatch, BatchError> {
     let mut records = Vec::new();
     for record in batch.records(UNPACKED_BYTES_MAX)? {
         let record = record?;
-        // Copied: a kept slice would pin the whole batch it came in.
+        // Copies the bytes, because a slice would keep the whole batch in memory.
         let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
         let (key, value) = (record.key.map(copy).unwrap_or_default(), record.value.map(copy));
         records.push((record.offset, CoordinatorRecord { key, value }));

@@ -74,7 +74,7 @@ impl<C: Coordinator> Elections<C> {
         Self { replicas, coordinator, topic: watch::Sender::new(None) }
     }
 
-    /// Keeps the coordinator at what is led, until told to stop.
+    /// Keeps the loaded shards equal to the led partitions, until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let (mut leaderships, mut topics) = (self.replicas.leaderships(), self.topic.subscribe());
         let mut current: Option<(TopicId, Arc<ReplicaLog>)> = None;
@@ -95,7 +95,8 @@ impl<C: Coordinator> Elections<C> {
         let runtime = self.coordinator.runtime();
         runtime.set_partition_count(topic.map(|topic| topic.partitions));
         if topic.map(|topic| topic.id) != current.as_ref().map(|(id, _)| *id) {
-            // Of a topic that was deleted and made anew nothing is left, also where the leader epochs are the same.
+            // No shard of a deleted topic may stay, even if the recreated topic has the same leader
+            // epochs.
             runtime.partitions().into_iter().for_each(|partition| runtime.resigned(partition));
             *current = topic.map(|topic| (topic.id, Arc::new(ReplicaLog::new(self.replicas.clone(), topic.id))));
         }

@@ -1,15 +1,15 @@
-//! What a coordinator refuses with, and Kafka's code for each in one place.
+//! The errors of all coordinators, and their Kafka error codes.
 
 use rookery_protocol::error::ErrorCode;
 use thiserror::Error;
 
-/// Why a request was refused. Each variant is one of Kafka's error codes, see `From` for [`ErrorCode`].
+/// Why a request was refused. Each variant converts to the [`ErrorCode`] of the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Error)]
 pub enum CoordinatorError {
     /// A group's state does not fit into one record.
     #[error("unexpected server error")]
     UnknownServerError,
-    /// The metadata beside an offset is longer than `offset.metadata.max.bytes`.
+    /// The metadata of an offset is longer than `offset.metadata.max.bytes`.
     #[error("the metadata of the offset is too large")]
     OffsetMetadataTooLarge,
     /// One commit is too large for the coordinators' buffers, or exceeds `group.state.max.bytes`.
@@ -18,31 +18,33 @@ pub enum CoordinatorError {
     /// The coordinator is replaying its log, lacks memory, or is below min ISR. Nothing changed.
     #[error("the coordinator is loading")]
     CoordinatorLoadInProgress,
-    /// The log takes no records now, or they did not commit in time; whether they will is not known.
+    /// The log accepts no records now, or the records did not commit in time. They may still commit
+    /// later.
     #[error("the coordinator is not available")]
     CoordinatorNotAvailable,
     /// This broker does not lead the partition.
     #[error("this is not the coordinator")]
     NotCoordinator,
-    /// The generation is not the group's.
+    /// The request's generation is not the group's current one.
     #[error("the generation is not the current one")]
     IllegalGeneration,
-    /// No assignment protocol that all members know, or another protocol type.
+    /// The member has another protocol type, or no assignment protocol that all members support.
     #[error("the member's protocols are incompatible with the group's")]
     InconsistentGroupProtocol,
     /// The group id is empty.
     #[error("the group id is invalid")]
     InvalidGroupId,
-    /// Not a member.
+    /// The member id is not in the group.
     #[error("the coordinator does not know this member")]
     UnknownMemberId,
-    /// Outside `group.min.session.timeout.ms` .. `group.max.session.timeout.ms`.
+    /// The session timeout is outside `group.min.session.timeout.ms` ..
+    /// `group.max.session.timeout.ms`.
     #[error("the session timeout is outside the range the broker allows")]
     InvalidSessionTimeout,
     /// The member has to join again.
     #[error("the group is rebalancing")]
     RebalanceInProgress,
-    /// A field that no client would send.
+    /// A field has a value that no valid client sends.
     #[error("the request is malformed")]
     InvalidRequest,
     /// The group has members.
@@ -51,7 +53,7 @@ pub enum CoordinatorError {
     /// No such group.
     #[error("the group id does not exist")]
     GroupIdNotFound,
-    /// Join again with the id in the answer (KIP-394).
+    /// The client must join again with the member id in the response (KIP-394).
     #[error("the member must rejoin with its assigned member id")]
     MemberIdRequired,
     /// The group has `group.max.size` members, or the request exceeds `group.state.max.bytes`.
@@ -60,7 +62,7 @@ pub enum CoordinatorError {
     /// Another member took over this `group.instance.id` (KIP-345).
     #[error("a newer member has this instance id")]
     FencedInstanceId,
-    /// A member reads this topic.
+    /// A member of the group subscribes to this topic.
     #[error("the group is subscribed to the topic")]
     GroupSubscribedToTopic,
 }

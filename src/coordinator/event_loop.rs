@@ -1,4 +1,4 @@
-//! One shard between its log and its callers, without I/O.
+//! Connects one shard to its log and its callers, without I/O.
 //!
 //! # States
 //!
@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | loading | [`EventLoop::load`] is given the log, batch by batch; no request is handled | [`EventLoop::loaded`] → active |
 //! | active | requests, timers, appends, high watermarks | [`EventLoop::end`] consumes it |
-//! | stopped | active, but no timer of the shard fires ([`EventLoop::set_standing`]); deadlines of deferred answers do | [`EventLoop::set_standing`] → active |
+//! | stopped | active, but the shard's timers do not fire ([`EventLoop::set_standing`]); deferred responses still time out | [`EventLoop::set_standing`] → active |
 //! | read-only | below min ISR: no timer fires, writes are refused | `set_read_only` → active |
 //!
 //! A read-only shard keeps its groups as they are, because no rebalance could finish. Its refusal
@@ -14,21 +14,30 @@
 //! COORDINATOR_LOAD_IN_PROGRESS: on COORDINATOR_NOT_AVAILABLE, clients drop that connection.
 //! Deadlines are not moved, so an ISR that keeps shrinking does not keep dead members.
 //!
-//! A record's way: *unwritten* (emitted by the shard, in order) → *appending* (handed out by
-//! [`EventLoop::next_append`], one batch at a time, so that order in the log = order of emission) → *in flight*
-//! (offset known) → committed (high watermark above the batch).
+//! A record passes through four stages:
 //!
-//! Every emitted record has a sequence number. `committed_sequence` is the number of the first one that is not
-//! committed; a deferred answer carries the number that has to be reached.
+//! 1. *Unwritten*: the shard has emitted it.
+//! 2. *Appending*: [`EventLoop::next_append`] has returned its batch. Only one batch is appending
+//!    at a time, so the log has the records in the order of their emission.
+//! 3. *In flight*: its offset is known.
+//! 4. *Committed*: the high watermark is above its batch.
+//!
+//! Every emitted record has a sequence number. `committed_sequence` is that of the first
+//! uncommitted record. A deferred response stores the value that `committed_sequence` must reach.
 //!
 //! # Invariants
-//! - Sequence numbers of `in_flight`, `appending`, `unwritten` are consecutive and end at `next_sequence`.
-//! - A shard hears with each event whether all that was loaded is committed ([`Output::is_settled`]).
-//! - A deferred answer is given as "yes" only at `committed_sequence >= its sequence`.
-//! - A request that writes is handled only if there is [memory](LoopLimits::memory) for it and for all that is not committed.
+//! - The sequence numbers in `in_flight`, `appending` and `unwritten` are consecutive and end at
+//!   `next_sequence`.
+//! - With each event, the shard learns whether all loaded records are committed
+//!   ([`Output::is_settled`]).
+//! - A deferred response returns its result only once `committed_sequence` has reached its
+//!   sequence.
+//! - A request that writes is handled only if there is [memory](LoopLimits::memory) for its records
+//!   and for all uncommitted ones.
 //! - A shard that holds shared memory admits a write only if as much stays free as it then holds.
-//! - A read-only shard fires no timer and admits no write but leaves, so retries add no backlog.
-//! - Every request is answered exactly once: `outstanding` holds those that are not.
+//! - A read-only shard fires no timer and admits no write except a member's leave, so retries add
+//!   no backlog.
+//! - Every request gets exactly one response. `outstanding` holds those that still await theirs.
 //! - A batch ends only between events, or where the shard allows it ([`Output::allow_split`]).
 //! - An effect that does I/O starts only when all records emitted before it are committed.
 
@@ -57,23 +66,25 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes of records that a shard may have uncommitted whatever the others have: one whose log stands still does not stop them.
+/// The bytes of uncommitted records that a shard may hold outside the shared pool, so that one
+/// shard with a stalled log does not block the others.
 const OWN_BYTES: usize = 16 << 10;
 /// After a read-only period, timers wait as long again, up to this, for refused clients to retry.
 const RETRY_GRACE_MAX: Duration = Duration::from_secs(10);
 
-/// Bounds of one shard.
+/// The limits of one shard.
 #[derive(Debug, Clone)]
 pub struct LoopLimits {
-    /// `offset.commit.timeout.ms`: how long an answer waits for its records to commit.
+    /// `offsets.commit.timeout.ms`: how long a response waits for its records to commit.
     pub write_timeout: Duration,
-    /// Bytes of records in one batch; a larger event gets a batch of its own.
+    /// The most bytes of records in one batch. A larger event gets a batch of its own.
     pub batch_bytes_max: usize,
-    /// For records that are not committed; shared by all shards. While it is spent, requests that write are refused.
+    /// The memory for uncommitted records, shared by all shards. While it is exhausted, requests
+    /// that write are refused.
     pub memory: Pool,
-    /// Requests that are not answered; above it every further one is refused.
+    /// The most requests that may await their response. Further requests are refused.
     pub outstanding_max: usize,
-    /// Latest-key rewriting.
+    /// The limits of latest-key rewriting.
     pub rewrite: RewriteLimits,
 }
 
@@ -91,7 +102,8 @@ impl Default for LoopLimits {
 
 struct Unwritten<C> {
     record: CoordinatorRecord,
-    /// `None` for a copy made by rewriting, and for types we do not know: the shard has nothing to do at commit.
+    /// `None` for a copy made by a rewrite, and for a record that `C` does not cover. The shard is
+    /// not notified when these commit.
     change: Option<C>,
     /// Whether a batch may end after this record.
     may_split: bool,
@@ -126,13 +138,14 @@ struct Deferred<R> {
     deadline: Duration,
 }
 
-/// Drives one [`CoordinatorShard`]. Sans I/O: time, log and callers are passed in.
+/// Drives one [`CoordinatorShard`] without I/O: the caller passes in the time, the requests and the
+/// results from the log.
 pub struct EventLoop<S: CoordinatorShard> {
     shard: S,
     limits: LoopLimits,
     next_sequence: u64,
     committed_sequence: u64,
-    /// Of the first record that was not in the log when it was loaded.
+    /// The sequence number of the first record that was written after the load.
     loaded_sequence: u64,
     high_watermark: i64,
     /// The offset after the last record known to be in the log.
@@ -141,30 +154,30 @@ pub struct EventLoop<S: CoordinatorShard> {
     appending: Option<Batch<S::Change>>,
     in_flight: VecDeque<Batch<S::Change>>,
     uncommitted_bytes: usize,
-    /// For those beyond its own.
+    /// The pool memory for the uncommitted bytes beyond `OWN_BYTES`.
     held: Held,
     deferred: VecDeque<Deferred<S::Response>>,
     outstanding: BTreeSet<RequestId>,
     answers: Vec<Answer<S::Response>>,
     live: LiveKeys,
-    /// (log start, sequence that must be committed before it).
+    /// The next log start offset, and the sequence that must be committed before the start moves.
     rewriting: Option<(i64, u64)>,
     unknown_records: u64,
     read_only_since: Option<Duration>,
     /// The end of the grace after a read-only period.
     timers_from: Duration,
-    /// Since when the shard's timers do not fire.
+    /// When the shard's timers were stopped.
     stopped_at: Option<Duration>,
     coordinator_epoch: i32,
     computations: Vec<Exclusive<Effect<S>>>,
-    /// Each with the sequence that must be committed before it starts.
+    /// Effects, each with the sequence that must be committed before it starts.
     after_commit: VecDeque<(u64, Exclusive<Effect<S>>)>,
     /// The size of the next event, if no batch can hold it.
     oversized_event: Option<usize>,
 }
 
 impl<S: CoordinatorShard> EventLoop<S> {
-    /// Around an empty shard, in state loading.
+    /// Creates the loop for an empty shard, in the state *loading*.
     pub fn new(shard: S, limits: LoopLimits) -> Self {
         Self {
             shard,
@@ -201,7 +214,8 @@ impl<S: CoordinatorShard> EventLoop<S> {
         Self { coordinator_epoch, ..self }
     }
 
-    /// The whole log was given to [`load`](Self::load): from here on requests are handled.
+    /// Ends the load. Call it after passing the whole log to [`load`](Self::load), and before the
+    /// first request.
     pub fn loaded(&mut self, now: Now) {
         self.loaded_sequence = self.next_sequence;
         self.run(now, |shard, out| shard.loaded(now, out));
@@ -212,12 +226,12 @@ impl<S: CoordinatorShard> EventLoop<S> {
         self.run(now, |shard, out| shard.metadata_changed(now, image, out));
     }
 
-    /// Records met while loading whose type this version does not know.
+    /// The number of loaded records whose type this version does not know.
     pub fn unknown_records(&self) -> u64 {
         self.unknown_records
     }
 
-    /// The state machine, to look at.
+    /// Read access to the state machine.
     pub fn shard(&self) -> &S {
         &self.shard
     }
@@ -258,8 +272,8 @@ impl<S: CoordinatorShard> EventLoop<S> {
             .ok_or(CoordinatorError::CoordinatorNotAvailable)
     }
 
-    /// Whether the coordinator may speak now. While it may not, it refuses those who would say that they live, so no time passes for
-    /// the shard.
+    /// Sets whether the coordinator's leadership is confirmed. While it is not, heartbeats are
+    /// refused, so the shard's timers are stopped.
     pub fn set_standing(&mut self, now: Now, standing: bool) {
         match (self.stopped_at, standing) {
             (None, false) => self.stopped_at = Some(now.monotonic),
@@ -294,7 +308,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         !self.is_standing() || self.is_read_only()
     }
 
-    /// Handles what is due.
+    /// Fires the shard's timers that are due, and fails the deferred responses that have timed out.
     pub fn tick(&mut self, now: Now) {
         if self.shard_deadline().is_some_and(|at| at <= now.monotonic) {
             self.run(now, |shard, out| shard.tick(now, out));
@@ -305,7 +319,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         }
     }
 
-    /// When [`tick`](Self::tick) is wanted next.
+    /// When [`tick`](Self::tick) must be called next.
     pub fn next_deadline(&self) -> Option<Duration> {
         let write = self.deferred.front().map(|d| d.deadline);
         self.shard_deadline().into_iter().chain(write).min()
@@ -364,7 +378,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         self.oversized_event
     }
 
-    /// The batch of the last [`next_append`](Self::next_append) is in the log.
+    /// Reports that the batch from the last [`next_append`](Self::next_append) is in the log.
     pub fn appended(&mut self, now: Now, appended: Appended) {
         let mut batch = self.appending.take().expect("an append is under way when one ends");
         for (i, key) in batch.keys.drain(..).enumerate() {
@@ -376,7 +390,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         self.advance(now);
     }
 
-    /// The high watermark is now `offset`: everything below it is committed.
+    /// Reports the high watermark. All records below `offset` are committed.
     pub fn high_watermark(&mut self, now: Now, offset: i64) {
         self.high_watermark = self.high_watermark.max(offset);
         self.advance(now);
@@ -398,12 +412,13 @@ impl<S: CoordinatorShard> EventLoop<S> {
         }
     }
 
-    /// The answers given since the last call.
+    /// Takes the responses that have become ready since the last call.
     pub fn take_answers(&mut self) -> Vec<Answer<S::Response>> {
         std::mem::take(&mut self.answers)
     }
 
-    /// Ends the loop, as after loss of leadership: everyone who waits is answered with `error`.
+    /// Ends the loop, for example after a loss of leadership. Every waiting request fails with
+    /// `error`.
     pub fn end(mut self, error: CoordinatorError) -> Vec<Answer<S::Response>> {
         for deferred in std::mem::take(&mut self.deferred) {
             self.finish(deferred.waiter, Err(error));
@@ -459,7 +474,8 @@ impl<S: CoordinatorShard> EventLoop<S> {
         }
     }
 
-    /// Holds what is not committed, and no more. What the shard writes of its own accord cannot be refused: where there is no room for that, requests are.
+    /// Resizes the reserved memory to the uncommitted records. Writes that the shard starts itself
+    /// cannot be refused, so if the pool cannot cover them, later requests are refused instead.
     fn count(&mut self) {
         let needed = self.uncommitted_bytes.saturating_sub(OWN_BYTES);
         self.held.try_grow_to(needed);
@@ -474,7 +490,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
     }
 
     fn answer(&mut self, request: RequestId, result: Result<S::Response, CoordinatorError>) {
-        // A late second answer (timed out, then committed) has nobody to go to.
+        // Drops a second response to the same request, as when a write commits after its timeout.
         if self.outstanding.remove(&request) {
             self.answers.push(Answer { request, result });
         }

@@ -1,23 +1,27 @@
 //! Latest-key rewriting: keeps a coordinator's log short. The log cleaner skips these topics.
 //!
-//! For each key the last record counts; all others are dead weight that the next coordinator replays for nothing. When
-//! too much is dead, the live records of the log's first stretch are appended once more at its end, and when these,
-//! **and everything that was written before them**, are committed, the log start moves behind the stretch.
+//! Only the last record of each key is *live*. All others are *dead*, and only slow down the next
+//! coordinator's load. When too much of the log is dead, the live records in a prefix of it are
+//! appended again at its end. Once these copies **and all records written before them** are
+//! committed, the log start moves past the prefix.
 //!
-//! Why nothing is lost: take a record `r` of key `k` in the stretch when the log start passes it. If `r` was live when
-//! the stretch was read, a copy of it was written. If not, a newer record of `k` (a value or a tombstone) was written
-//! before. Either lies below the high watermark by then, so every later replay meets it. A tombstone may vanish with
-//! the stretch: each older record of its key lies before it, in the same stretch or already gone.
-//! Why nothing old comes back: a copy is made only of a record that is the newest of its key among all that was
-//! **emitted**, not only among what is in the log, and later changes are emitted after it. Offsets never change.
+//! Nothing is lost. Take a record `r` of key `k` in the prefix when the log start passes it. If `r`
+//! was live when the prefix was read, a copy of it was written. If not, a newer record of `k` (a
+//! value or a tombstone) was written earlier. Either is below the high watermark by then, so every
+//! later replay reads it. A tombstone may be dropped with the prefix, because each older record of
+//! its key is in the same prefix or already gone.
+//!
+//! No old value returns. A record is copied only if it is the newest of its key among all
+//! **emitted** records, not only among those in the log, and later changes are emitted after the
+//! copy. Offsets never change.
 //!
 //! # Readers
 //!
 //! Lag monitors follow these logs. So the runtime rewrites a batch only after a grace period, or
 //! while the dead records exceed 4 MiB. Both are properties of the log, so a failover neither
-//! restarts nor shortens the wait, and the log's size stays bounded. A reader that is still passed
-//! continues at the log start (`replica/consumer/fetch.rs`) and meets the copies, as after a
-//! compaction.
+//! restarts nor shortens the wait, and the log's size stays bounded. A reader that still falls
+//! below the log start continues there (`replica/consumer/fetch.rs`) and reads the copies, as after
+//! a compaction.
 //!
 //! # Transactions
 //!
@@ -51,14 +55,15 @@ pub struct RewriteLimits {
     pub records_min: i64,
     /// Rewrite while less than this percentage of the records, or of their bytes, is live.
     pub live_percent_max: i64,
-    /// Bytes of log read, and at most appended, in one step.
+    /// The bytes of log that one step reads, and therefore the most that it appends.
     pub bytes_per_step: usize,
 }
 
 impl Default for RewriteLimits {
     fn default() -> Self {
-        // 10,000 records replay in milliseconds: nothing to gain below. At half, each live record is copied once for
-        // every dead one that goes: at most two writes per record in the long run.
+        // 10,000 records replay in milliseconds, so a shorter log is not worth rewriting. At 50%, a
+        // rewrite copies at most one live record for each dead one that it drops: at most two
+        // writes per record in the long run.
         Self { records_min: 10_000, live_percent_max: 50, bytes_per_step: 1 << 20 }
     }
 }
@@ -103,7 +108,7 @@ fn live_size(record: &CoordinatorRecord) -> Option<u32> {
     record.value.as_ref().map(|_| u32::try_from(record.batch_bytes()).unwrap_or(u32::MAX))
 }
 
-/// Where the newest record of each key lies, keys whose newest record is a tombstone left out.
+/// The position of the newest record of each key. Omits keys whose newest record is a tombstone.
 #[derive(Debug, Default)]
 pub struct LiveKeys {
     positions: PackedMap<3>,
@@ -145,7 +150,7 @@ impl LiveKeys {
         self.set(&record.key, live_size(record).map(|bytes| Position::Emitted { sequence, bytes }));
     }
 
-    /// An emitted record came to lie at `offset`. Without effect if its key has a newer one.
+    /// Records the offset that the log gave an emitted record, unless its key has a newer record.
     pub(super) fn placed(&mut self, key: &Bytes, sequence: u64, offset: i64) {
         self.counted_from.get_or_insert(offset);
         if let Some(Position::Emitted { sequence: newest, bytes }) = self.position(key)
@@ -235,12 +240,12 @@ impl LiveKeys {
         matches!(self.position(key), Some(Position::At { offset: newest, .. }) if newest == offset)
     }
 
-    /// Keys that have a value.
+    /// The number of keys that have a value.
     pub fn len(&self) -> usize {
         self.positions.len()
     }
 
-    /// No key has a value.
+    /// Whether no key has a value.
     pub fn is_empty(&self) -> bool {
         self.positions.is_empty()
     }

@@ -1,4 +1,5 @@
-//! One line in the log for many loads: a broker that takes over leads dozens of partitions at once.
+//! Logs one line for many loads, because a broker can become the leader of dozens of partitions at
+//! once.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ pub(super) struct Loads {
     round: Mutex<Round>,
 }
 
-/// From the first load that begins until none is left.
+/// A series of overlapping loads. It ends when no load is left.
 #[derive(Default)]
 struct Round {
     running: usize,
@@ -19,7 +20,7 @@ struct Round {
     keys: usize,
 }
 
-/// A load that runs, or waits to. Ends when it is dropped.
+/// A running or waiting load. Ends when it is dropped.
 pub(super) struct Loading(Arc<Loads>);
 
 impl Loads {
@@ -36,7 +37,7 @@ impl Loads {
 }
 
 impl Loading {
-    /// The partition is loaded, with so many live keys.
+    /// Records that the partition has loaded, with `keys` live keys.
     pub(super) fn done(self, keys: usize) {
         let mut round = self.0.round.lock();
         round.loaded += 1;
@@ -88,7 +89,7 @@ mod tests {
             let loads = Loads::new("t");
             let round: Vec<Loading> = (0..3).map(|_| loads.begin()).collect();
             for (keys, loading) in round.into_iter().enumerate() {
-                // The last one ends without success: another broker leads.
+                // The last load does not finish, as when another broker becomes the leader.
                 if keys < 2 { loading.done(keys) } else { drop(loading) }
             }
             drop(loads.begin());

@@ -6,7 +6,7 @@ use std::future::Future;
 use thiserror::Error;
 use tokio::sync::watch;
 
-/// Where a batch came to lie.
+/// The offsets that the log gave a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Appended {
     /// Offset of its first record.
@@ -15,7 +15,7 @@ pub struct Appended {
     pub last_offset: i64,
 }
 
-/// The ends of a log.
+/// The start and end offsets of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogBounds {
     /// The first offset that can be read.
@@ -24,16 +24,17 @@ pub struct LogBounds {
     pub end: i64,
 }
 
-/// Why nothing is known to have been appended.
+/// Why an append failed, or may have failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum AppendError {
     /// This broker does not lead the partition in that epoch: the coordinator resigns.
     #[error("not the leader in this epoch")]
     NotLeader,
-    /// Refused before anything was written, for now: the same batch is offered again.
+    /// The log refused the batch temporarily and wrote nothing. The coordinator retries the same
+    /// batch.
     #[error("the log is not accepting writes: {0}")]
     Refused(String),
-    /// Perhaps written, perhaps not: the coordinator loads anew.
+    /// The batch may or may not have been written. The coordinator reloads its shard.
     #[error("the append failed: {0}")]
     Failed(String),
 }
@@ -44,18 +45,19 @@ pub enum ReadError {
     /// This broker does not lead the partition in that epoch.
     #[error("not the leader in this epoch")]
     NotLeader,
-    /// Anything else; tried again.
+    /// Any other failure. The coordinator reloads its shard.
     #[error("the read failed: {0}")]
     Failed(String),
 }
 
 /// The log of each partition of one coordinator's topic, as its leader sees it.
 ///
-/// Every call names the leader epoch in which the coordinator was elected; a call in another epoch is refused, so that
-/// a replaced coordinator can neither write nor load.
+/// Every call names the leader epoch in which the coordinator was elected. A call in another epoch
+/// is refused, so that a deposed coordinator can neither write nor load.
 pub trait CoordinatorLog: Send + Sync + 'static {
-    /// Whether the leader may speak for the partition now: it leads in that epoch, and the controller or the followers have confirmed
-    /// it within the lease. A coordinator that was replaced without having heard of it tells nobody what it knows for longer.
+    /// Whether this broker's leadership is confirmed: it leads in that epoch, and the controller or
+    /// the followers have confirmed this within the lease. So a coordinator that does not know that
+    /// it was deposed serves reads only until its lease ends.
     fn stands(&self, partition: i32, leader_epoch: LeaderEpoch) -> bool;
 
     /// Whether the partition has too few in-sync replicas to accept an append.
@@ -64,8 +66,9 @@ pub trait CoordinatorLog: Send + Sync + 'static {
         false
     }
 
-    /// Appends one record batch (magic 2; base offset and leader epoch are set by the log). Resolves when the
-    /// offsets are known and the batch is readable by [`read`](Self::read); commitment is told by the high watermark.
+    /// Appends one record batch (magic 2); the log sets its base offset and leader epoch. Resolves
+    /// when the offsets are known and [`read`](Self::read) can return the batch. The batch is
+    /// committed once the high watermark passes it.
     fn append(
         &self,
         partition: i32,
@@ -73,8 +76,9 @@ pub trait CoordinatorLog: Send + Sync + 'static {
         batch: Bytes,
     ) -> impl Future<Output = Result<Appended, AppendError>> + Send;
 
-    /// Whole batches from the one that holds `from`, at least one unless `from` is the end, about `max_bytes` at most;
-    /// each `Bytes` holds one or more of them back to back.
+    /// Reads whole batches, starting with the one that holds `from`, up to about `max_bytes`.
+    /// Returns at least one unless `from` is the log end. Each `Bytes` holds one or more
+    /// consecutive batches.
     fn read(
         &self,
         partition: i32,
@@ -90,7 +94,7 @@ pub trait CoordinatorLog: Send + Sync + 'static {
         leader_epoch: LeaderEpoch,
     ) -> impl Future<Output = Result<LogBounds, ReadError>> + Send;
 
-    /// The high watermark and its advances. The sender is dropped when the leadership ends.
+    /// Watches the high watermark. The sender is dropped when the leadership ends.
     fn high_watermark(&self, partition: i32, leader_epoch: LeaderEpoch) -> Result<watch::Receiver<i64>, ReadError>;
 
     /// Drops everything below `to`, which is at most the high watermark, on every replica.

@@ -1,4 +1,4 @@
-//! A [`CoordinatorLog`] in memory: the twin for tests.
+//! An in-memory [`CoordinatorLog`] for tests.
 
 use super::{AppendError, Appended, CoordinatorLog, LogBounds, ReadError, decode_batches};
 use bytes::{Bytes, BytesMut};
@@ -15,9 +15,9 @@ struct Partition {
     /// Last offset and bytes of each batch.
     batches: Vec<(i64, Bytes)>,
     high_watermark: watch::Sender<i64>,
-    /// While set, what is appended stays uncommitted.
+    /// While set, appended batches stay uncommitted.
     held: bool,
-    /// Nobody has confirmed the leader lately.
+    /// Whether the leader's lease has expired.
     unconfirmed: bool,
     is_below_min_isr: bool,
     next_append: Option<AppendError>,
@@ -30,7 +30,7 @@ pub struct MemoryLog {
 }
 
 impl MemoryLog {
-    /// No partitions; each begins to exist when it is first led.
+    /// Creates a log without partitions. [`lead`](Self::lead) creates a partition on first use.
     pub fn new() -> Self {
         Self::default()
     }
@@ -55,7 +55,8 @@ impl MemoryLog {
         p.unconfirmed = false;
     }
 
-    /// [`lead`](Self::lead), by a replica that knows a lower high watermark than the leader before it, and holds it.
+    /// Like [`lead`](Self::lead), for a replica that knows a lower high watermark than the previous
+    /// leader. The high watermark is held at that offset.
     pub fn lead_behind(&self, partition: i32, epoch: LeaderEpoch, high_watermark: i64) {
         self.lead(partition, epoch);
         if let Some(p) = self.partitions.lock().get_mut(&partition) {
@@ -64,14 +65,14 @@ impl MemoryLog {
         }
     }
 
-    /// Confirms the leader, or nobody does any more.
+    /// Sets whether the partition's leadership is confirmed.
     pub fn confirm(&self, partition: i32, confirmed: bool) {
         if let Some(p) = self.partitions.lock().get_mut(&partition) {
             p.unconfirmed = !confirmed;
         }
     }
 
-    /// Stops, or lets go on, the high watermark.
+    /// Holds the high watermark at its current offset, or releases it.
     pub fn hold_high_watermark(&self, partition: i32, held: bool) {
         if let Some(p) = self.partitions.lock().get_mut(&partition) {
             p.held = held;
@@ -86,7 +87,7 @@ impl MemoryLog {
         self.partitions.lock().get_mut(&partition).unwrap().is_below_min_isr = is_below;
     }
 
-    /// The next append fails so.
+    /// Makes the next append fail with `error`.
     pub fn fail_next_append(&self, partition: i32, error: AppendError) {
         if let Some(p) = self.partitions.lock().get_mut(&partition) {
             p.next_append = Some(error);

@@ -1,7 +1,7 @@
-//! [`ReplicaLog`]: a coordinator's log is a partition that this broker leads.
+//! [`ReplicaLog`]: a coordinator's log, stored in the partitions that this broker leads.
 //!
-//! It is the log of one topic **id**: a coordinator of a topic that was deleted and made anew under its name can neither
-//! read nor write the new one.
+//! It is bound to one topic **id**. If the topic is deleted and recreated under its name, the old
+//! coordinator can neither read nor write the new one.
 
 use super::event_loop::DirectAppendError;
 use super::log::{AppendError, Appended, CoordinatorLog, LogBounds, ReadError};
@@ -16,14 +16,14 @@ use tokio::sync::watch;
 
 const STOPPING: &str = "the node is shutting down";
 
-/// The partitions of one internal topic, as their leader has them.
+/// The partitions of one internal topic, on their leader.
 pub struct ReplicaLog {
     replicas: Arc<ReplicaManager>,
     topic_id: TopicId,
 }
 
 impl ReplicaLog {
-    /// Over this broker's replicas of a topic.
+    /// Uses this broker's replicas of the topic `topic_id`.
     pub fn new(replicas: Arc<ReplicaManager>, topic_id: TopicId) -> Self {
         Self { replicas, topic_id }
     }
@@ -84,11 +84,12 @@ impl CoordinatorLog for ReplicaLog {
     async fn append(&self, partition: i32, leader_epoch: LeaderEpoch, batch: Bytes) -> Result<Appended, AppendError> {
         let partition = self.partition(partition).ok_or(AppendError::NotLeader)?;
         match partition.append_as_leader(batch, append_request(leader_epoch)) {
-            // Commitment is told by the high watermark; the waiter of this append is not needed.
+            // The high watermark reports the commit, so this append's waiter is not needed.
             Ok(outcome) => {
                 Ok(Appended { base_offset: outcome.info.first_offset, last_offset: outcome.info.last_offset })
             }
-            // Still its leader, and without confirmation: that passes, or ends with the term.
+            // This broker still leads, but its lease has expired. Either the lease is renewed or
+            // the leader epoch ends.
             Err(ReplicaError::NotLeaderOrFollower) if partition.log_as_leader(leader_epoch).is_ok() => {
                 Err(AppendError::Refused(
                     "neither a follower nor the controller has recently confirmed this leader".to_owned(),

@@ -1,18 +1,19 @@
-//! The tokio half: one task per led partition.
+//! Runs the event loops on tokio, with one task per led partition.
 //!
 //! # States of a partition
 //!
-//! | state | answers | leaves by |
+//! | state | response | leaves by |
 //! |---|---|---|
 //! | not led (no task) | NOT_COORDINATOR | [`CoordinatorRuntime::elected`] → loading |
-//! | loading | COORDINATOR_LOAD_IN_PROGRESS | end of log reached → active; unreadable record → failed; resigned, or the log says "not leader" → not led |
-//! | active | the shard's | nobody confirms that this broker leads ([`CoordinatorLog::stands`]) → unconfirmed; append with unknown outcome, or a panic → loading, everyone waiting gets NOT_COORDINATOR; resigned → not led |
-//! | unconfirmed | to readers, heartbeats among them, NOT_COORDINATOR, and no timer of the shard fires; to writers the shard's, once the followers have it | confirmed → active: sessions begin anew, other timers go on ([`CoordinatorShard::resumed`]); else as active |
+//! | loading | COORDINATOR_LOAD_IN_PROGRESS | end of log reached → active; unreadable record → failed; resigned, or the log returns "not leader" → not led |
+//! | active | the shard's | the lease expires ([`CoordinatorLog::stands`]) → unconfirmed; an append has an unknown outcome, or a panic → loading, and waiting requests get NOT_COORDINATOR; resigned → not led |
+//! | unconfirmed | reads, including heartbeats, get NOT_COORDINATOR, and the shard's timers do not fire; writes get the shard's response once they are committed | confirmed → active: sessions restart and other timers continue ([`CoordinatorShard::resumed`]); otherwise as in active |
 //! | read-only | writes get COORDINATOR_LOAD_IN_PROGRESS | the ISR reaches min ISR → active |
 //! | failed | COORDINATOR_NOT_AVAILABLE | a new election: another version of this broker may be able to read the record |
 //!
-//! The task owns the [`EventLoop`]; requests reach it through one bounded queue, in which callers wait for room.
-//! The leader epoch is fixed for the life of the task and goes along with every call to the log.
+//! The task owns the [`EventLoop`]. Requests reach it through one bounded queue, and callers wait
+//! while that is full. The leader epoch is fixed for the task's lifetime, and is passed to every
+//! call to the log.
 
 #[cfg(test)]
 mod event_tests;
@@ -51,29 +52,30 @@ thread_local! {
     pub static REWRITE_EAGERLY: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
-/// How the tasks run.
+/// The settings of the partition tasks.
 #[derive(Debug, Clone)]
 pub struct RuntimeConfig {
     /// The topic, for logs and metrics.
     pub topic: &'static str,
-    /// Requests that may queue before one partition's task.
+    /// The capacity of each partition's request queue.
     pub queue_max: usize,
     /// Bytes read at once while loading.
     pub load_bytes: usize,
-    /// For what all partitions read at once, to load it or to write it anew. Who has some of it waits only for the disk.
+    /// The memory that all partitions share for the reads of loads and rewrites. A task that holds
+    /// some of it waits only for the disk.
     pub reads: Pool,
-    /// How often a partition looks whether its log should be rewritten.
+    /// How often a partition checks whether its log should be rewritten.
     pub rewrite_interval: Duration,
-    /// Bounds of each shard.
+    /// The limits of each shard.
     pub limits: LoopLimits,
 }
 
 impl RuntimeConfig {
-    /// With so many bytes of memory for all records that are read or written.
+    /// The default settings, with `memory_bytes` for all records that are being read or written.
     pub fn new(topic: &'static str, memory_bytes: usize) -> Self {
         let half = || Pool::new("coordinators", memory_bytes / 2);
         let mut limits = LoopLimits { memory: half(), ..LoopLimits::default() };
-        // One step leaves room for the requests.
+        // A rewrite step must leave memory for requests.
         limits.rewrite.bytes_per_step = limits.rewrite.bytes_per_step.min(limits.memory.total() / 4);
         Self {
             topic,
@@ -162,7 +164,7 @@ pub struct CoordinatorRuntime<S: CoordinatorShard, L> {
 }
 
 impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
-    /// Leads nothing yet.
+    /// Creates a runtime that leads no partition yet.
     pub fn new(factory: impl ShardFactory<S>, config: RuntimeConfig) -> Self {
         #[cfg(any(test, feature = "testing"))]
         let config = if REWRITE_EAGERLY.get() { config.rewriting_eagerly() } else { config };
@@ -180,7 +182,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
         }
     }
 
-    /// Has the shards that are elected from now on report their repeated failures to `stalls`.
+    /// Makes the shards that are elected from now on report their repeated failures to `stalls`.
     pub(super) fn report_to(&self, stalls: &Stalls) {
         self.stalls.get_or_init(|| stalls.clone());
     }
@@ -214,7 +216,8 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
         });
     }
 
-    /// This broker leads `partition` in `epoch`: loads it from `log`. An epoch not above the known one changes nothing.
+    /// Loads `partition` from `log`, after this broker has become its leader in `epoch`. Does
+    /// nothing unless the epoch is above the known one.
     pub fn elected(&self, log: &Arc<L>, partition: i32, epoch: LeaderEpoch) {
         let mut partitions = self.partitions.lock();
         if self.stop.is_cancelled() || partitions.get(&partition).is_some_and(|led| led.epoch >= epoch) {
@@ -232,7 +235,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
         });
     }
 
-    /// This broker does not lead `partition` any more: everyone who waits is told.
+    /// Unloads a partition that this broker no longer leads. Waiting requests get NOT_COORDINATOR.
     pub fn resigned(&self, partition: i32) {
         if let Some(led) = self.partitions.lock().remove(&partition) {
             led.stop.cancel();
@@ -244,7 +247,8 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
         self.partitions.lock().keys().copied().collect()
     }
 
-    /// Hands a request to the shard of `partition` and waits for the answer, which may take as long as a rebalance.
+    /// Sends a request to the shard of `partition` and waits for the response, which can take as
+    /// long as a rebalance.
     pub async fn request(&self, partition: i32, request: S::Request) -> Result<S::Response, CoordinatorError> {
         self.send(partition, |reply| Command::Request { request, reply }).await
     }
@@ -320,12 +324,12 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
         if requests.capacity() == 0 {
             metrics::counter!("rookery_coordinator_queue_full_total", "topic" => self.config.topic).increment(1);
         }
-        // Either side closes when the task ends, which it does when the leadership ends.
+        // Both channels close when the task ends, which it does when the leadership ends.
         requests.send(command(reply)).await.map_err(|_| CoordinatorError::NotCoordinator)?;
         answer.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
     }
 
-    /// Resigns everything and waits for the tasks.
+    /// Unloads all partitions and waits for their tasks.
     pub async fn shutdown(&self) {
         self.stop.cancel();
         self.partitions.lock().clear();

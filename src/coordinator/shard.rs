@@ -8,19 +8,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 
-/// The two clocks of one instant. Only the first one decides; the second is written into records.
+/// One instant on both clocks. Timers use the monotonic clock; records store the wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
-    /// Monotonic, since some fixed point of this process: sessions and rebalances run on it.
+    /// The time since a fixed point in this process. Used for sessions and rebalances.
     pub monotonic: Duration,
-    /// Milliseconds since 1970: commit timestamps and retention, which outlive the process.
+    /// Milliseconds since 1970. Used for commit timestamps and retention, which outlive the
+    /// process.
     pub unix_ms: i64,
 }
 
-/// Names one request until it is answered; chosen by whoever drives the event loop, never used twice.
+/// Identifies a request until its response. The caller of the event loop chooses it, and never
+/// reuses it.
 pub type RequestId = u64;
 
-/// One record of a coordinator's topic, encoded. No value: a tombstone.
+/// One encoded record of a coordinator's topic. A record without a value is a tombstone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CoordinatorRecord {
     /// Begins with the record type, an i16.
@@ -36,7 +38,8 @@ impl CoordinatorRecord {
     }
 }
 
-/// A record of a type we know that we cannot read. Loading stops: to skip it would lose what was acknowledged.
+/// A record of a known type cannot be read. The load stops, because skipping the record would lose
+/// acknowledged state.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// Written by a newer version.
@@ -47,29 +50,29 @@ pub enum DecodeError {
         /// The version in the value.
         version: i16,
     },
-    /// The bytes end early, or say something impossible.
+    /// The record is truncated or invalid.
     #[error("record of type {record_type}: {why}")]
     Malformed {
-        /// The type in the key, -1 where even that is missing.
+        /// The type in the key; -1 if the key is too short to have one.
         record_type: i16,
-        /// What does not fit.
+        /// What is wrong with the record.
         why: String,
     },
 }
 
-/// When an answer may be given.
+/// When a response may be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum When {
     Now,
     Committed,
 }
 
-/// An answer to one request.
+/// The response to one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer<R> {
-    /// To which request.
+    /// The request that it belongs to.
     pub request: RequestId,
-    /// The response, or why there is none.
+    /// The response, or the error.
     pub result: Result<R, CoordinatorError>,
 }
 
@@ -89,7 +92,7 @@ pub type ShardOutput<S> = Output<<S as CoordinatorShard>::Change, <S as Coordina
 /// the largest batch (100 MiB), none is written and the shard is reloaded.
 #[derive(Debug)]
 pub struct Output<C, R> {
-    /// Each with whether a batch may end after it.
+    /// The records, each with whether a batch may end after it.
     pub(super) changes: Vec<(Written<C>, bool)>,
     pub(super) answers: Vec<(RequestId, Result<R, CoordinatorError>, When)>,
     pub(super) settled: bool,
@@ -104,7 +107,7 @@ impl<C, R> Default for Output<C, R> {
 }
 
 impl<C, R> Output<C, R> {
-    /// A change that the shard has made to its state and that has to be written.
+    /// Queues the record of a change that the shard has made to its state.
     pub fn write(&mut self, change: C) {
         self.changes.push((Written::Change(change), false));
     }
@@ -128,7 +131,7 @@ impl<C, R> Output<C, R> {
         self.coordinator_epoch
     }
 
-    /// Answers at once: the answer says nothing that a fail-over could make untrue.
+    /// Responds at once. The response must report nothing that a failover could undo.
     pub fn answer(&mut self, request: RequestId, response: R) {
         self.answers.push((request, Ok(response), When::Now));
     }
@@ -138,7 +141,7 @@ impl<C, R> Output<C, R> {
         self.answers.push((request, Err(error), When::Now));
     }
 
-    /// Answers once everything this event wrote is committed; at once when it wrote nothing.
+    /// Responds once everything that this event wrote is committed, or at once if it wrote nothing.
     /// A removal needs [`answer_stable`](Self::answer_stable): its retry writes nothing, although
     /// the first attempt may be uncommitted.
     pub fn answer_written(&mut self, request: RequestId, response: R) {
@@ -146,7 +149,7 @@ impl<C, R> Output<C, R> {
         self.answers.push((request, Ok(response), when));
     }
 
-    /// Answers once everything written so far, also by earlier events, is committed.
+    /// Responds once everything written so far, also by earlier events, is committed.
     pub fn answer_stable(&mut self, request: RequestId, response: R) {
         self.answers.push((request, Ok(response), When::Committed));
     }
@@ -157,8 +160,9 @@ impl<C, R> Output<C, R> {
         self.answers.push((request, Err(error), When::Committed));
     }
 
-    /// Whether everything that the log held when it was loaded is known to be committed. Before that, what seems not to be may have
-    /// been acknowledged by the coordinator before this one, whose high watermark was further on (as in KIP-207).
+    /// Whether all records that the log held at the load are known to be committed. Until then, a
+    /// record that looks uncommitted may have been acknowledged by the previous coordinator, whose
+    /// high watermark was higher (as in KIP-207).
     pub fn is_settled(&self) -> bool {
         self.settled
     }
@@ -176,30 +180,32 @@ impl<C, R> Output<C, R> {
 
 /// The state machine of one partition of a coordinator's topic.
 ///
-/// Deterministic: the same calls give the same state and output. All state that a fail-over must keep is what
-/// [`replay`](Self::replay) of its changes, in order, gives.
+/// It is deterministic: the same calls give the same state and output. Passing its changes to
+/// [`replay`](Self::replay) in order must restore all state that has to survive a failover.
 pub trait CoordinatorShard: Send + 'static {
-    /// What is asked of it.
+    /// A request to the shard.
     type Request: Send + 'static;
-    /// What it answers.
+    /// The shard's response.
     type Response: Send + 'static;
     /// One record, decoded.
     type Change: Send + 'static;
 
-    /// Whether a request is answered from what this coordinator knows alone. (Whatever writes waits for the followers, who would
-    /// refuse a coordinator that was replaced.)
+    /// Whether the response comes from this coordinator's memory alone, so that it needs a valid
+    /// lease. A write needs none: it waits for the followers, which refuse a deposed leader.
     fn only_reads(request: &Self::Request) -> bool;
 
-    /// About the bytes of the records that a request brings, if its client decides how many they are; else 0. `None`: it is never refused for want of memory.
+    /// The approximate size of the records that a request writes, if its client controls that size,
+    /// and otherwise 0. With `None`, the request is never refused for lack of memory.
     fn record_bytes(request: &Self::Request) -> Option<usize>;
 
-    /// The bytes of a change. Total: a shard never makes a change that cannot be written.
+    /// Encodes a change. It cannot fail: a shard never makes a change that cannot be written.
     fn encode(change: &Self::Change) -> CoordinatorRecord;
 
-    /// The change in a record read from the log; `None` for a record type of a newer version, which is kept but not understood.
+    /// Decodes a record of the log. Returns `None` for a record type of a newer version; such a
+    /// record stays in the log.
     fn decode(record: &CoordinatorRecord) -> Result<Option<Self::Change>, DecodeError>;
 
-    /// A change found in the log while loading.
+    /// Applies a change from the log during the load.
     fn replay(&mut self, change: &Self::Change);
 
     /// Replays a record for which [`decode`](Self::decode) returned `None`, and returns whether the
@@ -218,10 +224,11 @@ pub trait CoordinatorShard: Send + 'static {
         Vec::new()
     }
 
-    /// The whole log was replayed: start the timers.
+    /// Called when the whole log has been replayed. The shard starts its timers here.
     fn loaded(&mut self, now: Now, out: &mut Output<Self::Change, Self::Response>);
 
-    /// One request. It is answered now or later, exactly once, through some `out`.
+    /// Handles one request. The shard must respond exactly once, through the `out` of this or a
+    /// later event.
     fn handle(
         &mut self,
         now: Now,
@@ -230,18 +237,21 @@ pub trait CoordinatorShard: Send + 'static {
         out: &mut Output<Self::Change, Self::Response>,
     );
 
-    /// The high watermark has passed a change, made or replayed; called once for each, in log order.
+    /// Called when the high watermark has passed a written or replayed change: once for each, in
+    /// log order.
     fn committed(&mut self, now: Now, change: &Self::Change, out: &mut Output<Self::Change, Self::Response>);
 
-    /// Time has passed: handles every deadline that is due.
+    /// Handles every deadline that is due.
     fn tick(&mut self, now: Now, out: &mut Output<Self::Change, Self::Response>);
 
-    /// For as long as `stopped` nothing that only reads was answered and `tick` was not called, whatever was due; now both begin again.
-    /// Nobody may be given up for a silence that was not theirs: who lives by what was refused begins anew, everything else is due
-    /// that much later.
+    /// Called when the leadership is confirmed again. For the duration `stopped`, reads were
+    /// refused and `tick` was not called.
+    ///
+    /// No client may time out because its requests were refused. So the shard must restart the
+    /// timers that those requests would have reset, and postpone all others by `stopped`.
     fn resumed(&mut self, now: Now, stopped: Duration, out: &mut Output<Self::Change, Self::Response>);
 
-    /// When `tick` is wanted next, on the monotonic clock.
+    /// When `tick` must be called next, on the monotonic clock.
     fn next_deadline(&self) -> Option<Duration>;
 
     /// The current metadata: right after [`loaded`](Self::loaded), then whenever it has changed.
@@ -270,7 +280,7 @@ pub trait CoordinatorShard: Send + 'static {
 
 /// Makes the empty shard of a partition, before each load.
 pub trait ShardFactory<S>: Send + Sync + 'static {
-    /// A shard as if its log were empty.
+    /// Creates a shard with the state of an empty log.
     fn create(&self, partition: i32) -> S;
 }
 

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A set of named deadlines: each key has at most one, and setting it anew moves it.
+/// A set of named deadlines. Each key has at most one, and setting it again moves it.
 ///
-/// Two ordered maps, so that moving a session's deadline on each heartbeat costs O(log n), and equal deadlines
-/// fire in the order of their keys: a run is repeatable.
+/// It uses two ordered maps, so moving a session's deadline on each heartbeat costs O(log n). Equal
+/// deadlines fire in the order of their keys, which makes runs repeatable.
 #[derive(Debug)]
 pub struct Timers<K> {
     by_key: BTreeMap<K, Duration>,
@@ -28,7 +28,7 @@ impl<K: Ord + Clone> Timers<K> {
         self.by_deadline.insert((at, key));
     }
 
-    /// Forgets the deadline of `key`, if it has one.
+    /// Cancels the deadline of `key`, if it has one.
     pub fn cancel(&mut self, key: &K) {
         if let Some((key, at)) = self.by_key.remove_entry(key) {
             self.by_deadline.remove(&(at, key));
@@ -44,7 +44,7 @@ impl<K: Ord + Clone> Timers<K> {
         self.by_deadline.iter()
     }
 
-    /// Moves every deadline: for as long as `by` no time has passed for them. O(n log n).
+    /// Postpones every deadline by `by`. Takes O(n log n).
     pub fn postpone(&mut self, by: Duration) {
         self.by_key.values_mut().for_each(|at| *at += by);
         self.by_deadline = std::mem::take(&mut self.by_deadline).into_iter().map(|(at, key)| (at + by, key)).collect();

@@ -57,7 +57,7 @@ impl Fixture {
         Ok(self.groups.fetch_offsets(request).await?[0].partitions[0].offset)
     }
 
-    /// Asks until the answer is this one.
+    /// Repeats the OffsetFetch until it returns `wanted`.
     async fn until(&self, wanted: Result<i64, CoordinatorError>) {
         let mut last = None;
         let asking = async {
@@ -70,7 +70,7 @@ impl Fixture {
         assert!(tokio::time::timeout(LONG, asking).await.is_ok(), "{last:?} instead of {wanted:?}");
     }
 
-    /// Offers a commit of an offset until it is acknowledged.
+    /// Retries an offset commit until it is acknowledged.
     async fn commit(&self, offset: i64) {
         let partition = CommittedPartition { partition: 0, offset, leader_epoch: -1, metadata: "".into() };
         let request = OffsetCommitRequest {
@@ -138,7 +138,8 @@ async fn a_leader_epoch_that_begins_while_the_store_is_closed_gets_a_coordinator
     f.store.inject(Fault::FsyncFails { kept: 0 });
     f.replicas.partition(P).expect("a replica").log().checkpoint(1).expect("the store takes a write");
     f.until(Err(CoordinatorError::NotCoordinator)).await;
-    // The controller is told, and elects it again before the store is open.
+    // The controller learns of the failure, and elects this broker again before the store has
+    // reopened.
     f.tell(&[change_of(1, ME)]);
     f.until(Err(CoordinatorError::NotCoordinator)).await;
     f.store.reopen().expect("the memory reopens");
@@ -160,7 +161,7 @@ async fn a_leader_has_a_coordinator_again_once_its_lease_is_renewed() {
     f.clock.advance(Duration::from_secs(3600));
     let committing = f.commit(3);
     tokio::pin!(committing);
-    // Time for the append to be refused.
+    // Leaves time for the append to be refused.
     assert!(tokio::time::timeout(Duration::from_millis(200), &mut committing).await.is_err());
     f.replicas.heartbeat_answered(Duration::from_secs(3600));
     committing.await;

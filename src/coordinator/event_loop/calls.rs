@@ -63,7 +63,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         reply: oneshot::Sender<Result<T, CoordinatorError>>,
     ) {
         let finish = move |outcome: Result<(), CoordinatorError>| {
-            // The caller may have gone with its connection.
+            // The caller is gone if its connection has closed.
             let _ = reply.send(outcome.map(|()| result));
         };
         self.defer(now, Waiter::Call(Exclusive::new(Box::new(finish))));

@@ -5,8 +5,8 @@ use crate::batch::{BatchKind, LogBatch};
 use crate::{CoordinatorShard, DecodeError, DecodedBatch};
 
 impl<S: CoordinatorShard> EventLoop<S> {
-    /// Replays one batch of the log. What lies above the high watermark counts as in flight: a
-    /// leader never loses it, but it is not committed yet.
+    /// Replays one batch of the log. A batch above the high watermark counts as in flight: the
+    /// leader never truncates it, but it is not committed yet.
     pub fn load(&mut self, batch: DecodedBatch) -> Result<(), DecodeError> {
         self.replay(batch.into())
     }

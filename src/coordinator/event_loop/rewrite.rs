@@ -4,24 +4,26 @@ use super::{EventLoop, Unwritten};
 use crate::batch::LogBatch;
 use crate::{CoordinatorShard, DecodedBatch};
 
-/// What became of a stretch that was given to [`EventLoop::rewrite`].
+/// The result of [`EventLoop::rewrite`] for a prefix of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rewriting {
-    /// Its live records are emitted; [`EventLoop::log_start_due`] will say when the log start may move.
+    /// Copies of its live records were emitted. [`EventLoop::log_start_due`] reports when the log
+    /// start may move.
     Emitted,
     /// Its first batch must stay: a transaction is open, or the batch is of an unknown kind.
     Stuck,
 }
 
 impl<S: CoordinatorShard> EventLoop<S> {
-    /// Whether the log, which starts at `log_start`, should be rewritten from there; one stretch at a time.
+    /// Whether the log should be rewritten from its start, `log_start`. False while another rewrite
+    /// is in progress.
     pub fn wants_rewriting(&self, log_start: i64) -> bool {
         self.rewriting.is_none()
             && self.uncommitted_bytes <= self.limits.rewrite.bytes_per_step
             && self.live.wants_rewriting(log_start, self.end_offset, &self.limits.rewrite)
     }
 
-    /// Rewrites a stretch: `batches` are the first of the log.
+    /// Emits copies of the live records in `batches`, which must be the first batches of the log.
     pub fn rewrite(&mut self, batches: Vec<DecodedBatch>) -> Rewriting {
         self.rewrite_batches(batches.into_iter().map(LogBatch::from).collect())
     }
@@ -31,7 +33,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         let mut upto = None;
         for batch in batches {
             // The log can hold a batch whose append is not reported yet. Its records have no
-            // offsets in `live`, so they would pass for dead.
+            // offsets in `live`, so they would be mistaken for dead ones.
             if batch.last_offset >= self.end_offset || !self.live.may_rewrite(&batch) {
                 break;
             }
@@ -49,7 +51,8 @@ impl<S: CoordinatorShard> EventLoop<S> {
         Rewriting::Emitted
     }
 
-    /// Where the log start may move to, once: everything that replaces what lies below is committed.
+    /// The new log start offset, once all records that replace those below it are committed. Each
+    /// offset is returned only once.
     pub fn log_start_due(&mut self) -> Option<i64> {
         let (upto, sequence) = self.rewriting?;
         // Evidence: the copies of all live records below `upto` are committed.

@@ -1,4 +1,4 @@
-//! A shard on a bench: its event loop, a log, a clock that only the test moves.
+//! A test bench for one shard: its event loop, a log, and a clock that only the test advances.
 
 use super::records::GroupChange;
 use super::*;
@@ -24,7 +24,7 @@ pub(super) struct Bench {
     pub event_loop: EventLoop<GroupShard>,
     pub config: GroupConfig,
     pub limits: LoopLimits,
-    /// Of the current shard. The next failover keeps it, unless the test replaces it.
+    /// The budget of the current shard. The next failover keeps it, unless the test replaces it.
     pub budget: StateBudget,
     /// Takes effect with the next failover.
     pub protocol_configs: Arc<ProtocolConfigs>,
@@ -36,17 +36,17 @@ pub(super) struct Bench {
     pub log: Vec<(i64, i64, Bytes)>,
     pub log_start: i64,
     pub high_watermark: i64,
-    /// While set, the high watermark stands still.
+    /// While set, the high watermark does not advance.
     pub held: bool,
     pub answers: BTreeMap<RequestId, Answered>,
-    /// How many fail-overs there were, now and when each request was answered.
+    /// The number of failovers so far, and that number at the time of each response.
     pub fail_overs: u64,
     pub answered_after: BTreeMap<RequestId, u64>,
     next_request: RequestId,
     seed: u64,
 }
 
-/// OffsetFetch of one partition, not a stable one.
+/// An OffsetFetch for one partition, without `require_stable`.
 pub(super) fn fetch(group: &str, topic: &str, partition: i32) -> GroupRequest {
     let topics = vec![FetchTopic { name: topic.into(), topic_id: TopicId::NONE, partitions: vec![partition] }];
     GroupRequest::FetchOffsets(OffsetFetchRequest {
@@ -102,7 +102,7 @@ impl Bench {
         Appended { base_offset, last_offset }
     }
 
-    /// Appends and commits until nothing moves.
+    /// Appends and commits until the shard has nothing more to write.
     pub fn settle(&mut self) {
         loop {
             if !self.effects_held {
@@ -155,7 +155,7 @@ impl Bench {
         id
     }
 
-    /// Sends, settles, and expects the answer at once.
+    /// Sends a request and settles. Panics unless that yields the response.
     pub fn ask(&mut self, request: GroupRequest) -> Answered {
         let id = self.send(request);
         self.settle();
@@ -198,7 +198,7 @@ impl Bench {
         self.answers.remove(&id)
     }
 
-    /// Lets time pass, deadline by deadline.
+    /// Advances the clock, and fires each deadline on the way.
     pub fn pass(&mut self, time: Duration) {
         let end = self.now.monotonic + time;
         loop {
@@ -213,12 +213,12 @@ impl Bench {
         }
     }
 
-    /// Another broker takes over: what is not committed may be gone with the old leader.
+    /// Fails over to another broker. With `lose_uncommitted`, its log ends at the high watermark.
     pub fn fail_over(&mut self, lose_uncommitted: bool) {
         self.fail_over_knowing(lose_uncommitted, self.high_watermark);
     }
 
-    /// The same, to a broker that knows of a lower high watermark, until it moves again.
+    /// The same, to a broker that knows only a lower high watermark until that advances again.
     pub fn fail_over_knowing(&mut self, lose_uncommitted: bool, known_high_watermark: i64) {
         if lose_uncommitted {
             let high_watermark = self.high_watermark;
@@ -262,7 +262,7 @@ impl Bench {
         true
     }
 
-    /// One step of latest-key rewriting, as the runtime does it. `false`: nothing to do.
+    /// Runs one step of latest-key rewriting, as the runtime does. `false` if none is due.
     pub fn rewrite(&mut self) -> bool {
         if !self.event_loop.wants_rewriting(self.log_start) {
             return false;
@@ -352,7 +352,7 @@ impl Bench {
         self.joined(id)
     }
 
-    /// A stable group of `count` dynamic members; the first in the list leads.
+    /// A stable group of `count` dynamic members. The first in the list is the leader.
     pub fn stable(&mut self, group: &str, count: usize) -> Vec<JoinGroupResponse> {
         let waiting: Vec<_> = (0..count).map(|_| self.send(GroupRequest::Join(join(group)))).collect();
         self.pass(Duration::from_secs(10));
@@ -391,7 +391,7 @@ pub(super) fn protocol(name: &str) -> JoinProtocol {
     JoinProtocol { name: name.into(), metadata: subscription(&["orders"]) }
 }
 
-/// A new member of an old client: no member id asked for first.
+/// The first JoinGroup of an old client, which joins without requesting a member id first.
 pub(super) fn join(group: &str) -> JoinGroupRequest {
     JoinGroupRequest {
         group_id: group.into(),

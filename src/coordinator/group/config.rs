@@ -1,20 +1,21 @@
-//! Settings of the group coordinator: Kafka's names, Kafka's defaults.
+//! The group coordinator's settings, with Kafka's names and defaults.
 
 use std::time::Duration;
 
-/// What a broker's configuration says about classic groups and offsets.
+/// A broker's settings for classic groups and offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
     /// `group.min.session.timeout.ms`.
     pub session_timeout_min: Duration,
     /// `group.max.session.timeout.ms`.
     pub session_timeout_max: Duration,
-    /// `group.initial.rebalance.delay.ms`: how long an empty group waits for more members before its first generation.
+    /// `group.initial.rebalance.delay.ms`: how long an empty group waits for more members before
+    /// its first generation.
     pub initial_rebalance_delay: Duration,
     /// `group.max.size`, in members.
     pub size_max: usize,
-    /// How long a member that joins for the first time may be parked before it is forgotten, if its client does not ask
-    /// again. (Kafka's constant `CLASSIC_GROUP_NEW_MEMBER_JOIN_TIMEOUT_MS`.)
+    /// How long the first JoinGroup of a member may wait before the member is removed. This is
+    /// Kafka's constant `CLASSIC_GROUP_NEW_MEMBER_JOIN_TIMEOUT_MS`.
     pub new_member_join_timeout: Duration,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_bytes_max: usize,
@@ -22,13 +23,15 @@ pub struct GroupConfig {
     pub offsets_retention: Duration,
     /// `offsets.retention.check.interval.ms`.
     pub offsets_retention_check_interval: Duration,
-    /// Tombstones made by one pass of the retention; what remains waits for the next pass.
+    /// The most tombstones that one retention pass writes. The rest waits for the next pass.
     pub expirations_per_pass_max: usize,
-    /// `offsets.commit.timeout.ms`: how long an assignment may take to commit before the group rebalances again.
+    /// `offsets.commit.timeout.ms`: how long an assignment may take to commit before the group
+    /// rebalances again.
     pub offset_commit_timeout: Duration,
     /// The largest record of one group, in bytes, unless the topic's `max.message.bytes` is larger.
     pub group_record_bytes_max: usize,
-    /// For records that are read or written: the coordinators' part of `memory.budget`.
+    /// The memory for records that are being read or written: the coordinators' part of
+    /// `memory.budget`.
     pub memory_bytes: usize,
 }
 

@@ -41,8 +41,8 @@ impl GroupShard {
         id != TopicId::NONE && is_deleted(&self.image, name, id)
     }
 
-    /// Applies the deletions between `previous` and the shard's image. Unless there is one, or the
-    /// image is the first, it costs two lookups per topic and none per offset.
+    /// Applies the topic deletions between `previous` and the shard's image. Unless a topic was
+    /// deleted or this is the first image, it costs two lookups per topic and none per offset.
     pub(super) fn drop_offsets_of_deleted_topics(&mut self, previous: &MetadataImage, out: &mut Out) {
         let image = self.image.clone();
         if !has_metadata(previous) {

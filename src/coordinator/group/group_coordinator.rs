@@ -1,4 +1,4 @@
-//! The front of all groups this broker coordinates: finds the partition, asks its shard.
+//! [`GroupCoordinator`]: routes each request to the shard of its group.
 
 use super::config::GroupConfig;
 use super::modern::{GroupError, GroupType, ProtocolConfigs};
@@ -21,9 +21,11 @@ use rookery_raft::image::topic_configs::TopicConfigs;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The partition of `__consumer_offsets` that holds `group_id`: the absolute value of Java's `String.hashCode` (over UTF-16),
-/// modulo the number of partitions. The one hash without an absolute value counts as 0 (Kafka's `Utils.abs`; its
-/// `toPositive`, which clears the sign bit, is used for record keys and gives other partitions).
+/// The partition of `__consumer_offsets` that holds `group_id`: the absolute value of Java's
+/// `String.hashCode` (over UTF-16), modulo the number of partitions.
+///
+/// The hash `i32::MIN` counts as 0, as in Kafka's `Utils.abs`. Kafka's `toPositive`, which clears
+/// the sign bit, is for record keys and gives other partitions.
 pub fn partition_of(group_id: &str, partitions: i32) -> i32 {
     let hash = group_id.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
     hash.checked_abs().unwrap_or(0) % partitions.max(1)
@@ -36,7 +38,7 @@ pub struct GroupCoordinator<L> {
     protocol_configs: Arc<ProtocolConfigs>,
 }
 
-/// Unpacks the response of one kind; a shard answers each request with its own kind.
+/// Extracts the expected variant of a response. A shard responds with the variant of the request.
 macro_rules! expect {
     ($response:expr, $pattern:pat => $value:expr) => {
         match $response {
@@ -47,7 +49,7 @@ macro_rules! expect {
 }
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
-    /// Coordinates nothing yet. `random` seeds the member ids.
+    /// Creates a coordinator without shards. `random` seeds the member ids.
     pub fn new(config: GroupConfig, random: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
         Self::with_budget(config, random, StateBudget::unlimited(StateKind::Groups))
     }
@@ -100,7 +102,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         self.record_limit.set_max_message_bytes(bytes);
     }
 
-    /// How many partitions `__consumer_offsets` has, by the metadata; `None` while there is no such topic.
+    /// Sets the partition count of `__consumer_offsets` from the metadata; `None` while the topic
+    /// does not exist.
     pub fn set_partitions(&self, partitions: Option<i32>) {
         self.runtime.set_partition_count(partitions);
     }
@@ -111,12 +114,13 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         Ok(partition_of(group_id, partitions))
     }
 
-    /// This broker leads a partition of `__consumer_offsets` in `epoch`: its log is there.
+    /// Loads a partition of `__consumer_offsets` from `log`, after this broker has become its
+    /// leader in `epoch`.
     pub fn elected(&self, log: &Arc<L>, partition: i32, epoch: LeaderEpoch) {
         self.runtime.elected(log, partition, epoch);
     }
 
-    /// This broker does not lead the partition any more.
+    /// Unloads a partition that this broker no longer leads.
     pub fn resigned(&self, partition: i32) {
         self.runtime.resigned(partition);
     }
@@ -127,7 +131,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         self.runtime.partitions()
     }
 
-    /// Resigns everything.
+    /// Unloads all partitions.
     pub async fn shutdown(&self) {
         self.runtime.shutdown().await;
     }
@@ -139,7 +143,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         self.ask_even_unnamed(group_id, request).await
     }
 
-    /// The empty group id was once allowed, and still is for offsets.
+    /// Kafka once allowed the empty group id, and still does for offsets and DescribeGroups.
     async fn ask_even_unnamed(&self, group_id: &str, request: GroupRequest) -> Result<GroupResponse, CoordinatorError> {
         self.runtime.request(self.partition_for(group_id)?, request).await
     }
@@ -159,7 +163,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         self.runtime.call(self.partition_for(group_id)?, access, counted).await
     }
 
-    /// JoinGroup: answered when the group has a new generation, which takes up to the rebalance time-out.
+    /// JoinGroup. Returns when the group has a new generation, which can take up to the rebalance
+    /// timeout.
     pub async fn join_group(&self, request: JoinGroupRequest) -> JoinGroupResponse {
         let (group_id, member_id) = (request.group_id.clone(), request.member_id.clone());
         match self.ask(&group_id, GroupRequest::Join(request)).await {
@@ -168,7 +173,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         }
     }
 
-    /// SyncGroup: answered when the leader's assignment is committed.
+    /// SyncGroup. Returns when the leader's assignment is committed.
     pub async fn sync_group(&self, request: SyncGroupRequest) -> Result<SyncGroupResponse, CoordinatorError> {
         let group_id = request.group_id.clone();
         match self.ask(&group_id, GroupRequest::Sync(request)).await {
@@ -179,7 +184,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         }
     }
 
-    /// Heartbeat. While the coordinator loads it is taken as good: the session begins anew anyway.
+    /// Heartbeat. Succeeds while the coordinator loads, because the load restarts all sessions.
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> Result<(), CoordinatorError> {
         let group_id = request.group_id.clone();
         match self.ask(&group_id, GroupRequest::Heartbeat(request)).await {
@@ -193,7 +198,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         let (group_id, members) = (request.group_id.clone(), request.members.clone());
         match self.ask(&group_id, GroupRequest::Leave(request)).await {
             Ok(response) => Ok(expect!(response, GroupResponse::Leave(left) => left)),
-            // No such group: that is said of each member.
+            // The group does not exist. The response reports that for each member.
             Err(error @ CoordinatorError::UnknownMemberId) => {
                 Ok(members.into_iter().map(|identity| LeftMember { identity, error: Some(error) }).collect())
             }
@@ -201,7 +206,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         }
     }
 
-    /// OffsetCommit: answered when the offsets are committed in the log.
+    /// OffsetCommit. Returns when the offsets are committed in the log.
     pub async fn commit_offsets(&self, request: OffsetCommitRequest) -> Result<PartitionErrors, CoordinatorError> {
         let group_id = request.group_id.clone();
         let response = self.ask_even_unnamed(&group_id, GroupRequest::CommitOffsets(request)).await?;
@@ -213,7 +218,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         let group_id = request.group_id.clone();
         let answer = self.ask_even_unnamed(&group_id, GroupRequest::FetchOffsets(request)).await;
         let response = answer.map_err(|error| match error {
-            // Consumers before 3.9 do not know COORDINATOR_NOT_AVAILABLE here and would fail for good.
+            // Consumers before 3.9 treat COORDINATOR_NOT_AVAILABLE as fatal here.
             CoordinatorError::CoordinatorNotAvailable => CoordinatorError::NotCoordinator,
             error => error,
         })?;
@@ -227,7 +232,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         Ok(expect!(response, GroupResponse::DeleteOffsets(result) => result))
     }
 
-    /// DescribeGroups: one answer per group, in the order asked. Versions below 6 leave a GROUP_ID_NOT_FOUND out.
+    /// DescribeGroups. Returns one result per group, in the order of the request. Responses below
+    /// version 6 must omit the error GROUP_ID_NOT_FOUND.
     pub async fn describe_groups(&self, group_ids: Vec<GroupId>) -> Vec<DescribedGroup> {
         let one = |group_id: GroupId| async move {
             match self.ask_even_unnamed(&group_id, GroupRequest::Describe(vec![group_id.clone()])).await {
@@ -252,11 +258,12 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         for (partition, listed) in partitions.iter().zip(join_all(partitions.iter().copied().map(one)).await) {
             match listed {
                 Ok(response) => groups.extend(expect!(response, GroupResponse::List(listed) => listed)),
-                // Nobody confirms that this broker leads it, and no other may do so: a list without those groups would pass for the truth.
+                // This broker's leadership is unconfirmed, and the partition may have no other
+                // leader. A client would take a list without its groups for complete.
                 Err(CoordinatorError::NotCoordinator) if self.runtime.partitions().contains(partition) => {
                     return Err(CoordinatorError::CoordinatorNotAvailable);
                 }
-                // Lost in between: another broker lists those.
+                // The leadership has moved meanwhile, so another broker lists these groups.
                 Err(CoordinatorError::NotCoordinator) => {}
                 Err(error) => return Err(error),
             }
@@ -264,7 +271,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         Ok(groups)
     }
 
-    /// DeleteGroups: one answer per group.
+    /// DeleteGroups. Returns one result per group.
     pub async fn delete_groups(&self, group_ids: Vec<GroupId>) -> Vec<(GroupId, Option<CoordinatorError>)> {
         let mut by_partition: BTreeMap<i32, Vec<GroupId>> = BTreeMap::new();
         let mut refused = Vec::new();

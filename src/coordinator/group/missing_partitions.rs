@@ -27,12 +27,13 @@ const REJOINS_MAX: u8 = 3;
 
 type MissingPartitions = BTreeMap<TopicName, BTreeSet<i32>>;
 
-/// Counts the rejoins that one member was sent to. Not stored.
+/// Counts the rejoins that one member was made to do. Not stored.
 #[derive(Debug, Default)]
 pub struct RejoinBudget {
     topics_hash: i64,
     used: u8,
-    /// Of the rejoin that is due, on the monotonic clock. Any number of commits may precede it.
+    /// The deadline of the requested rejoin, on the monotonic clock. Any number of commits may
+    /// precede the rejoin.
     deadline: Option<Duration>,
 }
 

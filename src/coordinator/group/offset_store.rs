@@ -1,4 +1,4 @@
-//! The offsets of all groups of one partition, each as it is committed and as it will be.
+//! The offsets of all groups of one partition, each with its committed and its latest value.
 //!
 //! They share one map, because a map per group or topic costs a whole node even for one offset.
 //! The offsets of open transactions ("pending") are kept apart until their marker.
@@ -27,7 +27,7 @@ struct Key {
 /// One partition's offset.
 #[derive(Debug)]
 struct Entry {
-    /// What the last written record says; `None`: a tombstone.
+    /// The value of the last written record; `None` for a tombstone.
     latest: Option<OffsetAndMetadata>,
     /// `None` if `latest` is committed.
     unreplicated: Option<Box<Unreplicated>>,
@@ -35,7 +35,7 @@ struct Entry {
 
 #[derive(Debug)]
 struct Unreplicated {
-    /// What the last committed record says.
+    /// The value of the last committed record.
     committed: Option<OffsetAndMetadata>,
     /// Records of this key that are written and not committed; at least 1.
     records: u32,
@@ -45,7 +45,8 @@ type PendingOffsets = PendingWrites<Key, OffsetAndMetadata>;
 
 /// Committed offsets by group, topic and partition.
 ///
-/// Two readers: decisions (delete, expire, stable fetch) see the newest value, plain fetches the newest committed one.
+/// Deletions, expiry and stable fetches read the latest value. Plain fetches read the latest
+/// committed one.
 #[derive(Debug, Default)]
 pub(super) struct OffsetStore {
     entries: BTreeMap<Key, Entry>,
@@ -56,7 +57,8 @@ pub(super) struct OffsetStore {
 }
 
 impl OffsetStore {
-    /// A record was written (or replayed): it becomes the newest value, and replaces pending ones.
+    /// Applies a written or replayed record. It becomes the latest value, and replaces pending
+    /// ones.
     pub fn write(&mut self, group: &GroupId, topic: &TopicName, partition: i32, value: Option<OffsetAndMetadata>) {
         self.change_pending(group, |pending| pending.supersede(&Key::new(group, topic, partition)));
         self.set_latest(group, topic, partition, value);
@@ -87,7 +89,7 @@ impl OffsetStore {
             1;
     }
 
-    /// The high watermark passed a record; called for each written one, in their order.
+    /// Applies the commit of a record. Must be called for each written record, in log order.
     pub fn commit(&mut self, group: &GroupId, topic: &TopicName, partition: i32, value: &Option<OffsetAndMetadata>) {
         let btree_map::Entry::Occupied(mut slot) = self.entries.entry(Key::new(group, topic, partition)) else {
             return;
@@ -111,7 +113,8 @@ impl OffsetStore {
         }
     }
 
-    /// The offset of one partition, with (`stable`) or without what is not committed yet.
+    /// The offset of one partition: the latest value with `stable`, and otherwise the committed
+    /// one.
     pub fn get(&self, group: &GroupId, topic: &TopicName, partition: i32, stable: bool) -> Option<&OffsetAndMetadata> {
         self.entries.get(&Key::new(group, topic, partition))?.read(stable)
     }
@@ -147,7 +150,7 @@ impl OffsetStore {
         self.topics.keys().chain(self.pending.range(..).map(|(key, _)| &key.topic))
     }
 
-    /// Whether anything, even a tombstone in flight, is known of the group.
+    /// Whether the group has any entry, even a pending offset or an uncommitted tombstone.
     pub fn knows(&self, group: &GroupId) -> bool {
         self.entries_of(group).next().is_some() || self.has_pending(group)
     }

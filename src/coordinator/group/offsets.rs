@@ -78,7 +78,7 @@ impl GroupShard {
             self.create_simple_group(&commit.group_id, Some(now.unix_ms));
         }
         self.commit_keeps_session(now, &commit, out);
-        // An offset far in the past or future must not overflow; nobody means more than an age.
+        // Saturates, because a client can send any retention. A negative one counts as zero.
         let expire_unix_ms = commit.retention_ms.map(|ms| now.unix_ms.saturating_add(ms.max(0)));
         // With its own retention, an offset has no topic id in the released format (`records.rs`).
         let stores_topic_id = expire_unix_ms.is_none() || self.image.features.is_finalized(FeatureLevel::METADATA_6);
@@ -189,7 +189,7 @@ impl GroupShard {
     }
 
     fn fetch_topic(&self, group: &GroupId, topic: FetchTopic, stable: bool) -> FetchedTopic {
-        // Committed to a topic of this name that was deleted since: not an offset of this one.
+        // An offset that was committed to a deleted topic of this name does not count.
         let is_of_topic = |value: &&OffsetAndMetadata| {
             value.topic_id == TopicId::NONE || topic.topic_id == TopicId::NONE || value.topic_id == topic.topic_id
         };
@@ -217,7 +217,7 @@ impl GroupShard {
         topics
     }
 
-    /// OffsetDelete (KIP-496): not for topics that members read.
+    /// OffsetDelete (KIP-496). Refuses the topics that members subscribe to.
     pub(super) fn delete_offsets(&mut self, request: RequestId, delete: OffsetDeleteRequest, out: &mut Out) {
         let used = match self.topics_in_use(&delete) {
             Ok(used) => used,
@@ -238,7 +238,7 @@ impl GroupShard {
         out.answer_stable(request, GroupResponse::DeleteOffsets(result));
     }
 
-    /// Tombstones for every offset of a group, pending ones included.
+    /// Writes a tombstone for every offset of a group, pending ones included.
     pub(super) fn delete_all_offsets(&mut self, group_id: &GroupId, out: &mut Out) {
         let offsets = self.offsets.of_group(group_id, true).map(|(topic, partition, _)| (topic, partition));
         let offsets = offsets.chain(self.offsets.pending_of_group(group_id));

@@ -1,5 +1,5 @@
-//! The records of `__consumer_offsets`: Kafka's schemas (`OffsetCommitKey`, `OffsetCommitValue`, `GroupMetadataKey`,
-//! `GroupMetadataValue`), with one extension.
+//! The records of `__consumer_offsets`: Kafka's schemas (`OffsetCommitKey`, `OffsetCommitValue`,
+//! `GroupMetadataKey`, `GroupMetadataValue`), with one extension.
 //!
 //! | type in the key | record | value versions read | written, as Kafka 4.3 does |
 //! |---|---|---|---|
@@ -10,7 +10,8 @@
 //! The extension: version 1 of an offset has no field for the topic id, so the id follows the value
 //! once `metadata.version` 6 is finalized. Kafka ignores such bytes.
 //!
-//! From version 4 on a value has tagged fields: unknown ones are skipped, so that a newer broker may add some (KIP-915).
+//! From version 4 on, a value has tagged fields. Unknown ones are skipped, so that a newer broker
+//! may add some (KIP-915).
 
 use super::types::{GroupId, MemberId};
 use crate::{CoordinatorRecord, DecodeError};
@@ -34,26 +35,26 @@ pub struct OffsetAndMetadata {
     pub offset: i64,
     /// Leader epoch of the last record read, -1 for unknown.
     pub leader_epoch: i32,
-    /// The client's own.
+    /// The client's metadata, opaque to the coordinator.
     pub metadata: Arc<str>,
     /// Milliseconds since 1970. Below -1 if a mirror may replace the offset.
     pub commit_unix_ms: i64,
-    /// Milliseconds since 1970; `None`: the broker's retention decides.
+    /// Milliseconds since 1970. With `None`, the broker's retention applies.
     pub expire_unix_ms: Option<i64>,
-    /// [`TopicId::NONE`] where it was not known.
+    /// [`TopicId::NONE`] if the id was unknown.
     pub topic_id: TopicId,
 }
 
-/// A member as a group's record keeps it.
+/// A member in a group's record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredMember {
-    /// The member.
+    /// The member id.
     pub member_id: MemberId,
-    /// Its static name.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<Arc<str>>,
-    /// From its last join.
+    /// The client id of its last JoinGroup.
     pub client_id: Arc<str>,
-    /// From its last join.
+    /// The client host of its last JoinGroup.
     pub client_host: Arc<str>,
     /// Milliseconds.
     pub rebalance_timeout_ms: i32,
@@ -61,24 +62,24 @@ pub struct StoredMember {
     pub session_timeout_ms: i32,
     /// Its metadata for the chosen protocol.
     pub subscription: Bytes,
-    /// What the leader gave it.
+    /// The assignment that the leader gave it.
     pub assignment: Bytes,
 }
 
 /// A group's record: the outcome of one rebalance.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMetadata {
-    /// Empty when nobody ever joined.
+    /// Empty if no member has ever joined.
     pub protocol_type: Arc<str>,
     /// Counts the rebalances.
     pub generation: i32,
-    /// The chosen protocol; always there when there are members.
+    /// The chosen protocol; always set if there are members.
     pub protocol: Option<Arc<str>>,
     /// The leader's member id.
     pub leader: Option<MemberId>,
-    /// When the group came into its state, milliseconds since 1970; -1 in old records.
+    /// When the group entered its state, in milliseconds since 1970; -1 in old records.
     pub state_unix_ms: i64,
-    /// Its members, each id and each instance id once.
+    /// The members. Member ids and instance ids are unique.
     pub members: Vec<StoredMember>,
 }
 
@@ -105,7 +106,8 @@ pub enum GroupChange {
     },
 }
 
-/// Of an offset's record in a batch, beside its group, topic and metadata; at most.
+/// An upper bound on the size of an offset's record in a batch, without its group id, topic name
+/// and metadata.
 pub(super) const OFFSET_BYTES: usize = 96;
 
 /// The length of an offset record's key: type, two strings with their lengths, and partition.
@@ -118,7 +120,7 @@ pub(super) fn group_key_bytes(group_id: &str) -> usize {
     4 + group_id.len()
 }
 
-/// The bytes of a change. Every string in it was bounded when the request came in, see `GroupRequest::is_well_formed`.
+/// Encodes a change. Its strings fit, because `GroupRequest::is_well_formed` has checked them.
 pub(super) fn encode(change: &GroupChange) -> CoordinatorRecord {
     let (key, value) = match change {
         GroupChange::Offset { group_id, topic, partition, value } => {
@@ -135,7 +137,7 @@ pub(super) fn encode(change: &GroupChange) -> CoordinatorRecord {
 }
 
 fn encode_offset(value: &OffsetAndMetadata) -> Bytes {
-    // Only version 1 has a retention of the commit's own.
+    // Only version 1 can store a commit's own retention.
     let version = if value.expire_unix_ms.is_some() { 1 } else { 4 };
     let value = OffsetCommitValue {
         offset: value.offset,
@@ -175,7 +177,7 @@ fn encode_group(value: &GroupMetadata) -> Bytes {
     value.to_versioned_bytes(3).expect(BOUNDED)
 }
 
-/// Bytes of a group's value, to refuse one that no batch can hold.
+/// The encoded size of a group's value, to refuse one that no batch can hold.
 pub(super) fn encoded_group_bytes(value: &GroupMetadata) -> usize {
     let text = |text: Option<&str>| 2 + text.map_or(0, str::len);
     let member = |m: &StoredMember| {
@@ -245,7 +247,7 @@ fn decode_group(value: GroupMetadataValue) -> Result<GroupMetadata, &'static str
         group_instance_id: member.group_instance_id.as_deref().map(text),
         client_id: text(&member.client_id),
         client_host: text(&member.client_host),
-        // Before version 1 a member had one time-out for both.
+        // Version 0 has no rebalance timeout; the session timeout served as both.
         rebalance_timeout_ms: match member.rebalance_timeout {
             ..0 => member.session_timeout,
             timeout => timeout,
@@ -273,8 +275,8 @@ fn decode_group(value: GroupMetadataValue) -> Result<GroupMetadata, &'static str
     Ok(group)
 }
 
-/// The topics of a consumer's subscription, or `None` where the bytes are none. Only the part that version 0 has is read, as
-/// Kafka does: every later version begins with it.
+/// The topics of a consumer's subscription; `None` if the bytes are not a subscription. Like Kafka,
+/// it reads only the fields of version 0, with which every later version begins.
 pub(super) fn subscribed_topics(subscription: &Bytes) -> Option<Vec<TopicName>> {
     let mut input = wire::Decoder::new(subscription.clone());
     input.i16().ok()?;
@@ -395,7 +397,7 @@ mod tests {
         assert_eq!(decode(&record("000300016700", "0000")), Ok(None));
         let newer = decode(&record(GROUP_KEY, "0005"));
         assert_eq!(newer, Err(DecodeError::UnknownVersion { record_type: 2, version: 5 }));
-        // A tagged field of a newer broker (tag 9, two bytes) is no obstacle.
+        // An unknown tagged field of a newer broker (tag 9, two bytes) is skipped.
         let tagged = "00040000000000000001ffffffff01000000000000000201 0902abcd".replace(' ', "");
         assert!(matches!(decode(&record(COMMIT_KEY, &tagged)), Ok(Some(_))));
     }

@@ -51,12 +51,13 @@ pub struct GroupShard {
     pub(super) account: StateAccount,
 }
 
-// As released. Modern groups are trait objects, but have no interior mutability.
+// Released versions have these traits. Modern groups are trait objects, but have no interior
+// mutability.
 impl UnwindSafe for GroupShard {}
 impl RefUnwindSafe for GroupShard {}
 
 impl GroupShard {
-    /// As of an empty log. `random` makes member ids.
+    /// Creates an empty shard. `random` generates member ids.
     pub fn new(config: Arc<GroupConfig>, random: StdRng) -> Self {
         Self::with_budget(config, random, &StateBudget::unlimited(StateKind::Groups))
     }
@@ -116,7 +117,8 @@ impl GroupShard {
             .update(group_id, |group| event(group, &mut Context { now, config, record_bytes_max, timers, random, out }))
     }
 
-    /// A group nobody ever was in leaves no trace: refused joins must not fill the memory.
+    /// Drops an empty group that has no record and no offsets, so that refused joins cannot fill
+    /// the memory.
     pub(super) fn forget_if_never_used(&mut self, group_id: &GroupId) {
         let Some(group) = self.groups.get(group_id) else { return };
         let unused = group.state == GroupState::Empty && !group.persisted && group.pending_join().is_empty();
@@ -190,7 +192,7 @@ impl CoordinatorShard for GroupShard {
 
     fn record_bytes(request: &GroupRequest) -> Option<usize> {
         let GroupRequest::CommitOffsets(commit) = request else {
-            // That topics are gone is said only once.
+            // TopicsDeleted is never refused, because its sender does not retry.
             return (!Self::only_reads(request) && !matches!(request, GroupRequest::TopicsDeleted(_))).then_some(0);
         };
         Some(commit.record_bytes())
@@ -259,7 +261,7 @@ impl CoordinatorShard for GroupShard {
         for group in std::mem::take(&mut self.loaded_records).into_groups() {
             self.groups.insert_modern(group, Arc::default());
         }
-        // A group's tombstone and an offset of it may have changed places when the log was rewritten.
+        // A rewrite of the log may have reordered a group's tombstone and one of its offsets.
         for (group_id, ..) in self.offsets.iter().chain(self.offsets.iter_pending()) {
             if !self.groups.contains(group_id) {
                 self.groups.insert(ClassicGroup::new(group_id.clone(), now.unix_ms));

@@ -1,17 +1,17 @@
-//! Groups under random joins, crashes, departures, commits, stuck high watermarks, fail-overs and rewriting, on virtual
-//! time, from a seed.
+//! A seeded simulation of a classic group on virtual time, with random joins, crashes, leaves,
+//! commits, stalled high watermarks, failovers and rewrites.
 //!
-//! Checked on the way:
-//! - *one leader*: in one generation of one coordinator, one member is told to assign;
-//! - *one assignment*: whoever gets an assignment for generation `g` gets it from the same decision as all others that
-//!   do, before and after a fail-over, and that decision was made for `g`;
-//! - *generations rise*: a decision nobody saw before has a higher generation than every one that was seen;
-//! - *group-commit-lost*: a committed offset never goes back, and never lies below an acknowledged one, also where a new coordinator
-//!   knows of a lower high watermark than the one before;
+//! Checked during the run:
+//! - *one leader*: in one generation of one coordinator, only one member is asked to assign;
+//! - *one assignment*: all members that get an assignment for generation `g` get it from the same
+//!   SyncGroup of a leader of `g`, before and after a failover;
+//! - *generations rise*: a new assignment has a higher generation than every earlier one;
+//! - *group-commit-lost*: a committed offset never decreases and is never below an acknowledged
+//!   one, even if a new coordinator knows a lower high watermark than its predecessor;
 //! - *memory is counted*: the usage in the budget equals a full recount of the shard.
 //!
-//! At the end everything heals, and *stuck* is checked: the clients that run are the members of one stable group, and
-//! every request was answered.
+//! At the end all faults stop, and *stuck* is checked: the running clients are the members of one
+//! stable group, and every request has received a response.
 
 use super::bench::*;
 use super::*;
@@ -27,7 +27,7 @@ const TOPICS: [&str; 4] = ["t0", "t1", "t2", "t3"];
 
 #[derive(Debug, PartialEq)]
 enum Phase {
-    /// Until when.
+    /// Crashed until this time.
     Down(Duration),
     Out,
     Joining(RequestId),
@@ -56,7 +56,7 @@ struct World {
     seen: [i64; TOPICS.len()],
     leaders: BTreeMap<(u64, i32), MemberId>,
     decisions: BTreeMap<i32, String>,
-    /// Requests of clients that crashed: nobody waits for them.
+    /// The requests whose response no client waits for, for example after a crash.
     abandoned: BTreeSet<RequestId>,
     healed: bool,
 }
@@ -143,7 +143,7 @@ impl World {
         }
     }
 
-    /// The high watermark moves to some batch between where it is and the end.
+    /// Advances the high watermark to the end of a random uncommitted batch.
     fn commit_some(&mut self) {
         let uncommitted: Vec<i64> =
             self.bench.log.iter().map(|(_, last, _)| last + 1).filter(|end| *end > self.bench.high_watermark).collect();
@@ -275,7 +275,7 @@ impl World {
             CoordinatorError::UnknownMemberId
             | CoordinatorError::IllegalGeneration
             | CoordinatorError::FencedInstanceId => client.member_id = "".into(),
-            // A member looks for its coordinator and goes on.
+            // A member finds its coordinator again, and stays in the group.
             CoordinatorError::NotCoordinator | CoordinatorError::CoordinatorNotAvailable
                 if client.phase == Phase::Member =>
             {
@@ -339,7 +339,7 @@ impl World {
                 Some(Ok(GroupResponse::FetchOffsets(topics))) => topics[0].partitions[0].offset,
                 Some(Ok(other)) => panic!("{other:?}"),
                 Some(Err(_)) => continue,
-                // It is not known what is committed.
+                // The fetch waits, because the coordinator does not know yet what is committed.
                 None => {
                     self.abandoned.insert(request);
                     continue;
@@ -353,7 +353,7 @@ impl World {
 
     fn heal(&mut self) {
         self.healed = true;
-        // Some die at the very moment of a last fail-over and never come back; at least one client runs.
+        // Some clients crash permanently during a last failover. At least one keeps running.
         self.bench.release();
         self.bench.fail_over(true);
         for i in 1..self.clients.len() {
@@ -366,7 +366,7 @@ impl World {
             self.step(Duration::from_secs(1));
         }
         self.clients.retain(|client| client.phase != Phase::Down(Duration::MAX));
-        // One heartbeat round without refusal, all in the same generation.
+        // All running clients must be members of the same generation.
         let generations: BTreeSet<i32> = self.clients.iter().map(|client| client.generation).collect();
         let phases: Vec<_> = self.clients.iter().map(|client| &client.phase).collect();
         assert!(phases.iter().all(|phase| **phase == Phase::Member), "stuck: {phases:?}");
@@ -395,7 +395,7 @@ fn groups_keep_their_word_through_whatever_happens() {
         acknowledged += world.acknowledged.iter().filter(|value| **value >= 0).count();
         starts += usize::from(world.bench.log_start > 0);
     }
-    // A run in which nothing happened shows nothing.
+    // Checks that the runs exercised enough to be meaningful.
     assert!(
         fail_overs > 500 && generations > 1000 && acknowledged > 300 && starts > 50,
         "{fail_overs} fail-overs, {generations} generations, {acknowledged} topics, {starts} rewritten logs"

@@ -1,4 +1,4 @@
-//! Every transition of a group, and every rule about offsets, one by one.
+//! Tests each transition of a classic group, and each rule about offsets.
 
 use super::bench::*;
 use super::*;
@@ -113,7 +113,8 @@ fn a_follower_that_joins_again_goes_on_and_a_leader_starts_a_rebalance() {
     let (leader, follower) = (bench.joined(leader), bench.joined(follower));
     assert_eq!((leader.generation, follower.generation), (2, 2));
     assert_eq!(leader.members.len(), 2);
-    // Its answer was lost: the same again. With other metadata: a new round.
+    // After a lost response, the member gets the same generation. Changed metadata starts a
+    // rebalance.
     assert_eq!(bench.ask_join(rejoin("g", &members[1].member_id)).generation, 2);
     let mut changed = rejoin("g", &members[1].member_id);
     changed.protocols[0].metadata = subscription(&["payments"]);
@@ -186,7 +187,7 @@ fn an_assignment_is_given_only_when_it_is_committed() {
     bench.settle();
     assert!(bench.answers.is_empty());
     assert_eq!(bench.state("g"), "CompletingRebalance");
-    // The leader asks again: its older request is answered, what it said first stays.
+    // The leader repeats its SyncGroup: the older request fails, and the first assignment stays.
     let again = bench.send(GroupRequest::Sync(sync("g", &joined[leader], Vec::new())));
     assert_eq!(bench.take(leader_sync), Some(Err(RebalanceInProgress)));
     bench.release();
@@ -265,11 +266,11 @@ fn a_static_member_that_comes_back_takes_its_place_without_a_rebalance() {
     let mut bench = Bench::new();
     let old = stable_static(&mut bench);
     assert!(old.member_id.starts_with("i-"));
-    // An older client is not told that it leads: it must not assign.
+    // An older client must not assign, so the response does not name it as the leader.
     let second = bench.ask_join(join_static("g", "i"));
     assert_eq!((second.error, second.generation, &second.leader), (None, 1, &old.member_id));
     assert!(second.members.is_empty());
-    // A newer one is told, and told not to assign.
+    // A newer client is named as the leader, and gets `skip_assignment`.
     let third = bench.ask_join(JoinGroupRequest { supports_skipping_assignment: true, ..join_static("g", "i") });
     assert_eq!((third.skip_assignment, &third.leader, third.members.len()), (true, &third.member_id, 1));
     assert_eq!(bench.state("g"), "Stable");
@@ -390,7 +391,7 @@ fn members_of_a_stable_group_do_not_notice_a_fail_over() {
         assert_eq!(synced.assignment, assignment_of(&member.member_id));
     }
     assert_eq!(bench.fetch("g", "orders", 0), 42);
-    // Who does not speak after a fail-over is missed all the same.
+    // The session of a member that is silent after a failover still expires.
     bench.fail_over(true);
     bench.pass(seconds(9));
     assert_eq!(bench.state("g"), "Stable");
@@ -417,7 +418,7 @@ fn offsets_are_taken_from_members_of_the_generation_or_from_anyone_while_the_gro
     assert_eq!(ask(&mut bench, commit("g", 1, "other", "orders", 3)), Some(UnknownMemberId));
     assert_eq!(ask(&mut bench, commit("g", -1, "", "orders", 3)), Some(UnknownMemberId));
     bench.send(GroupRequest::Join(join("g")));
-    // While members gather, those of the old generation still commit what they did.
+    // During the join phase, members of the old generation can still commit.
     assert_eq!(ask(&mut bench, commit("g", 1, &member.member_id, "orders", 4)), None);
     assert_eq!(bench.fetch("g", "orders", 0), 4);
 }
@@ -535,11 +536,11 @@ fn a_retried_leave_waits_until_the_first_attempt_is_committed() {
 fn offsets_expire_a_week_after_the_last_use_and_the_empty_group_with_them() {
     let week = seconds(7 * 24 * 60 * 60);
     let mut bench = Bench::new();
-    // Without members: by the age of the commit. With its own retention: by that.
+    // Without members, an offset expires by the age of its commit, or by its own retention.
     bench.ask(GroupRequest::CommitOffsets(commit("simple", -1, "", "orders", 1))).unwrap();
     let own = OffsetCommitRequest { retention_ms: Some(3_600_000), ..commit("simple", -1, "", "brief", 1) };
     bench.ask(GroupRequest::CommitOffsets(own)).unwrap();
-    // With members: not while they read the topic, whatever the age.
+    // While members subscribe to the topic, its offsets never expire.
     let member = bench.stable("used", 1).remove(0);
     for topic in ["orders", "old"] {
         bench.ask(GroupRequest::CommitOffsets(commit("used", 1, &member.member_id, topic, 1))).unwrap();
@@ -561,7 +562,7 @@ fn offsets_expire_a_week_after_the_last_use_and_the_empty_group_with_them() {
     live(&mut bench, week);
     assert_eq!((bench.fetch("simple", "orders", 0), bench.state("simple")), (-1, "Dead"));
     assert_eq!((bench.fetch("used", "orders", 0), bench.fetch("used", "old", 0)), (1, -1));
-    // The members gone: a week from then on.
+    // The offsets expire a week after the last member has left.
     bench.ask(leave("used", &member.member_id, None)).unwrap();
     bench.pass(week - seconds(1200));
     assert_eq!(bench.fetch("used", "orders", 0), 1);
@@ -653,7 +654,8 @@ fn rewriting_drops_the_dead_keeps_the_live_and_what_it_does_not_understand() {
     let end = bench.log_end();
     let mut steps = 0;
     loop {
-        // A commit that is written before the copies and committed after them: it replaces what the stretch held.
+        // This commit is written before the copies and committed after them. It replaces a record
+        // in the rewritten prefix.
         bench.held = true;
         let committing = bench.send(GroupRequest::CommitOffsets(commit("s", -1, "", "t0", 1000 + steps)));
         bench.settle();
@@ -690,7 +692,7 @@ fn suspend(bench: &mut Bench, outage: Duration, meanwhile: impl FnOnce(&mut Benc
     bench.event_loop.set_standing(bench.now, true);
 }
 
-/// librdkafka gives up its member id when its own session timer fires, and joins as a new member.
+/// librdkafka abandons its member id when its own session timer fires, and joins as a new member.
 #[test]
 fn after_an_outage_a_rebalance_waits_only_briefly_for_a_member_whose_session_has_run_out() {
     for joins_before_confirmation in [true, false] {

@@ -9,7 +9,7 @@ pub enum TimerKey {
     Retention,
     Join(GroupId),
     Sync(GroupId),
-    /// A group's assignment, written and not committed.
+    /// The deadline for a group's written assignment to commit.
     Store(GroupId),
     Session(GroupId, MemberId),
     Modern(GroupId, GroupTimer),

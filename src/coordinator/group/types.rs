@@ -1,7 +1,8 @@
-//! Requests and responses of the group coordinator: plain structs, which the handlers convert from and to the wire.
+//! The group coordinator's requests and responses, as plain structs. The handlers convert them from
+//! and to wire messages.
 //!
-//! An error that concerns a whole request is the `Err` of its call; fields named `error` are for those parts of
-//! Kafka's responses that carry one of their own.
+//! An error that concerns a whole request is the `Err` of its call. Fields named `error` stand for
+//! the parts of Kafka's responses that have their own error code.
 
 use crate::CoordinatorError;
 use bytes::Bytes;
@@ -13,7 +14,7 @@ pub type GroupId = Arc<str>;
 /// A member's id, chosen by the coordinator.
 pub type MemberId = Arc<str>;
 
-/// One assignment protocol a member offers, most wanted first.
+/// An assignment protocol that a member supports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinProtocol {
     /// For instance `range`.
@@ -37,33 +38,34 @@ pub struct JoinGroupRequest {
     pub group_instance_id: Option<Arc<str>>,
     /// For instance `consumer`.
     pub protocol_type: Arc<str>,
-    /// What the member offers.
+    /// The protocols that the member supports, in order of preference.
     pub protocols: Vec<JoinProtocol>,
     /// From the request header.
     pub client_id: Arc<str>,
     /// As Kafka prints it: `/10.0.0.1`.
     pub client_host: Arc<str>,
-    /// Version 4 and above: a new dynamic member is sent away once to come back with its id (KIP-394).
+    /// From version 4, a new dynamic member gets MEMBER_ID_REQUIRED and must join again with its id
+    /// (KIP-394).
     pub requires_known_member_id: bool,
-    /// Version 9 and above: the answer may tell a leader not to assign (KIP-814).
+    /// From version 9, the response can make the leader skip the assignment (KIP-814).
     pub supports_skipping_assignment: bool,
 }
 
-/// A member as its leader sees it.
+/// A member in the leader's JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinedMember {
-    /// The member.
+    /// The member id.
     pub member_id: MemberId,
-    /// Its static name.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<Arc<str>>,
     /// Its metadata for the chosen protocol.
     pub metadata: Bytes,
 }
 
-/// The answer to a JoinGroup.
+/// The response to a JoinGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinGroupResponse {
-    /// `None`: joined.
+    /// `None` if the member has joined.
     pub error: Option<CoordinatorError>,
     /// -1 on an error.
     pub generation: i32,
@@ -73,7 +75,7 @@ pub struct JoinGroupResponse {
     pub protocol_name: Option<Arc<str>>,
     /// The leader's member id; empty on an error.
     pub leader: MemberId,
-    /// The leader must not assign: the group goes on as it was.
+    /// The leader must skip the assignment, because the group keeps its current one.
     pub skip_assignment: bool,
     /// The member's id, also with MEMBER_ID_REQUIRED.
     pub member_id: MemberId,
@@ -82,7 +84,7 @@ pub struct JoinGroupResponse {
 }
 
 impl JoinGroupResponse {
-    /// A refusal.
+    /// An error response.
     pub fn refused(member_id: MemberId, error: CoordinatorError) -> Self {
         Self {
             error: Some(error),
@@ -102,9 +104,9 @@ impl JoinGroupResponse {
 pub struct SyncGroupRequest {
     /// The group.
     pub group_id: GroupId,
-    /// As answered to JoinGroup.
+    /// From the JoinGroup response.
     pub generation: i32,
-    /// As answered to JoinGroup.
+    /// From the JoinGroup response.
     pub member_id: MemberId,
     /// From version 3.
     pub group_instance_id: Option<Arc<str>>,
@@ -112,11 +114,11 @@ pub struct SyncGroupRequest {
     pub protocol_type: Option<Arc<str>>,
     /// From version 5.
     pub protocol_name: Option<Arc<str>>,
-    /// What the leader decided; empty from anyone else.
+    /// The assignment of each member. Empty unless the leader sends the request.
     pub assignments: Vec<(MemberId, Bytes)>,
 }
 
-/// The answer to a SyncGroup.
+/// The response to a SyncGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyncGroupResponse {
     /// The group's protocol type.
@@ -127,23 +129,23 @@ pub struct SyncGroupResponse {
     pub assignment: Bytes,
 }
 
-/// Heartbeat, versions 0–4. The answer is empty.
+/// Heartbeat, versions 0–4. The response has no fields but the error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeartbeatRequest {
     /// The group.
     pub group_id: GroupId,
     /// The member's generation.
     pub generation: i32,
-    /// The member.
+    /// The member id.
     pub member_id: MemberId,
     /// From version 3.
     pub group_instance_id: Option<Arc<str>>,
 }
 
-/// One of those who leave.
+/// A member in a LeaveGroup request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberIdentity {
-    /// Empty when an administrator removes a static member by its name.
+    /// Empty when an administrator removes a static member by its instance id.
     pub member_id: MemberId,
     /// From version 3.
     pub group_instance_id: Option<Arc<str>>,
@@ -154,20 +156,20 @@ pub struct MemberIdentity {
 pub struct LeaveGroupRequest {
     /// The group.
     pub group_id: GroupId,
-    /// Who leaves.
+    /// The members that leave.
     pub members: Vec<MemberIdentity>,
 }
 
-/// What became of one who leaves.
+/// The result of a LeaveGroup for one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeftMember {
-    /// As asked.
+    /// As in the request.
     pub identity: MemberIdentity,
-    /// `None`: has left.
+    /// `None` if the member has left.
     pub error: Option<CoordinatorError>,
 }
 
-/// One offset to keep.
+/// The offset to commit for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedPartition {
     /// The partition.
@@ -176,11 +178,12 @@ pub struct CommittedPartition {
     pub offset: i64,
     /// Leader epoch of the last record read, -1 for unknown (KIP-320).
     pub leader_epoch: i32,
-    /// Kept as it is.
+    /// The client's metadata, stored unchanged.
     pub metadata: Arc<str>,
 }
 
-/// The offsets of one topic. The handler has resolved name and id; the id is [`TopicId::NONE`] where it is not known.
+/// The offsets of one topic. The handler has resolved its name and id; an unknown id is
+/// [`TopicId::NONE`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedTopic {
     /// The topic.
@@ -196,29 +199,33 @@ pub struct CommittedTopic {
 pub struct OffsetCommitRequest {
     /// The group.
     pub group_id: GroupId,
-    /// -1: not a member, a consumer that assigns its own partitions or an administrator.
+    /// -1 if the client is not a member: an administrator, or a consumer that assigns its own
+    /// partitions.
     pub generation: i32,
     /// Empty with generation -1.
     pub member_id: MemberId,
     /// From version 7.
     pub group_instance_id: Option<Arc<str>>,
-    /// Milliseconds the offsets are to be kept, versions 2–4 only; `None`: the broker's setting.
+    /// The offsets' retention in milliseconds, in versions 2–4 only. With `None`, the broker's
+    /// setting applies.
     pub retention_ms: Option<i64>,
-    /// Version 9 and above is told GROUP_ID_NOT_FOUND, older ones ILLEGAL_GENERATION.
+    /// From version 9, a missing group is GROUP_ID_NOT_FOUND. Older versions get
+    /// ILLEGAL_GENERATION.
     pub knows_group_id_not_found: bool,
-    /// What to commit.
+    /// The offsets to commit.
     pub topics: Vec<CommittedTopic>,
 }
 
-/// Per topic, per partition: what became of it.
+/// The error of each partition, by topic; `None` for success.
 pub type PartitionErrors = Vec<(TopicName, Vec<(i32, Option<CoordinatorError>)>)>;
 
-/// One topic whose offsets are asked for.
+/// One topic of an OffsetFetch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchTopic {
     /// The topic.
     pub name: TopicName,
-    /// Its id or [`TopicId::NONE`]: an offset committed to an older topic of that name is not given out.
+    /// Its id, or [`TopicId::NONE`]. With an id, offsets that were committed to an older topic of
+    /// that name are not returned.
     pub topic_id: TopicId,
     /// Its partitions.
     pub partitions: Vec<i32>,
@@ -231,11 +238,12 @@ pub struct OffsetFetchRequest {
     pub group_id: GroupId,
     /// `None`: every offset the group has.
     pub topics: Option<Vec<FetchTopic>>,
-    /// Wait for what is being committed (KIP-447), instead of answering with what is committed.
+    /// Whether to wait for commits in progress (KIP-447), instead of returning the last committed
+    /// offsets.
     pub require_stable: bool,
 }
 
-/// One offset, or offset -1 where there is none.
+/// The offset of one partition; -1 if there is none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedOffset {
     /// The partition.
@@ -244,7 +252,7 @@ pub struct FetchedOffset {
     pub offset: i64,
     /// -1 for unknown.
     pub leader_epoch: i32,
-    /// As committed.
+    /// The metadata that was committed with the offset.
     pub metadata: Arc<str>,
 }
 
@@ -253,7 +261,7 @@ pub struct FetchedOffset {
 pub struct FetchedTopic {
     /// The topic.
     pub name: TopicName,
-    /// As asked, or as committed when all were asked for.
+    /// As in the request; if that was for all topics, as stored with the offsets.
     pub topic_id: TopicId,
     /// Its offsets.
     pub partitions: Vec<FetchedOffset>,
@@ -264,20 +272,20 @@ pub struct FetchedTopic {
 pub struct OffsetDeleteRequest {
     /// The group.
     pub group_id: GroupId,
-    /// What to delete.
+    /// The partitions whose offsets to delete, by topic.
     pub topics: Vec<(TopicName, Vec<i32>)>,
 }
 
 /// A member as DescribeGroups shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedMember {
-    /// The member.
+    /// The member id.
     pub member_id: MemberId,
-    /// Its static name.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<Arc<str>>,
-    /// From its last join.
+    /// The client id of its last JoinGroup.
     pub client_id: Arc<str>,
-    /// From its last join.
+    /// The client host of its last JoinGroup.
     pub client_host: Arc<str>,
     /// Empty unless the group is stable.
     pub metadata: Bytes,
@@ -290,11 +298,12 @@ pub struct DescribedMember {
 pub struct DescribedGroup {
     /// The group.
     pub group_id: GroupId,
-    /// GROUP_ID_NOT_FOUND only from version 6 on: older versions show a group that does not exist as `Dead`, without an error.
+    /// GROUP_ID_NOT_FOUND is sent only from version 6. Older versions show a missing group as
+    /// `Dead`, without an error.
     pub error: Option<CoordinatorError>,
     /// `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Stable`, `Dead`.
     pub state: &'static str,
-    /// Empty when nobody ever joined.
+    /// Empty if no member has ever joined.
     pub protocol_type: Arc<str>,
     /// The chosen protocol, empty unless the group is stable.
     pub protocol: Arc<str>,
@@ -302,7 +311,7 @@ pub struct DescribedGroup {
     pub members: Vec<DescribedMember>,
 }
 
-/// ListGroups, versions 0–5: empty filters let everything pass; upper and lower case are the same.
+/// ListGroups, versions 0–5. An empty filter matches every group. Filters ignore case.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ListGroupsFilter {
     /// From version 4.
@@ -316,15 +325,15 @@ pub struct ListGroupsFilter {
 pub struct ListedGroup {
     /// The group.
     pub group_id: GroupId,
-    /// Empty when nobody ever joined.
+    /// Empty if no member has ever joined.
     pub protocol_type: Arc<str>,
     /// Its state.
     pub state: &'static str,
-    /// `classic`, `consumer` or `streams`.
+    /// `classic`, `consumer`, `share` or `streams`.
     pub group_type: &'static str,
 }
 
-/// Everything one shard can be asked.
+/// A request to one shard.
 #[derive(Debug, Clone)]
 #[expect(missing_docs, reason = "one variant per request type above")]
 pub enum GroupRequest {
@@ -341,7 +350,7 @@ pub enum GroupRequest {
     TopicsDeleted(Vec<(TopicName, TopicId)>),
 }
 
-/// What one shard answers: the variant of the same name.
+/// A shard's response: the variant with the same name as the request's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "one variant per response type above")]
 pub enum GroupResponse {
@@ -358,13 +367,14 @@ pub enum GroupResponse {
     TopicsDeleted,
 }
 
-/// Kafka's strings carry their length in an i16; ids get a suffix of 37 bytes.
+/// A string in Kafka's records has an i16 length. Ids must be shorter, because a member id adds a
+/// suffix of 37 bytes.
 pub(super) const STRING_BYTES_MAX: usize = i16::MAX as usize;
 const ID_BYTES_MAX: usize = STRING_BYTES_MAX - 64;
 
 impl GroupRequest {
-    /// Whether everything in it can be written into Kafka's records. The wire allows longer strings (in its flexible
-    /// versions) than the records do.
+    /// Whether all its strings fit into Kafka's records. Flexible request versions allow longer
+    /// strings than the records do.
     pub(super) fn is_well_formed(&self) -> bool {
         let fits = |text: &str| text.len() <= ID_BYTES_MAX;
         match self {
@@ -378,7 +388,7 @@ impl GroupRequest {
                     && fits(&join.client_host)
             }
             Self::CommitOffsets(commit) => commit.is_well_formed(),
-            // Nothing else writes what it was sent: it names what is already there.
+            // Other requests write no new strings; they only name existing state.
             _ => true,
         }
     }

@@ -25,17 +25,18 @@ use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// Between two offers of a batch that the log refused.
+/// The pause before a refused batch is retried.
 const APPEND_RETRY: Duration = Duration::from_millis(50);
-/// Until a rewriting that found no memory is tried again.
+/// The pause before a rewrite that got no memory is retried.
 const REWRITE_RETRY: Duration = Duration::from_millis(200);
-/// From a load to its first rewrite, so that frequent failovers do not let the log grow.
+/// The delay from a load to its first rewrite. It is short, so that frequent failovers do not let
+/// the log grow.
 const FIRST_REWRITE: Duration = Duration::from_secs(3);
 /// First and longest pause before a load is tried again.
 const RELOAD_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
 /// How often an unconfirmed or read-only coordinator checks whether it can resume.
 const RESUME_CHECK: Duration = Duration::from_millis(100);
-/// Requests handled before the loop looks at its other events again.
+/// The most requests that the loop handles before it polls its other events again.
 const REQUESTS_PER_TURN: usize = 256;
 
 /// The append that is under way; never ready if there is none.
@@ -50,7 +51,7 @@ enum RewriteStep {
     NoMemory,
 }
 
-/// Why an active or loading partition stopped being one.
+/// Why a partition stopped loading or serving.
 #[derive(Debug, Error)]
 enum End {
     #[error("another broker is the leader")]
@@ -108,7 +109,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
             log,
             factory: runtime.factory.clone(),
             loads: runtime.loads.clone(),
-            // Those that are elected together are loads of one round.
+            // Starts here, so that partitions that are elected together are logged together.
             loading: Some(runtime.loads.begin()),
             config: runtime.config.clone(),
             image: runtime.image.subscribe(),
@@ -135,7 +136,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
             let end = tokio::select! {
                 biased;
                 () = &mut stop => break,
-                // Unwind safe: the shard is thrown away whole, and who waits is told below.
+                // Unwind safe: the whole shard is discarded, and waiting requests fail below.
                 end = AssertUnwindSafe(self.load_and_serve(&mut queue, &mut pause)).catch_unwind() => {
                     end.unwrap_or(End::Panicked)
                 }
@@ -310,7 +311,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
             return Ok(RewriteStep::Continues);
         }
         let bytes = self.config.limits.rewrite.bytes_per_step;
-        // Not waited for: requests would wait with it.
+        // Does not wait for the memory, because that would delay the shard's requests.
         let Some(_room) = self.config.reads.try_take(bytes) else { return Ok(RewriteStep::NoMemory) };
         let mut batches = Vec::new();
         for read in self.log.read(self.partition, self.epoch, bounds.start, bytes).await? {
@@ -381,7 +382,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
     fn deliver(&mut self, event_loop: &mut EventLoop<S>) {
         for answer in event_loop.take_answers() {
             if let Some(reply) = self.waiting.remove(&answer.request) {
-                // The caller may have gone away with its connection.
+                // The caller is gone if its connection has closed.
                 let _ = reply.send(answer.result);
             }
         }
@@ -398,7 +399,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
     }
 }
 
-/// Offers the batch until the log takes it or says that it never will.
+/// Retries the append until the log accepts the batch or returns an error other than `Refused`.
 async fn append_until_taken<L: CoordinatorLog>(
     log: Arc<L>,
     partition: i32,
@@ -418,7 +419,7 @@ async fn append_until_taken<L: CoordinatorLog>(
     }
 }
 
-/// Answers every request with `error` until `done`.
+/// Fails every request with `error` until `done` resolves.
 async fn refuse_until<S: CoordinatorShard>(
     queue: &mut mpsc::Receiver<Command<S>>,
     error: CoordinatorError,

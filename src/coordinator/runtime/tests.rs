@@ -62,7 +62,7 @@ async fn a_partition_answers_while_it_is_led_and_its_state_moves_with_the_log() 
     assert_eq!(fetch(&runtime).await, Ok(-1));
     runtime.request(0, commit(1)).await.unwrap();
     assert_eq!(fetch(&runtime).await, Ok(1));
-    // News of an older election change nothing.
+    // An election in an older epoch is ignored.
     runtime.elected(&log, 0, LeaderEpoch(0));
     assert_eq!(fetch(&runtime).await, Ok(1));
     runtime.resigned(0);
@@ -87,7 +87,7 @@ async fn a_refused_batch_is_offered_again_and_a_failed_one_means_loading_anew() 
     assert_eq!(fetch(&runtime).await, Ok(1));
     runtime.request(0, commit(3)).await.unwrap();
     assert_eq!(fetch(&runtime).await, Ok(3));
-    // Replaced without having heard of it: the log refuses, nothing is acknowledged.
+    // The coordinator is deposed without knowing it: the log refuses, and nothing is acknowledged.
     log.lead(0, LeaderEpoch(2));
     assert_eq!(runtime.request(0, commit(4)).await, Err(CoordinatorError::NotCoordinator));
     assert_eq!(fetch(&runtime).await, Err(CoordinatorError::NotCoordinator));
@@ -112,7 +112,8 @@ async fn who_waits_for_the_high_watermark_is_told_when_the_leadership_ends() {
     assert_eq!(waiting.await.unwrap(), Err(CoordinatorError::NotCoordinator));
 }
 
-/// Its high watermark is what it last heard of, and an offset above that was acknowledged: it would have gone back.
+/// The new leader knows only an old high watermark, and an offset above it was acknowledged. A
+/// fetch at that high watermark would return an older offset.
 #[tokio::test]
 async fn a_new_coordinator_never_returns_an_offset_older_than_an_acknowledged_one() {
     let (log, runtime) = runtime(|_| {});
@@ -135,7 +136,8 @@ async fn a_new_coordinator_never_returns_an_offset_older_than_an_acknowledged_on
     assert_eq!(fetching.await.unwrap(), Ok(2));
 }
 
-/// Another one is elected where this node cannot hear of it, and what it acknowledges is not known here.
+/// Another coordinator may have been elected without this node knowing, and may have acknowledged
+/// newer offsets.
 #[tokio::test]
 async fn a_coordinator_without_a_lease_serves_no_reads() {
     let (log, runtime) = runtime(|_| {});
@@ -187,7 +189,7 @@ async fn heartbeat(runtime: &Runtime, member: &MemberId) -> Result<GroupResponse
     runtime.request(0, GroupRequest::Heartbeat(beat)).await
 }
 
-/// It refused their heartbeats and went on counting their silence.
+/// The coordinator refuses heartbeats meanwhile, so that time must not count against the sessions.
 #[tokio::test(start_paused = true)]
 async fn a_coordinator_without_a_lease_expels_no_members() {
     let (log, runtime) = runtime(|_| {});

@@ -251,7 +251,8 @@ impl CoordinatorShard for TransactionShard {
     type Response = Result<Accepted, Refusal>;
     type Change = TransactionChange;
 
-    /// Any request may be refused without a write, and most refusals are fatal to the producer.
+    /// Every request needs the lease: any may be refused without a write, and most refusals are
+    /// fatal to the producer.
     fn only_reads(_: &TransactionRequest) -> bool {
         true
     }

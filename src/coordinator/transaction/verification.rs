@@ -1,7 +1,7 @@
 //! A partition leader's check with the coordinator before a transaction's first write (KIP-890).
 //!
-//! Partitions are named by topic id. A coordinator whose metadata lacks the id refuses for now,
-//! because it would send the marker to an older topic of that name, or to none.
+//! Partitions are named by topic id. A coordinator whose metadata lacks the id returns a retriable
+//! error, because it would send the marker to an older topic of that name, or to none.
 
 use super::channel::{CALL_TIMEOUT, VERIFY};
 use super::transaction_coordinator::{TransactionCoordinator, check_id, coordinator_of};

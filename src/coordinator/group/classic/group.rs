@@ -1,4 +1,4 @@
-//! A classic group: its members and what can be asked of them. Who moves it from state to state is in `rebalance`.
+//! The state of a classic group and its members. The transitions are in `rebalance`.
 
 use super::unassigned_topics::AssignmentCheck;
 use crate::group::missing_partitions::RejoinBudget;
@@ -13,7 +13,7 @@ use std::fmt;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-/// What a consumer says as its protocol type.
+/// The protocol type of consumers.
 pub const CONSUMER: &str = "consumer";
 /// One allocation for the protocol type of all idle consumer groups.
 static SHARED_CONSUMER: LazyLock<Arc<str>> = LazyLock::new(|| CONSUMER.into());
@@ -34,16 +34,16 @@ const LIST_ENTRY_BYTES: usize = 96;
 pub enum GroupState {
     /// No members.
     Empty,
-    /// Members are asked to join (again).
+    /// The group waits for its members to join or rejoin.
     PreparingRebalance,
-    /// All have joined; the leader's assignment is awaited, or not committed yet.
+    /// All members have joined. The leader's assignment has not arrived, or is not committed yet.
     CompletingRebalance,
-    /// Everyone has its assignment.
+    /// The assignment of this generation is committed.
     Stable,
 }
 
 impl GroupState {
-    /// As the wire names it.
+    /// The state's name in Kafka's protocol.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -69,17 +69,17 @@ pub struct Member {
     pub client_host: Arc<str>,
     pub rebalance_timeout_ms: i32,
     pub session_timeout_ms: i32,
-    /// Most wanted first, each name once.
+    /// In order of preference, without duplicate names.
     pub protocols: Vec<JoinProtocol>,
     pub assignment: Bytes,
-    /// Has not been through a rebalance: may time out although it waits.
+    /// Set until its first join phase ends. Its session can expire even while its JoinGroup waits.
     pub is_new: bool,
     /// The JoinGroup that waits for the rebalance.
     pub awaiting_join: Option<RequestId>,
     /// The SyncGroup that waits for the assignment.
     pub awaiting_sync: Option<RequestId>,
-    /// Set while it has been silent since an outage: how long a rebalance waits for it, on the
-    /// monotonic clock.
+    /// Set while the member has been silent since an outage: the time until which a rebalance waits
+    /// for it, on the monotonic clock.
     pub awaited_until: Option<Duration>,
     pub rejoin_budget: RejoinBudget,
 }
@@ -104,7 +104,8 @@ impl Member {
         millis(self.session_timeout_ms)
     }
 
-    /// Who waits for the group needs no heartbeat, unless it is new: a client that never got its id cannot send one.
+    /// A member with a waiting JoinGroup or SyncGroup needs no heartbeats. A new member is not
+    /// exempt: it has no session to keep yet, and its client may have gone.
     pub fn has_satisfied_heartbeat(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
@@ -127,7 +128,7 @@ fn pending_member_bytes(id: &str) -> usize {
     PENDING_MEMBER_BYTES + MEMBER_ID_COPIES * shared_text_bytes(id)
 }
 
-/// All that is left of a group in state Empty that expects no member.
+/// The compact form of a group that is Empty and has no pending member.
 #[derive(Debug)]
 pub struct IdleGroup {
     /// -1 if unknown, as in the group's record.
@@ -149,21 +150,24 @@ impl IdleGroup {
 pub struct InitialDelay {
     pub delay: Duration,
     pub remaining: Duration,
-    /// Someone joined since the last delay began.
+    /// Whether a member has joined since the last delay began.
     pub new_member_added: bool,
 }
 
 /// A classic group.
 ///
-/// Invariants: `static_members` maps the instance id of each static member to its id and nothing else;
-/// `protocol_support[p]` counts the members that offer `p`; `awaiting_join` counts those whose JoinGroup is parked;
-/// while there are members, at least one protocol is offered by all; a leader is a member;
-/// `member_bytes` is the memory of all members, pending ones included.
+/// # Invariants
+/// - `static_members` maps exactly the instance ids of the static members to their member ids.
+/// - `protocol_support[p]` counts the members that support `p`.
+/// - `awaiting_join` counts the members whose JoinGroup is parked.
+/// - While there are members, all of them support at least one common protocol.
+/// - The leader is a member.
+/// - `member_bytes` is the memory of all members, pending ones included.
 #[derive(Debug)]
 pub struct ClassicGroup {
     pub group_id: GroupId,
     pub state: GroupState,
-    /// When it came into its state, milliseconds since 1970; `None` when an old record does not say.
+    /// When it entered its state, in milliseconds since 1970; `None` if an old record lacks this.
     pub state_unix_ms: Option<i64>,
     pub protocol_type: Option<Arc<str>>,
     pub protocol: Option<Arc<str>>,
@@ -173,17 +177,17 @@ pub struct ClassicGroup {
     static_members: BTreeMap<Arc<str>, MemberId>,
     protocol_support: BTreeMap<Arc<str>, usize>,
     awaiting_join: usize,
-    /// Given an id by MEMBER_ID_REQUIRED and expected back (KIP-394).
+    /// The member ids that were issued with MEMBER_ID_REQUIRED and have not joined yet (KIP-394).
     pending_join: BTreeSet<MemberId>,
     member_bytes: usize,
-    /// Got this generation's JoinGroup answer and have not sent SyncGroup.
+    /// The members that have completed this generation's join phase and not sent SyncGroup yet.
     pub pending_sync: BTreeSet<MemberId>,
     pub subscribed_topics: Option<BTreeSet<TopicName>>,
     pub assignment_check: AssignmentCheck,
     pub initial_delay: Option<InitialDelay>,
     /// The assignment of the current generation is written and not committed.
     pub storing: bool,
-    /// A record of it is, or will be, in the log.
+    /// Whether the group has a record in the log, or one that is being written.
     pub persisted: bool,
 }
 
@@ -249,7 +253,7 @@ impl ClassicGroup {
         assert_eq!(self.member_bytes, pending + self.members().map(Member::memory_bytes).sum::<usize>());
     }
 
-    /// The group as its record tells it: stable with the members of that generation, or empty.
+    /// Restores a group from its record: Stable with the members of that generation, or Empty.
     pub fn from_record(group_id: GroupId, record: &GroupMetadata) -> Self {
         let mut group = Self::new(group_id, record.state_unix_ms);
         group.state = if record.members.is_empty() { GroupState::Empty } else { GroupState::Stable };
@@ -281,7 +285,7 @@ impl ClassicGroup {
         group
     }
 
-    /// The record of the group as it is, with the assignments that `assignment` gives.
+    /// The group's current state as a record. `assignment` returns the assignment of each member.
     pub fn to_record(&self, assignment: impl Fn(&Member) -> Bytes) -> GroupMetadata {
         let member = |member: &Member| StoredMember {
             member_id: member.member_id.clone(),
@@ -383,7 +387,7 @@ impl ClassicGroup {
         self.members.insert(member.member_id.clone(), member);
     }
 
-    /// Forgets a member, pending or full; the answer to what it waits for is the caller's.
+    /// Removes a member or a pending member. The caller must respond to its waiting requests.
     pub fn remove(&mut self, id: &str) -> Option<Member> {
         self.remove_pending(id);
         self.pending_sync.remove(id);
@@ -400,7 +404,8 @@ impl ClassicGroup {
         Some(member)
     }
 
-    /// Gives the static member `instance_id` a new id; the rest of it stays. Returns what the old one waited for.
+    /// Gives the static member `instance_id` a new member id, and keeps its other state. Returns
+    /// the old id with its waiting JoinGroup and SyncGroup.
     pub fn replace_static(
         &mut self,
         instance_id: &Arc<str>,
@@ -422,7 +427,7 @@ impl ClassicGroup {
         (old_id, waited.0, waited.1)
     }
 
-    /// Parks a JoinGroup; returns the one it takes the place of.
+    /// Parks a JoinGroup, and returns the one that it replaces.
     pub fn park_join(&mut self, id: &str, request: RequestId) -> Option<RequestId> {
         let member = self.members.get_mut(id)?;
         let old = member.awaiting_join.replace(request);
@@ -430,7 +435,7 @@ impl ClassicGroup {
         old
     }
 
-    /// Takes a member's parked JoinGroup, to be answered.
+    /// Takes a member's parked JoinGroup. The caller must respond to it.
     pub fn take_join(&mut self, id: &str) -> Option<RequestId> {
         let request = self.members.get_mut(id)?.awaiting_join.take();
         self.awaiting_join -= usize::from(request.is_some());
@@ -454,7 +459,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether a member with these protocols fits: same type, and at least one protocol that everyone offers.
+    /// Whether a member may join with these protocols: it needs the group's protocol type, and at
+    /// least one protocol that all members support.
     pub fn supports(&self, protocol_type: &str, protocols: &[JoinProtocol]) -> bool {
         if self.state == GroupState::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -463,7 +469,8 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(protocol_type) && protocols.iter().any(by_all)
     }
 
-    /// The protocol most members prefer among those that all offer; of equals, the first by name.
+    /// Of the protocols that all members support, the one that most prefer. In a tie, the first by
+    /// name.
     pub fn select_protocol(&self) -> Option<Arc<str>> {
         let mut votes: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
         for member in self.members.values() {
@@ -476,7 +483,8 @@ impl ClassicGroup {
         votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.clone())
     }
 
-    /// Keeps the leader if it has joined again, else chooses the first member that has. `false`: nobody has.
+    /// Keeps the leader if it has rejoined, and otherwise elects the first member that has. Returns
+    /// `false` if no member has rejoined.
     pub fn elect_joined_leader(&mut self) -> bool {
         let joined = |member: &&Member| member.awaiting_join.is_some();
         let leader = self.leader.as_ref().and_then(|id| self.members.get(id)).filter(joined);
@@ -488,7 +496,7 @@ impl ClassicGroup {
         found
     }
 
-    /// All members, for the leader.
+    /// All members, for the leader's JoinGroup response.
     pub fn joined_members(&self) -> Vec<JoinedMember> {
         let member = |member: &Member| JoinedMember {
             member_id: member.member_id.clone(),
@@ -498,7 +506,8 @@ impl ClassicGroup {
         self.members.values().map(member).collect()
     }
 
-    /// The topics all consumers together read; `None` where that cannot be known.
+    /// The union of the members' subscriptions; `None` unless all are in the consumer protocol's
+    /// format.
     pub fn compute_subscribed_topics(&self) -> Option<BTreeSet<TopicName>> {
         if !self.is_consumer_group() {
             return None;
@@ -520,12 +529,14 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// Whether a topic's offsets are in use: when in doubt, they are.
+    /// Whether the offsets of `topic` are in use. True for a consumer group whose subscriptions
+    /// cannot be read.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         self.subscribed_topics.as_ref().map_or_else(|| self.is_consumer_group(), |topics| topics.contains(topic))
     }
 
-    /// Whether `id` may speak: a member, and not one whose instance id another one took over (KIP-345).
+    /// Checks that `id` is a member, and that no other member has taken over its instance id
+    /// (KIP-345).
     pub fn validate_member(&self, id: &str, instance_id: Option<&str>) -> Result<(), CoordinatorError> {
         if let Some(instance_id) = instance_id {
             match self.static_members.get(instance_id) {
@@ -549,7 +560,7 @@ impl ClassicGroup {
     }
 }
 
-/// Milliseconds of the wire; a negative one counts as none.
+/// Converts the milliseconds of a request. A negative value counts as zero.
 pub fn millis(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }

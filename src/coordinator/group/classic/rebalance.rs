@@ -1,6 +1,6 @@
-//! How members move a classic group: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and the time-outs between them.
+//! The transitions of a classic group: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and timeouts.
 //!
-//! Facts follow Kafka's `GroupMetadataManager`; the table of transitions is in
+//! The behaviour follows Kafka's `GroupMetadataManager`. The table of transitions is in
 //! [`group`](crate::group).
 
 use super::group::{ClassicGroup, GroupState, InitialDelay, Member, millis};
@@ -23,7 +23,7 @@ use std::time::Duration;
 /// the clients' default heartbeat interval.
 const OUTAGE_GRACE: Duration = Duration::from_secs(3);
 
-/// What a group needs from around it while one event is handled.
+/// What a classic group uses of its shard while it handles one event.
 pub struct Context<'a> {
     pub now: Now,
     pub config: &'a GroupConfig,
@@ -51,7 +51,7 @@ impl Context<'_> {
 }
 
 impl ClassicGroup {
-    /// JoinGroup, for a group that exists (or was just made for it).
+    /// Handles JoinGroup. The caller has created the group if it was missing.
     pub fn join(&mut self, cx: &mut Context<'_>, request: RequestId, mut join: JoinGroupRequest) {
         keep_first_of_each_name(&mut join.protocols);
         if !self.accepts(cx.config, &join.member_id) {
@@ -65,7 +65,7 @@ impl ClassicGroup {
         } else if join.member_id.is_empty() {
             self.join_new(cx, request, join);
         } else if self.pending_join().contains(&join.member_id) {
-            // A pending member is dynamic; one that comes back with an instance id is another client.
+            // A pending member is dynamic, so a request with an instance id is from another client.
             match join.group_instance_id {
                 Some(_) => cx.refuse_join(request, join.member_id, CoordinatorError::UnknownMemberId),
                 None => self.add_and_rebalance(cx, request, join.member_id.clone(), join),
@@ -78,7 +78,8 @@ impl ClassicGroup {
         }
     }
 
-    /// `group.max.size`. While a rebalance gathers, those who wait are counted: the last ones to come are turned away.
+    /// Applies `group.max.size`. During the join phase only the members that have rejoined count,
+    /// so the last ones to arrive are refused.
     fn accepts(&self, config: &GroupConfig, id: &str) -> bool {
         let known = self.member(id);
         match self.state {
@@ -120,12 +121,14 @@ impl ClassicGroup {
         let unchanged = self.member(&id).is_some_and(|member| member.protocols == join.protocols);
         match self.state {
             GroupState::PreparingRebalance => self.update_and_rebalance(cx, request, join),
-            // Its first answer may have been lost: say it again. A changed member forces a new round.
+            // The first response may have been lost, so repeat it. Changed protocols start a new
+            // rebalance.
             GroupState::CompletingRebalance if unchanged => {
                 let response = self.joined_response(&id);
                 cx.out.answer(request, GroupResponse::Join(response));
             }
-            // A leader that joins again wants a rebalance, for it saw a change in the topics; a follower goes on to SyncGroup.
+            // A leader rejoins to request a rebalance, because it saw the topics change. A follower
+            // only gets the current generation, and continues with SyncGroup.
             GroupState::Stable if unchanged && !self.is_leader(&id) => {
                 let response = self.joined_response(&id);
                 cx.out.answer(request, GroupResponse::Join(response));
@@ -157,7 +160,8 @@ impl ClassicGroup {
             awaited_until: None,
             rejoin_budget: Default::default(),
         });
-        // A new member has no id yet and sends no heartbeats; a client that went away must not stay for ever.
+        // A new member sends no heartbeats before its JoinGroup returns. This timeout removes it if
+        // its client has gone.
         cx.schedule(self.session_key(&id), cx.config.new_member_join_timeout);
         self.rebalance_or_complete_join(cx);
     }
@@ -224,15 +228,15 @@ impl ClassicGroup {
                 if skips {
                     response.skip_assignment = self.is_leader(&id);
                 } else {
-                    // Told its old id as the leader's, a leader of an older version takes itself for a follower and
-                    // does not assign.
+                    // An older client cannot skip the assignment. If the response names its old id
+                    // as the leader, it acts as a follower and does not assign.
                     response.members.clear();
                     response.leader = leader_before.unwrap_or_else(|| "".into());
                 }
                 self.write(cx, record);
                 cx.out.answer_written(request, GroupResponse::Join(response));
             }
-            // The leader may have been told the old id: its assignment would miss this member.
+            // The leader may have received the old id, so its assignment would omit this member.
             GroupState::CompletingRebalance => self.prepare_rebalance(cx),
             GroupState::PreparingRebalance | GroupState::Empty => self.complete_join_if_all_joined(cx),
         }
@@ -245,7 +249,7 @@ impl ClassicGroup {
         }
     }
 
-    /// → PreparingRebalance. Members whose SyncGroup waits are sent back to join.
+    /// Enters PreparingRebalance. Waiting SyncGroups fail, so that their members rejoin.
     pub fn prepare_rebalance(&mut self, cx: &mut Context<'_>) {
         if self.state == GroupState::CompletingRebalance {
             self.abandon_assignment(cx, CoordinatorError::RebalanceInProgress);
@@ -270,13 +274,13 @@ impl ClassicGroup {
     }
 
     fn complete_join_if_all_joined(&mut self, cx: &mut Context<'_>) {
-        // The first rebalance ends by its delay only.
+        // The first rebalance ends only when its initial delay has passed.
         if self.state == GroupState::PreparingRebalance && self.initial_delay.is_none() && self.has_all_joined() {
             self.complete_join(cx);
         }
     }
 
-    /// The join phase's timer.
+    /// Ends the join phase, or extends the initial delay if more members have joined.
     pub fn join_timer(&mut self, cx: &mut Context<'_>) {
         if self.state != GroupState::PreparingRebalance {
             return;
@@ -292,8 +296,8 @@ impl ClassicGroup {
         }
     }
 
-    /// PreparingRebalance → CompletingRebalance, or → Empty when nobody is left. Dynamic members that did not come
-    /// are removed; static ones stay until their session ends.
+    /// Moves from PreparingRebalance to CompletingRebalance, or to Empty if no member is left.
+    /// Dynamic members that did not rejoin are removed; static ones stay until their session ends.
     fn complete_join(&mut self, cx: &mut Context<'_>) {
         cx.timers.cancel(&TimerKey::Join(self.group_id.clone()));
         let absent = |m: &&Member| m.awaiting_join.is_none() && m.group_instance_id.is_none();
@@ -308,7 +312,7 @@ impl ClassicGroup {
             self.remove(&id);
         }
         if !self.elect_joined_leader() && self.size() > 0 {
-            // Only absent static members: wait until one comes or their sessions end.
+            // Only absent static members remain. Wait until one rejoins or their sessions end.
             self.initial_delay = None;
             cx.schedule(TimerKey::Join(self.group_id.clone()), self.rebalance_timeout());
             return;
@@ -352,7 +356,7 @@ impl ClassicGroup {
         }
     }
 
-    /// SyncGroup.
+    /// Handles SyncGroup.
     pub fn sync(&mut self, cx: &mut Context<'_>, request: RequestId, sync: SyncGroupRequest) {
         let id = sync.member_id.clone();
         if let Err(error) = self.validate_sync(&sync) {
@@ -367,7 +371,8 @@ impl ClassicGroup {
                     cx.out.refuse(superseded, CoordinatorError::RebalanceInProgress);
                 }
                 self.has_synced(cx, &id);
-                // A leader that asks twice gets what it said first: that is what the log will say.
+                // A leader that repeats its SyncGroup gets its first assignment, because that one
+                // is being written to the log.
                 if self.is_leader(&id) && !self.storing {
                     self.store_assignment(cx, sync.assignments);
                 }
@@ -401,7 +406,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Writes the leader's assignment; members get it when it is committed ([`assignment_committed`](Self::assignment_committed)).
+    /// Writes the leader's assignment. Members get it once it is committed, in
+    /// [`assignment_committed`](Self::assignment_committed).
     fn store_assignment(&mut self, cx: &mut Context<'_>, assignments: Vec<(MemberId, Bytes)>) {
         let assignments: BTreeMap<_, _> = assignments.into_iter().collect();
         let record = self.to_record(|member| assignments.get(&member.member_id).cloned().unwrap_or_default());
@@ -421,8 +427,8 @@ impl ClassicGroup {
         self.write(cx, record);
     }
 
-    /// CompletingRebalance → Stable: the record of this generation is committed. A record of an older round, or one that
-    /// was given up, changes nothing.
+    /// Moves from CompletingRebalance to Stable, because the record of this generation is
+    /// committed. Ignores the record of an older generation or of an abandoned assignment.
     pub fn assignment_committed(&mut self, cx: &mut Context<'_>, record: &GroupMetadata) {
         if self.state != GroupState::CompletingRebalance || !self.storing || record.generation != self.generation {
             return;
@@ -444,8 +450,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The assignment did not commit in time: nobody gets it, the group starts over. Should the record commit later,
-    /// a fail-over would find a generation that no member has, and its members join again.
+    /// Abandons an assignment that did not commit in time, and rebalances. If the record commits
+    /// later, a failover may load a generation that no member has; the members then rejoin.
     pub fn store_timer(&mut self, cx: &mut Context<'_>) {
         if self.state == GroupState::CompletingRebalance && self.storing {
             self.abandon_assignment(cx, CoordinatorError::CoordinatorNotAvailable);
@@ -475,7 +481,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Members that never asked for their assignment hold theirs idle: they go, and the rest shares anew.
+    /// Removes the members that sent no SyncGroup, whose partitions would stay unread, and
+    /// rebalances.
     pub fn sync_timer(&mut self, cx: &mut Context<'_>) {
         if self.pending_sync.is_empty() || matches!(self.state, GroupState::Empty | GroupState::PreparingRebalance) {
             return;
@@ -488,7 +495,7 @@ impl ClassicGroup {
         self.prepare_rebalance(cx);
     }
 
-    /// Heartbeat.
+    /// Handles Heartbeat.
     pub fn heartbeat(&mut self, cx: &mut Context<'_>, heartbeat: &HeartbeatRequest) -> Result<(), CoordinatorError> {
         self.validate_member(&heartbeat.member_id, heartbeat.group_instance_id.as_deref())?;
         if heartbeat.generation != self.generation {
@@ -507,7 +514,7 @@ impl ClassicGroup {
         }
     }
 
-    /// LeaveGroup.
+    /// Handles LeaveGroup.
     pub fn leave(&mut self, cx: &mut Context<'_>, members: Vec<MemberIdentity>) -> Vec<LeftMember> {
         let mut left = Vec::with_capacity(members.len());
         let mut any = false;
@@ -561,7 +568,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A session's timer: the member is removed unless it waits for the group.
+    /// Removes a member whose session has expired, unless its waiting request exempts it.
     pub fn session_timer(&mut self, cx: &mut Context<'_>, id: &str) {
         if self.remove_pending(id) {
             return self.complete_join_if_all_joined(cx);
@@ -580,7 +587,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The member was heard of.
+    /// Restarts the member's session timeout.
     pub fn restart_session(&mut self, cx: &mut Context<'_>, id: &str) {
         if let Some(member) = self.member(id) {
             cx.schedule(self.session_key(id), member.session_timeout());
@@ -661,7 +668,7 @@ impl ClassicGroup {
     }
 }
 
-/// A protocol named twice would be counted twice.
+/// Removes duplicate names, because `protocol_support` would count them twice.
 pub fn keep_first_of_each_name(protocols: &mut Vec<JoinProtocol>) {
     let mut seen = std::collections::BTreeSet::new();
     protocols.retain(|protocol| seen.insert(protocol.name.clone()));

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 /// The contents of a classic member's subscription.
 pub(super) struct Subscription {
-    /// With the topics and the rack only.
+    /// Only the topics and the rack are set.
     pub metadata: MemberMetadata,
     pub owned: Partitions,
 }

@@ -147,7 +147,7 @@ impl ConsumerGroup {
     pub(super) fn accept(&self, cx: &GroupContext<'_>, heartbeat: &Heartbeat) -> Result<Accepted, GroupError> {
         let id = &heartbeat.member_id;
         let (old, metadata) = if heartbeat.epoch == 0 {
-            // A join states everything: a restarted static member inherits no subscription.
+            // A join has all fields: a restarted static member inherits no subscription.
             (self.predecessor(heartbeat)?, heartbeat.applied_to(&MemberMetadata::default()))
         } else {
             let member = self.sender(id, heartbeat.instance_id.as_deref())?;

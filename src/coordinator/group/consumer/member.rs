@@ -31,7 +31,7 @@ pub(super) struct Member {
     pub classic_phase: ClassicPhase,
 }
 
-/// What a member says about itself.
+/// The metadata that a member reports in its requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct MemberMetadata {
     pub instance_id: Option<Arc<str>>,

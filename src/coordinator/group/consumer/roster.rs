@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The first node of each map.
+/// The memory of the first node of each map.
 const ROSTER_BYTES: usize = 4096;
 /// A member's entries in the roster and the timers, and the first node of each of its sets.
 const MEMBER_BYTES: usize = 1536;

@@ -32,10 +32,11 @@ impl Acknowledgement {
         self.is_restarted = false;
     }
 
-    /// Takes note of a heartbeat. Returns whether the member's assignment may change.
+    /// Records a heartbeat. Returns whether the member's assignment may change.
     ///
-    /// An incomplete report may follow a lost response, so that the member gets its assignment only
-    /// now. The wait then starts again, but a running one only once, so that it always ends.
+    /// An incomplete report may follow a lost response, in which case the member gets its
+    /// assignment only now. The wait then restarts. A running wait restarts only once, so that it
+    /// always ends.
     pub fn observe<U: Ord>(
         &mut self,
         now: Duration,

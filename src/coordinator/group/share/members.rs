@@ -34,7 +34,7 @@ pub(super) struct Member {
     pub target: Arc<Partitions>,
 }
 
-/// What a member says about itself.
+/// The metadata that a member reports in its requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct MemberMetadata {
     pub rack_id: Option<Arc<str>>,

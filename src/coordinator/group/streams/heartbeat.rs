@@ -158,7 +158,8 @@ impl StreamsGroup {
         let delayed = delay.and_then(|delay| match delay {
             Delay::Initial { .. } => Some("waiting for more members (streams.initial.rebalance.delay.ms)"),
             Delay::Memory => Some("the tasks exceed the coordinator's group.state.max.bytes"),
-            // The status makes a client run its rebalance callbacks, so spare those that have work.
+            // The status makes a client run its rebalance callbacks, so only members without tasks
+            // get it.
             Delay::LargeGroup => member.target.is_empty().then_some("waiting for the next assignment"),
         });
         statuses.extend(delayed.map(|detail| StatusCode::AssignmentDelayed.with(detail)));

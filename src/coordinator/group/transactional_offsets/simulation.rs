@@ -30,7 +30,7 @@ const TOPICS: [&str; 5] = ["a", "b", "c", "d", "e"];
 const STEPS: i64 = 300;
 
 enum Event {
-    /// No offset: a deletion.
+    /// A write without an offset is a deletion.
     Write {
         producer: Option<i64>,
         topics: Vec<&'static str>,

@@ -45,7 +45,8 @@ pub(super) struct Head {
     /// The leader epoch of the last load.
     pub leader_epoch: LeaderEpoch,
     pub end: StateEnd,
-    /// Stored in place of the end's epoch if that is unknown, as it always is unless this is local.
+    /// Stored in place of the end's epoch if that is unknown. It is always unknown unless the
+    /// origin is local.
     pub origin: Origin,
 }
 

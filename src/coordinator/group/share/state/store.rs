@@ -25,9 +25,10 @@ use std::collections::{BTreeMap, BTreeSet};
 const MAPS_BYTES: usize = 1536;
 /// A partition's map entry, and the first node of its map of pages.
 const PARTITION_BYTES: usize = map_entry_bytes::<TopicIdPartition, StoredPartition>() + 560;
-/// The encoded ranges of one share-partition, which a load returns in one message between nodes.
+/// The most bytes of encoded ranges in one share-partition, because a load returns them in one
+/// message between nodes.
 const LOAD_BYTES_MAX: usize = 120 << 20;
-/// The records of one write, which must fit in a batch of 100 MiB.
+/// The most bytes of records in one write, which must fit in a batch of 100 MiB.
 const WRITE_BYTES_MAX: usize = 2 * DELIVERY_BYTES_MAX;
 /// A record in a batch, without its key and its ranges.
 const RECORD_FRAME_BYTES: usize = 16;
