@@ -6,6 +6,7 @@
 //! | [`memory`], [`state_budget`] | memory limits for buffers, and for groups and producers |
 //! | [`quota`] | client quotas: byte rates, request time, mutations, connections |
 //! | [`fairness`] | each client's share of threads, connections and memory |
+//! | [`throttle`] | the byte rate of background work |
 //! | [`principal`] | the identity on whose behalf a request runs |
 //! | [`scheduling`] | keeps a small request on the worker thread that received it |
 //! | [`outgoing`] | frames that wait for a vectored write |
@@ -34,6 +35,7 @@ pub mod stalls;
 pub mod state_budget;
 pub mod telemetry;
 pub mod text;
+pub mod throttle;
 pub mod untrusted_json;
 pub mod varint;
 
