@@ -8,7 +8,7 @@ use rookery_protocol::batch::{
 use rookery_raft::image::config_def::MESSAGE_BYTES_MAX;
 
 /// No coordinator writes a batch that decompresses to more than this. Such a batch is refused.
-const UNPACKED_BYTES_MAX: usize = 256 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
 /// The most bytes of records in a batch that the log stores and followers copy.
 pub(super) const RECORD_BYTES_MAX: usize = MESSAGE_BYTES_MAX as usize - HEADER_BYTES;
@@ -127,7 +127,7 @@ pub fn decode_batches(bytes: &Bytes) -> Result<Vec<DecodedBatch>, BatchError> {
 fn decode_batch(batch: &RecordBatch) -> Result<LogBatch, BatchError> {
     batch.check()?;
     let mut records = Vec::new();
-    for record in batch.records(UNPACKED_BYTES_MAX)? {
+    for record in batch.records(DECOMPRESSED_BYTES_MAX)? {
         let record = record?;
         // Copies the bytes, because a slice would keep the whole batch in memory.
         let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);

@@ -255,14 +255,14 @@ impl<S: CoordinatorShard> EventLoop<S> {
         if self.outstanding.len().max(self.deferred.len()) >= self.limits.outstanding_max {
             return Err(CoordinatorError::CoordinatorNotAvailable);
         }
-        let (Some(brought), total) = (record_bytes, self.limits.memory.total()) else { return Ok(()) };
-        if brought > total.min(RECORD_BYTES_MAX) {
+        let (Some(request_bytes), total) = (record_bytes, self.limits.memory.total()) else { return Ok(()) };
+        if request_bytes > total.min(RECORD_BYTES_MAX) {
             return Err(CoordinatorError::InvalidCommitOffsetSize);
         }
         if self.is_read_only() {
             return Err(CoordinatorError::CoordinatorLoadInProgress);
         }
-        let needed = (self.uncommitted_bytes + brought).saturating_sub(OWN_BYTES);
+        let needed = (self.uncommitted_bytes + request_bytes).saturating_sub(OWN_BYTES);
         let limit = match self.held.bytes() {
             0 => total,
             held => (total.saturating_sub(self.limits.memory.in_use()) + held) / 2,
@@ -405,7 +405,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
                 self.run(now, |shard, out| shard.committed(now, change, out));
             }
         }
-        self.count();
+        self.resize_reservation();
         while self.deferred.front().is_some_and(|d| d.sequence <= self.committed_sequence) {
             let done = self.deferred.pop_front().expect("the front was just seen");
             self.finish(done.waiter, Ok(()));
@@ -447,7 +447,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
                 Written::Encoded(record) => Unwritten { record, change: None, may_split },
             });
         }
-        self.count();
+        self.resize_reservation();
         self.queue_effects();
         for (request, result, when) in out.answers {
             match when {
@@ -476,7 +476,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
 
     /// Resizes the reserved memory to the uncommitted records. Writes that the shard starts itself
     /// cannot be refused, so if the pool cannot cover them, later requests are refused instead.
-    fn count(&mut self) {
+    fn resize_reservation(&mut self) {
         let needed = self.uncommitted_bytes.saturating_sub(OWN_BYTES);
         self.held.try_grow_to(needed);
         self.held.keep(needed);

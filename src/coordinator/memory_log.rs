@@ -145,9 +145,9 @@ impl CoordinatorLog for MemoryLog {
             let first = p.batches.partition_point(|(last, _)| *last < from);
             let mut size = 0;
             let fits = |(_, batch): &&(i64, Bytes)| {
-                let room = size == 0 || size + batch.len() <= max;
+                let has_space = size == 0 || size + batch.len() <= max;
                 size += batch.len();
-                room
+                has_space
             };
             Ok(p.batches[first..].iter().take_while(fits).map(|(_, batch)| batch.clone()).collect())
         })

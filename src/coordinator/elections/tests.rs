@@ -30,7 +30,7 @@ impl Fixture {
     /// when it loads, so the topic of the commits exists.
     fn start() -> Self {
         let mut fixture = Self::without_topics();
-        fixture.tell(&alone("t", TopicId(uuid::Uuid::from_u128(99))));
+        fixture.publish(&alone("t", TopicId(uuid::Uuid::from_u128(99))));
         fixture
     }
 
@@ -45,13 +45,13 @@ impl Fixture {
         Self { store, log, clock, replicas, groups, elections, stop }
     }
 
-    fn tell(&mut self, records: &[MetadataRecord]) {
+    fn publish(&mut self, records: &[MetadataRecord]) {
         let delta = self.log.entry(records);
         self.replicas.on_metadata_update(&delta, &self.log.0);
         self.elections.on_metadata_update(&delta, &self.log.0);
     }
 
-    async fn ask(&self) -> Result<i64, CoordinatorError> {
+    async fn fetch(&self) -> Result<i64, CoordinatorError> {
         let topics = vec![FetchTopic { name: "t".into(), topic_id: TopicId::NONE, partitions: vec![0] }];
         let request = OffsetFetchRequest { group_id: "g".into(), topics: Some(topics), require_stable: false };
         Ok(self.groups.fetch_offsets(request).await?[0].partitions[0].offset)
@@ -60,14 +60,14 @@ impl Fixture {
     /// Repeats the OffsetFetch until it returns `wanted`.
     async fn until(&self, wanted: Result<i64, CoordinatorError>) {
         let mut last = None;
-        let asking = async {
+        let polling = async {
             while last.as_ref() != Some(&wanted) {
                 self.store.commit();
-                last = Some(self.ask().await);
+                last = Some(self.fetch().await);
                 tokio::task::yield_now().await;
             }
         };
-        assert!(tokio::time::timeout(LONG, asking).await.is_ok(), "{last:?} instead of {wanted:?}");
+        assert!(tokio::time::timeout(LONG, polling).await.is_ok(), "{last:?} instead of {wanted:?}");
     }
 
     /// Retries an offset commit until it is acknowledged.
@@ -106,15 +106,15 @@ impl Drop for Fixture {
 async fn a_coordinator_comes_and_goes_with_the_leadership() {
     let mut f = Fixture::start();
     f.until(Err(CoordinatorError::NotCoordinator)).await;
-    f.tell(&alone(OFFSETS, TOPIC));
+    f.publish(&alone(OFFSETS, TOPIC));
     f.until(Ok(-1)).await;
     f.commit(3).await;
     f.until(Ok(3)).await;
-    f.tell(&[change_of(1, NodeId::NONE)]);
+    f.publish(&[change_of(1, NodeId::NONE)]);
     f.until(Err(CoordinatorError::NotCoordinator)).await;
-    f.tell(&[change_of(2, ME)]);
+    f.publish(&[change_of(2, ME)]);
     f.until(Ok(3)).await;
-    f.tell(&[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
+    f.publish(&[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
     f.until(Err(CoordinatorError::NotCoordinator)).await;
 }
 
@@ -122,7 +122,7 @@ async fn a_coordinator_comes_and_goes_with_the_leadership() {
 async fn a_replica_that_is_created_late_gets_a_coordinator() {
     let mut f = Fixture::start();
     f.store.set_queued_bytes_max(0);
-    f.tell(&alone(OFFSETS, TOPIC));
+    f.publish(&alone(OFFSETS, TOPIC));
     f.until(Err(CoordinatorError::NotCoordinator)).await;
     f.store.set_queued_bytes_max(usize::MAX);
     f.replicas.retry_unfinished();
@@ -132,7 +132,7 @@ async fn a_replica_that_is_created_late_gets_a_coordinator() {
 #[tokio::test]
 async fn a_leader_epoch_that_begins_while_the_store_is_closed_gets_a_coordinator() {
     let mut f = Fixture::start();
-    f.tell(&alone(OFFSETS, TOPIC));
+    f.publish(&alone(OFFSETS, TOPIC));
     f.until(Ok(-1)).await;
     f.commit(3).await;
     f.store.inject(Fault::FsyncFails { kept: 0 });
@@ -140,7 +140,7 @@ async fn a_leader_epoch_that_begins_while_the_store_is_closed_gets_a_coordinator
     f.until(Err(CoordinatorError::NotCoordinator)).await;
     // The controller learns of the failure, and elects this broker again before the store has
     // reopened.
-    f.tell(&[change_of(1, ME)]);
+    f.publish(&[change_of(1, ME)]);
     f.until(Err(CoordinatorError::NotCoordinator)).await;
     f.store.reopen().expect("the memory reopens");
     f.replicas.store_reopened(open(&f.store)).expect("its logs are there");
@@ -156,7 +156,7 @@ async fn a_leader_has_a_coordinator_again_once_its_lease_is_renewed() {
         name: "min.insync.replicas".to_owned(),
         value: Some("1".to_owned()),
     });
-    f.tell(&records);
+    f.publish(&records);
     f.until(Ok(-1)).await;
     f.clock.advance(Duration::from_secs(3600));
     let committing = f.commit(3);
@@ -171,12 +171,12 @@ async fn a_leader_has_a_coordinator_again_once_its_lease_is_renewed() {
 #[tokio::test]
 async fn a_recreated_topic_gets_new_coordinators() {
     let mut f = Fixture::start();
-    f.tell(&alone(OFFSETS, TOPIC));
+    f.publish(&alone(OFFSETS, TOPIC));
     f.until(Ok(-1)).await;
     f.commit(3).await;
-    let mut anew = vec![MetadataRecord::RemoveTopic { topic_id: TOPIC }];
-    anew.extend(alone(OFFSETS, OTHER_TOPIC));
-    f.tell(&anew);
+    let mut recreation = vec![MetadataRecord::RemoveTopic { topic_id: TOPIC }];
+    recreation.extend(alone(OFFSETS, OTHER_TOPIC));
+    f.publish(&recreation);
     f.until(Ok(-1)).await;
 }
 
@@ -189,7 +189,7 @@ async fn groups_are_hashed_by_the_actual_partition_count() {
         let MetadataRecord::Partition { registration, .. } = records[1].clone() else { panic!("the first partition") };
         records.push(MetadataRecord::Partition { topic_id: TOPIC, partition, registration });
     }
-    f.tell(&records);
+    f.publish(&records);
     f.until(Ok(-1)).await;
     f.commit(3).await;
     let one = f.replicas.partition(rookery_raft::ids::TopicIdPartition { topic_id: TOPIC, partition: 1 });
@@ -199,13 +199,13 @@ async fn groups_are_hashed_by_the_actual_partition_count() {
 #[tokio::test]
 async fn a_shard_that_is_elected_before_its_publisher_runs_keeps_the_offsets_of_new_topics() {
     let mut f = Fixture::without_topics();
-    f.tell(&alone(OFFSETS, TOPIC));
+    f.publish(&alone(OFFSETS, TOPIC));
     f.until(Ok(-1)).await;
     let older = f.log.0.clone();
-    f.tell(&alone("t", OTHER_TOPIC));
+    f.publish(&alone("t", OTHER_TOPIC));
     f.commit(3).await;
     // As on a broker that catches up: one delta has both the topic and the election.
-    f.tell(&[change_of(1, NodeId::NONE)]);
+    f.publish(&[change_of(1, NodeId::NONE)]);
     f.until(Err(CoordinatorError::NotCoordinator)).await;
     f.groups.runtime().set_image(&older);
     f.log.tell(&f.replicas, &[change_of(2, ME)]);
@@ -216,5 +216,5 @@ async fn a_shard_that_is_elected_before_its_publisher_runs_keeps_the_offsets_of_
         f.store.commit();
         tokio::task::yield_now().await;
     }
-    assert_eq!(f.ask().await, Ok(3));
+    assert_eq!(f.fetch().await, Ok(3));
 }

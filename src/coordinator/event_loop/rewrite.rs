@@ -45,7 +45,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
                 }
             }
         }
-        self.count();
+        self.resize_reservation();
         let Some(upto) = upto else { return Rewriting::Stuck };
         self.rewriting = Some((upto, self.next_sequence));
         Rewriting::Emitted

@@ -71,7 +71,7 @@ impl GroupShard {
     }
 
     fn is_disposable(&self, id: &GroupId) -> bool {
-        !self.offsets.knows(id) && self.is_unused(id)
+        !self.offsets.has_entries(id) && self.is_unused(id)
     }
 
     /// Precedes a request that may create a group. From half the limit, it deletes some groups that

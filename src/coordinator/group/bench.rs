@@ -267,16 +267,16 @@ impl Bench {
         if !self.event_loop.wants_rewriting(self.log_start) {
             return false;
         }
-        let mut stretch = Vec::new();
+        let mut prefix = Vec::new();
         let mut size = 0;
         for (_, _, bytes) in &self.log {
             if size > 0 && size + bytes.len() > self.limits.rewrite.bytes_per_step {
                 break;
             }
             size += bytes.len();
-            stretch.extend(decode_batches(bytes).unwrap());
+            prefix.extend(decode_batches(bytes).unwrap());
         }
-        assert_eq!(self.event_loop.rewrite(stretch), Rewriting::Emitted);
+        assert_eq!(self.event_loop.rewrite(prefix), Rewriting::Emitted);
         true
     }
 

@@ -136,15 +136,15 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         self.runtime.shutdown().await;
     }
 
-    async fn ask(&self, group_id: &str, request: GroupRequest) -> Result<GroupResponse, CoordinatorError> {
+    async fn route(&self, group_id: &str, request: GroupRequest) -> Result<GroupResponse, CoordinatorError> {
         if group_id.is_empty() {
             return Err(CoordinatorError::InvalidGroupId);
         }
-        self.ask_even_unnamed(group_id, request).await
+        self.route_any_id(group_id, request).await
     }
 
     /// Kafka once allowed the empty group id, and still does for offsets and DescribeGroups.
-    async fn ask_even_unnamed(&self, group_id: &str, request: GroupRequest) -> Result<GroupResponse, CoordinatorError> {
+    async fn route_any_id(&self, group_id: &str, request: GroupRequest) -> Result<GroupResponse, CoordinatorError> {
         self.runtime.request(self.partition_for(group_id)?, request).await
     }
 
@@ -167,7 +167,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// timeout.
     pub async fn join_group(&self, request: JoinGroupRequest) -> JoinGroupResponse {
         let (group_id, member_id) = (request.group_id.clone(), request.member_id.clone());
-        match self.ask(&group_id, GroupRequest::Join(request)).await {
+        match self.route(&group_id, GroupRequest::Join(request)).await {
             Ok(response) => expect!(response, GroupResponse::Join(joined) => joined),
             Err(error) => JoinGroupResponse::refused(member_id, error),
         }
@@ -176,7 +176,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// SyncGroup. Returns when the leader's assignment is committed.
     pub async fn sync_group(&self, request: SyncGroupRequest) -> Result<SyncGroupResponse, CoordinatorError> {
         let group_id = request.group_id.clone();
-        match self.ask(&group_id, GroupRequest::Sync(request)).await {
+        match self.route(&group_id, GroupRequest::Sync(request)).await {
             Ok(response) => Ok(expect!(response, GroupResponse::Sync(synced) => synced)),
             // Java's `poll` throws on this code from SyncGroup, but retries it in JoinGroup.
             Err(CoordinatorError::CoordinatorLoadInProgress) => Err(CoordinatorError::RebalanceInProgress),
@@ -187,7 +187,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Heartbeat. Succeeds while the coordinator loads, because the load restarts all sessions.
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> Result<(), CoordinatorError> {
         let group_id = request.group_id.clone();
-        match self.ask(&group_id, GroupRequest::Heartbeat(request)).await {
+        match self.route(&group_id, GroupRequest::Heartbeat(request)).await {
             Ok(_) | Err(CoordinatorError::CoordinatorLoadInProgress) => Ok(()),
             Err(error) => Err(error),
         }
@@ -196,7 +196,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// LeaveGroup, of one or several members.
     pub async fn leave_group(&self, request: LeaveGroupRequest) -> Result<Vec<LeftMember>, CoordinatorError> {
         let (group_id, members) = (request.group_id.clone(), request.members.clone());
-        match self.ask(&group_id, GroupRequest::Leave(request)).await {
+        match self.route(&group_id, GroupRequest::Leave(request)).await {
             Ok(response) => Ok(expect!(response, GroupResponse::Leave(left) => left)),
             // The group does not exist. The response reports that for each member.
             Err(error @ CoordinatorError::UnknownMemberId) => {
@@ -209,14 +209,14 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// OffsetCommit. Returns when the offsets are committed in the log.
     pub async fn commit_offsets(&self, request: OffsetCommitRequest) -> Result<PartitionErrors, CoordinatorError> {
         let group_id = request.group_id.clone();
-        let response = self.ask_even_unnamed(&group_id, GroupRequest::CommitOffsets(request)).await?;
+        let response = self.route_any_id(&group_id, GroupRequest::CommitOffsets(request)).await?;
         Ok(expect!(response, GroupResponse::CommitOffsets(result) => result))
     }
 
     /// OffsetFetch for one group.
     pub async fn fetch_offsets(&self, request: OffsetFetchRequest) -> Result<Vec<FetchedTopic>, CoordinatorError> {
         let group_id = request.group_id.clone();
-        let answer = self.ask_even_unnamed(&group_id, GroupRequest::FetchOffsets(request)).await;
+        let answer = self.route_any_id(&group_id, GroupRequest::FetchOffsets(request)).await;
         let response = answer.map_err(|error| match error {
             // Consumers before 3.9 treat COORDINATOR_NOT_AVAILABLE as fatal here.
             CoordinatorError::CoordinatorNotAvailable => CoordinatorError::NotCoordinator,
@@ -228,7 +228,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// OffsetDelete (KIP-496).
     pub async fn delete_offsets(&self, request: OffsetDeleteRequest) -> Result<PartitionErrors, CoordinatorError> {
         let group_id = request.group_id.clone();
-        let response = self.ask(&group_id, GroupRequest::DeleteOffsets(request)).await?;
+        let response = self.route(&group_id, GroupRequest::DeleteOffsets(request)).await?;
         Ok(expect!(response, GroupResponse::DeleteOffsets(result) => result))
     }
 
@@ -236,7 +236,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// version 6 must omit the error GROUP_ID_NOT_FOUND.
     pub async fn describe_groups(&self, group_ids: Vec<GroupId>) -> Vec<DescribedGroup> {
         let one = |group_id: GroupId| async move {
-            match self.ask_even_unnamed(&group_id, GroupRequest::Describe(vec![group_id.clone()])).await {
+            match self.route_any_id(&group_id, GroupRequest::Describe(vec![group_id.clone()])).await {
                 Ok(response) => expect!(response, GroupResponse::Describe(groups) => groups),
                 Err(error) => vec![DescribedGroup {
                     group_id,

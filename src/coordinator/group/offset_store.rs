@@ -151,7 +151,7 @@ impl OffsetStore {
     }
 
     /// Whether the group has any entry, even a pending offset or an uncommitted tombstone.
-    pub fn knows(&self, group: &GroupId) -> bool {
+    pub fn has_entries(&self, group: &GroupId) -> bool {
         self.entries_of(group).next().is_some() || self.has_pending(group)
     }
 
@@ -365,7 +365,7 @@ mod tests {
         store.write(&group, &topic, 0, None);
         assert_eq!((read(&store, false), read(&store, true)), (Some(4), None));
         store.commit(&group, &topic, 0, &None);
-        assert!(!store.knows(&group));
+        assert!(!store.has_entries(&group));
         assert_eq!((store.len(), store.memory_bytes()), (0, 0));
     }
 }

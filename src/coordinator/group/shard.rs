@@ -122,7 +122,7 @@ impl GroupShard {
     pub(super) fn forget_if_never_used(&mut self, group_id: &GroupId) {
         let Some(group) = self.groups.get(group_id) else { return };
         let unused = group.state == GroupState::Empty && !group.persisted && group.pending_join().is_empty();
-        if unused && !self.offsets.knows(group_id) {
+        if unused && !self.offsets.has_entries(group_id) {
             self.groups.remove(group_id);
         }
     }

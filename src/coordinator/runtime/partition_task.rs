@@ -201,7 +201,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         let high_watermark = self.log.high_watermark(partition, epoch)?;
         let mut from = bounds.start;
         while from < bounds.end {
-            let _room = self.config.reads.take(self.config.load_bytes).await;
+            let _read_memory = self.config.reads.take(self.config.load_bytes).await;
             let read = self.log.read(partition, epoch, from, self.config.load_bytes).await?;
             let before = from;
             for bytes in &read {
@@ -312,7 +312,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         }
         let bytes = self.config.limits.rewrite.bytes_per_step;
         // Does not wait for the memory, because that would delay the shard's requests.
-        let Some(_room) = self.config.reads.try_take(bytes) else { return Ok(RewriteStep::NoMemory) };
+        let Some(_read_memory) = self.config.reads.try_take(bytes) else { return Ok(RewriteStep::NoMemory) };
         let mut batches = Vec::new();
         for read in self.log.read(self.partition, self.epoch, bounds.start, bytes).await? {
             batches.extend(LogBatch::decode_all(&read)?);

@@ -37,7 +37,7 @@ impl HeldIds {
     /// Visits the ids from `first` on, in order, until `visit` breaks.
     pub fn scan(&self, first: &str, mut visit: impl FnMut(&str, &TransactionMetadata) -> ControlFlow<()>) {
         let none = Partitions::default();
-        self.0.scan(first.as_bytes(), |id, row| visit(text(id), &unpack(row, &none).metadata));
+        self.0.scan(first.as_bytes(), |id, row| visit(text(id), &from_row(row, &none).metadata));
     }
 }
 
@@ -70,12 +70,12 @@ impl IdleIds {
     }
 
     pub fn get(&self, holder: &Holder, id: &str) -> Option<Entry> {
-        Some(unpack(self.holders.get(holder)?.0.get(id.as_bytes())?, &self.no_partitions))
+        Some(from_row(self.holders.get(holder)?.0.get(id.as_bytes())?, &self.no_partitions))
     }
 
     pub fn insert(&mut self, holder: &Holder, id: &str, entry: &Entry) {
         let ids = Arc::make_mut(&mut self.holders.entry(holder.clone()).or_default().0);
-        self.count += usize::from(ids.insert(id.as_bytes(), pack(entry)).is_none());
+        self.count += usize::from(ids.insert(id.as_bytes(), to_row(entry)).is_none());
         let updated = millis(entry.metadata.update_unix_ms);
         if self.oldest.deadline(holder).is_none_or(|oldest| updated < oldest) {
             self.oldest.schedule(holder.clone(), updated);
@@ -90,7 +90,7 @@ impl IdleIds {
             self.holders.remove(holder);
             self.oldest.cancel(holder);
         }
-        Some(unpack(row, &self.no_partitions))
+        Some(from_row(row, &self.no_partitions))
     }
 
     /// The holders, by a lower bound for the last update of their oldest id, in Unix milliseconds.
@@ -111,7 +111,7 @@ impl IdleIds {
         if let Some((_, [updated, ..])) = by_age.peek() {
             self.oldest.schedule(holder.clone(), millis(*updated));
         }
-        let due = by_age.take(count).take_while(|(_, row)| is_due(&unpack(*row, &self.no_partitions).metadata));
+        let due = by_age.take(count).take_while(|(_, row)| is_due(&from_row(*row, &self.no_partitions).metadata));
         due.map(|(id, _)| text(&id).into()).collect()
     }
 
@@ -124,7 +124,7 @@ fn text(id: &[u8]) -> &str {
     std::str::from_utf8(id).expect("the key was a string")
 }
 
-fn pack(Entry { metadata, connection }: &Entry) -> [i64; COLUMNS] {
+fn to_row(Entry { metadata, connection }: &Entry) -> [i64; COLUMNS] {
     let has_start = metadata.start_unix_ms != -1;
     let flags = (IS_V2 * i64::from(metadata.version == TransactionVersion::V2))
         | (HAS_START * i64::from(has_start))
@@ -140,7 +140,7 @@ fn pack(Entry { metadata, connection }: &Entry) -> [i64; COLUMNS] {
     ]
 }
 
-fn unpack(row: [i64; COLUMNS], no_partitions: &Partitions) -> Entry {
+fn from_row(row: [i64; COLUMNS], no_partitions: &Partitions) -> Entry {
     let [update_unix_ms, id, duration_ms, connection, bits, timeout_ms, since_previous] = row;
     let metadata = TransactionMetadata {
         producer: Producer { id, epoch: (bits >> EPOCH_SHIFT) as i16 },

@@ -211,7 +211,7 @@ impl ClassicGroup {
         if let Some(waiting) = sync_waiting {
             cx.out.refuse(waiting, CoordinatorError::FencedInstanceId);
         }
-        let skips = join.supports_skipping_assignment;
+        let can_skip_assignment = join.supports_skipping_assignment;
         let topics_before = self.topics_of(&id);
         join.member_id = id.clone();
         self.update(cx, request, join);
@@ -225,7 +225,7 @@ impl ClassicGroup {
                 }
                 self.take_join(&id);
                 let mut response = self.joined_response(&id);
-                if skips {
+                if can_skip_assignment {
                     response.skip_assignment = self.is_leader(&id);
                 } else {
                     // An older client cannot skip the assignment. If the response names its old id
@@ -388,8 +388,9 @@ impl ClassicGroup {
 
     fn validate_sync(&self, sync: &SyncGroupRequest) -> Result<(), CoordinatorError> {
         self.validate_member(&sync.member_id, sync.group_instance_id.as_deref())?;
-        let differs =
-            |said: &Option<Arc<str>>, known: &Option<Arc<str>>| said.is_some() && known.is_some() && said != known;
+        let differs = |requested: &Option<Arc<str>>, known: &Option<Arc<str>>| {
+            requested.is_some() && known.is_some() && requested != known
+        };
         if sync.generation != self.generation {
             Err(CoordinatorError::IllegalGeneration)
         } else if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol_name, &self.protocol) {
