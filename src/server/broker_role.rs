@@ -10,7 +10,7 @@ use super::error::StartError;
 use super::hooks::{BrokerDirectories, Hooks};
 use super::log_dirs::{DirectoryMonitor, resume_moves, send_assignments};
 use super::mirrors::MirrorStarter;
-use super::pulse::while_it_beats;
+use super::pulse::run_while_responsive;
 use super::room::Room;
 use super::settings;
 use super::state_limits::StateLimits;
@@ -431,7 +431,7 @@ impl<'a> Wiring<'a> {
             Arc::new(hooks),
         );
         let state = lifecycle.state();
-        let running = while_it_beats(Handle::current(), lifecycle.run(self.lifecycle.stop.clone()));
+        let running = run_while_responsive(Handle::current(), lifecycle.run(self.lifecycle.stop.clone()));
         let vital = node.tasks.vital.clone();
         let has_several = self.replicas.stores().len() > 1;
         let task = node.tasks.vital.task("the broker lifecycle task", async move {

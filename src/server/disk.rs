@@ -9,7 +9,7 @@ use super::context::NodeContext;
 use super::error::StartError;
 use super::log_dirs::watch_mount;
 use super::quorum_membership::rebuild_advice;
-use super::room::{Room, Steps, until_there_is_room};
+use super::room::{ReopenBackoff, Room, wait_until_openable};
 use super::settings;
 use super::space_watch::SpaceWatch;
 use super::tasks::CLOSE_MAX;
@@ -86,7 +86,7 @@ impl Disk {
     /// Opens the metadata log. Fails if the log lost synced data, because such a voter must not
     /// vote again under the same directory id.
     pub async fn open_quorum_log(&self, directory: &mut DataDirectory) -> Result<QuorumLog, QuorumStorageError> {
-        let mut steps = Steps::default();
+        let mut backoff = ReopenBackoff::default();
         loop {
             let opened = tokio::task::block_in_place(|| QuorumLog::open(directory, MARK_INTERVAL));
             match opened {
@@ -95,7 +95,7 @@ impl Disk {
                     return Ok(log);
                 }
                 Err(QuorumStorageError::DiskFull(why)) => {
-                    self.wait_for_space(&directory.path().join("quorum"), &why, &mut steps).await;
+                    self.wait_for_space(&directory.path().join("quorum"), &why, &mut backoff).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -199,7 +199,7 @@ impl Disk {
         store: &Arc<RocksDbStore>,
         logs: &LogConfig,
     ) -> Result<LogDirectory, StartError> {
-        let mut steps = Steps::default();
+        let mut backoff = ReopenBackoff::default();
         loop {
             let path = node.config.data_dir.join("log");
             match load_logs(node, store, logs).await? {
@@ -208,7 +208,7 @@ impl Disk {
                     return Ok(opened);
                 }
                 Err(StorageError::DiskFull(why)) => {
-                    self.wait_for_space(&path, &why, &mut steps).await;
+                    self.wait_for_space(&path, &why, &mut backoff).await;
                 }
                 Err(error @ StorageError::Corrupt(_)) => return Err(damaged_logs(&path, &error)),
                 Err(error) => return Err(StartError::Directory(format!("{}: {error}", path.display()))),
@@ -217,12 +217,12 @@ impl Disk {
     }
 
     /// Releases the disk reserve and waits until there is enough space to open `store`.
-    async fn wait_for_space(&self, store: &Path, why: &str, steps: &mut Steps) {
+    async fn wait_for_space(&self, store: &Path, why: &str, backoff: &mut ReopenBackoff) {
         let waits = format!("{} cannot be opened until space is freed on its disk: {why}", store.display());
         tracing::error!("{waits}");
         self.obstacle.send_replace(Some(waits));
         self.space.clone().met_the_end().await;
-        until_there_is_room(&*self.space, steps).await;
+        wait_until_openable(&*self.space, backoff).await;
     }
 }
 

@@ -9,7 +9,7 @@ use rookery_gossip::Gossip;
 /// Hands this node's leaderships to other nodes and stops its tasks. The stores and the peer
 /// connections stay open. Every step has a timeout.
 pub async fn drain(node: &NodeContext, metadata: &MetadataRole, broker: Option<&BrokerRole>, gossip: Option<&Gossip>) {
-    node.tasks.vital.let_go();
+    node.tasks.vital.begin_shutdown();
     if let Some(gossip) = gossip {
         gossip.announce_leaving();
     }

@@ -33,7 +33,7 @@ pub struct DirectoryReports {
 
 struct Losses {
     /// The store generation whose logs were checked last.
-    looked_at: StoreGeneration,
+    checked: StoreGeneration,
     /// The logs of that generation that may lack records which were acknowledged before a sync.
     in_doubt: Vec<TopicIdPartition>,
     /// The store generation in which the last registration was built.
@@ -45,19 +45,19 @@ struct Losses {
 impl DirectoryReports {
     fn new(local: Arc<LocalStore>) -> Self {
         let logs = local.logs();
-        let (looked_at, in_doubt) = (logs.generation(), logs.in_doubt());
-        let losses = Losses { looked_at, in_doubt, registered_under: None, committed: None };
+        let (checked, in_doubt) = (logs.generation(), logs.in_doubt());
+        let losses = Losses { checked, in_doubt, registered_under: None, committed: None };
         Self { store: logs.store().clone(), local, losses: Mutex::new(losses) }
     }
 
     /// Records the `logs` of a reopened store. Returns whether the store has lost data that the
     /// metadata log does not record yet.
-    pub fn finds_a_loss(&self, logs: &LogDirectory) -> bool {
+    pub fn check_reopened(&self, logs: &LogDirectory) -> bool {
         let in_doubt = logs.in_doubt();
         let mut losses = self.losses.lock();
-        (losses.looked_at, losses.in_doubt) = (logs.generation(), in_doubt);
+        (losses.checked, losses.in_doubt) = (logs.generation(), in_doubt);
         drop(losses);
-        self.owes_a_loss()
+        self.has_unreported_loss()
     }
 
     /// The directory's current state, for a registered broker. It is offline from the failure of
@@ -79,21 +79,21 @@ impl DirectoryReports {
         let is_lost = self.store.log_lost() && self.store.health() == StoreHealth::Online;
         let mut losses = self.losses.lock();
         // A report does not count while the logs of this generation are still loading.
-        losses.registered_under = Some(generation).filter(|open| *open == losses.looked_at);
+        losses.registered_under = Some(generation).filter(|open| *open == losses.checked);
         drop(losses);
         if is_lost { Directory { state: DirectoryState::LogLost, ..self.now() } } else { self.now() }
     }
 
     /// Called when the last registration, which contained `reported`, has been committed.
     fn registered(&self, reported: Directory) {
-        let is_told = match self.store.loss() {
+        let is_reported = match self.store.loss() {
             Loss::Nothing => false,
             Loss::Unsynced => true,
             Loss::Synced => reported.state == DirectoryState::LogLost,
         };
         let mut losses = self.losses.lock();
-        let generation = losses.looked_at;
-        if !is_told || losses.registered_under != Some(generation) {
+        let generation = losses.checked;
+        if !is_reported || losses.registered_under != Some(generation) {
             return;
         }
         losses.committed = Some(generation);
@@ -108,7 +108,7 @@ impl DirectoryReports {
     }
 
     /// Whether the store has lost data that the metadata log does not record yet.
-    pub fn owes_a_loss(&self) -> bool {
+    pub fn has_unreported_loss(&self) -> bool {
         self.store.loss() != Loss::Nothing && self.losses.lock().committed != Some(self.store.generation())
     }
 }
@@ -143,7 +143,7 @@ impl BrokerDirectories {
     }
 
     /// Makes the broker register again, which invalidates all reports under its current epoch.
-    pub fn ask_for_another_epoch(&self) {
+    pub fn request_new_epoch(&self) {
         self.void.notify_one();
     }
 }
@@ -184,7 +184,7 @@ impl BrokerHooks for Hooks {
     }
 
     fn registered(&self, epoch: BrokerEpoch, reported: &[Directory]) {
-        let _there = self.runtime.enter();
+        let _runtime = self.runtime.enter();
         self.replicas.registered(epoch);
         for (reports, directory) in self.directories.reports.iter().zip(reported) {
             if let Ok(reports) = reports {

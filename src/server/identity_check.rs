@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// Only an unhealthy node takes longer to respond. It is probed again.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_MAX: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long another process may respond with this node's id. The previous process may still be
 /// shutting down, on the host that this node's name resolved to earlier.
@@ -42,21 +42,21 @@ impl IdentityCheck {
     /// Returns the reason why this process cannot be this node. Returns `None` once every listed
     /// voter has responded as expected, or the list turns out to be outdated.
     pub async fn run(self) -> Option<String> {
-        let mut friends = BTreeSet::new();
+        let mut confirmed = BTreeSet::new();
         let mut other: Option<(IncarnationId, Instant)> = None;
-        let mut strange_since = None;
+        let mut foreign_since = None;
         loop {
-            let unknown: Vec<&Voter> = self.voters.iter().filter(|v| !friends.contains(&v.node_id)).collect();
+            let unknown: Vec<&Voter> = self.voters.iter().filter(|v| !confirmed.contains(&v.node_id)).collect();
             let asked = join_all(unknown.iter().map(|v| self.ask(v.node_id, v.address.to_string()))).await;
             let mut foreign = Vec::new();
-            for (voter, answer) in unknown.into_iter().zip(asked) {
-                match answer {
-                    Answer::Silent => {}
-                    Answer::Friend => {
-                        friends.insert(voter.node_id);
+            for (voter, result) in unknown.into_iter().zip(asked) {
+                match result {
+                    ProbeResult::Silent => {}
+                    ProbeResult::SameCluster => {
+                        confirmed.insert(voter.node_id);
                     }
-                    Answer::Foreign(cluster) => foreign.push((voter, cluster)),
-                    Answer::MyId(incarnation) => {
+                    ProbeResult::Foreign(cluster) => foreign.push((voter, cluster)),
+                    ProbeResult::MyId(incarnation) => {
                         let row = other.filter(|(seen, _)| *seen == incarnation);
                         let (_, since) = *other.insert(row.unwrap_or((incarnation, Instant::now())));
                         if since.elapsed() < ENDING_MAX {
@@ -72,16 +72,16 @@ impl IdentityCheck {
             }
             if let (Some(mine), Some((_, theirs))) = (self.cluster_id, foreign.first())
                 && foreign.len() * 2 > self.voters.len()
-                && friends.len() * 2 <= self.voters.len()
+                && confirmed.len() * 2 <= self.voters.len()
             {
                 let at: Vec<String> = foreign.iter().map(|(v, _)| format!("{}@{}", v.node_id, v.address)).collect();
                 let at = at.join(", ");
                 match self.other_voters().await {
-                    OtherVoters::Friends => {
+                    OtherVoters::SameCluster => {
                         tracing::warn!(%mine, %theirs, voters = at, "controller.quorum.voters lists voters of another cluster; update it");
                         return None;
                     }
-                    OtherVoters::Silent if strange_since.get_or_insert_with(Instant::now).elapsed() < STARTING_MAX => {}
+                    OtherVoters::Silent if foreign_since.get_or_insert_with(Instant::now).elapsed() < STARTING_MAX => {}
                     OtherVoters::Silent | OtherVoters::None => {
                         return Some(format!(
                             "{} belongs to cluster {mine}, but the voters {at} belong to cluster {theirs}: check \
@@ -91,7 +91,7 @@ impl IdentityCheck {
                     }
                 }
             }
-            if friends.len() == self.voters.len() {
+            if confirmed.len() == self.voters.len() {
                 return None;
             }
             tokio::time::sleep(PAUSE).await;
@@ -103,35 +103,35 @@ impl IdentityCheck {
         let image = self.metadata.image();
         let others = image.cluster.voters().iter().filter(|voter| voter.id.node_id != self.me);
         let asked = join_all(others.map(|voter| self.ask(voter.id.node_id, voter.address.clone()))).await;
-        match asked.iter().any(|answer| matches!(answer, Answer::Friend)) {
-            true => OtherVoters::Friends,
+        match asked.iter().any(|result| matches!(result, ProbeResult::SameCluster)) {
+            true => OtherVoters::SameCluster,
             false if asked.is_empty() => OtherVoters::None,
             false => OtherVoters::Silent,
         }
     }
 
-    async fn ask(&self, node: NodeId, address: String) -> Answer {
-        let outcome = self.pool.probe_at(node, &address, ANSWER_MAX).await;
+    async fn ask(&self, node: NodeId, address: String) -> ProbeResult {
+        let outcome = self.pool.probe_at(node, &address, RESPONSE_MAX).await;
         let identity = match outcome {
-            ProbeOutcome::Rejected { refusal: Refusal::ShuttingDown, .. } => return Answer::Silent,
+            ProbeOutcome::Rejected { refusal: Refusal::ShuttingDown, .. } => return ProbeResult::Silent,
             ProbeOutcome::Answered { identity, .. } | ProbeOutcome::Rejected { identity, .. } => identity,
             ProbeOutcome::ConnectionRefused | ProbeOutcome::TimedOut | ProbeOutcome::Failed(_) => {
-                return Answer::Silent;
+                return ProbeResult::Silent;
             }
         };
         match (identity.cluster_id, self.cluster_id) {
-            (Some(theirs), Some(mine)) if theirs != mine => Answer::Foreign(theirs),
+            (Some(theirs), Some(mine)) if theirs != mine => ProbeResult::Foreign(theirs),
             _ if node == self.me && identity.node_id == self.me && identity.incarnation != self.incarnation => {
-                Answer::MyId(identity.incarnation)
+                ProbeResult::MyId(identity.incarnation)
             }
-            _ => Answer::Friend,
+            _ => ProbeResult::SameCluster,
         }
     }
 }
 
-enum Answer {
+enum ProbeResult {
     Silent,
-    Friend,
+    SameCluster,
     Foreign(ClusterId),
     /// Another process, with this incarnation, has this node's id.
     MyId(IncarnationId),
@@ -142,5 +142,5 @@ enum OtherVoters {
     None,
     Silent,
     /// At least one belongs to this node's cluster.
-    Friends,
+    SameCluster,
 }

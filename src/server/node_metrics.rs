@@ -68,19 +68,20 @@ pub fn measure(view: &View) {
 /// Sets the lag of the other voters, which only the leader knows. A gauge keeps its last value, so
 /// the other nodes report 0 for every voter, and the leader reports 0 for former voters.
 fn measure_voters(status: &QuorumStatus) {
-    static TOLD: Mutex<BTreeMap<NodeId, Gauge>> = Mutex::new(BTreeMap::new());
+    static GAUGES: Mutex<BTreeMap<NodeId, Gauge>> = Mutex::new(BTreeMap::new());
     let lag_of = |voter: &QuorumNodeId| {
         let matched = status.replicated.get(voter).filter(|_| *voter != status.me);
         matched.map_or(0, |matched| (status.log_end.0 - matched.0).max(0))
     };
     let voters = status.leadership.voters.iter();
     let lags: BTreeMap<NodeId, i64> = voters.map(|voter| (voter.id.node_id, lag_of(&voter.id))).collect();
-    let mut told = TOLD.lock();
+    let mut gauges = GAUGES.lock();
     for id in lags.keys() {
-        told.entry(*id)
+        gauges
+            .entry(*id)
             .or_insert_with(|| metrics::gauge!("rookery_quorum_voter_lag_entries", "node" => id.to_string()));
     }
-    for (id, gauge) in told.iter() {
+    for (id, gauge) in gauges.iter() {
         gauge.set(lags.get(id).copied().unwrap_or(0) as f64);
     }
 }

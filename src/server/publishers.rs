@@ -50,7 +50,7 @@ impl MetadataPublisher for LatePublishers {
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let mut state = self.state.lock();
         state.image = image.clone();
-        let _there = state.runtime.as_ref().map(Handle::enter);
+        let _runtime = state.runtime.as_ref().map(Handle::enter);
         for publisher in &state.publishers {
             publisher.on_metadata_update(delta, image);
         }

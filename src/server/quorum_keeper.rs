@@ -16,7 +16,7 @@
 //! Each node has one such task. Nothing else stops or reopens the quorum while the node runs.
 
 use super::quorum_membership::rebuild_advice;
-use super::room::{Room, Steps, until_there_is_room};
+use super::room::{ReopenBackoff, Room, wait_until_openable};
 use rookery_broker::MetadataQuorum;
 use rookery_raft::controller::{Controller, ControllerConfig};
 use rookery_raft::quorum::{QuorumError, QuorumStorageError};
@@ -30,7 +30,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// Between two checks of whether the log has caught up with the observer.
-const LOOK: Duration = Duration::from_millis(50);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Reopens the metadata log after a disk failure.
 pub struct QuorumKeeper {
@@ -56,14 +56,14 @@ impl QuorumKeeper {
     }
 
     async fn keep(&self) -> String {
-        let mut steps = Steps::default();
+        let mut backoff = ReopenBackoff::default();
         loop {
-            let why = self.until_it_fails().await;
+            let why = self.wait_for_failure().await;
             let Some(error) = self.quorum.disk_failure() else { return why };
             let observer = self.quorum.observe();
             metrics::gauge!("rookery_quorum_offline").set(1.0);
             tracing::error!(%error, "the metadata log is offline; this node cannot participate in the metadata quorum");
-            if let Err(why) = self.bring_back(error, &mut steps).await {
+            if let Err(why) = self.recover(error, &mut backoff).await {
                 return why;
             }
             metrics::gauge!("rookery_quorum_offline").set(0.0);
@@ -71,28 +71,28 @@ impl QuorumKeeper {
             let Some(observer) = observer else { continue };
             let is_behind = || self.quorum.status().applied < observer.image().offset;
             while self.quorum.failure().is_none() && is_behind() {
-                sleep(LOOK).await;
+                sleep(CATCH_UP_POLL_INTERVAL).await;
             }
             observer.stop().await;
         }
     }
 
     /// Waits until Raft has stopped, and returns the cause.
-    async fn until_it_fails(&self) -> String {
+    async fn wait_for_failure(&self) -> String {
         let mut leadership = self.quorum.leadership();
         let failed = leadership.wait_for(|l| l.failure.is_some()).await.map(|l| l.failure.clone());
         failed.ok().flatten().unwrap_or_else(|| "it was stopped".to_owned())
     }
 
-    async fn bring_back(&self, mut error: QuorumStorageError, steps: &mut Steps) -> Result<(), String> {
+    async fn recover(&self, mut error: QuorumStorageError, backoff: &mut ReopenBackoff) -> Result<(), String> {
         loop {
             // This waits for as long as the disk hangs.
             self.quorum.stop().await;
             if let QuorumStorageError::DiskFull(_) = error {
                 self.space.clone().met_the_end().await;
-                until_there_is_room(&*self.space, steps).await;
+                wait_until_openable(&*self.space, backoff).await;
             } else {
-                sleep(steps.next()).await;
+                sleep(backoff.next()).await;
             }
             match self.reopen().await {
                 Ok(()) => return Ok(()),

@@ -34,11 +34,11 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 /// worked for [`RETRY_MAX`]. A disk that opens but fails its next write would otherwise move
 /// leaderships back and forth every few seconds.
 #[derive(Default)]
-pub struct Steps {
+pub struct ReopenBackoff {
     last: Option<(Duration, Instant)>,
 }
 
-impl Steps {
+impl ReopenBackoff {
     pub fn next(&mut self) -> Duration {
         let now = Instant::now();
         let wait = match self.last {
@@ -51,8 +51,8 @@ impl Steps {
 }
 
 /// After a full disk, waits for the next backoff delay and then for enough space to open a store.
-pub async fn until_there_is_room(space: &dyn Room, steps: &mut Steps) {
-    sleep(steps.next()).await;
+pub async fn wait_until_openable(space: &dyn Room, backoff: &mut ReopenBackoff) {
+    sleep(backoff.next()).await;
     while space.reading().borrow().is_too_full_to_open {
         sleep(RETRY).await;
     }

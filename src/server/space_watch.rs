@@ -39,7 +39,7 @@ const AMPLE_BYTES: u64 = 4 << 30;
 /// More than a store allocates at once, and than it frees by closing.
 const PROBE_BYTES_MIN: u64 = 128 << 20;
 /// The delay after a failed attempt to create the reserve.
-const MAKE_AGAIN: Duration = Duration::from_secs(10);
+const RESERVE_RETRY: Duration = Duration::from_secs(10);
 
 pub struct SpaceWatch {
     path: PathBuf,
@@ -181,7 +181,7 @@ impl SpaceWatch {
             Ok(Err(error)) => {
                 tracing::warn!(%error, bytes = self.reserve.size(), "cannot create the disk reserve file; retrying");
                 stalls.failed(work, error);
-                tokio::time::sleep(MAKE_AGAIN).await;
+                tokio::time::sleep(RESERVE_RETRY).await;
             }
             Err(error) if error.is_cancelled() => {}
             Err(error) => tracing::error!(%error, "creating the disk reserve file panicked"),
@@ -213,7 +213,7 @@ impl SpaceWatch {
         let soft = self.watermarks.within(space.total).soft;
         let kept_free = owed.saturating_add(soft.max(least) / 4 * 5);
         self.spare_bytes.store(space.available.saturating_sub(kept_free), Ordering::Relaxed);
-        self.take_in(level, space, unflushed);
+        self.publish(level, space, unflushed);
         if let Some(store) = self.store.get() {
             let is_short = level != DiskSpace::Ample || self.reserve.is_released();
             store.set_available_bytes(space.available);
@@ -247,7 +247,7 @@ impl SpaceWatch {
         released
     }
 
-    fn take_in(&self, level: DiskSpace, space: FileSystemSpace, unflushed: u64) {
+    fn publish(&self, level: DiskSpace, space: FileSystemSpace, unflushed: u64) {
         self.metrics.available.set(space.available as f64);
         self.metrics.unflushed.set(unflushed as f64);
         self.metrics.reserve.set((self.reserve.size() - self.reserve.owed()) as f64);

@@ -35,7 +35,7 @@
 //! Each directory has one such task, so this module needs no lock.
 
 use super::hooks::{BrokerDirectories, DirectoryReports};
-use super::room::{RETRY, Room, Steps, until_there_is_room};
+use super::room::{RETRY, ReopenBackoff, Room, wait_until_openable};
 use rookery_base::planted::planted;
 use rookery_base::stalls::{Kind, Work};
 use rookery_broker::{ControllerChannel, Registration};
@@ -63,9 +63,9 @@ pub struct StoreKeeper {
     pub space: Arc<dyn Room>,
 }
 
-const TELL_MAX: Duration = Duration::from_secs(5);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a report normally takes to appear in the metadata.
-const TELL_AGAIN: Duration = Duration::from_millis(500);
+const REPORT_RETRY: Duration = Duration::from_millis(500);
 
 impl StoreKeeper {
     /// Runs until `stop` is cancelled.
@@ -77,7 +77,7 @@ impl StoreKeeper {
                 // The first placements need the free space.
                 space.mark_changed();
             }
-            let mut steps = Steps::default();
+            let mut backoff = ReopenBackoff::default();
             self.update_gauge();
             loop {
                 let failed = async { failure.wait_for(Option::is_some).await.ok().and_then(|error| error.clone()) };
@@ -86,7 +86,7 @@ impl StoreKeeper {
                     failed = failed => {
                         let Some(error) = failed else { return };
                         self.update_gauge();
-                        self.bring_back(error, &mut steps).await;
+                        self.recover(error, &mut backoff).await;
                         self.update_gauge();
                     }
                     changed = space.changed() => {
@@ -103,26 +103,26 @@ impl StoreKeeper {
             biased;
             () = stop.cancelled() => {}
             () = working => {}
-            () = self.keep_the_books() => {}
+            () = self.sync_directory_state() => {}
             () = self.report_logs() => {}
         }
     }
 
     /// Reports the directory's state to the controller whenever the metadata differs from it.
-    async fn keep_the_books(&self) {
+    async fn sync_directory_state(&self) {
         let (mut images, mut failure) = (self.images.clone(), self.reports.local.failure());
         let mut registration = self.registration.clone();
         loop {
-            let told = {
+            let recorded = {
                 let (image, registration) = (images.borrow_and_update(), registration.borrow_and_update());
                 failure.mark_unchanged();
                 let broker = registration.and_then(|me| image.cluster.broker(me.id).filter(|b| b.epoch() == me.epoch));
                 broker.map(|broker| broker.record.directories.clone())
             };
-            let is_wrong = told.is_some_and(|told| !told.contains(&self.reports.now()));
+            let is_wrong = recorded.is_some_and(|recorded| !recorded.contains(&self.reports.now()));
             if is_wrong {
-                self.tell(false, LogNews::default()).await;
-                sleep(TELL_AGAIN).await;
+                self.send_report(false, LogNews::default()).await;
+                sleep(REPORT_RETRY).await;
                 continue;
             }
             tokio::select! {
@@ -141,7 +141,7 @@ impl StoreKeeper {
             if first.is_some_and(|first| Arc::ptr_eq(first, &self.reports)) {
                 let news = self.replicas.log_news();
                 if !news.is_empty() {
-                    self.tell(false, news).await;
+                    self.send_report(false, news).await;
                 }
             }
         }
@@ -159,7 +159,7 @@ impl StoreKeeper {
     }
 
     /// Reopens the failed store, and returns once the controller has accepted the report.
-    async fn bring_back(&self, mut error: StorageError, steps: &mut Steps) {
+    async fn recover(&self, mut error: StorageError, backoff: &mut ReopenBackoff) {
         loop {
             let store = self.store.clone();
             // An error adds nothing, because the store has already failed.
@@ -167,9 +167,9 @@ impl StoreKeeper {
             if let StorageError::DiskFull(_) = error {
                 // A new leader must know before its first append that the disk is full.
                 self.set_space(self.space.clone().met_the_end().await);
-                until_there_is_room(&*self.space, steps).await;
+                wait_until_openable(&*self.space, backoff).await;
             } else {
-                sleep(steps.next()).await;
+                sleep(backoff.next()).await;
             }
             match self.reopen().await {
                 Ok(()) => break,
@@ -180,7 +180,7 @@ impl StoreKeeper {
             }
         }
         tracing::info!("the data directory is online again");
-        while !self.tell(true, LogNews::default()).await {
+        while !self.send_report(true, LogNews::default()).await {
             sleep(RETRY).await;
         }
     }
@@ -201,20 +201,20 @@ impl StoreKeeper {
             Ok(directory)
         });
         let directory = opened.await.unwrap_or(Err(StorageError::Closed))?;
-        if self.reports.finds_a_loss(&directory) && !planted!(LossyReopenKeepsEpoch) {
+        if self.reports.check_reopened(&directory) && !planted!(LossyReopenKeepsEpoch) {
             tracing::error!(
                 "the data directory lost records that this broker had acknowledged; it registers again and must catch \
                  up before it rejoins the ISR"
             );
-            self.directories.ask_for_another_epoch();
-            while self.reports.owes_a_loss() || !self.replicas.knows_its_life() {
-                sleep(TELL_AGAIN).await;
+            self.directories.request_new_epoch();
+            while self.reports.has_unreported_loss() || !self.replicas.knows_its_life() {
+                sleep(REPORT_RETRY).await;
             }
         }
         self.replicas.store_reopened(directory)
     }
 
-    async fn tell(&self, reopened: bool, LogNews { lost, renewed }: LogNews) -> bool {
+    async fn send_report(&self, reopened: bool, LogNews { lost, renewed }: LogNews) -> bool {
         let Some(Registration { id, epoch }) = *self.registration.borrow() else { return false };
         let request = ControllerRequest::UpdateDirectories(UpdateDirectoriesRequest {
             id,
@@ -225,7 +225,7 @@ impl StoreKeeper {
             renewed,
         });
         let work = Work::new(Kind::Metadata, "report the data directory's state");
-        match self.channel.ask(request, TELL_MAX).await {
+        match self.channel.ask(request, REPORT_TIMEOUT).await {
             Ok(_) => {
                 self.channel.stalls().clear(work);
                 true

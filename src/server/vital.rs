@@ -78,7 +78,7 @@ impl Vital {
     }
 
     /// Marks the node as stopping, so that vital tasks may end without an error.
-    pub fn let_go(&self) {
+    pub fn begin_shutdown(&self) {
         self.stopping.cancel();
     }
 
@@ -125,7 +125,7 @@ mod tests {
     #[tokio::test]
     async fn tasks_that_end_when_the_node_stops_are_no_failure() {
         let vital = Vital::new();
-        vital.let_go();
+        vital.begin_shutdown();
         tokio::spawn(vital.task("one", async {})).await.unwrap();
         assert!(vital.first_end.borrow().is_none());
     }
