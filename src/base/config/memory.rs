@@ -12,11 +12,11 @@ const MIB: u64 = 1 << 20;
 /// The default budget, on a machine with at least twice this memory.
 const DEFAULT: u64 = 1280 * MIB;
 /// The node's fixed overhead, which is not divided into shares.
-const OWN: u64 = 64 * MIB;
+const OVERHEAD: u64 = 64 * MIB;
 /// The smallest budget. With less, a typical fetch or a few producers would wait for each other.
-const LEAST: u64 = OWN + 64 * MIB;
+const BUDGET_MIN: u64 = OVERHEAD + 64 * MIB;
 /// The largest budget, as in the setting's definition.
-const MOST: u64 = 1 << 45;
+const BUDGET_MAX: u64 = 1 << 45;
 /// Larger write buffers would only be flushed later, and take longer to replay at startup.
 const WRITE_BUFFERS_MAX: usize = 256 << 20;
 /// The memory of one connection, without its requests and responses.
@@ -24,7 +24,7 @@ const CONNECTION: usize = 12 << 10;
 /// The same with the keys and record buffers of TLS.
 const TLS_CONNECTION: usize = 32 << 10;
 /// The number of connections that the fixed overhead covers.
-const OWN_CONNECTIONS: usize = (16 << 20) / CONNECTION;
+const BASE_CONNECTIONS: usize = (16 << 20) / CONNECTION;
 /// The cap on the default of `max.connections`, because each also takes a file descriptor.
 const CONNECTIONS_MAX: usize = 10_000;
 /// The bucket's read cache and its upload buffers each take this fraction of the budget minus the
@@ -35,7 +35,7 @@ const SCHEMAS: &str = "schema.registry.max.bytes";
 pub(super) const STATE_KINDS: [StateKind; 4] =
     [StateKind::Groups, StateKind::Producers, StateKind::Transactions, StateKind::SharePartitions];
 /// The smallest limit for a kind of state, as in the settings' definitions.
-const STATE_LEAST: u64 = 64 << 10;
+const STATE_MIN: u64 = 64 << 10;
 
 /// Bytes for each kind of buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,15 +76,15 @@ pub struct MemoryShares {
 
 /// Returns the setting, which is 0 by default, and the effective budget.
 fn budget(s: &Settings, machine: Option<u64>) -> Result<(u64, u64), ConfigError> {
-    let set = size::bytes(s.text(NAME).trim()).filter(|set| *set == 0 || (LEAST..=MOST).contains(set));
+    let set = size::bytes(s.text(NAME).trim()).filter(|set| *set == 0 || (BUDGET_MIN..=BUDGET_MAX).contains(set));
     let set = set.ok_or_else(|| {
-        s.invalid(NAME, format!("bytes, such as 512MiB or 4GiB, and at least {}MiB; or 0", LEAST / MIB))
+        s.invalid(NAME, format!("bytes, such as 512MiB or 4GiB, and at least {}MiB; or 0", BUDGET_MIN / MIB))
     })?;
-    Ok((set, if set == 0 { machine.map_or(DEFAULT, |bytes| DEFAULT.min(bytes / 2)).max(LEAST) } else { set }))
+    Ok((set, if set == 0 { machine.map_or(DEFAULT, |bytes| DEFAULT.min(bytes / 2)).max(BUDGET_MIN) } else { set }))
 }
 
 fn remote_share(budget: u64) -> usize {
-    usize::try_from(budget.saturating_sub(OWN) / REMOTE_DIVISOR).unwrap_or(usize::MAX)
+    usize::try_from(budget.saturating_sub(OVERHEAD) / REMOTE_DIVISOR).unwrap_or(usize::MAX)
 }
 
 impl MemoryShares {
@@ -111,13 +111,13 @@ impl MemoryShares {
     /// cleaner's, they overlap the shares.
     #[doc(hidden)]
     pub fn share_groups(&self) -> usize {
-        usize::try_from(self.budget.saturating_sub(OWN) / 32).unwrap_or(usize::MAX)
+        usize::try_from(self.budget.saturating_sub(OVERHEAD) / 32).unwrap_or(usize::MAX)
     }
 
     /// Bytes for the responses that mirrors read, and for what they keep. They overlap the shares.
     #[doc(hidden)]
     pub fn mirrors(&self) -> usize {
-        usize::try_from(self.budget.saturating_sub(OWN) / 8).unwrap_or(usize::MAX)
+        usize::try_from(self.budget.saturating_sub(OVERHEAD) / 8).unwrap_or(usize::MAX)
     }
 
     /// Bytes for the bucket's read cache. With a bucket, the shares shrink to leave them free.
@@ -135,14 +135,14 @@ impl MemoryShares {
     /// Bytes for the last hour of throughput and lag. They also overlap the shares.
     #[doc(hidden)]
     pub fn history(&self) -> usize {
-        usize::try_from(self.budget.saturating_sub(OWN) / 64).unwrap_or(usize::MAX)
+        usize::try_from(self.budget.saturating_sub(OVERHEAD) / 64).unwrap_or(usize::MAX)
     }
 
     /// Bytes for the log cleaner's key maps and buffers. They come from the part of the budget that
     /// the default state limits leave.
     #[doc(hidden)]
     pub fn cleaner(&self) -> usize {
-        usize::try_from(self.budget.saturating_sub(OWN) / 16).unwrap_or(usize::MAX)
+        usize::try_from(self.budget.saturating_sub(OVERHEAD) / 16).unwrap_or(usize::MAX)
     }
 
     /// The limit for one kind of state, in bytes: its setting, or a third of the budget minus the
@@ -164,16 +164,16 @@ impl MemoryShares {
     /// Bytes for parsed schemas. They overlap the shares.
     #[doc(hidden)]
     pub fn schema_cache(&self) -> usize {
-        usize::try_from(self.budget.saturating_sub(OWN) / 16).unwrap_or(usize::MAX)
+        usize::try_from(self.budget.saturating_sub(OVERHEAD) / 16).unwrap_or(usize::MAX)
     }
 
     fn limit(&self, s: &Settings, name: &'static str, divisor: u64) -> Result<usize, ConfigError> {
         let bytes = if s.is_set(name) {
             size::bytes(s.text(name).trim())
         } else {
-            Some(self.budget.saturating_sub(OWN) / divisor)
+            Some(self.budget.saturating_sub(OVERHEAD) / divisor)
         };
-        let bytes = bytes.filter(|bytes| (STATE_LEAST..=MOST).contains(bytes));
+        let bytes = bytes.filter(|bytes| (STATE_MIN..=BUDGET_MAX).contains(bytes));
         let bytes = bytes.ok_or_else(|| s.invalid(name, "bytes, such as 512MiB, and at least 64KiB"))?;
         Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
@@ -199,7 +199,7 @@ impl MemoryShares {
     }
 
     fn connections_max(&self) -> usize {
-        OWN_CONNECTIONS + self.connections / CONNECTION
+        BASE_CONNECTIONS + self.connections / CONNECTION
     }
 
     /// Each share, named by its setting or else by its purpose.
@@ -232,10 +232,10 @@ impl MemoryShares {
     fn of_machine(s: &Settings, machine: Option<u64>) -> Result<Self, ConfigError> {
         let (set, budget) = budget(s, machine)?;
         let has_bucket = !s.text("remote.storage.url").trim().is_empty();
-        let reserved = if has_bucket { OWN + 2 * ((budget - OWN) / REMOTE_DIVISOR) } else { OWN };
+        let reserved = if has_bucket { OVERHEAD + 2 * ((budget - OVERHEAD) / REMOTE_DIVISOR) } else { OVERHEAD };
         // Scales a share that has `mib` MiB under the default budget.
         let part =
-            |mib: u64| usize::try_from((budget - reserved) / ((DEFAULT - OWN) / MIB) * mib).unwrap_or(usize::MAX);
+            |mib: u64| usize::try_from((budget - reserved) / ((DEFAULT - OVERHEAD) / MIB) * mib).unwrap_or(usize::MAX);
         let or_set = |name: &str, mib: u64| if s.is_set(name) { s.number(name) } else { Ok(part(mib)) };
         let shares = Self {
             budget,
@@ -244,7 +244,7 @@ impl MemoryShares {
             fetches: part(64),
             other_requests: part(64),
             answers: or_set("queued.max.response.bytes", 96)?,
-            connections: part(64).min((CONNECTIONS_MAX - OWN_CONNECTIONS) * CONNECTION),
+            connections: part(64).min((CONNECTIONS_MAX - BASE_CONNECTIONS) * CONNECTION),
             fetch_sessions: part(32),
             replication: part(64),
             peers: part(32),
@@ -267,15 +267,15 @@ impl MemoryShares {
         }
         let [groups, producers, transactions, share_partitions] = STATE_KINDS.map(|kind| shares.state_limit(s, kind));
         let (groups, producers) = (groups?, producers?);
-        if set != 0 && groups.saturating_add(producers) as u64 > budget - OWN {
+        if set != 0 && groups.saturating_add(producers) as u64 > budget - OVERHEAD {
             return Err(ConfigError::Conflict(format!(
                 "group.state.max.bytes ({groups}) and producer.state.max.bytes ({producers}) together exceed {NAME} \
                  ({budget}) minus {}MiB of fixed overhead: lower one, or raise the budget (docs/operate/memory.md)",
-                OWN / MIB
+                OVERHEAD / MIB
             )));
         }
         // The defaults are not checked: the other two limits may be set to use the whole budget.
-        let mut left = (budget - OWN).saturating_sub((groups + producers) as u64);
+        let mut left = (budget - OVERHEAD).saturating_sub((groups + producers) as u64);
         for (name, bytes) in [
             (StateKind::Transactions.setting(), transactions?),
             (StateKind::SharePartitions.setting(), share_partitions?),
@@ -286,7 +286,7 @@ impl MemoryShares {
                     ConfigError::Conflict(format!(
                         "{name} ({bytes}) and the other state limits together exceed {NAME} ({budget}) minus {}MiB \
                          of fixed overhead: lower one, or raise the budget (docs/operate/memory.md)",
-                        OWN / MIB
+                        OVERHEAD / MIB
                     ))
                 })?;
             }
@@ -346,7 +346,7 @@ mod tests {
     fn a_bucket_takes_its_buffers_from_the_other_shares() {
         let tiered = shares(&[("remote.storage.url", "file:///bucket")], 64_000).unwrap();
         let others: usize = tiered.parts().iter().map(|(_, bytes)| bytes).sum();
-        assert_eq!((others + tiered.remote_cache() + tiered.remote_uploads()) as u64, DEFAULT - OWN);
+        assert_eq!((others + tiered.remote_cache() + tiered.remote_uploads()) as u64, DEFAULT - OVERHEAD);
     }
 
     #[test]
