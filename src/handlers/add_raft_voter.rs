@@ -1,6 +1,6 @@
-//! AddRaftVoter (key 80, KIP-853): a node becomes a voter of the metadata quorum.
+//! AddRaftVoter (key 80, KIP-853): adds a voter to the metadata quorum.
 //!
-//! The answer comes when the change is committed, also where a client would be content with less (`ack_when_committed`).
+//! The response is sent when the change is committed, even if `ack_when_committed` is false.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -29,7 +29,7 @@ pub async fn handle(
             "the cluster id in the request does not match this cluster".to_owned(),
         );
     }
-    // A node has one address for other nodes, whatever its listeners are called there.
+    // A node has a single peer address, so the listener's name is ignored.
     let Some(listener) = request.listeners.first() else {
         return refused(
             ErrorCode::InvalidRequest,

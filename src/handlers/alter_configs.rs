@@ -1,4 +1,5 @@
-//! AlterConfigs (key 33): the configs that a resource shall have, and no others. IncrementalAlterConfigs has taken its place; old tools still send it.
+//! AlterConfigs (key 33): replaces all dynamic configs of a resource. IncrementalAlterConfigs
+//! supersedes it, but old tools still send it.
 
 use super::Handlers;
 use super::config_changes::{

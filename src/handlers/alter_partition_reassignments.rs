@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments (key 45, KIP-455, KIP-860): replicas move to other brokers, or a move ends where it began.
+//! AlterPartitionReassignments (key 45, KIP-455, KIP-860): starts or cancels reassignments.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -18,7 +18,7 @@ use rookery_raft::controller::{
 use rookery_raft::ids::{NodeId, TopicPartition};
 use std::sync::Arc;
 
-/// Brokers that one request may name in all, so that what travels on to the controller is bounded.
+/// The most partitions and replicas in one request. It bounds the request to the controller.
 const REPLICAS_MAX: usize = 100_000;
 
 pub async fn handle(
@@ -31,7 +31,7 @@ pub async fn handle(
     if named > REPLICAS_MAX {
         return refused(ErrorCode::InvalidRequest, "too many partitions and replicas in one request");
     }
-    // A name that no topic can have is bounded by nothing but the frame: it goes no further.
+    // Only the frame's size limits an illegal topic name, so it is not sent to the controller.
     let legal = |topic: &&ReassignableTopic| is_legal_topic_name(&topic.name);
     let partitions: Vec<_> = request.topics.iter().filter(legal).flat_map(asked).collect();
     let count = partitions.len();

@@ -81,7 +81,8 @@ fn check_destination(handlers: &Handlers, request: &ApiVersionsRequest) -> Resul
     }
 }
 
-/// The answer to a version that this broker does not speak: body version 0, the error, and the list (KIP-511).
+/// The response to an unsupported ApiVersions version: the error and the supported versions. The
+/// caller encodes it in version 0 (KIP-511).
 pub fn unsupported() -> ApiVersionsResponse {
     table(ErrorCode::UnsupportedVersion)
 }

@@ -34,7 +34,7 @@ macro_rules! apis {
                 $(RequestKind::$in_order(request) => {
                     super::$in_order_module::handle(handlers, context, request).await.into()
                 })*
-                // Boxed, so that Produce does not pay for the largest of these futures.
+                // Boxed, so that the largest of these futures does not enlarge that of Produce.
                 $(RequestKind::$deferred(request) => {
                     Box::pin(super::$deferred_module::handle(handlers, context, request)).await.into()
                 })*

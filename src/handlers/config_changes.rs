@@ -1,4 +1,5 @@
-//! What AlterConfigs and IncrementalAlterConfigs have in common: whose configs can be changed, and what became of each resource.
+//! Shared by AlterConfigs and IncrementalAlterConfigs: validates the resources, sends their changes
+//! to the controller, and returns a result for each.
 //!
 //! Each resource succeeds or fails on its own.
 
@@ -19,7 +20,7 @@ use rookery_raft::image::config_def::CORDONED_LOG_DIRS;
 use rookery_raft::record::{ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel};
 use std::collections::BTreeMap;
 
-// The requests have no time-out of their own; clients wait 30 s or more.
+// The requests have no timeout of their own; clients wait 30 s or more.
 const TIMEOUT_MS: i32 = 15_000;
 
 pub type Refusal = (ErrorCode, String);
@@ -94,11 +95,12 @@ pub struct Wanted<'r, C> {
     /// Kafka's `ConfigResource.Type`.
     pub resource_type: i8,
     pub name: &'r SmolStr,
-    /// What shall become of its configs, unless that makes no sense.
+    /// The requested changes, or why they are invalid.
     pub changes: Result<C, Refusal>,
 }
 
-/// Has the controller change what can be changed; the code and the message for each resource, in the order of the request.
+/// Sends the valid changes to the controller. Returns the error code and message of each resource,
+/// in request order.
 pub async fn change<C: ConfigEdit>(
     handlers: &Handlers,
     context: &RequestContext,
@@ -141,7 +143,8 @@ pub async fn change<C: ConfigEdit>(
     outcomes.into_iter().map(code_and_message).collect()
 }
 
-/// Names the client if ACLs apply to it: brokers copy dead letters with its rights.
+/// Sends the request to the controller. It includes the client's identity if ACLs apply to it,
+/// because brokers copy dead letters with that client's permissions.
 async fn send(
     handlers: &Handlers,
     context: &RequestContext,
@@ -181,7 +184,7 @@ fn resource(handlers: &Handlers, resource_type: i8, name: &str) -> Result<Config
         ConfigResourceType::Topic if !is_legal_topic_name(name) => {
             Err((ErrorCode::InvalidTopicException, "invalid topic name".to_owned()))
         }
-        // Kafka's clients ask that broker itself.
+        // Kafka's clients send a broker's config changes to that broker.
         ConfigResourceType::Broker if !name.is_empty() && name != me.to_string() => {
             invalid(&format!("Unexpected broker id, expected {me}, but received {name}"))
         }
@@ -199,7 +202,7 @@ pub fn repeated<T>() -> Result<T, Refusal> {
     invalid("Each resource must appear at most once.")
 }
 
-/// INVALID_REQUEST for a config that is set to nothing.
+/// INVALID_REQUEST for a config with a null value.
 pub fn no_value<T>(name: &str) -> Result<T, Refusal> {
     invalid(&format!("Null value not supported for : {name}"))
 }

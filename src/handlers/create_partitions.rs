@@ -1,4 +1,4 @@
-//! CreatePartitions (key 37): more partitions for topics that are there.
+//! CreatePartitions (key 37): adds partitions to existing topics.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -20,12 +20,13 @@ pub async fn handle(
     context: &mut RequestContext,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    // Kafka refuses a name that is there twice, and says so once.
+    // As in Kafka, a duplicate topic name is refused with a single result.
     let twice = named_twice(request.topics.iter().map(|topic| &topic.name));
     let refused = |error: ErrorCode, message: &str| (error, Some(SmolStr::new(message)));
     let mut results: Vec<_> =
         twice.iter().map(|name| result(name, refused(ErrorCode::InvalidRequest, "Duplicate topic name."))).collect();
-    // Kafka lets a group's coordinator be looked for in another partition than the one that has its offsets.
+    // Kafka allows more partitions for internal topics, after which a group maps to a partition
+    // that does not have its offsets.
     let (internal, asked): (Vec<_>, Vec<_>) =
         request.topics.iter().filter(|t| !twice.contains(&t.name)).partition(|t| is_internal(&t.name));
     let message = "an internal topic cannot get more partitions: coordinators would no longer find their stored state";

@@ -25,7 +25,7 @@ pub async fn handle(
     context: &mut RequestContext,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
-    // Kafka refuses a name that is there twice; the others of the request are created.
+    // As in Kafka, a duplicate name is refused, and the request's other topics are created.
     let twice = named_twice(request.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(request.topics.len());
     let mut asked = Vec::with_capacity(request.topics.len());
@@ -124,7 +124,7 @@ fn created(handlers: &Handlers, topic: &CreatableTopic, new: &NewTopic, made: &T
     let effective = &handlers.broker.config.topic_configs;
     let replicas = usize::try_from(made.replication_factor).unwrap_or(1);
     let configs = TOPIC_CONFIGS.iter().map(|def| {
-        // The image here may not have the topic yet, so what it was created with is taken from the request.
+        // This broker's image may not have the topic yet, so its configs come from the request.
         let own = new.configs.get(def.name).and_then(Option::as_deref);
         let own = own.map(|value| SourcedValue { source: ConfigSource::Topic, name: def.name, value });
         let found = own.or_else(|| effective.values(&image, &topic.name, def).next());

@@ -1,4 +1,4 @@
-//! DeleteRecords (key 21, KIP-107): everything below an offset goes, on every replica.
+//! DeleteRecords (key 21, KIP-107): deletes the records below an offset, on every replica.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -18,7 +18,7 @@ pub async fn handle(
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
     let image = handlers.broker.image();
-    // Each partition once; the last offset that is named for it counts, as in Kafka.
+    // As in Kafka, if a partition is listed more than once, its last offset applies.
     let mut asked: BTreeMap<SmolStr, BTreeMap<i32, i64>> = BTreeMap::new();
     for topic in request.topics {
         asked.entry(topic.name).or_default().extend(topic.partitions.iter().map(|p| (p.partition_index, p.offset)));

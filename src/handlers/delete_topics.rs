@@ -98,7 +98,7 @@ async fn delete(
 }
 
 fn refused(version: i16, topic: &DeleteTopicState, error: ErrorCode, message: &str) -> DeletableTopicResult {
-    // Versions below 6 cannot say "no name"; they have always asked by name.
+    // Versions below 6 always identify topics by name, and the name cannot be null.
     let name = if version >= 6 { topic.name.clone() } else { Some(topic.name.clone().unwrap_or_default()) };
     DeletableTopicResult {
         name,

@@ -1,4 +1,5 @@
-//! DescribeConfigs (key 32): what is set on topics, brokers, groups and subscriptions to clients' metrics, and where from.
+//! DescribeConfigs (key 32): the configs of topics, brokers, groups and client metrics
+//! subscriptions, with the source of each value.
 
 use super::Handlers;
 use super::broker_loggers::{self, BROKER_LOGGER};
@@ -24,7 +25,7 @@ use rookery_raft::image::topic_configs::{ConfigSource, SourcedValue, TopicConfig
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use std::collections::BTreeMap;
 
-// Kafka's numbers of a `ConfigEntry.ConfigSource` that only these resources have.
+// Kafka's `ConfigEntry.ConfigSource` ids that only these resource types use.
 const BROKER_LOGGER_CONFIG: i8 = 6;
 const CLIENT_METRICS_CONFIG: i8 = 7;
 const GROUP_CONFIG: i8 = 8;
@@ -39,7 +40,7 @@ pub async fn handle(
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let image = handlers.broker.image();
-    // Every topic once, and as much again as a request may name.
+    // Bounds the response: all configs of every topic, plus the entry limit of a request.
     let configs_max = image.topics.len() * TOPIC_CONFIGS.len() + handlers.memory.entries_max(ApiKey::DescribeConfigs);
     let mut described_so_far = 0;
     let results = request.resources.iter().map(|resource| {
@@ -88,7 +89,7 @@ pub async fn handle(
     DescribeConfigsResponse { results: results.collect(), ..Default::default() }
 }
 
-/// An entry of the answer, still without what only some clients ask for.
+/// One config of the response, before the optional documentation is added.
 struct Described {
     def: Option<&'static ConfigDef>,
     config: DescribeConfigsResourceResult,
@@ -100,7 +101,7 @@ impl Described {
             && THROTTLES.contains(&self.config.name.as_str())
     }
 
-    /// The synonyms keep the configured values.
+    /// Replaces the value with the effective one. The synonyms keep the configured values.
     fn with_effective(mut self, value: Option<String>) -> Self {
         if let Some(value) = value {
             self.config.value = Some(value.into());
@@ -111,7 +112,7 @@ impl Described {
 
 type Outcome = Result<Vec<Described>, Refusal>;
 
-/// No keys are all keys.
+/// Whether the request selects this config. A null or empty list of keys selects all.
 fn is_asked(resource: &DescribeConfigsResource, name: &str) -> bool {
     resource.configuration_keys.as_ref().is_none_or(|keys| keys.is_empty() || keys.iter().any(|k| k == name))
 }
@@ -142,7 +143,7 @@ fn broker(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigs
             Err(_) => format!("Broker id must be an integer, but it is: {name}"),
         });
     }
-    // By name, each with its values from what counts to what would count without it.
+    // The values of each config, in order of precedence: the first one applies.
     let mut values: BTreeMap<&str, Vec<SourcedValue<'_>>> = BTreeMap::new();
     let mut put = |name, value, source| values.entry(name).or_default().push(SourcedValue { source, name, value });
     let mut dynamic = |resource: ConfigResource, source| {
@@ -156,8 +157,8 @@ fn broker(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigs
         dynamic(ConfigResource::cluster(), ConfigSource::DynamicCluster);
         for (name, value, source) in config.settings.iter() {
             match topic_config_of_broker_config(name) {
-                // As a topic inherits it: `log.retention.hours` counts, and a node's own value of a
-                // cluster-wide config does not.
+                // Report the value that a topic inherits: `log.retention.hours` applies, but a
+                // node's own value of a cluster-wide config does not.
                 Some(def) => {
                     let inherited = config.topic_configs.own_values(image, "", def);
                     for found in inherited.filter(|found| found.source >= ConfigSource::StaticBroker) {
@@ -194,7 +195,7 @@ fn loggers(handlers: &Handlers, resource: &DescribeConfigsResource) -> Outcome {
     Ok(configs.map(|config| Described { def: None, config }).collect())
 }
 
-/// All configs that a group has, whether there is such a group or not.
+/// All configs of a group. The group need not exist.
 fn group(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigsResource) -> Outcome {
     let name = resource.resource_name.to_string();
     if name.is_empty() {
@@ -218,7 +219,7 @@ fn group(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigsR
     Ok(configs.collect())
 }
 
-/// What was set on a subscription; without types, as Kafka has it.
+/// The configs that are set on a subscription. As in Kafka, they have no types.
 fn client_metrics(image: &MetadataImage, resource: &DescribeConfigsResource) -> Outcome {
     let name = resource.resource_name.to_string();
     if name.is_empty() {
@@ -235,7 +236,7 @@ fn client_metrics(image: &MetadataImage, resource: &DescribeConfigsResource) -> 
 }
 
 fn entry(def: &'static ConfigDef, name: &str, values: &[SourcedValue<'_>]) -> Described {
-    // Nothing is an empty list, but no number and no name.
+    // An empty value is reported as null, unless it is a list. So is every password.
     let told = |value: &str| {
         (def.kind != ConfigType::Password && (def.kind.is_list() || !value.is_empty()))
             .then(|| without_url_credentials(name, value).into())

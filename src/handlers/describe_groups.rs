@@ -16,7 +16,7 @@ pub async fn handle(
     context: &mut RequestContext,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    // Each group once: a few bytes of a request are all its members in the answer.
+    // Skip repeated ids: each costs a few bytes, but adds all of a group's members to the response.
     let mut seen = BTreeSet::new();
     let ids = request.groups.iter().filter(|id| seen.insert(*id)).map(shared).collect();
     let groups = handlers.groups.describe_groups(ids).await;
@@ -30,7 +30,7 @@ pub async fn handle(
 }
 
 fn describe(version: i16, group: Described) -> DescribedGroup {
-    // Only version 6 knows the error for a group that does not exist; it is `Dead` for older ones.
+    // GROUP_ID_NOT_FOUND needs version 6. Older versions report an unknown group as `Dead`.
     let error = group.error.filter(|e| version >= 6 || *e != CoordinatorError::GroupIdNotFound);
     DescribedGroup {
         error_code: error.map_or(0, code_of),

@@ -1,7 +1,8 @@
-//! DescribeLogDirs (key 35): what this broker has on its disk, and how much room there is.
+//! DescribeLogDirs (key 35): the replicas and the free space in this broker's log directories.
 //!
-//! A partition's size is that of its batches between log start and log end, which its log knows without a look at the disk; what was deleted
-//! inside of a chunk of the time index (64 KiB, or one larger batch) still counts. What RocksDB needs beside it does not.
+//! A partition's size is that of its batches between the log start and log end offsets, which the
+//! log knows without disk I/O. Deleted records within a chunk of the time index (64 KiB, or one
+//! larger batch) still count. RocksDB's overhead does not.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -49,7 +50,7 @@ pub async fn handle(
     DescribeLogDirsResponse { results, ..Default::default() }
 }
 
-/// Those of the named partitions that are here, each once.
+/// This broker's replicas of the named partitions, without duplicates.
 fn named(handlers: &Handlers, image: &MetadataImage, topics: &[DescribableLogDirTopic]) -> Vec<Arc<Partition>> {
     let ids = topics.iter().filter_map(|topic| Some((image.topics.id_of(&topic.topic)?, &topic.partitions)));
     let ids: BTreeSet<TopicIdPartition> = ids
@@ -80,7 +81,7 @@ fn by_directory(
                 is_future_key,
             });
         };
-        // In this order, so that a move that ends in between does not look cancelled.
+        // Read the future log first, so that a move that ends in between does not look cancelled.
         let future = handlers.replicas.future_log(replica.id());
         let log = replica.log();
         add(log.directory_id(), log.size_bytes(), replica.lag(), false);

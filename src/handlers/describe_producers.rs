@@ -1,4 +1,5 @@
-//! DescribeProducers (key 61, KIP-664): who has written to a partition, as the replica that is asked knows it.
+//! DescribeProducers (key 61, KIP-664): a partition's producers, as this broker's replica knows
+//! them.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -19,7 +20,7 @@ pub async fn handle(
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     let image = handlers.broker.image();
-    // Each partition once: a few bytes of a request are many producers of the answer.
+    // Skip repeated partitions: each costs a few bytes, but adds many producers to the response.
     let mut asked: BTreeMap<SmolStr, BTreeSet<i32>> = BTreeMap::new();
     for topic in request.topics {
         asked.entry(topic.name).or_default().extend(topic.partition_indexes);
@@ -44,7 +45,8 @@ fn of_partition(handlers: &Handlers, topic: &TopicImage, partition: i32) -> Part
         return refused(partition, ErrorCode::UnknownTopicOrPartition);
     }
     let replica = handlers.replicas.partition(TopicIdPartition { topic_id: topic.id, partition });
-    // A follower answers as well, as in Kafka: who looks for a transaction that hangs compares them.
+    // As in Kafka, followers respond too, so that an operator who looks for a hanging transaction
+    // can compare the replicas.
     let Some(replica) = replica.filter(|replica| replica.role().0 != Role::Offline) else {
         return refused(partition, ErrorCode::NotLeaderOrFollower);
     };

@@ -1,6 +1,7 @@
-//! DescribeQuorum (key 55): who leads the metadata quorum, and how far everybody has its log.
+//! DescribeQuorum (key 55): the leader of the metadata quorum, and each replica's progress.
 //!
-//! Kafka's offsets name the next entry, the metadata log's the last one. Times come as ages from the controller and get this node's clock here.
+//! Kafka's offsets point to the next entry and the metadata log's to the last one, so 1 is added.
+//! The controller reports times as ages, which this node converts to timestamps with its own clock.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -17,12 +18,12 @@ use rookery_protocol::topics::CLUSTER_METADATA_TOPIC;
 use rookery_raft::controller::{ControllerRequest, ControllerResponse, LogProgress, QuorumDescription};
 use std::time::Duration;
 
-/// How the voters' addresses are called: Kafka's tools show `CONTROLLER://host:port`.
+/// The listener name of the voters' addresses. Kafka's tools show `CONTROLLER://host:port`.
 const LISTENER: &str = "CONTROLLER";
-// The request has no time-out of its own.
+// The request has no timeout of its own.
 const TIMEOUT_MS: i32 = 15_000;
 
-/// Directory ids and the voters' addresses came with version 2 (KIP-853).
+/// Version 2 added directory ids and the voters' addresses (KIP-853).
 const DIRECTORIES_FROM: i16 = 2;
 
 pub async fn handle(

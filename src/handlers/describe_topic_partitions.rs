@@ -27,7 +27,7 @@ pub async fn handle(
         Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index),
         None => ("", 0),
     };
-    // In the order of names, so that a cursor means the same on every broker.
+    // Sorted by name, so that a cursor means the same on every broker.
     let names: BTreeSet<&str> = if request.topics.is_empty() {
         image.topics.iter_by_name().map(|t| &*t.name).collect()
     } else {

@@ -69,13 +69,13 @@ fn produce(topic: &str, acks: i16) -> Bytes {
     frame(9, &ProduceRequest { acks, topic_data, ..Default::default() })
 }
 
-/// Does the part of the connection's reader.
+/// Acts as the connection's reader.
 async fn read(f: &Fixture, frame: Bytes) -> Handled {
     let held = f.budget.take(frame.len()).await;
     f.handlers.handle(&f.connection, frame, held).await
 }
 
-/// Does the part of the connection's writer, up to the write.
+/// Acts as the connection's writer, but writes nothing.
 async fn complete(handled: Handled) -> Handled {
     match handled {
         Handled::Later(later) => timeout(LONG, later).await.expect("it completes"),

@@ -1,4 +1,4 @@
-//! The value in effect of each config for which it can differ from the resolved one.
+//! The effective values of the configs that can differ from their resolved values.
 //!
 //! A default that the cluster's size caps is described as capped. A replication factor or a minimum
 //! that the operator has set is described as set: it applies once the cluster or the topic grows,

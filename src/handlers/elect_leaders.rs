@@ -1,4 +1,5 @@
-//! ElectLeaders (key 43, KIP-183, KIP-460): the preferred leader again, or any at all at the price of committed records.
+//! ElectLeaders (key 43, KIP-183, KIP-460): preferred leader elections, and unclean ones, which may
+//! lose committed records.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -15,9 +16,9 @@ use rookery_raft::controller::{
 };
 use rookery_raft::ids::{TopicName, TopicPartition};
 
-/// Versions 1 and above name the kind of election, and can be refused as a whole.
+/// Versions 1 and above have an election type and a top-level error code.
 const KINDS_FROM: i16 = 1;
-/// Partitions one request may name; all of them are one decision.
+/// The most partitions in one request. The controller handles them all in one step.
 const PARTITIONS_MAX: usize = 100_000;
 
 pub async fn handle(
@@ -36,7 +37,7 @@ pub async fn handle(
     if named > PARTITIONS_MAX {
         return refused(version, &[], ErrorCode::InvalidRequest, "too many partitions in one request");
     }
-    // A name that no topic can have is bounded by nothing but the frame: it goes no further.
+    // Only the frame's size limits an illegal topic name, so it is not sent to the controller.
     let (legal, illegal) = match request.topic_partitions {
         Some(topics) => {
             let (legal, illegal) = topics.into_iter().partition::<Vec<_>, _>(|t| is_legal_topic_name(&t.topic));
@@ -96,7 +97,8 @@ fn by_topic(results: impl Iterator<Item = (impl AsRef<str>, PartitionResult)>) -
     topics
 }
 
-/// The whole request failed: said of the whole where the version can, and of each partition that was named.
+/// The response when the whole request fails. Each partition in `asked` has the error, and so has
+/// the top level if the version allows.
 fn refused(version: i16, asked: &[TopicPartition], error: ErrorCode, message: &str) -> ElectLeadersResponse {
     let of = |partition_id| PartitionResult {
         partition_id,

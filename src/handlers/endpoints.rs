@@ -1,11 +1,11 @@
-//! Which address of a broker a client is told: that of the listener it came through.
+//! The broker addresses in responses. A client gets those of the listener that it connected to.
 
 use rookery_broker::Advertising;
 use rookery_protocol::codec::SmolStr;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::{BrokerRegistration, MetadataImage, PartitionRegistration};
 
-/// A broker as a client on some listener can reach it.
+/// A broker's address on one listener.
 pub struct Endpoint {
     pub node_id: i32,
     pub host: SmolStr,
@@ -26,12 +26,12 @@ pub fn endpoint(broker: &BrokerRegistration, listener: &str) -> Option<Endpoint>
     })
 }
 
-/// Where a client finds a broker, if it is not fenced and has the listener.
+/// The broker's address; `None` if it is unknown, is fenced or lacks the listener.
 pub fn alive_endpoint(image: &MetadataImage, id: NodeId, listener: &str) -> Option<Endpoint> {
     image.cluster.broker(id).filter(|b| !b.fenced).and_then(|b| endpoint(b, listener))
 }
 
-/// A partition's leader with its epoch, for the hints of KIP-951; -1 and -1 where there is none.
+/// A partition's leader id and leader epoch, for the hints of KIP-951; `(-1, -1)` without a leader.
 ///
 /// That pair omits the tagged field. If a Fetch response has the field without a leader, librdkafka
 /// reads uninitialized memory and can crash.
@@ -40,7 +40,7 @@ pub fn leader_of(image: &MetadataImage, advertising: Advertising, id: TopicIdPar
     hint.filter(|(leader, _)| *leader != NodeId::NONE.0).unwrap_or((-1, -1))
 }
 
-/// Replicas that no client can reach: on brokers that are fenced or gone.
+/// The replicas whose broker is fenced or unregistered, or cannot use their log directory.
 pub fn offline_replicas(image: &MetadataImage, partition: &PartitionRegistration) -> Vec<i32> {
     let offline = |id: &&NodeId| {
         let directory = partition.directory_of(**id).unwrap_or_default();
@@ -49,7 +49,7 @@ pub fn offline_replicas(image: &MetadataImage, partition: &PartitionRegistration
     partition.replicas.iter().filter(offline).map(|id| id.0).collect()
 }
 
-/// Plain numbers, as the wire wants them.
+/// Node ids as the integers of the wire format.
 pub fn numbers(ids: &[NodeId]) -> Vec<i32> {
     ids.iter().map(|id| id.0).collect()
 }

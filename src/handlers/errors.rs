@@ -1,10 +1,10 @@
-//! Errors of the rooms below as Kafka's error codes: the one place where they meet.
+//! Maps the errors of the controller, its channel and the quorum to Kafka's error codes.
 
 use rookery_broker::{ChannelError, QuorumChangeError};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::ControllerError;
 
-/// The code of a controller's refusal.
+/// The error code for a request that the controller refused.
 pub fn controller_code(error: &ControllerError) -> ErrorCode {
     use ControllerError as E;
     match error {
@@ -39,7 +39,7 @@ pub fn controller_code(error: &ControllerError) -> ErrorCode {
     }
 }
 
-/// The code of a change of voters that was not made.
+/// The error code for a failed change of voters.
 pub fn quorum_code(error: &QuorumChangeError) -> ErrorCode {
     match error {
         QuorumChangeError::NoVoter(_) => ErrorCode::VoterNotFound,
@@ -48,7 +48,7 @@ pub fn quorum_code(error: &QuorumChangeError) -> ErrorCode {
     }
 }
 
-/// The code of a request that did not get its answer.
+/// The error code for a request to the controller that was refused or timed out.
 pub fn channel_code(error: &ChannelError) -> ErrorCode {
     match error {
         ChannelError::Refused(refusal) => controller_code(refusal),

@@ -27,22 +27,23 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Older versions do not know KAFKA_STORAGE_ERROR (KIP-112).
+/// Older versions do not support KAFKA_STORAGE_ERROR (KIP-112).
 const STORAGE_ERROR_FROM: i16 = 6;
 /// Version 13 and above names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
-/// Version 12 and above can report where logs diverge.
+/// Version 12 and above can report the epoch at which the consumer's log diverges.
 const DIVERGING_FROM: i16 = 12;
 /// Version 16 and above names the current leader and its address (KIP-951).
 const HINTS_FROM: i16 = 16;
-/// A fetch is never parked longer than this, whatever it asks for.
+/// The upper limit on a request's `max_wait_ms`.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: FetchRequest) -> FetchResponse {
     let refused = |error_code| FetchResponse { error_code, ..Default::default() };
     if request.replica_id >= 0 || request.replica_state.replica_id >= 0 {
-        // Brokers of this cluster have connections of their own; a foreign one must not count as a follower.
+        // This cluster's followers replicate over peer connections. A broker of another cluster
+        // must not count as a follower.
         return refused(ErrorCode::InvalidRequest.code());
     }
     let turn = if context.version >= 7 { (request.session_id, request.session_epoch) } else { (0, -1) };
@@ -67,7 +68,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     };
 
     let withheld = in_handler::withhold_unreadable(handlers, context, &mut fetch);
-    // Like any other error, a denial is reported at once.
+    // An authorization error is returned without waiting, like any other error.
     let max_wait_ms = if withheld.is_empty() { request.max_wait_ms } else { 0 };
     let max_wait_ms = handlers.memory.wait_ms(&context.memory.entries, max_wait_ms);
     let bounds = FetchBounds {
@@ -125,7 +126,8 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     response
 }
 
-/// `None` if the consumer must read from leaders.
+/// The consumer's rack and listener, to choose a preferred read replica. `None` if the consumer
+/// must read from leaders.
 fn client_location(handlers: &Handlers, context: &RequestContext, rack: &SmolStr) -> Option<ClientLocation> {
     let broker = &handlers.broker;
     let is_rack_aware = !rack.is_empty()

@@ -4,14 +4,14 @@ use parking_lot::Mutex;
 use rookery_replica::FetchSessionCache;
 use std::time::{Duration, Instant};
 
-/// Consumers' fetch sessions of this broker.
+/// The fetch sessions of this broker's consumers.
 pub struct FetchSessions {
-    // Held for arithmetic only, never over a read.
+    // Locked only for bookkeeping, never during a log read.
     pub cache: Mutex<FetchSessionCache>,
     pub began: Instant,
 }
 
-/// A session used within this time is safe from eviction by another.
+/// A session that was used within this time is not evicted for a new one.
 const SESSION_IDLE_MIN: Duration = Duration::from_secs(120);
 
 impl FetchSessions {

@@ -1,4 +1,4 @@
-//! What the group handlers share: text between the wire's form and the coordinator's.
+//! Helpers of the group handlers, such as conversions between wire and coordinator strings.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -35,7 +35,7 @@ pub fn client_host(connection: &ConnectionInfo) -> Arc<str> {
     format!("/{}", connection.peer.ip()).into()
 }
 
-/// A coordinator's refusal as the wire says it.
+/// The Kafka error code of a coordinator error.
 pub fn code_of(error: CoordinatorError) -> i16 {
     ErrorCode::from(error).code()
 }

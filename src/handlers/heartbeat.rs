@@ -1,4 +1,4 @@
-//! Heartbeat (key 12) of a group's member.
+//! Heartbeat (key 12): keeps a member of a classic group alive.
 
 use super::Handlers;
 use super::context::RequestContext;

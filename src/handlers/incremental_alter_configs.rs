@@ -1,4 +1,4 @@
-//! IncrementalAlterConfigs (key 44, KIP-339): changes of configs while the cluster runs.
+//! IncrementalAlterConfigs (key 44, KIP-339): changes individual dynamic configs.
 
 use super::Handlers;
 use super::broker_loggers::{self, BROKER_LOGGER};

@@ -28,7 +28,7 @@ pub async fn handle(
 async fn idempotent(handlers: &Handlers) -> Result<Producer, ErrorCode> {
     handlers.broker.next_producer_id().await.map(|id| Producer { id, epoch: 0 }).map_err(|error| {
         tracing::debug!(%error, "cannot allocate a producer id");
-        // Every producer retries this code. Java fails for good on one like STALE_BROKER_EPOCH.
+        // Every producer retries this code. A code like STALE_BROKER_EPOCH is fatal to Java's.
         ErrorCode::CoordinatorLoadInProgress
     })
 }

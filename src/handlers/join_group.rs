@@ -13,7 +13,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let join = Join {
         group_id: shared(&request.group_id),
         session_timeout_ms: request.session_timeout_ms,
-        // Version 0 has one time-out for both.
+        // Version 0 has no rebalance timeout, so the session timeout applies.
         rebalance_timeout_ms: if version == 0 { request.session_timeout_ms } else { request.rebalance_timeout_ms },
         member_id: shared(&request.member_id),
         group_instance_id: shared_option(request.group_instance_id.as_ref()),
@@ -21,7 +21,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
         protocols: request
             .protocols
             .into_iter()
-            // A copy of its own: a member's metadata lives as long as its group and must not pin the frame.
+            // Copied, because the group keeps the metadata and a slice would pin the whole frame.
             .map(|p| JoinProtocol { name: shared(&p.name), metadata: bytes::Bytes::copy_from_slice(&p.metadata) })
             .collect(),
         client_id: context.client_id(),
@@ -33,14 +33,14 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let protocol_name = text_option(joined.protocol_name.as_ref());
     JoinGroupResponse {
         error_code: match joined.error {
-            // A migration of the group or a newer join has ended this one. librdkafka would report
-            // Kafka's code to the application, whereas it just joins again after this one.
+            // A migration of the group or a newer join has ended this join. librdkafka would report
+            // REBALANCE_IN_PROGRESS to the application, but rejoins after NOT_COORDINATOR.
             Some(CoordinatorError::RebalanceInProgress) => code_of(CoordinatorError::NotCoordinator),
             error => error.map_or(0, code_of),
         },
         generation_id: joined.generation,
         protocol_type: text_option(joined.protocol_type.as_ref()),
-        // Versions below 7 cannot say "none".
+        // The name cannot be null before version 7.
         protocol_name: if version < 7 { Some(protocol_name.unwrap_or_default()) } else { protocol_name },
         leader: text(&joined.leader),
         skip_assignment: joined.skip_assignment,

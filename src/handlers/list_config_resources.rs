@@ -1,4 +1,5 @@
-//! ListConfigResources (key 74, KIP-1142): who has configs, or could have. Version 0 knows subscriptions to clients' metrics only.
+//! ListConfigResources (key 74, KIP-1142): the resources that have or can have configs. Version 0
+//! lists only client metrics subscriptions.
 
 use super::Handlers;
 use super::broker_loggers::BROKER_LOGGER;
@@ -38,7 +39,7 @@ pub async fn handle(
 fn names(image: &MetadataImage, resource_type: i8) -> Vec<String> {
     match u8::try_from(resource_type).ok().and_then(Type::from_id) {
         Some(Type::Topic) => image.topics.iter_by_name().map(|topic| topic.name.to_string()).collect(),
-        // Groups and subscriptions are listed for their configs only.
+        // Groups and subscriptions are listed only if they have configs.
         Some(kind @ (Type::Group | Type::ClientMetrics)) => image
             .configs
             .iter()

@@ -1,4 +1,4 @@
-//! ListGroups (key 16): the groups that this broker coordinates; administrators ask every broker.
+//! ListGroups (key 16): the groups that this broker coordinates. Admin clients query every broker.
 
 use super::Handlers;
 use super::context::RequestContext;

@@ -1,4 +1,4 @@
-//! ListOffsets (key 2): ends of partitions, and offsets by time.
+//! ListOffsets (key 2): a partition's earliest or latest offset, or the offset for a timestamp.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -92,7 +92,7 @@ fn error_code(error: &ReplicaError, version: i16) -> i16 {
     }
 }
 
-/// Each special timestamp came with a version (KIP-734, KIP-405, KIP-1005, KIP-1023).
+/// Whether the version supports this special timestamp (KIP-734, KIP-405, KIP-1005, KIP-1023).
 fn is_known_to(spec: OffsetSpec, version: i16, timestamp: i64) -> bool {
     match (spec, timestamp) {
         (OffsetSpec::MaxTimestamp, _) => version >= 7,

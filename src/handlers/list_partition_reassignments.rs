@@ -1,4 +1,5 @@
-//! ListPartitionReassignments (key 46, KIP-455): which replicas are moving. From the metadata that this broker has applied.
+//! ListPartitionReassignments (key 46, KIP-455): the ongoing reassignments, according to this
+//! broker's metadata image.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -20,7 +21,7 @@ pub async fn handle(
     let image = handlers.broker.image();
     let topics = match &request.topics {
         None => image.topics.iter_by_name().filter_map(|topic| of_topic(topic, topic.iter())).collect(),
-        // What does not exist does not move.
+        // Unknown topics and partitions are omitted, without an error.
         Some(asked) => {
             let named = |asked: &ListPartitionReassignmentsTopics| {
                 let topic = image.topics.by_name(&asked.name)?;
@@ -33,7 +34,7 @@ pub async fn handle(
     ListPartitionReassignmentsResponse { error_message: None, topics, ..Default::default() }
 }
 
-/// Those of these partitions that are moving, if there are any.
+/// The ongoing reassignments among `partitions`, or `None` if there are none.
 fn of_topic<'i>(
     topic: &TopicImage,
     partitions: impl Iterator<Item = (i32, &'i Arc<PartitionRegistration>)>,

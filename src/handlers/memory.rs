@@ -1,41 +1,53 @@
-//! What is made of a request, and its answer until it is read. (Its frame is [`net`](crate::net)'s to count, the records of a fetch the replicas'.)
+//! Memory accounting for decoded requests, and for responses until they are written.
 //!
-//! A few bytes of a frame are an **entry**: a topic, a partition, a group. Decoded, worked on and answered, that is hundreds. So a request takes memory by its entries, from
-//! one of four pools, lest one kind of client keep another waiting:
+//! [`net`](crate::net) accounts for a request's frame, and the replicas for the records of a fetch.
 //!
-//! | pool | holds | until |
+//! An **entry** is a topic, a partition or a group in a request. It takes a few bytes in the frame,
+//! but hundreds while it is decoded, handled and returned in the response. So a request reserves
+//! memory by its number of entries. There are four pools, so that one kind of client cannot make
+//! another wait:
+//!
+//! | pool | a request reserves | until |
 //! |---|---|---|
-//! | produces | a place for each entry, as far as what is counted for the frame does not cover that | it is answered |
-//! | fetches | its entries, also while it waits for records: not for long, once half of the pool is in use | its answer is written |
-//! | reads ([`only_reads`]) | its entries; then its answer, which is as large as what there is to tell | its answer is written |
-//! | others: commits, changes | its entries; then its answer, as far as there is room, since that cannot be made again | its answer is written |
+//! | produces | the state of each waiting entry, less what the frame's reservation covers | its response is ready |
+//! | fetches | its entries, also while it waits for records; that wait is cut short once half of the pool is in use | its response is written |
+//! | reads ([`only_reads`]) | its entries; then its response, whose size depends on the state that it describes | its response is written |
+//! | others: commits, changes | its entries; then its response if the pool has space, because the request cannot be repeated | its response is written |
 //!
-//! Sizes are known only afterwards: of a request when it is decoded, of an answer when it is made. Where there is no room then, it is dropped, and decoded or made again
-//! when there is. So only what is just being made is not counted.
+//! A request's size is known only after it is decoded, and a response's after it is built. If the
+//! pool has no space at that point, the dispatcher drops the result, waits for space, and decodes
+//! or builds it again. So memory is uncounted only during that step.
 //!
-//! Nobody waits in a circle: a fetch or another request takes its bytes only when it is the next of its connection to be answered, and waits for no request
-//! while it has them; JoinGroup and SyncGroup, which do, take none, since what they bring becomes
-//! part of their group. An in-order request takes its bytes earlier, so it releases them before it
+//! These waits cannot deadlock. A deferred request reserves memory only when its response is the
+//! next one on its connection, and waits for no other request while it holds the memory. JoinGroup
+//! and SyncGroup do wait for other requests, so they reserve nothing; their data becomes part of
+//! the group's state. An in-order request reserves earlier, so it releases the memory before it
 //! queues behind other requests ([`RequestMemory::leave_reader`]).
 //!
-//! A client that reads slowly holds its bytes until it is disconnected: after 30 s, if the pool has
-//! a waiter. Enough such clients delay requests of the same pool that long.
+//! A client that reads slowly holds its memory until it is disconnected, which happens after 30 s
+//! if another request waits for the pool. Enough such clients delay the pool's other requests for
+//! that long.
 
 use rookery_base::config::memory::MemoryShares;
 use rookery_base::memory::{Held, Pool};
 use rookery_protocol::messages::{ApiKey, RequestKind};
 
-/// What one partition's append takes until it is answered: its place in the purgatory, its timer, its part of the answer.
+/// The memory of one partition's append until it is acknowledged: its purgatory entry, its timer
+/// and its part of the response.
 pub(super) const WAITING_BYTES: usize = 640;
-/// An entry of another request. The most is that of a fetch, which remembers each partition as a session does.
+/// The memory of one entry of any other request. It is sized for the largest case: Fetch, which
+/// keeps the same state for each partition as a fetch session does.
 pub(super) const ENTRY_BYTES: usize = 400;
-/// A connection is answered one request at a time, so this much is its own: most of what clients ask waits for no pool.
+/// A reservation up to this size is not counted, so most requests never wait for a pool. The total
+/// stays bounded, because a connection runs one deferred request at a time.
 const OF_CONNECTION: usize = 4 << 10;
-/// Of a produce to one partition of one topic. That is counted with its frame if there is room, so that it does not stand in line behind wide ones.
+/// The memory of a Produce request for one partition of one topic. If possible it is added to the
+/// frame's reservation, so that the request does not queue behind ones with many partitions.
 const NARROW_BYTES: usize = 2 * WAITING_BYTES;
-/// The longest wait for records of a fetch that others may be waiting for.
+/// The longest wait for records of a fetch that holds memory, while over half of the fetch pool is
+/// in use.
 const CROWDED_WAIT_MS: i32 = 100;
-/// So many entries a request may have with any budget.
+/// A request may have this many entries however small the memory budget is.
 const ENTRIES_LEAST: usize = 1 << 14;
 
 pub struct Memory {
@@ -61,7 +73,7 @@ impl Memory {
         RequestMemory { frame, entries, records: None, record_bytes: 0 }
     }
 
-    /// Where requests of a kind take theirs.
+    /// The pool that requests of this API reserve from.
     pub fn pool(&self, key: ApiKey) -> &Pool {
         match key {
             ApiKey::Produce => &self.produces,
@@ -71,12 +83,14 @@ impl Memory {
         }
     }
 
-    /// A request with more would not fit though it were alone.
+    /// The most entries that a request may have. With more, it would not fit even into an empty
+    /// pool.
     pub fn entries_max(&self, key: ApiKey) -> usize {
         (self.pool(key).total() / cost(key, 1, 0, 0).max(ENTRY_BYTES)).max(ENTRIES_LEAST)
     }
 
-    /// How long a fetch that holds so much may wait for records, if it asks for so long.
+    /// How long a fetch may wait for records, given its reservation `held` and its `max_wait_ms`,
+    /// `asked`.
     pub fn wait_ms(&self, held: &Held, asked: i32) -> i32 {
         let is_crowded = held.bytes() > 0 && self.fetches.in_use() > self.fetches.total() / 2;
         if is_crowded { asked.min(CROWDED_WAIT_MS) } else { asked }
@@ -111,7 +125,7 @@ impl RequestMemory {
         }
     }
 
-    /// Keeps `held`, which covers `bytes` of records in the response, until that is written.
+    /// Keeps `held`, the reservation for `bytes` of records, until the response is written.
     pub fn hold_records(&mut self, held: Held, bytes: usize) {
         self.records = Some(held);
         self.record_bytes = bytes;
@@ -139,12 +153,13 @@ pub fn cost(key: ApiKey, entries: usize, frame_bytes: usize, text_growth: usize)
     match key {
         ApiKey::Produce => (entries * WAITING_BYTES).saturating_sub(frame_bytes) + text_growth,
         ApiKey::JoinGroup | ApiKey::SyncGroup => 0,
-        // Its texts are copied.
+        // `frame_bytes` counts because the request's strings are copied.
         _ => entries * ENTRY_BYTES + frame_bytes + text_growth,
     }
 }
 
-/// Whether its answer tells what there is, and may be made again. (Topics that Metadata creates are there the second time.)
+/// Whether the API only describes state, so that a request can safely run again. Metadata may
+/// create topics, but a second run finds that they exist.
 fn only_reads(key: ApiKey) -> bool {
     use ApiKey::*;
     matches!(

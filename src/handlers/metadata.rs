@@ -1,4 +1,5 @@
-//! Metadata (key 3): brokers, and where partitions live. Creates topics that clients ask for, where that is on.
+//! Metadata (key 3): the brokers, and each partition's leader and replicas. It also creates missing
+//! topics if automatic creation is enabled.
 
 use super::Handlers;
 use super::authorization::in_handler;
@@ -20,7 +21,7 @@ use rookery_raft::image::{MetadataImage, PartitionRegistration, TopicImage};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Older versions cannot say that a topic asked for by its id has no name.
+/// Older versions cannot return a null name for an unknown topic id.
 const NO_NAME_FROM: i16 = 12;
 /// Older versions do not know LISTENER_NOT_FOUND.
 const LISTENER_ERROR_FROM: i16 = 6;
@@ -33,11 +34,12 @@ pub async fn handle(
     let connection = &context.connection;
     let version = context.version;
     if let Some(topics) = &mut request.topics {
-        // Java's admin client asks by id with an empty name, not with none.
+        // Java's admin client sends an empty name, not null, with a topic id.
         for topic in topics.iter_mut().filter(|topic| !topic.topic_id.is_nil()) {
             topic.name.take_if(|name| name.is_empty());
         }
-        // Each topic once: a few bytes of a request are all its partitions in the answer.
+        // Skip repeated topics: each costs a few bytes, but adds all its partitions to the
+        // response.
         let mut seen = BTreeSet::new();
         topics.retain(|topic| seen.insert(topic.name.clone().ok_or(topic.topic_id)));
     }
@@ -56,7 +58,7 @@ pub async fn handle(
                         Some(name) if !in_handler::may_create_topic(handlers, context, name) => {
                             answer.error_code = ErrorCode::TopicAuthorizationFailed.code();
                         }
-                        // The cluster's own topics are made with their own shape.
+                        // Internal topics are created with their own settings, not the defaults.
                         Some(name) if name == GROUP_METADATA_TOPIC => handlers.broker.create_group_metadata_topic(),
                         Some(name) if is_reserved(name) => {}
                         name => missing.extend(name.clone().map(|name| (answers.len(), name))),
@@ -150,7 +152,7 @@ fn withhold_stale_leaders(broker: &Broker, image: &MetadataImage, response: &mut
     }
 }
 
-/// Whom the answer will name as leaders.
+/// The brokers that the response will name as leaders.
 fn leaders(image: &MetadataImage, version: i16, request: &MetadataRequest) -> BTreeSet<NodeId> {
     match &request.topics {
         Some(asked) if version > 0 || !asked.is_empty() => {

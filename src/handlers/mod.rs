@@ -213,12 +213,12 @@ impl Handlers {
         }
     }
 
-    /// Without it, the handlers apply no ACLs and no quotas, and audit nothing.
+    /// Without `security`, the handlers apply no ACLs and no quotas, and audit nothing.
     pub(crate) fn with_security(self, security: Arc<Security>) -> Self {
         Self { security: Some(security), ..self }
     }
 
-    /// Without it, no replica can confirm that a topic's tiering may be switched off.
+    /// Without `tiering`, no replica can confirm that a topic's tiering may be switched off.
     pub(crate) fn with_tiering(self, tiering: Option<Arc<Tiering>>) -> Self {
         Self { tiering, ..self }
     }

@@ -23,7 +23,7 @@ pub async fn handle(
     let version = context.version;
     let image = handlers.broker.image();
     let mut topics = Vec::with_capacity(request.topics.len());
-    // Partitions that do not exist are refused one by one, as Kafka does; the rest goes to the coordinator.
+    // As in Kafka, unknown partitions fail individually. The others go to the coordinator.
     for topic in &request.topics {
         if let Some(known) = find(&image, version, topic) {
             let partitions: Vec<_> = topic
@@ -61,8 +61,9 @@ pub async fn handle(
     response
 }
 
-/// Java's classic consumer would stall on UNKNOWN_TOPIC_OR_PARTITION, and acts on the first error
-/// of a response. The coordinator's `missing_partitions.rs` bounds the substitute.
+/// Replaces UNKNOWN_TOPIC_OR_PARTITION with REBALANCE_IN_PROGRESS if the member should rejoin.
+/// Java's classic consumer would stall on the former, and acts on the first error of a response.
+/// The coordinator's `missing_partitions.rs` limits these replacements.
 async fn send_classic_member_to_rebalance(
     handlers: &Handlers,
     request: &OffsetCommitRequest,

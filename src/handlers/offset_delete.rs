@@ -1,4 +1,5 @@
-//! OffsetDelete (key 47, KIP-496): offsets that a group has committed, for partitions that it does not read any more.
+//! OffsetDelete (key 47, KIP-496): deletes a group's committed offsets for partitions that it no
+//! longer consumes.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -15,7 +16,8 @@ pub async fn handle(
     request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
     let image = handlers.broker.image();
-    // Partitions that do not exist are refused one by one; the rest goes to the coordinator, also if that is nothing: it knows the group.
+    // Unknown partitions fail individually. The coordinator is called even if no partition remains,
+    // because it reports the errors of the group.
     let mut topics = Vec::new();
     for topic in &request.topics {
         if let Some(known) = image.topics.by_name(&topic.name) {

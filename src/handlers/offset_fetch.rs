@@ -1,9 +1,14 @@
-//! OffsetFetch (key 9): one group before version 8, several since; topics by id from version 10 on. Each partition of a group is answered once: four bytes of a
-//! request may be four thousand of the answer.
+//! OffsetFetch (key 9): a group's committed offsets. Version 8 and above has several groups, and
+//! version 10 and above names topics by id.
 //!
-//! librdkafka looks for the coordinator when it hears that this broker is none, but does not ask there: its partitions stay assigned and are not read
-//! until the next rebalance (its issue 5586). It does ask again for offsets that are not stable. So whoever knows that answer (`require_stable`, KIP-447)
-//! gets it for each partition, beside the group's error, which is all that other clients look at.
+//! A repeated partition of a group is returned once: its 4 bytes in the request can take 4,000 in
+//! the response.
+//!
+//! After NOT_COORDINATOR, librdkafka finds the new coordinator but does not resend the request. Its
+//! partitions stay assigned and unread until the next rebalance (librdkafka issue 5586). It does
+//! retry after UNSTABLE_OFFSET_COMMIT. So a client that supports that code (`require_stable`,
+//! KIP-447) gets it for each partition, in addition to the group's error. Other clients look only
+//! at the group's error.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -23,7 +28,7 @@ use rookery_raft::ids::{TopicId, TopicName};
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a request has asked of one group so far.
+/// What earlier entries of the request have selected from one group.
 #[derive(Default)]
 struct Asked {
     everything: bool,
@@ -59,7 +64,7 @@ pub async fn handle(
     single(fetch(handlers, &image, version, (&group, &mut Asked::default()), request.require_stable).await)
 }
 
-/// The answer in the form of versions below 8.
+/// Converts one group's result to a response of a version below 8.
 fn single(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
     let topics = group.topics.into_iter().map(|topic| OffsetFetchResponseTopic {
         name: topic.name,
@@ -100,7 +105,7 @@ async fn fetch(
         Err(error) => {
             response.error_code = error.code();
             let of_partitions = match error {
-                // There is no other place for it.
+                // These versions have error codes only for partitions.
                 _ if version < 2 => response.error_code,
                 ErrorCode::NotCoordinator if require_stable => ErrorCode::UnstableOffsetCommit.code(),
                 _ => return response,
@@ -116,7 +121,7 @@ async fn fetch(
     response
 }
 
-/// What to ask the coordinator for; `None` for an id that no topic has.
+/// The topic in the coordinator's form; `None` for an unknown topic id.
 fn known_topic(image: &MetadataImage, version: i16, topic: &OffsetFetchRequestTopics) -> Option<FetchTopic> {
     let (name, topic_id) = if version >= 10 {
         let known = image.topics.by_id(TopicId(topic.topic_id))?;
@@ -130,7 +135,7 @@ fn known_topic(image: &MetadataImage, version: i16, topic: &OffsetFetchRequestTo
 fn found(image: &MetadataImage, version: i16, offsets: FetchedOffsets) -> Vec<OffsetFetchResponseTopics> {
     let FetchedOffsets { topics, unstable } = offsets;
     let convert = |topic: FetchedTopic| {
-        // An offset of a topic that is gone has no id to be told under.
+        // A deleted topic has no id, so versions that name topics by id omit its offsets.
         let id = image.topics.id_of(&topic.name).unwrap_or_default();
         if version >= 10 && id == TopicId::NONE {
             return None;

@@ -1,4 +1,5 @@
-//! OffsetForLeaderEpoch (key 23, KIP-320): where an epoch ends, for consumers that check whether their log was cut.
+//! OffsetForLeaderEpoch (key 23, KIP-320): the end offset of a leader epoch. Consumers use it to
+//! detect log truncation.
 
 use super::Handlers;
 use super::context::RequestContext;

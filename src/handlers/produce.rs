@@ -1,14 +1,19 @@
-//! Produce (key 0): append, then wait as `acks` says.
+//! Produce (key 0): appends each partition's batch, then waits for the replication that `acks`
+//! requires.
 //!
-//! All appends of a request happen before [`handle`] returns, in the order of the request, so that batches of one
-//! connection keep their order; the answer waits in the returned future.
+//! [`handle`] makes all appends of a request, in request order, before it returns. So the batches
+//! of one connection keep their order. The future that it returns waits for the acknowledgements
+//! and builds the response.
 //!
-//! # What waits
+//! # Memory of a waiting request
 //!
-//! The log has its own copy of the records when an append returns, so nothing of the frame is left, and its bytes go back to the
-//! budget: partitions that cannot be acknowledged just now (the quorum lost, and a follower in the ISR dead) take nothing away from the
-//! requests of others. What waits is a place for each partition, of some [`WAITING_BYTES`], and is counted so: as what is left of the frame,
-//! and where that is too little, in the [pool of produces](super::memory).
+//! An append copies the records into the log, so the request's frame is dropped and its bytes
+//! return to the request budget before the wait. Partitions that cannot be acknowledged at the
+//! moment (for example, the metadata quorum is lost and a follower in the ISR is dead) therefore do
+//! not use up the budget that other requests need.
+//!
+//! A waiting request holds about [`WAITING_BYTES`] for each partition. It keeps that much of the
+//! frame's reservation, and takes any shortfall from the [Produce pool](super::memory).
 
 use super::Handlers;
 use super::authorization::in_handler;
@@ -50,31 +55,32 @@ use tokio::sync::oneshot;
 
 /// Version 13 and above names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
-/// Version 4 and above knows KAFKA_STORAGE_ERROR (KIP-112).
+/// Version 4 and above supports KAFKA_STORAGE_ERROR (KIP-112).
 const STORAGE_ERROR_FROM: i16 = 4;
-/// Version 7 and above has zstd (KIP-110).
+/// Version 7 and above supports zstd (KIP-110).
 const ZSTD_FROM: i16 = 7;
-/// Version 10 and above can be told who leads (KIP-951).
+/// Version 10 and above can name the current leader in an error response (KIP-951).
 const HINTS_FROM: i16 = 10;
 
-/// An answer is never waited for longer than this, whatever the client says.
+/// The upper limit on a request's `timeout_ms`.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
 /// The shortest timeout of a write that waits for no follower. In Kafka `timeout_ms` limits only
 /// the wait for replication, so clients may send 0 for such a write.
 const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
-/// A request that takes longer is told in the log, at level `debug`; what the disks did meanwhile is there, too.
+/// A request that takes longer is logged at level `debug`, the level that also shows what the disks
+/// did meanwhile.
 const SLOW: Duration = Duration::from_millis(50);
 
-/// What came of one partition's append.
+/// The result of one partition's append.
 type Appended = Result<AppendOutcome, Refusal>;
 
-/// Why one partition's records were not taken, or not acknowledged.
+/// Why one partition's batch was not appended, or not acknowledged.
 struct Refusal {
     code: i16,
     message: Option<String>,
-    /// The records that are at fault (KIP-467).
+    /// The records that caused the error (KIP-467).
     records: Vec<BatchIndexAndErrorMessage>,
 }
 
@@ -145,14 +151,15 @@ impl From<Unverified> for Refusal {
     }
 }
 
-/// What the appends of one request share.
+/// State shared by all appends of one request.
 struct Shared<'a> {
     version: i16,
     validator: RecordValidator<'a>,
     verifications: Verifications,
     caught_up: CaughtUp,
     access: Option<&'a Access>,
-    /// Only if the session awaits them.
+    /// Each completes when one append is written locally. `None` unless the session has
+    /// `awaits_local_writes`.
     local_writes: Option<Vec<oneshot::Receiver<Result<(), StorageError>>>>,
 }
 
@@ -177,7 +184,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     let denied = in_handler::produce(context, &image, &mut request, by_id);
     let denied_partitions = denied.iter().flat_map(|topic| &topic.partition_responses);
     let mut topics = Vec::with_capacity(request.topic_data.len());
-    // That of the slowest topic.
+    // For the metrics' `durability` label: true if any topic of the request uses `fsync`.
     let mut fsync = false;
     let verifications = Verifications::of(handlers, &image, &request, version, by_id).await;
     let validator = RecordValidator::new(handlers.replicas.unpackers());
@@ -219,7 +226,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     let appended = tokio::time::Instant::now();
     by_durability!("rookery_produce_append_seconds", fsync).record((appended - began).as_secs_f64());
     if let Some(writes) = shared.local_writes.take() {
-        // The acknowledgements report any failure.
+        // The results are ignored here, because the acknowledgements report any failure.
         let _ = tokio::time::timeout(LOCAL_TIMEOUT_MIN, join_all(writes)).boxed().await;
     }
     if request.acks == 0 {
@@ -267,13 +274,15 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     )
 }
 
-/// An append that is already acknowledged succeeds even after `deadline`.
+/// Waits until the append is acknowledged. One that already is succeeds even after `deadline`.
 async fn acknowledged(appended: Appended, deadline: tokio::time::Instant) -> Result<AppendInfo, Refusal> {
     let waiting = tokio::time::timeout_at(deadline, appended?.acknowledged());
     Ok(waiting.await.map_err(|_| ErrorCode::RequestTimedOut)??)
 }
 
-/// There is nobody here to ask, for now: the client has seen newer metadata than this broker, or older.
+/// Refuses a batch for a partition that has no replica on this broker, because the client's
+/// metadata is newer or older than the broker's. The refusal is recorded: if the replica is created
+/// next, it refuses the producer's later batches until this one is sent again.
 fn without_replica(
     handlers: &Handlers,
     topic: &NamedTopic,
@@ -295,7 +304,8 @@ async fn append(
     acks: RequiredAcks,
     data: PartitionProduceData,
 ) -> Appended {
-    // Only its coordinator writes there: anything else could make groups unreadable, or forge their offsets.
+    // Only coordinators write to internal topics. A client's records could make groups unreadable,
+    // or forge their offsets.
     if is_internal(&topic.name) {
         return Err(ErrorCode::InvalidTopicException.into());
     }
@@ -396,7 +406,8 @@ async fn validate_schemas(
     })
 }
 
-/// With acks=0 the client hears nothing, unless something went wrong: then the connection closes, and it looks again.
+/// Completes a request with `acks=0`, which gets no response. If a partition failed, the broker
+/// closes the connection, so that the client refreshes its metadata.
 fn without_answer(error_codes: impl Iterator<Item = i16>) -> Completion {
     let errors: BTreeSet<i16> = error_codes.collect();
     count_errors(ApiKey::Produce as i16, &errors);
@@ -441,7 +452,7 @@ fn partition_response(
     }
 }
 
-/// KIP-951: whoever asked the wrong broker learns the right one at once.
+/// The current leader, for a client that sent its batch to the wrong broker (KIP-951).
 fn hint(broker: &Broker, version: i16, id: Option<TopicId>, index: i32, code: i16) -> LeaderIdAndEpoch {
     let asks_elsewhere =
         [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch].map(ErrorCode::code).contains(&code);

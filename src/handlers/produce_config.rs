@@ -81,7 +81,8 @@ pub struct ProduceConfigCache {
 
 #[derive(Default)]
 struct Parsed {
-    /// Reserves the image's address without keeping its contents in memory.
+    /// Compared by address. `Weak` prevents reuse of the address without keeping the contents
+    /// alive.
     image: Weak<MetadataImage>,
     topics: BTreeMap<TopicId, ProduceConfig>,
 }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// The largest uncompressed batch that is validated on the connection's task.
 const INLINE_BYTES: usize = 2 << 20;
-/// The largest compressed batch that is tried there, and the most that it may decompress to.
+/// The largest compressed batch that is tried on that task, and the most it may decompress to.
 const INLINE_COMPRESSED_BYTES: usize = 64 << 10;
 const INLINE_PLAIN_BYTES: usize = 512 << 10;
 /// The task yields after validating for this long.
@@ -65,7 +65,8 @@ impl RecordRules {
     }
 }
 
-/// Divides a seat's memory between the codec and an inspector's copy of a record.
+/// Divides the memory of one [`Unpackers`] job between the codec and an inspector's copy of a
+/// record.
 pub fn for_inspection(limits: DecompressionLimits) -> DecompressionLimits {
     DecompressionLimits { memory_bytes: limits.memory_bytes / 2, ..limits }
 }

@@ -1,4 +1,4 @@
-//! RemoveRaftVoter (key 81, KIP-853): a voter of the metadata quorum votes no more.
+//! RemoveRaftVoter (key 81, KIP-853): removes a voter from the metadata quorum.
 
 use super::Handlers;
 use super::context::RequestContext;

@@ -6,7 +6,7 @@ use rookery_raft::image::topic_configs::ConfigSource;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The controller gets this long even if the request has a timeout of 0. Clients send 30 s or more.
+/// The shortest wait for the controller, even if `timeout_ms` is 0. Clients send 30 s or more.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
 
@@ -15,7 +15,7 @@ pub fn bounded_timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).clamp(TIMEOUT_MIN, TIMEOUT_MAX)
 }
 
-/// What a request names more than once.
+/// The items that a request names more than once.
 pub fn named_twice<T: Ord>(named: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     named.filter_map(|one| seen.replace(one)).collect()
@@ -35,7 +35,7 @@ pub fn controller(handlers: &Handlers, image: &MetadataImage) -> i32 {
     active.or_else(|| image.cluster.brokers().find(|b| !b.fenced).map(|b| b.id())).map_or(-1, |id| id.0)
 }
 
-/// Kafka's number of a `ConfigEntry.ConfigSource`.
+/// Kafka's id of a `ConfigEntry.ConfigSource`.
 pub fn source_number(source: ConfigSource) -> i8 {
     match source {
         ConfigSource::Topic => 1,

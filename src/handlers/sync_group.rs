@@ -22,7 +22,7 @@ pub async fn handle(
         assignments: request
             .assignments
             .iter()
-            // A copy of its own, for the same reason as a member's metadata.
+            // Copied, because the group keeps the assignment and a slice would pin the whole frame.
             .map(|a| (shared(&a.member_id), Bytes::copy_from_slice(&a.assignment)))
             .collect(),
     };

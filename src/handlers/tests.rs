@@ -1,5 +1,5 @@
-//! Every API and version that is advertised, through the bytes: what a handler answers can be written in the version it was
-//! asked in, and read again.
+//! Sends every advertised API and version in its wire format, and checks that the response can be
+//! encoded in the request's version and decoded again.
 
 #[path = "authentication_tests.rs"]
 mod authentication_tests;
@@ -73,10 +73,10 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
-// Far above anything that should happen: a test that waits this long has failed.
+// Far longer than any expected wait: a test that reaches it has failed.
 const LONG: Duration = Duration::from_secs(60);
 
-/// Metadata that stands, and a controller that does what it is asked without a word in any log.
+/// A fixed metadata image, and a controller that responds to requests without writing to a log.
 struct Standing(watch::Sender<Arc<MetadataImage>>);
 
 impl Metadata for Standing {
@@ -144,7 +144,7 @@ impl Metadata for Standing {
     }
 }
 
-/// One voter that has everything, and an observer that has not.
+/// One voter that is caught up, and an observer that lags.
 fn quorum() -> QuorumDescription {
     let progress = |id, log_end, caught_up| LogProgress {
         id,
@@ -174,7 +174,8 @@ fn deleted(topic: &TopicRef) -> Result<TopicDeleted, ControllerError> {
     }
 }
 
-/// Partition 0 has no leader, nobody can lead 1, the first replica of 2 is away, 3 is well; there is nothing else.
+/// Partition 0 needs a leader, 1 has no eligible replica, 2 lacks its preferred replica, 3 needs no
+/// election, and for 4 the controller is not ready. No other partition exists.
 fn elected(of: &TopicPartition, unclean: bool) -> Result<ElectedLeader, ControllerError> {
     match (&*of.topic, of.partition) {
         ("t", 0) => Ok(ElectedLeader { leader: ME, unclean }),
@@ -186,7 +187,7 @@ fn elected(of: &TopicPartition, unclean: bool) -> Result<ElectedLeader, Controll
     }
 }
 
-/// There is one partition, and it is not being moved.
+/// There is one partition, and it has no reassignment in progress.
 fn reassigned(asked: &PartitionReassignment) -> Result<(), ControllerError> {
     match (&*asked.partition.topic, asked.partition.partition, &asked.replicas) {
         ("t", 0, Some(_)) => Ok(()),
@@ -214,7 +215,7 @@ impl Fixture {
         Self::start_with(vec![])
     }
 
-    /// With more in the metadata.
+    /// Starts with additional metadata records.
     fn start_with(more: Vec<MetadataRecord>) -> Self {
         let (store, mut log) = (store(), Log::new());
         let replicas = start(&store);
@@ -284,7 +285,7 @@ impl Fixture {
         self.metadata.0.send_replace(log.0);
     }
 
-    /// The answer, out of its bytes; `None` where there is none by design.
+    /// Sends the request and decodes the response; `None` if the request has no response by design.
     async fn ask<R: Request>(&self, version: i16, request: &R) -> Option<R::Response> {
         let name = R::KEY.name();
         let frame = request_frame(request, version, 5, Some("me"));
@@ -311,7 +312,7 @@ impl Fixture {
         }
     }
 
-    /// An empty request, and then this one.
+    /// Sends an empty request first, then `request`.
     async fn ask_both<R: Request>(&self, version: i16, request: &R) -> R::Response {
         self.ask(version, &R::default()).await;
         self.ask(version, request).await.expect("an answer")
@@ -332,7 +333,7 @@ async fn a_fetch_of_a_leaderless_partition_has_no_leader_hint() {
     assert_eq!(data.current_leader, wire::fetch::LeaderIdAndEpoch::default(), "only the default is not encoded");
 }
 
-/// KIP-951: the client goes to the leader at once, and need not ask where it is.
+/// KIP-951: the error names the leader, so the client needs no Metadata request.
 #[tokio::test]
 async fn who_asks_the_wrong_broker_is_told_the_right_one() {
     let (id, epoch) = (TopicId(Uuid::from_u128(9)), BrokerEpoch(2));
@@ -384,7 +385,7 @@ async fn a_topic_can_be_requested_by_id_with_an_empty_name() {
     assert_eq!(names, [Some("t"), Some("__consumer_offsets")]);
 }
 
-/// Without ACLs that is everything; user interfaces ask, and hide what they hear nothing of.
+/// Without ACLs, all operations are authorized. User interfaces hide those that are not reported.
 #[tokio::test]
 async fn who_asks_what_it_may_do_is_told() {
     let f = Fixture::start();
@@ -408,7 +409,7 @@ async fn who_asks_what_it_may_do_is_told() {
     assert_eq!(f.ask(0, &request).await.expect("an answer").topics[0].topic_authorized_operations, on_topic);
 }
 
-/// Kafka answers null where there is no list, and an empty list where it is empty: some clients tell them apart.
+/// Kafka returns null for an absent list and `[]` for an empty one. Some clients distinguish them.
 #[tokio::test]
 async fn null_and_empty_are_as_in_kafka() {
     let f = Fixture::start();
@@ -434,7 +435,8 @@ async fn null_and_empty_are_as_in_kafka() {
     assert!(refused.topics[0].error_code != OK && refused.topics[0].configs == Some(vec![]), "{refused:?}");
 }
 
-/// Its records are in the log; the frame they came in would fill the budget, and nobody else's requests would be read.
+/// The records are in the log by then. Waiting frames would fill the budget, and the broker would
+/// stop reading other clients' requests.
 #[tokio::test]
 async fn a_produce_releases_its_frame_while_it_waits_for_the_high_watermark() {
     let id = TopicId(Uuid::from_u128(9));
@@ -468,7 +470,7 @@ async fn a_produce_releases_its_frame_while_it_waits_for_the_high_watermark() {
     }
 }
 
-/// What comes behind it on the same connection waits as well: for that long, and not once more.
+/// Later requests on the same connection wait too, but the delay does not repeat for them.
 #[tokio::test(start_paused = true)]
 async fn an_answer_that_names_a_leader_in_doubt_is_held_for_two_seconds_at_most() {
     let f = Fixture::start();
@@ -534,7 +536,7 @@ async fn records_are_deleted_by_their_leader_and_only_where_records_go_by_offset
         ("elsewhere", 0, E::NotLeaderOrFollower),
         ("not there", 0, E::UnknownTopicOrPartition),
         ("t", -1, E::UnknownTopicOrPartition),
-        ("t", 0, E::OffsetOutOfRange), // by the last time it is named: there is no record 0 to delete
+        ("t", 0, E::OffsetOutOfRange), // its last entry applies: there is no record 0 to delete
         ("t", 1, E::UnknownTopicOrPartition),
     ];
     assert_eq!(results, expected.map(|(topic, partition, error)| (topic, partition, error.code(), -1)));
@@ -771,7 +773,7 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
             assert_eq!(f.ask_both(version, &wire::UnregisterBrokerRequest { broker_id: 2 }).await.error_code, OK);
         }
         ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => {
-            // The change itself needs a quorum: the integration tests have one.
+            // A successful change needs a quorum, so the integration tests cover it.
             let other = Some("other".into());
             let add = wire::AddRaftVoterRequest { cluster_id: other.clone(), ..Default::default() };
             let remove = wire::RemoveRaftVoterRequest { cluster_id: other, ..Default::default() };
@@ -846,7 +848,7 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
         ApiKey::ElectLeaders => {
             let topic =
                 |topic: &str, partitions| wire::elect_leaders::TopicPartitions { topic: topic.into(), partitions };
-            // The last one would be told to the controller once for each partition.
+            // The long name must not reach the controller, which would get it once per partition.
             let endless = "x".repeat(30_000);
             let topics = vec![topic("t", vec![0, 1, 2, 3, 4]), topic("u", vec![0]), topic(&endless, vec![7, 8])];
             let mut request = ElectLeadersRequest { topic_partitions: Some(topics), ..Default::default() };
@@ -979,11 +981,11 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
                 DescribeTopicPartitionsRequest { topics: vec![named("t"), named("not there")], ..Default::default() };
             assert_eq!(f.ask_both(version, &request).await.topics.len(), 2);
         }
-        _ => {} // of groups: below
+        _ => {} // the group APIs are tested below
     }
 }
 
-/// A group from its first member to its end, in versions up to this one.
+/// Runs a group from its first join to its deletion, in API versions up to `newest`.
 async fn group(f: &Fixture, newest: i16) {
     let group_id = SmolStr::new(format!("g{newest}"));
     let of = |key: ApiKey| {

@@ -43,14 +43,14 @@ pub async fn check(handlers: &Handlers, resource: &ConfigResource, edit: &impl C
     let before = |name: &'static str| image.configs.topic(&resource.name, name);
     let after = |name: &'static str| edit.value_after(name, before(name)).map(|it| normalize(resource.kind, name, it));
     let is_on = |name: &'static str| after(name).as_deref() == Some("true");
-    // The controller refuses a switch without the last config.
+    // Without `remote.log.delete.on.disable`, the controller refuses the switch itself.
     let switches_off = before(REMOTE_STORAGE_ENABLE) == Some("true")
         && !is_on(REMOTE_STORAGE_ENABLE)
         && is_on("remote.log.delete.on.disable");
     if !switches_off || after(LOCAL_BYTES).as_deref() == Some("0") {
         return Ok(());
     }
-    // No replica has followed a limit that this request changes.
+    // No replica has applied a retention limit that this same request changes.
     let counts_all = [LOCAL_BYTES, "local.retention.ms"].into_iter().any(|name| after(name).as_deref() != before(name));
     // Evidence: every replica reports that it has what local retention names. The operator has
     // accepted the loss of the rest with `remote.log.delete.on.disable`.

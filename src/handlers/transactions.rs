@@ -21,7 +21,7 @@ impl Handlers {
 
     /// See [`TransactionCoordinator::verify`].
     pub(super) async fn verify_transaction(&self, verification: Verification) -> Result<Verified, ErrorCode> {
-        // Boxed, so that a plain Produce does not pay for the size of this future.
+        // Boxed, so that this future does not enlarge that of every Produce request.
         Box::pin(self.transactions()?.verify(verification)).await
     }
 }

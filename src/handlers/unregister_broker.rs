@@ -1,4 +1,4 @@
-//! UnregisterBroker (key 64): forgets a broker that does not come back.
+//! UnregisterBroker (key 64): removes the registration of a broker that is gone permanently.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -9,7 +9,7 @@ use rookery_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerRespon
 use rookery_raft::controller::ControllerRequest;
 use rookery_raft::ids::NodeId;
 
-// The request has no time-out of its own.
+// The request has no timeout of its own.
 const TIMEOUT_MS: i32 = 15_000;
 
 pub async fn handle(

@@ -1,4 +1,4 @@
-//! UpdateFeatures (key 57, KIP-584): finalises levels of features, all that are asked for or none.
+//! UpdateFeatures (key 57, KIP-584): finalizes all of the requested feature levels, or none.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -36,12 +36,12 @@ pub async fn handle(
         error_message: None,
         ..Default::default()
     };
-    // From version 2 on, all went well or nothing did.
+    // Version 2 and above has only the top-level error, and no result per feature.
     let results = if version < 2 { request.feature_updates.into_iter().map(done).collect() } else { Vec::new() };
     UpdateFeaturesResponse { error_message: None, results, ..Default::default() }
 }
 
-/// `None` for a kind of change that Kafka does not have.
+/// `None` for an unknown upgrade type.
 fn update(version: i16, update: &FeatureUpdateKey) -> Option<FeatureUpdate> {
     // Kafka's `FeatureUpdate.UpgradeType`.
     let direction = match update.upgrade_type {

@@ -27,7 +27,7 @@ use rookery_security::audit::{Actor, Audit, AuditUnavailable, Change, SeriesId};
 
 /// The change of one resource.
 struct Item {
-    /// Identifies its results in the response.
+    /// Identifies the item's results in the response.
     key: String,
     resource: String,
     detail: String,
@@ -49,19 +49,20 @@ pub(super) struct AuditedRequest {
     keys: Vec<String>,
 }
 
-/// `None` if the request is not audited. After an error it must not run.
+/// Starts the audit of a request. `None` if it is not audited. After an error, the request must not
+/// run.
 pub(super) async fn begin(
     handlers: &Handlers,
     context: &mut RequestContext,
     request: &RequestKind,
 ) -> Result<Option<AuditedRequest>, AuditUnavailable> {
     let Some(audit) = enabled(handlers) else { return Ok(None) };
-    // The futures are boxed, so that Produce does not pay for their size.
+    // The futures are boxed, so that they do not enlarge that of Produce.
     let items = match requests::decide(handlers, request) {
         Decision::NoChange => return Ok(None),
         Decision::Changes(items) => items,
         Decision::OffsetChange(item) => {
-            // A node sends it as a step of an HTTP request, which has waited already.
+            // A node sends this request on behalf of an HTTP request, which was already paced.
             if !context.session.principal.is_node() {
                 let bytes = item.resource.len() + item.detail.len();
                 Box::pin(audit.pace(context.session.principal.as_str(), bytes)).await;

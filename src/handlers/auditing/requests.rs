@@ -35,11 +35,11 @@ pub(super) enum Decision<'a> {
         hmac: &'a [u8],
         period_ms: i64,
     },
-    /// A change, but a static member may also leave in this way.
+    /// A removal of members. A static member that leaves by itself may send the same request.
     MemberRemoval(Item),
     /// A change if this transactional id has an open transaction, which the request aborts.
     Fencing(&'a str),
-    /// A reset of offsets, unless it is a consumer's routine.
+    /// A commit from outside the group: an offset reset, unless the client commits routinely.
     OutsideCommit(&'a OffsetCommitRequest),
     /// No change, but a reset of these groups may follow.
     GroupInspection(&'a [SmolStr]),
@@ -193,7 +193,7 @@ fn numbered<T>(entries: &[T], item: impl Fn(&T) -> Item) -> Vec<Item> {
     entries.iter().enumerate().map(|(index, entry)| item(entry).keyed(index)).collect()
 }
 
-/// Ends where the entry would cut it.
+/// Joins the entries' texts, and stops at the length at which the audit log truncates them.
 fn list<T>(entries: &[T], text: impl Fn(&T) -> String) -> String {
     let mut list = String::new();
     for entry in entries {

@@ -5,7 +5,7 @@ use rookery_protocol::messages::ResponseKind;
 use rookery_security::audit::AuditOutcome;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A coordinator returns the second when its write times out.
+/// A coordinator returns COORDINATOR_NOT_AVAILABLE when its write times out.
 const TIMEOUTS: [ErrorCode; 2] = [ErrorCode::RequestTimedOut, ErrorCode::CoordinatorNotAvailable];
 
 #[derive(Default)]

@@ -26,12 +26,12 @@ impl<'a> Caller<'a> {
         Some(Self { access: context.session.access.as_deref()?, context, image, version: context.version })
     }
 
-    /// Checks something that the request needs. A denial is logged and audited.
+    /// Checks a permission that the request needs. A denial is logged and audited.
     pub fn may(&self, action: Action<'_>) -> bool {
         self.access.allows(&self.image.acls, action, self.context.api.map_or("", ApiKey::name))
     }
 
-    /// The error code, unless the caller [`may`](Self::may).
+    /// The authorization error code, or `None` if [`may`](Self::may) allows the action.
     pub fn denial(&self, action: Action<'_>) -> Option<i16> {
         (!self.may(action)).then(|| match action.resource_type {
             ResourceType::Topic => TOPIC_DENIED,
@@ -42,7 +42,8 @@ impl<'a> Caller<'a> {
         })
     }
 
-    /// The same for a topic that is named or identified. An unknown id is an error (invariant 2).
+    /// Like `denial`, for a topic given by name or by id. An unknown id is an error (invariant 2 in
+    /// `mod.rs`).
     pub fn topic_denial(&self, operation: AclOperation, topic: &NamedTopic) -> Option<i16> {
         match topic {
             NamedTopic::Name(name) => self.denial(Action::topic(operation, name)),
@@ -78,7 +79,7 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// The same for the cluster, whose operations are hidden without Describe.
+    /// Like `restrict`, for the cluster. A caller without Describe sees no operations.
     pub fn restrict_on_cluster(&self, operations: &mut i32) {
         let describe = Action::cluster(AclOperation::Describe);
         self.restrict(operations, describe.resource_type, describe.name);

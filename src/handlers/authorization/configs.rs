@@ -71,7 +71,7 @@ fn action(operation: AclOperation, config_resource_type: i8, name: &str) -> Acti
     Action::configs(operation, u8::try_from(config_resource_type).ok().and_then(ConfigResourceType::from_id), name)
 }
 
-/// The error code and message, unless the caller may set these values.
+/// The error code and message if the caller may not set these values.
 fn change_denial<'a>(
     caller: &Caller<'_>,
     config_resource_type: i8,

@@ -54,7 +54,7 @@ pub(super) fn find_coordinator(
             ..Default::default()
         })
     });
-    // The handler would create the coordinator's topic.
+    // Skip the handler, which would create the coordinator's topic even without keys.
     if request.coordinator_keys.is_empty() {
         return Ruling::Refuse(FindCoordinatorResponse { coordinators: denied, ..Default::default() });
     }

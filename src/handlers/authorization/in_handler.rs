@@ -111,7 +111,8 @@ pub fn may_describe_topic(context: &RequestContext, image: &MetadataImage, name:
     Caller::new(context, image).is_none_or(|caller| if is_named { caller.may(action) } else { caller.sees(action) })
 }
 
-/// The filter of ListTransactions. It applies before a page is cut, or hidden ids would end a list.
+/// The filter of ListTransactions. It applies before paging; otherwise hidden ids could end the
+/// list early.
 pub fn visible_transactional_ids(
     handlers: &Handlers,
     context: &RequestContext,

@@ -23,7 +23,7 @@ pub(super) fn metadata(caller: &Caller<'_>, request: &mut MetadataRequest) -> Ru
     };
     let wants_all = lists_all(&request.topics);
     let denied = request.topics.as_mut().map(|topics| take_denied(topics, |topic| metadata_refusal(caller, topic)));
-    // In version 0, the handler takes a list that has become empty for all topics.
+    // In version 0 an empty list means all topics, also if the denials have emptied it.
     let gets_all = lists_all(&request.topics);
     Ruling::amend(move |caller, response: &mut MetadataResponse| {
         if gets_all {
@@ -40,7 +40,7 @@ pub(super) fn metadata(caller: &Caller<'_>, request: &mut MetadataRequest) -> Ru
     })
 }
 
-/// A request by name does not learn the id, and one by id does not learn the name.
+/// The error for a denied topic. It reveals no id for a name, and no name for an id.
 fn metadata_refusal(caller: &Caller<'_>, topic: &MetadataRequestTopic) -> Option<MetadataResponseTopic> {
     if let Some(name) = topic.name.as_ref().filter(|name| !name.is_empty() || topic.topic_id.is_nil()) {
         let error_code = caller.denial(Action::topic(Describe, name))?;

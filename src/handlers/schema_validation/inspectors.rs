@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
-/// The order of every array with two items.
+/// The order of the items in every per-part array.
 pub(super) const PARTS: [Part; 2] = [Part::Key, Part::Value];
-/// The most schemas among a batch's keys, or its values.
+/// The most distinct schema ids among a batch's keys, and likewise among its values.
 const IDS_MAX: usize = 256;
 /// The check of a batch ends at this many refused records.
 const REFUSED_MAX: usize = 100;
@@ -90,14 +90,14 @@ pub(super) type Resolutions = [BTreeMap<SchemaId, Resolution>; 2];
 pub(super) struct RecordCheck {
     pub rules: SchemaRules,
     pub resolutions: Resolutions,
-    /// No payload is checked after it.
+    /// No payload is checked after this deadline.
     pub deadline: CpuDeadline,
     pub findings: Findings,
 }
 
 #[derive(Clone, Default)]
 pub(super) struct Findings {
-    /// Each record once, by its index.
+    /// The index and message of each refused record, at most once per record.
     pub refused: Vec<(usize, String)>,
     /// The invalid keys and values that the topic accepts.
     pub logged: u64,

@@ -58,7 +58,7 @@ const CHECK_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a trial waits for the registry, and how long all trials pause if that fails.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const TRIAL_PAUSE: Duration = Duration::from_secs(30);
-/// Between two warnings about one topic.
+/// The least time between two warnings about one topic.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The result of a request's one attempt to catch up with the registry, if it has needed one.
@@ -165,10 +165,10 @@ pub struct BatchCheck<'a> {
     pub context: &'a str,
     pub rules: SchemaRules,
     pub caught_up: &'a mut CaughtUp,
-    /// The producer's. `None` without an authorizer.
+    /// The producer's permissions. `None` without an authorizer.
     pub access: Option<&'a Access>,
     pub acls: &'a AclsImage,
-    /// Starts empty.
+    /// The schemas that error messages may quote. The caller passes an empty list.
     pub quoted: Vec<QuotedSchema>,
 }
 

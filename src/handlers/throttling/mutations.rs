@@ -10,7 +10,8 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ApiKey;
 
 pub const EXCEEDED: ErrorCode = ErrorCode::ThrottlingQuotaExceeded;
-/// The count is not validated yet, and a request that loses its connection gets no refund.
+/// Caps the charge for one topic: its partition count is not validated yet, and a request that
+/// loses its connection gets no refund.
 const CHARGE_MAX: usize = 100_000;
 
 /// The mutations of one request. Dropping it pauses the connection, if that is due.
@@ -45,7 +46,8 @@ impl<'a> MutationQuota<'a> {
         true
     }
 
-    /// Takes the result of each admitted change, in order. One that timed out may have applied.
+    /// Refunds the changes that failed, given the error code of each admitted change in order. One
+    /// that timed out may have been applied, so it stays charged.
     pub fn refund_failed(&self, error_codes: impl Iterator<Item = i16>) {
         let Some(bucket) = bucket(self.context, Mutation) else { return };
         // Automatic creation reports success as LEADER_NOT_AVAILABLE.
