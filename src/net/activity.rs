@@ -1,13 +1,14 @@
-//! When a connection is idle: nothing is due on it, and for a time nothing was.
+//! Tracks whether a connection is idle: it has had no pending response for some time.
 //!
-//! An answer is due from the moment its request has been read until its last byte is written (or it turns out to have none):
-//! whoever waits for a long poll or a rebalance is not idle, however long that takes, and the time begins anew when it is over.
+//! A response is pending from when its request is read until its last byte is written, or until the
+//! request turns out to have none. So a client that waits for a long poll or a rebalance is never
+//! idle, however long that takes. The idle time starts when the last pending response ends.
 
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What one connection is busy with. The reader and the writer share it; the lock is held for a glance.
+/// The pending responses of one connection. Its reader and writer share it, and lock it briefly.
 #[derive(Debug)]
 pub struct Activity {
     state: Mutex<State>,
@@ -19,23 +20,24 @@ struct State {
     last: Instant,
 }
 
-/// An answer that is due, until it is dropped.
+/// Counts as a pending response until it is dropped.
 #[derive(Debug)]
 pub struct Due<'a>(&'a Activity);
 
 impl Activity {
-    /// A connection that has just begun.
+    /// The state of a new connection, whose idle time starts now.
     pub fn new() -> Self {
         Self { state: Mutex::new(State { due: 0, last: Instant::now() }) }
     }
 
-    /// A request was read.
+    /// Records that a request was read.
     pub fn due(&self) -> Due<'_> {
         self.state.lock().due += 1;
         Due(self)
     }
 
-    /// When the connection will have been idle for so long, if nothing happens until then; `None` while an answer is due.
+    /// When the connection will have been idle for `idle_max`, if no request arrives first. `None`
+    /// while a response is pending.
     pub fn idle_at(&self, idle_max: Duration) -> Option<Instant> {
         let state = self.state.lock();
         (state.due == 0).then(|| state.last + idle_max)

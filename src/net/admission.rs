@@ -1,21 +1,23 @@
-//! Who may connect: bounds on the connections of a node, all its listeners together, that change while it runs.
+//! Connection limits of a node, across all of its listeners. They can change at run time.
 //!
-//! | bound | beyond it |
+//! | limit | when it is reached |
 //! |---|---|
-//! | `max.connections` | no connection is taken; clients wait in the listener's backlog, and nothing is spent on them |
-//! | `max.connection.creation.rate` | the same, for a moment |
-//! | `max.connections.per.ip`, with its overrides | a connection of that address is closed at once |
+//! | `max.connections` | the node stops accepting; clients wait in the TCP backlog and cost it nothing |
+//! | `max.connection.creation.rate` | the same, until the rate allows the next connection |
+//! | `max.connections.per.ip`, with its overrides | a new connection from that address is closed at once |
 //!
-//! A lower bound ends no connection that there is: it counts for the next ones.
+//! Lowering a limit closes no existing connection. It applies to new ones.
 //!
-//! Connections that have not authenticated cannot use up these bounds. At `max.connections.per.ip`
-//! a new connection evicts the oldest login of its address. At `max.connections` it evicts the
-//! oldest login of the address with the most, once that has had [`LOGIN_GRACE`].
+//! Connections that have not authenticated cannot use up these limits. At `max.connections.per.ip`
+//! a new connection evicts the oldest pending login of its address. At `max.connections` it evicts
+//! the oldest login of the address with the most pending logins, once that login is [`LOGIN_GRACE`]
+//! old.
 //!
 //! Nor can an address that leaks connections. The node is *crowded* when it has been full for
 //! [`CROWDED_AFTER`] and one address has [`CROWD_MIN`] connections or more. It then accepts again.
-//! A client whose address has under half as many replaces the newest connection of that address.
-//! Any other is closed, so that it does not block the backlog.
+//! A client whose address has under half as many connections as the busiest address replaces that
+//! address's newest connection. Any other client is disconnected, so that it does not block the TCP
+//! backlog.
 
 use super::login::LOGIN_TIME_MAX;
 use parking_lot::Mutex;
@@ -36,16 +38,16 @@ const LOGIN_GRACE: Duration = Duration::from_millis(500);
 const CROWDED_AFTER: Duration = Duration::from_secs(5);
 const CROWD_MIN: usize = 16;
 
-/// The bounds; the default is none.
+/// The connection limits of a node. The default is unlimited.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionBounds {
-    /// Connections of the node.
+    /// The most connections of the node (`max.connections`).
     pub connections: usize,
-    /// Of them, those of one address.
+    /// The most connections from one address (`max.connections.per.ip`).
     pub per_address: usize,
-    /// Of these addresses other numbers.
+    /// Limits that replace `per_address` for specific addresses.
     pub overrides: BTreeMap<IpAddr, usize>,
-    /// Connections that are taken in a second, at least one.
+    /// The most connections accepted per second (`max.connection.creation.rate`). 0 counts as 1.
     pub per_second: u32,
 }
 
@@ -61,13 +63,13 @@ impl ConnectionBounds {
     }
 }
 
-/// Counts connections and holds them to the bounds.
+/// Counts a node's connections and enforces its [`ConnectionBounds`].
 #[derive(Debug)]
 pub struct Admission {
     bounds: watch::Sender<ConnectionBounds>,
     open: watch::Sender<usize>,
     clients: Mutex<Clients>,
-    /// When the next connection is due.
+    /// The earliest time at which the rate limit allows the next connection.
     pace: Mutex<Instant>,
     logins: Arc<PendingLogins>,
     stalls: Stalls,
@@ -101,7 +103,7 @@ pub(super) enum ConnectionRefusal {
 }
 
 impl Admission {
-    /// With these bounds to begin with.
+    /// Creates an instance with these initial limits.
     pub fn new(bounds: ConnectionBounds) -> Arc<Self> {
         Self::reporting_to(Stalls::default(), bounds)
     }
@@ -123,12 +125,12 @@ impl Admission {
         &self.stalls
     }
 
-    /// Marks a connection that has its place as unauthenticated, until the result is dropped.
+    /// Marks an admitted connection as unauthenticated, until the result is dropped.
     pub(super) fn begin_login(&self, address: IpAddr) -> PendingLogin {
         self.logins.admit(address)
     }
 
-    /// These bounds count from now on.
+    /// Replaces the limits. Existing connections stay open.
     pub fn bound(&self, bounds: ConnectionBounds) {
         self.bounds.send_if_modified(|now| {
             let changed = *now != bounds;
@@ -137,13 +139,14 @@ impl Admission {
         });
     }
 
-    /// A place for a connection that has come. Where several listeners have waited for the last one, each gets one.
+    /// Counts an accepted connection. This never fails: if several listeners have waited for the
+    /// last free slot, each gets one.
     pub fn place(self: &Arc<Self>) -> Place {
         self.open.send_modify(|open| *open += 1);
         Place { admission: self.clone(), address: None }
     }
 
-    /// Ends when there is a place for one more connection.
+    /// Waits until the node is below `max.connections`, or may evict a connection for a new one.
     pub async fn room(&self) {
         let (mut open, mut bounds) = (self.open.subscribe(), self.bounds.subscribe());
         loop {
@@ -160,8 +163,8 @@ impl Admission {
                 let closing = count.saturating_sub(clients.by_address.values().map(BTreeMap::len).sum());
                 clients.crowd().map(|(_, _, from)| from).filter(|_| closing < CROWD_MIN)
             };
-            // Above the bound, an evicted connection has yet to close. Logins make way first: a
-            // flood of them must not get the valid clients of the same address refused.
+            // Above the limit, an evicted connection has yet to close. Pending logins are evicted
+            // first: a flood of them must not get the valid clients of the same address refused.
             let evictable = match self.logins.next_victim_began() {
                 Some(began) => (count == max).then_some(began + LOGIN_GRACE),
                 None => crowded,
@@ -178,7 +181,8 @@ impl Admission {
         }
     }
 
-    /// Ends when the next connection may be taken. A second's worth may come at once after a quiet second.
+    /// Waits until the rate limit allows the next connection. After a quiet second, a burst of one
+    /// second's allowance passes at once.
     pub async fn due(&self) {
         let at = {
             let per_second = self.bounds.borrow().per_second.max(1);
@@ -193,7 +197,7 @@ impl Admission {
     }
 }
 
-/// A connection that counts, until this is dropped.
+/// One connection's slot. It counts against the limits until it is dropped.
 pub struct Place {
     admission: Arc<Admission>,
     /// Its key in [`Clients::by_address`].
@@ -201,12 +205,12 @@ pub struct Place {
 }
 
 impl Place {
-    /// Whether a client at this address may have it.
+    /// Assigns the slot to a client at `address`. Returns false if the limits refuse the client.
     pub fn take(&mut self, address: IpAddr) -> bool {
         self.take_closable(address, CancellationToken::new()).is_ok()
     }
 
-    /// The same. `close` is cancelled if the connection must make way for another.
+    /// Like [`take`](Self::take). `close` is cancelled if the connection is evicted for another.
     pub(super) fn take_closable(&mut self, address: IpAddr, close: CancellationToken) -> Result<(), ConnectionRefusal> {
         // An IPv4 client of an IPv6 socket is the same client.
         let address = address.to_canonical();

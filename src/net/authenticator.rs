@@ -66,9 +66,9 @@ pub(super) struct Authenticator {
     audit: Audit,
     info: Arc<ConnectionInfo>,
     state: State,
-    /// Of the first handshake.
+    /// The mechanism of the first handshake.
     mechanism: Option<Mechanism>,
-    /// Of the last successful login.
+    /// The identity of the last successful login.
     identity: watch::Sender<Option<Identity>>,
 }
 

@@ -1,21 +1,28 @@
-//! Back-pressure to the socket: how many bytes of requests a node has taken in and not answered yet.
+//! Back-pressure on sockets: limits the bytes of requests that a node has read but not yet
+//! responded to.
 //!
-//! A produce needs no memory once it is appended, so the budget does not hold producers back: leaders would run ahead of their followers by all that clients
-//! have. Then followers read from the disk instead of the tail cache, find their own disk's queue full of other producers' records, and leave the ISR.
+//! A Produce request releases its memory after the append, so the request budget does not slow
+//! producers down. Without this limit, leaders would run ahead of their followers by as much as
+//! clients can send. Followers would then fetch from disk instead of the tail cache, find their own
+//! disk's queue full of other producers' records, and drop out of the ISR.
 //!
-//! | the backlog is | a request |
+//! | backlog | a new request |
 //! |---|---|
-//! | within its bound | is worked on |
-//! | beyond it | is worked on, and its connection is **muted** until it is answered, as Kafka's always are |
-//! | twice the bound: there are many connections | **waits** for its turn, with its part of the budget; once that is spent, sockets are not read |
+//! | within its bound | is handled |
+//! | above the bound | is handled, and its connection is **muted** until the response is sent, as Kafka always does |
+//! | above twice the bound (many connections) | **waits** for its turn and keeps its share of the request budget; once that budget is used up, sockets are not read |
 //!
-//! Requests count by their size, before they are decoded: a large one that is no produce takes its turn as well.
+//! A request counts by its size, before it is decoded, so large requests of other APIs wait too.
 //!
-//! Nobody waits long for a partition that cannot commit, or a client that does not read. A full backlog becomes the *older* one, and later requests are counted
-//! beside it. When all of it is answered, those take its place; so they do when nothing of it was for [`STANDS_STILL`]: then its rest is **written off**.
+//! A partition that cannot commit, or a client that does not read, must not block others for long.
+//! So requests are counted in two generations. When the backlog is full, its requests form the
+//! *older* generation, and later ones the *newer* one. While it is full, the newer generation
+//! replaces the older once all of the older requests have completed, or none has for
+//! [`STANDS_STILL`]. In that case the remaining older requests are no longer counted.
 //!
-//! Requests of up to [`TINY_BYTES`](super::budget::TINY_BYTES) are no part of it: a heartbeat would wait behind a long poll. Tens of thousands of producers of small batches can still
-//! fill the disk's queue, and are then told to try again.
+//! Requests of up to [`TINY_BYTES`](super::budget::TINY_BYTES) are not counted, or a heartbeat
+//! could wait behind a long poll. Tens of thousands of producers of small batches can therefore
+//! still fill the disk's queue. They then get a retriable error.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -23,30 +30,30 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-/// Longer than a disk that is only busy takes for a commit.
+/// How long the older generation may make no progress. A busy but healthy disk commits sooner.
 const STANDS_STILL: Duration = Duration::from_millis(500);
 
-/// Of all connections of a node.
+/// The bytes of requests that await a response, across all connections of a node.
 #[derive(Debug)]
 pub struct Backlog {
     bound: usize,
     count: Mutex<Count>,
-    /// Held by the first of those who wait.
+    /// Held by the first request in the queue of waiters.
     turn: tokio::sync::Mutex<()>,
     answered: Notify,
 }
 
 #[derive(Debug)]
 struct Count {
-    /// Of the newer requests; the older ones are of the one before.
+    /// The generation of the newer requests. The older ones have the previous generation.
     generation: u64,
     newer_bytes: usize,
     older_bytes: usize,
-    /// When they became the older ones, or one of them or before them was answered.
+    /// When the generation last changed, or a request of an earlier generation last completed.
     moved_at: Instant,
 }
 
-/// A request's part, until it is dropped.
+/// One request's share of the backlog. Dropping it releases the share and unmutes the connection.
 #[derive(Debug)]
 pub struct Unanswered<'a> {
     backlog: &'a Backlog,
@@ -59,13 +66,14 @@ pub struct Unanswered<'a> {
 pub type Muted = oneshot::Receiver<()>;
 
 impl Backlog {
-    /// With a bound of so many bytes.
+    /// Creates an empty backlog with a bound of `bound` bytes.
     pub fn new(bound: usize) -> Arc<Self> {
         let count = Mutex::new(Count { generation: 0, newer_bytes: 0, older_bytes: 0, moved_at: Instant::now() });
         Arc::new(Self { bound, count, turn: tokio::sync::Mutex::default(), answered: Notify::new() })
     }
 
-    /// Counts a request of so many bytes, when it is its turn. First come, first served.
+    /// Waits in FIFO order until the backlog is not full, then counts a request of `bytes` bytes.
+    /// Returns [`Muted`] if the backlog is then above its bound.
     pub(super) async fn admit(&self, bytes: usize) -> (Unanswered<'_>, Option<Muted>) {
         let _turn = self.turn.lock().await;
         while let Some(until) = self.full_until() {
@@ -77,7 +85,8 @@ impl Backlog {
         (Unanswered { backlog: self, bytes, generation: count.generation, _unmutes: unmutes }, muted)
     }
 
-    /// If there is no room: when to look again, though nothing is answered.
+    /// Advances the generation if it can. If the backlog is still full, returns when to check again
+    /// even if no request completes.
     fn full_until(&self) -> Option<Instant> {
         let mut count = self.count.lock();
         while (count.older_bytes + count.newer_bytes) / 2 > self.bound {
@@ -126,7 +135,7 @@ mod tests {
         for _ in 0..21 {
             admitted.push(backlog.admit(10).now_or_never().unwrap());
         }
-        // However long that goes on, each answer lets one more in.
+        // Each completed request admits one more, however long this continues.
         for _ in 0..50 {
             let mut next = Box::pin(backlog.admit(10));
             tokio::select! {

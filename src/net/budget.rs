@@ -1,27 +1,30 @@
-//! The bytes of all requests that a node works on: a budget of four parts.
+//! The memory budget for the request frames of a node. It is divided into four pools.
 //!
-//! | part | for | how long |
+//! | share | for | held |
 //! |---|---|---|
-//! | a thirty-second | frames of up to [`TINY_BYTES`] that find no room in the next | as those |
-//! | the rest of a half | frames of up to [`FRAME_STEP_BYTES`] | while they arrive, and while a handler works on them |
-//! | an eighth | the first step of larger ones | until there is room for the whole |
-//! | the rest | larger ones | as the small ones |
+//! | 1/32 | frames of up to [`TINY_BYTES`], when the next pool is full | as in the next pool |
+//! | the rest of one half | small frames: up to [`FRAME_STEP_BYTES`] | while the frame arrives and is handled |
+//! | 1/8 | the first step ([`FRAME_STEP_BYTES`]) of each large frame | until the whole frame is reserved |
+//! | the rest | whole large frames | while the frame arrives and is handled |
 //!
-//! Almost everything that keeps a cluster alive is small (heartbeats, fetches, commits, most produces), and nothing that sends large frames, however
-//! slowly, can take it any room; nor do heartbeats and metadata stand in line behind producers who wait for the disk. Each part is first come, first served. A frame that is larger than its part counts as all of it.
+//! Almost all requests that keep a cluster working are small: heartbeats, fetches, commits and most
+//! Produce requests. Clients that send large frames, however slowly, cannot take their memory. Nor
+//! do heartbeats and Metadata requests queue behind producers that wait for the disk. Each pool
+//! serves its waiters in FIFO order. A frame that is larger than its pool reserves all of the pool.
 //!
-//! Whatever is in memory is counted. Who waits for the whole of a large frame holds its first step, and who has the whole waits for nothing: so nobody
-//! can wait in a circle.
+//! Every frame in memory is counted. The pools cannot deadlock: a reader holds only the first step
+//! while it waits to reserve a whole large frame, and once it has that it waits for no other pool.
 
 use rookery_base::memory::{Held, Pool};
 
-/// A frame of more than this is a large one. Of a large one, so much must have arrived before there is room for the rest of it.
+/// A frame above this size is large. This many of its bytes must arrive before the rest is
+/// reserved.
 pub(super) const FRAME_STEP_BYTES: usize = 1 << 20;
 
-/// A frame of no more than this is a tiny one.
+/// A frame up to this size is tiny.
 pub(super) const TINY_BYTES: usize = 8 << 10;
 
-/// Bytes that requests may occupy, all connections together. Cloning shares it.
+/// The memory for request frames, across all connections. Clones share it.
 #[derive(Clone, Debug)]
 pub struct RequestBudget {
     tiny: Pool,
@@ -31,13 +34,13 @@ pub struct RequestBudget {
     /// The results of Produce requests that are written in parts. It overlaps the other pools, and
     /// no reader waits for it.
     part_results: Pool,
-    /// Their partitions that wait for followers. It also overlaps the other pools.
+    /// The partitions of those requests that wait for followers. It also overlaps the other pools.
     part_waits: Pool,
     frame_max: usize,
 }
 
 impl RequestBudget {
-    /// A budget of so many bytes.
+    /// Creates a budget of `total` bytes.
     pub fn new(total: usize) -> Self {
         let total = total.max(32);
         let (tiny, half, first_steps) = (total / 32, total / 2, total / 8);
@@ -79,7 +82,7 @@ impl RequestBudget {
         self.large.take(bytes).await
     }
 
-    /// Waits until there is room for a whole frame of so many bytes, and takes it. First come, first served.
+    /// Reserves memory for a whole frame of `bytes` bytes. Waits in FIFO order if there is none.
     pub async fn take(&self, bytes: usize) -> Held {
         let part = if bytes <= FRAME_STEP_BYTES { &self.small } else { &self.large };
         tokio::select! {
@@ -89,17 +92,17 @@ impl RequestBudget {
         }
     }
 
-    /// Waits until there is room for the first step of a large frame, and takes it.
+    /// Reserves memory for the first step of a large frame. Waits if there is none.
     pub(super) async fn take_first_step(&self) -> Held {
         self.first_steps.take(FRAME_STEP_BYTES).await
     }
 
-    /// Bytes in use now.
+    /// The bytes that are currently reserved.
     pub fn in_use(&self) -> usize {
         [&self.tiny, &self.small, &self.first_steps, &self.large].map(Pool::in_use).iter().sum()
     }
 
-    /// Frames that wait for room now.
+    /// The number of frames that currently wait for memory.
     pub fn waiting(&self) -> usize {
         // A frame that waits for `tiny` also waits for `small`.
         [&self.small, &self.first_steps, &self.large].map(Pool::waiting).iter().sum()
@@ -134,7 +137,7 @@ mod tests {
         assert_eq!(budget.in_use(), 0);
     }
 
-    /// A thousand clients had their first megabyte in memory and counted nowhere.
+    /// Otherwise a thousand clients could each have their first MiB in memory, uncounted.
     #[test]
     fn the_first_step_of_a_large_frame_is_held_while_it_waits_for_the_rest() {
         let budget = RequestBudget::new(16 * MIB);

@@ -1,4 +1,5 @@
-//! One client connection: a reader that runs requests in order, a writer that answers in order.
+//! One client connection: a reader runs its requests in order, and a writer sends the responses in
+//! the same order.
 
 use super::activity::{Activity, Due};
 use super::authenticator::{Authenticator, Route};
@@ -26,39 +27,41 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Bounds of one connection.
+/// The limits of one connection.
 #[derive(Debug, Clone)]
 pub struct ConnectionLimits {
-    /// Bytes of one frame.
+    /// The largest frame, in bytes.
     pub frame_bytes_max: usize,
-    /// Time without a request, and without an answer that is due.
+    /// The longest time without a request or a pending response.
     pub idle_max: Duration,
-    /// When it is muted, or waits.
+    /// The node's backlog, which decides when the connection is muted or must wait.
     pub backlog: Arc<Backlog>,
-    /// Shows the requests that are refused again and again.
+    /// Reports requests that are refused repeatedly.
     pub(super) stalls: Stalls,
 }
 
-/// Requests of one connection that are appended or parked and not yet answered. Clients keep 5 or fewer in flight.
+/// The most requests of one connection that are queued for the writer. Clients keep 5 or fewer in
+/// flight.
 const IN_FLIGHT_MAX: usize = 64;
 /// The longest wait of a frame for memory. By default its client has timed out by then
 /// (`request.timeout.ms`).
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(30);
-/// Each such part of a response has its own [`Pace`].
+/// A response is written in steps of this size, each with its own [`Pace`].
 const WRITE_STEP_BYTES: usize = 1 << 20;
-/// Small frames and length prefixes of several requests come in one read.
+/// Lets one read return the length prefixes and small frames of several requests.
 const READ_BUFFER_BYTES: usize = 8 << 10;
-/// After a stop was asked for, time for answers that are already due.
+/// How long pending responses may take after the listener stops or the client closes its side.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 
-/// What became of a request, and that the connection is not idle, and it is part of the backlog, until it is answered.
+/// A request in the writer's queue: its result, its clock, and the guards that keep the connection
+/// from being idle and the request in the backlog until the response is written.
 type Answered<'a> = (Handled, RequestClock, Due<'a>, Option<Unanswered<'a>>);
 
 /// The fixed and the mutable state of a connection.
 pub(super) struct Client<'a> {
     pub info: &'a Arc<ConnectionInfo>,
     pub session: Arc<Session>,
-    /// On a SASL listener.
+    /// Present on a SASL listener.
     pub authenticator: Option<Box<Authenticator>>,
 }
 
@@ -74,7 +77,7 @@ impl Drop for CloseGuard<'_> {
     }
 }
 
-/// Why a connection ended, where that is worth a line.
+/// Why a connection ended, unless it closed normally.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Ended {
     #[error("invalid request size {0}; the limit is {1} bytes (socket.request.max.bytes)")]
@@ -105,7 +108,7 @@ pub(super) enum Ended {
 impl Ended {
     /// Whether the client will probably send the same request again.
     fn refuses_valid_request(&self) -> bool {
-        /// The first bytes of TLS and of HTTP read as longer lengths.
+        /// The first bytes of TLS and of HTTP decode to larger lengths than this.
         const PLAUSIBLE_BYTES_MAX: i32 = 256 << 20;
         matches!(self, Self::FrameLength(0..=PLAUSIBLE_BYTES_MAX, _) | Self::Crowded { .. } | Self::Abandoned { .. })
     }
@@ -172,7 +175,7 @@ async fn serve(
             result = read_requests(&mut input, &mut client, handler, budget, limits, &activity, &queue) => result,
         };
         client.session.closing.cancel();
-        drop(queue); // the writer ends once all that is due is written
+        drop(queue); // the writer ends after the pending responses
         result
     };
     let write = async {
@@ -228,14 +231,15 @@ async fn serve(
     }
 }
 
-/// Run both halves: the first error ends both; a reader that ends well lets the writer finish.
+/// Runs the reader and the writer. The first error ends both. If the reader ends normally, the
+/// writer gets [`DRAIN_MAX`] to finish.
 async fn both(
     read: impl Future<Output = Result<(), Ended>>,
     write: impl Future<Output = Result<(), Ended>>,
 ) -> Result<(), Ended> {
     tokio::pin!(read, write);
     match pipeline(read, write.as_mut()).await {
-        // A client that has left may still read what is due now; it is not waited for.
+        // A client that has closed its side may still read pending responses, for a limited time.
         Either::Left(result) => {
             result?;
             timeout(DRAIN_MAX, write).await.unwrap_or(Ok(()))
@@ -247,7 +251,7 @@ async fn both(
     }
 }
 
-/// Ends if the end of the connection is the next thing to be read.
+/// Completes if the next read is the end of the stream. Stays pending if more data arrives.
 pub(super) async fn has_left(input: &mut (impl AsyncBufRead + Unpin)) -> Result<(), Ended> {
     if input.fill_buf().await?.is_empty() { Ok(()) } else { pending().await }
 }
@@ -302,20 +306,22 @@ async fn read_requests<'a>(
                 }
             }
         }
-        // Long polls and heartbeats are tiny, and are no load while they wait.
+        // Long polls and heartbeats are tiny and cause no load while they wait, so they bypass the
+        // backlog.
         let admitted = if length > TINY_BYTES { Some(limits.backlog.admit(length).await) } else { None };
         let handled = match handler.handle_in_session(client.info, &mut client.session, frame, held).await {
             Handled::NoReply => continue,
             Handled::Close(reason) => return Err(Ended::Refused(reason)),
             handled => handled,
         };
-        // Others may be written before it: that is not the time it took.
+        // Stop the clock now: the wait behind earlier responses is not this request's handling
+        // time.
         if let Handled::Reply(_) = handled {
             clock.stop();
         }
         let (unanswered, muted) = admitted.filter(|_| matches!(handled, Handled::Later(_))).unzip();
         if queue.send((handled, clock, due, unanswered)).await.is_err() {
-            return Ok(()); // the writer failed and says so itself
+            return Ok(()); // the writer has failed, and reports the error
         }
         if let Some(muted) = muted.flatten() {
             tokio::select! {
@@ -327,7 +333,7 @@ async fn read_requests<'a>(
     }
 }
 
-/// The length and the pace of the next frame, or nothing if the client has left.
+/// Reads the next frame's length and starts its pace. `None` if the client has closed the stream.
 ///
 /// Requests only postpone the idle deadline, so `idle_check` is reset only when it fires.
 async fn read_length(
@@ -378,7 +384,7 @@ fn too_slow(pace: &Pace, length: usize, arrived: usize, cause: TooSlow) -> Ended
     Ended::SlowRequest { length, arrived, after: pace.elapsed(), cause }
 }
 
-/// A frame of `length` bytes, and the part of the budget that it holds.
+/// Reads a frame of `length` bytes. Returns it with its reservation from the budget.
 async fn read_body(
     input: &mut (impl AsyncRead + Unpin),
     length: usize,
@@ -393,7 +399,7 @@ async fn read_body(
     let mut frame = BytesMut::with_capacity(counted);
     while frame.len() < length {
         if frame.len() == counted {
-            // The whole of it at once; the first step is given back when there is room for that.
+            // Reserve the whole frame. The first step is released once that succeeds.
             counted = length;
             held = room(budget.take(length), length, &mut pace).await?;
             frame.reserve(length - frame.len());
@@ -407,7 +413,8 @@ async fn read_body(
     Ok((frame.freeze(), held))
 }
 
-/// Waits for a part of the budget; the client is not to blame for how long.
+/// Waits for the reservation `taken`, up to [`MEMORY_WAIT_MAX`]. The wait does not count against
+/// the client's pace.
 pub(super) async fn room(taken: impl Future<Output = Held>, bytes: usize, pace: &mut Pace) -> Result<Held, Ended> {
     let mut taken = pin!(taken);
     if let Some(held) = poll_immediate(&mut taken).await {

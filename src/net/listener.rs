@@ -1,4 +1,4 @@
-//! Accepts connections, up to a bound, until told to stop.
+//! Accepts connections, within the node's limits, until it is stopped.
 
 use super::admission::Place;
 use super::connection::{self, ConnectionLimits};
@@ -15,18 +15,18 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Bounds of the Kafka listeners.
+/// The limits of the Kafka listeners.
 #[derive(Debug, Clone)]
 pub struct NetConfig {
-    /// Connections of the node, all listeners together.
+    /// The connection limits, shared by all listeners of the node.
     pub admission: Arc<Admission>,
-    /// Bytes of all requests (`queued.max.request.bytes`).
+    /// The memory for all request frames (`queued.max.request.bytes`).
     pub budget: RequestBudget,
-    /// Bytes of all requests that wait for their answers.
+    /// Limits the bytes of all requests that await a response.
     pub backlog: Arc<Backlog>,
-    /// Bytes of one request (`socket.request.max.bytes`).
+    /// The largest request, in bytes (`socket.request.max.bytes`).
     pub frame_bytes_max: usize,
-    /// Time without a request (`connections.max.idle.ms`).
+    /// The longest time that a connection may be idle (`connections.max.idle.ms`).
     pub idle_max: Duration,
 }
 
@@ -34,17 +34,18 @@ pub struct NetConfig {
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("cannot listen on {address}: {reason}")]
 pub struct ListenerError {
-    /// As configured.
+    /// The listener's address, as configured.
     pub address: String,
-    /// In words, with what to do about it where that is known.
+    /// The cause, with a remedy if one is known.
     pub reason: String,
 }
 
 const BACKLOG: i32 = 1024;
-/// Pause after accept fails for want of file descriptors: retrying at once would spin.
+/// The pause after a failed accept, for example without free file descriptors. Retrying at once
+/// would spin.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// A listener that holds its port and takes no connections yet.
+/// A listener that has bound its port but accepts no connections yet.
 pub struct BoundListener {
     name: Arc<str>,
     socket: socket2::Socket,
@@ -53,7 +54,8 @@ pub struct BoundListener {
 }
 
 impl BoundListener {
-    /// Bind; clients that connect are refused, and go elsewhere, until the listener is served.
+    /// Binds the port. Until [`serve`](Self::serve) is called, connections are refused, so clients
+    /// try another broker.
     pub async fn bind(name: &str, address: (&str, u16)) -> Result<BoundListener, ListenerError> {
         let failed =
             |e: io::Error| ListenerError { address: format!("{}:{}", address.0, address.1), reason: explain(&e) };
@@ -68,13 +70,13 @@ impl BoundListener {
         Self { security: Some(security), ..self }
     }
 
-    /// Where it listens, with the port that was chosen.
+    /// The bound address, with the actual port if port 0 was configured.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Serve until the token is cancelled, each connection in a task of the tracker. A panic in one of them ends that
-    /// connection only.
+    /// Starts listening, and returns a future that accepts connections until `stop` is cancelled.
+    /// Each connection runs in its own task of `tasks`, so a panic ends only that connection.
     pub fn serve(
         self,
         config: NetConfig,
@@ -94,13 +96,14 @@ impl BoundListener {
 }
 
 fn start_listening(socket: socket2::Socket) -> io::Result<TcpListener> {
-    // Connections inherit it, and with it what is left of them does not hold the port against the next process.
+    // Accepted sockets inherit this option, so their TIME_WAIT does not keep the next process from
+    // binding the port.
     socket.set_reuse_address(true)?;
     socket.listen(BACKLOG)?;
     TcpListener::from_std(socket.into())
 }
 
-/// Open a TCP listener with this house's options; the error says what to do.
+/// Opens a TCP listener with Rookery's socket options. The error suggests a remedy if one is known.
 pub async fn listen(address: (&str, u16)) -> Result<TcpListener, ListenerError> {
     bind(address)
         .await
@@ -124,15 +127,16 @@ async fn bind(address: (&str, u16)) -> io::Result<socket2::Socket> {
             socket.bind(&address.into())?;
             Ok(socket)
         };
-        // With address reuse the kernel lets others bind the port too until somebody listens: only if it is not to be had
-        // otherwise, so that a restarted node need not wait for old connections' TIME_WAIT.
+        // With SO_REUSEADDR, other processes can bind the port too until one of them listens. So
+        // set it only if the port is in use: a restarted node then need not wait for the TIME_WAIT
+        // of its old connections.
         let bound = bind(false).or_else(|error: io::Error| match error.kind() {
             io::ErrorKind::AddrInUse => bind(true),
             _ => Err(error),
         });
         match bound {
             Ok(socket) => return Ok(socket),
-            // On its other address, this node would share the name with another process.
+            // Do not try the name's other address: two processes would then share the name.
             Err(e) if e.kind() == io::ErrorKind::AddrInUse => return Err(e),
             Err(e) => last = e,
         }
@@ -168,7 +172,8 @@ async fn accept_all(
         stalls: config.admission.stalls().clone(),
     };
     loop {
-        // Before accept: at the bound, new clients wait in the backlog and nothing is spent on them.
+        // Wait before accepting: at the limit, new clients stay in the TCP backlog and cost
+        // nothing.
         config.admission.room().await;
         config.admission.due().await;
         let (mut stream, peer) = match listener.accept().await {
@@ -230,7 +235,7 @@ async fn accept_all(
     }
 }
 
-/// A connection that counts, until its task ends in whatever way.
+/// Counts an open connection until its task ends, even by a panic or an abort.
 struct Open {
     _place: Place,
 }

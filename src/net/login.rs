@@ -64,7 +64,7 @@ impl Login {
                             Ok(response) => response,
                             Err(failure) => return Ok(Some((failure, clock))),
                         },
-                        // Gives up its place in the queue for the CPU.
+                        // Cancels the login, which may be queued for the CPU.
                         _ = has_left(input) => return Err(Ended::Io(io::ErrorKind::UnexpectedEof.into())),
                     }
                 };

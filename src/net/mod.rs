@@ -84,41 +84,42 @@ use rookery_protocol::codec::Segments;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// What a handler may know about a connection.
+/// The fixed properties of a connection.
 #[derive(Debug)]
 pub struct ConnectionInfo {
-    /// Counts connections of this process.
+    /// Unique among the connections of this process.
     pub id: u64,
     /// The client's address.
     pub peer: SocketAddr,
-    /// Name of the listener it came through: decides which addresses it is told.
+    /// The name of the listener that accepted it. It selects the broker addresses in responses.
     pub listener: Arc<str>,
 }
 
-/// A response, and what is given back when it has been written or given up.
+/// An encoded response, and the resources that it holds until it is written or discarded.
 pub struct Reply {
-    /// A whole frame, with its length.
+    /// The whole frame, with its length prefix.
     pub frame: Segments,
-    /// Anything; dropped behind the last byte.
+    /// Dropped after the last byte is written. Typically a memory reservation.
     pub held: Option<Box<dyn Send>>,
 }
 
-/// What became of a frame.
+/// The result of handling one frame.
 pub enum Handled {
     /// The response.
     Reply(Reply),
-    /// The response comes later; what had to happen in order has happened.
+    /// A future of the result. The work that must keep its order is already done.
     Later(BoxFuture<'static, Handled>),
     /// A request that has no response (Produce with acks=0).
     NoReply,
-    /// The connection must end; why, for the log.
+    /// The connection must close, with this reason for the log.
     Close(String),
 }
 
-/// Understands frames.
+/// Turns request frames into responses.
 pub trait RequestHandler: Send + Sync + 'static {
-    /// Work on one frame (without its length prefix). `held` is what the budget counts for it: to be dropped when nothing refers to
-    /// the frame's bytes, or to what was made of them, any more.
+    /// Handles one frame, without its length prefix. `held` is the frame's reservation from the
+    /// request budget. Drop it once neither the frame's bytes nor data decoded from them are in
+    /// use.
     fn handle<'a>(&'a self, connection: &'a Arc<ConnectionInfo>, frame: Bytes, held: Held) -> BoxFuture<'a, Handled>;
 
     /// Like [`handle`](Self::handle), with the connection's session, which the handler may replace.

@@ -91,7 +91,7 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
         room(taken, bytes, &mut self.pace).await
     }
 
-    /// Excludes time in which the broker did not read from the client's pace.
+    /// Keeps `time`, in which the broker did not read, from counting against the client's pace.
     pub fn exclude(&mut self, time: Duration) {
         self.pace.exclude(time);
     }

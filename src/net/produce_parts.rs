@@ -51,7 +51,7 @@ const WAITING_BYTES: usize = 1 << 10;
 /// A part is in memory as batches and, for a moment, as a frame.
 const COPIES: usize = 2;
 
-/// A topic's name and id, of which a version has one.
+/// A topic's name and id. Each request version uses only one of them.
 type Topic = (SmolStr, Uuid);
 
 /// Batches that have been read and not yet handled.
@@ -286,7 +286,8 @@ impl<'a, 'c> PartWriter<'a, 'c> {
         encoded.advance(4);
         memory.keep(encoded.len());
 
-        // The handler keeps this instead of `memory`, all of whose pool the next part may need.
+        // The handler keeps this reservation instead of `memory`, because the next part may need
+        // all of that pool.
         let held = self.budget.part_waits().take(encoded.len().min(partitions * WAITING_BYTES)).await;
         let _unwritten = self.limits.backlog.admit(encoded.len()).await;
         let handled = self.handler.handle_in_session(self.client.info, &mut self.session, encoded, held).await;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 /// The bytes of a request that its refusal is built from.
 pub(super) const PREFIX_BYTES: usize = 64 << 10;
-/// The entries of one list that a refusal repeats.
+/// The most entries of one list that the error response repeats.
 const ENTRIES_MAX: usize = 32;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -252,7 +252,7 @@ fn error_response(request: RequestKind, version: i16, message: &SmolStr) -> Opti
                 });
             })
         }
-        // Consumers repeat a fetch after an error of the whole request, but report a partition's.
+        // Consumers retry a fetch after a top-level error, but report a partition's error.
         R::Fetch(r) if r.topics.is_empty() && version >= 7 => whole!(FetchResponse),
         R::Fetch(r) => listed!(r.topics => FetchResponse.responses, |from, to| {
             (to.topic, to.topic_id) = (from.topic, from.topic_id);

@@ -8,15 +8,16 @@ use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The name of an API, and how long answering it and sending the answer take.
+/// An API's name, and its histograms of handling time and of sending time.
 type TimesOfApi = (&'static str, OnceLock<[Histogram; 2]>);
 
-/// Answering and sending, for each kind that has come: to look them up by their labels each time would cost more than the rest of it.
+/// The histograms by API key, each registered on first use. A lookup by label for every request
+/// would cost more than the rest of the measurement.
 static TIMES: LazyLock<BTreeMap<i16, TimesOfApi>> =
     LazyLock::new(|| ApiKey::ALL.iter().map(|key| (*key as i16, (key.name(), OnceLock::new()))).collect());
 static QUEUE: LazyLock<Histogram> = LazyLock::new(|| metrics::histogram!("rookery_net_queue_seconds"));
 
-/// A request has waited so long for its part of the budget, before it was read on.
+/// Records how long a request waited for memory from the budget before reading continued.
 pub fn waited_for_room(waited: Duration) {
     QUEUE.record(waited.as_secs_f64());
 }
@@ -30,14 +31,14 @@ pub fn count_errors<'a>(api: i16, codes: impl IntoIterator<Item = &'a i16>) {
     }
 }
 
-/// Runs from a whole request until its answer is ready.
+/// Times a request from when it is fully read until its response is ready.
 pub struct RequestClock {
     pub api: i16,
     began: Instant,
 }
 
 impl RequestClock {
-    /// From now on, for the request in this frame.
+    /// Starts the clock for the request in `frame`.
     pub fn start(frame: &[u8]) -> Self {
         let api = frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key));
         Self { api, began: Instant::now() }
@@ -53,14 +54,14 @@ impl RequestClock {
         }))
     }
 
-    /// The answer is ready.
+    /// Records the handling time. Call it when the response is ready.
     pub fn stop(&self) {
         if let Some([answering, _]) = self.times() {
             answering.record(self.began.elapsed().as_secs_f64());
         }
     }
 
-    /// The client's connection has taken the answer, whose turn had come at `turn`.
+    /// Records the sending time of a response that the writer began to write at `turn`.
     pub fn sent(&self, turn: Instant) {
         if let Some([_, sending]) = self.times() {
             sending.record(turn.elapsed().as_secs_f64());

@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 /// How the client of a session has proved its identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum LoginKind {
-    /// It has not, and its listener does not require it.
+    /// The client has not authenticated, and its listener does not require it.
     Anonymous,
-    /// It has yet to complete SASL. Only its ApiVersions requests reach the handler.
+    /// The client has yet to complete SASL. Only its ApiVersions requests reach the handler.
     Pending,
     Certificate,
     /// With a password or a bearer token.

@@ -13,8 +13,13 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
-/// Answers with the frame; `p` parks until released and holds nothing meanwhile, `k` keeps its part of the budget, `n` has no answer, `x` closes, `!` panics, `h` answers with more than any socket
-/// takes, and holds its part of the budget until that is written.
+/// Echoes each frame. Its first byte can select another behaviour:
+///
+/// - `p` parks until released, and holds no memory meanwhile.
+/// - `k` parks too, but keeps its reservation.
+/// - `n` has no response, `x` closes the connection, and `!` panics.
+/// - `h` responds with more than a socket can buffer, and keeps its reservation until that is
+///   written.
 #[derive(Default)]
 struct Echo {
     held: Arc<()>,
@@ -28,7 +33,7 @@ const HUGE: usize = 64 << 20;
 /// A frame of three steps, which is more than its half of the budget.
 const LARGE: usize = 3 << 20;
 const LARGE_HALF: usize = 2 << 20;
-// Far above anything that should happen: a test that waits this long has failed.
+// Far longer than any expected wait: a test that reaches it has failed.
 const LONG: Duration = Duration::from_secs(60);
 
 fn reply(body: &Bytes) -> Handled {
@@ -159,7 +164,7 @@ async fn a_connection_is_not_read_while_its_backlog_is_full() {
         }
     };
     let release = || f.echo.parked.lock().remove(0).send(()).unwrap();
-    // Two of them are more than the backlog's megabyte.
+    // Two of these exceed the backlog's bound of 1 MiB.
     let large = vec![b'p'; 600 << 10];
     let mut client = TcpStream::connect(f.address).await.unwrap();
     for body in [&large[..], &large, b"p3", b"p4"] {
@@ -176,7 +181,7 @@ async fn a_connection_is_not_read_while_its_backlog_is_full() {
         release();
         assert_eq!(receive(&mut client).await, large);
     }
-    // Both at once: the backlog is gone.
+    // The backlog is empty, so both remaining requests are read.
     timeout(LONG, until_handled(14)).await.unwrap();
 }
 
@@ -195,7 +200,7 @@ async fn what_an_answer_holds_is_given_back_when_it_has_been_read_or_given_up() 
     for reads in [true, false] {
         let mut client = TcpStream::connect(f.address).await.unwrap();
         send(&mut client, b"h").await;
-        // Some of it has come, and most of it cannot have left.
+        // The response has begun to arrive, but most of it cannot have been written yet.
         assert_eq!(client.read_u32().await.unwrap() as usize, HUGE);
         assert_eq!(Arc::strong_count(&f.echo.held), 2);
         if reads {
@@ -256,7 +261,7 @@ async fn an_announced_frame_holds_only_what_arrived_and_gives_it_back() {
     }
 }
 
-/// Waits until something is so. In real time: the test's own may stand still.
+/// Waits for a condition. It uses real time, because the test's clock may be paused.
 async fn until(is_so: impl Fn() -> bool) {
     let began = std::time::Instant::now();
     while !is_so() {
@@ -265,7 +270,8 @@ async fn until(is_so: impl Fn() -> bool) {
     }
 }
 
-/// A client that has announced a large frame, whose first step is there and no more. The first one gets room for the rest.
+/// Connects a client that sends only the first step of a large frame. Only the first such client
+/// gets memory for the rest.
 async fn begin_large(f: &Fixture) -> TcpStream {
     let mut client = TcpStream::connect(f.address).await.unwrap();
     let before = f.budget.in_use();
@@ -400,7 +406,7 @@ async fn a_connection_is_not_idle_while_its_response_is_being_written() {
 async fn a_panic_in_one_connection_ends_that_one_and_gives_back_its_slot() {
     let f = start().await;
     let mut other = TcpStream::connect(f.address).await.unwrap();
-    // More than there are slots.
+    // More connections than the limit allows at once.
     for _ in 0..20 {
         let mut client = TcpStream::connect(f.address).await.unwrap();
         send(&mut client, b"!").await;
