@@ -1,5 +1,5 @@
-//! The Kafka client as the command line uses it: it tries again where Kafka says that trying again helps, until its time is
-//! over, and whoever waits is told for what and why.
+//! The command line's Kafka client. It retries retriable errors until its timeout, and shows the
+//! user what it is waiting for and why.
 
 use super::client_properties::ClientProperties;
 use super::output::{counted, say};

@@ -16,7 +16,7 @@ use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use serde::Serialize;
 use serde_json::json;
 
-/// Kafka's number of a config's source if nobody has set it.
+/// Kafka's config source `DEFAULT_CONFIG`: the config is not set.
 const DEFAULT: i8 = 5;
 
 /// Show and change configs of topics, brokers and groups
@@ -147,7 +147,8 @@ pub async fn run(arguments: ConfigArguments) -> Result<()> {
     }
 }
 
-/// Whoever moves sets what has no meaning here, and may wonder.
+/// Reports configs that have no effect in Rookery, which users who migrate from Kafka may not
+/// expect.
 async fn tell_of_no_effect(client: &mut KafkaClient, owner: &Owner, names: &[SmolStr]) -> Result<()> {
     for config in described(client, owner).await?.iter().filter(|config| names.contains(&config.name)) {
         if let Some(why) = config.documentation.as_deref().filter(|told| told.starts_with("No effect")) {

@@ -1,4 +1,5 @@
-//! `rookery doctor`: whether this machine, and the cluster, are fit for what `rookery server` with the same arguments needs.
+//! `rookery doctor`: checks whether this machine and the cluster meet the needs of `rookery server`
+//! with the same arguments.
 //!
 //! It writes only one small file to the data directory and one to the bucket, and deletes both.
 
@@ -33,9 +34,9 @@ const SYNCS: usize = 50;
 const SYNC_BYTES: usize = 4096;
 /// A record waits for such a sync on every replica.
 const SYNC_SLOW: Duration = Duration::from_millis(20);
-/// A commit that takes so long costs a broker its leaderships.
+/// A sync that takes this long can make a broker lose its partition leaderships.
 const SYNC_HANGS: Duration = Duration::from_secs(1);
-/// Connections and the files of the store, with room.
+/// Enough for connections and the store's files, with a margin.
 const OPEN_FILES_MIN: u64 = 16_384;
 /// Below it records are refused, unless the settings say otherwise.
 const FREE_BYTES_MIN: u64 = 2 << 30;
@@ -73,7 +74,7 @@ enum Verdict {
 struct Finding {
     what: String,
     verdict: Verdict,
-    /// What was found and, unless all is well, what to do.
+    /// The result of the check and, for a problem, the remedy.
     found: String,
 }
 
@@ -270,8 +271,8 @@ fn ports(config: &ServerConfig) -> Finding {
     }
 }
 
-/// How many milliseconds clocks are ahead of this machine's at least: those of the node that answers here, and of others that have their admin
-/// API on the same port.
+/// A lower bound on how far each node's clock is ahead of this machine's, in milliseconds. Queries
+/// the node at `http`, and other nodes whose admin API has the same port.
 fn ask_clocks(http: &HttpAddress, view: &ClusterView) -> Vec<(HttpAddress, i64)> {
     let peers = view.brokers.iter().filter_map(|broker| HostPort::parse(&broker.peer_address));
     let hosts: BTreeSet<String> = peers.map(|peer| peer.host).collect();

@@ -1,6 +1,6 @@
-//! How a command ends that could not do what it was told: the one place that makes an exit code of an error.
+//! The one place that maps the error of a failed command to an exit code.
 //!
-//! Errors come here with their types, also behind what was said about them on the way (`anyhow` finds both).
+//! Errors keep their types on the way here: `anyhow` can downcast to both an error and its context.
 
 use super::http::Refusal;
 use super::tries::{GaveUp, NotThere};
@@ -68,7 +68,7 @@ impl Failure {
         }
     }
 
-    /// Of an answer of the admin API.
+    /// Classifies the status of an admin API response.
     fn of_status(status: StatusCode) -> Self {
         match status {
             StatusCode::NOT_FOUND => Self::Unknown,

@@ -40,7 +40,7 @@ type Call<'a> = &'a dyn Fn(&ureq::Agent) -> Result<ureq::http::Response<ureq::Bo
 #[derive(Debug, thiserror::Error)]
 #[error("{status}: {detail}")]
 pub struct Refusal {
-    /// Of the answer.
+    /// The HTTP status of the response.
     pub status: StatusCode,
     /// What the node says beside it.
     pub detail: String,
@@ -168,7 +168,7 @@ impl HttpAddress {
         Self::new(&format!("{}://{}", scheme(is_https), rookery_client::address(host, listener.port)), security)
     }
 
-    /// The same port on another machine, where other nodes of the cluster mostly have their admin API.
+    /// The same port on another host, where other nodes usually have their admin API.
     pub fn on(&self, host: &str) -> Self {
         let url = self.to_string();
         let is_https = url.starts_with("https://");
@@ -176,8 +176,9 @@ impl HttpAddress {
         Self::of(&HostPort { host: host.to_owned(), port }, is_https, &self.security)
     }
 
-    /// How far the node's clock is ahead of this machine's, in milliseconds; negative if it is behind. It is so far at least: HTTP tells whole
-    /// seconds, and the answer takes its time.
+    /// How far the node's clock is ahead of this machine's, in milliseconds; negative if it is
+    /// behind. The true difference may be larger: the `Date` header has whole seconds, and the
+    /// request takes time.
     pub fn clock_ahead_ms(&self) -> Result<i64> {
         self.discover()?;
         if let Target::Tunnel(_, tunnel) = self.target() {
@@ -200,7 +201,8 @@ impl HttpAddress {
         self.get_with(path, &[])
     }
 
-    /// `GET` of a path that answers with an error where something is not well, and what is not; whether all is.
+    /// Sends `GET` to a path that reports problems with an error status. Returns whether the status
+    /// is a success, and the body.
     pub fn status(&self, path: &str) -> Result<(bool, Value)> {
         let (status, body) = self.answer(&|agent| agent.get(format!("{self}{path}")).call(), ANSWER_MAX)?;
         if status == StatusCode::NOT_FOUND {
@@ -273,7 +275,8 @@ impl HttpAddress {
         self.ask(&|agent| agent.get(format!("{self}{path}")).query_pairs(pairs.clone()).call(), timeout)
     }
 
-    /// The elements of a list below `/admin/v1` over all its pages, and the last page with what else it says.
+    /// Reads all pages of a list below `/admin/v1`. Returns the elements, and the last page for its
+    /// other fields.
     pub fn pages<T: DeserializeOwned>(&self, path: &str, list: &str) -> Result<(Vec<Typed<T>>, Value)> {
         let (mut all, mut parameters) = (Vec::new(), Vec::new());
         loop {
@@ -341,7 +344,8 @@ fn succeeded(status: StatusCode, body: &Value) -> Result<(), Refusal> {
     Err(Refusal { status, detail: format!("{detail}{hint}") })
 }
 
-/// What a clock is ahead at least that said a whole second between two times of this machine, all in milliseconds.
+/// The smallest clock difference that is consistent with a node reporting the whole second `said`
+/// between the local times `before` and `after`. All values are in milliseconds.
 fn ahead_ms(before: i64, said: i64, after: i64) -> i64 {
     let (least, most) = (said - after, said + 999 - before);
     if least > 0 { least } else { most.min(0) }

@@ -1,7 +1,7 @@
-//! The command line: what a person types, what the process says and how it ends.
+//! The command line: its arguments, output and exit codes.
 //!
-//! In: arguments. Out: text on standard output (results) and standard error (what went wrong, in one line), and an
-//! exit code, which `exit` makes of an error and `rookery --help` explains.
+//! Results go to standard output, and errors to standard error, in one line. The module `exit` maps
+//! errors to the exit codes that `rookery --help` lists.
 
 mod acl;
 mod address;

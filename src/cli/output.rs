@@ -1,7 +1,8 @@
-//! What a command prints: results on standard output, word of what it waits for on standard error.
+//! What a command prints: results on standard output, and progress messages on standard error.
 //!
-//! A reader that has seen enough (`| head`) is no failure. [`Results`] marks that error, so that it is not taken for a
-//! connection that broke, and [`is_reader_gone`] finds it where the process ends.
+//! A closed standard output (`| head`) is not a failure. [`Results`] marks that error to
+//! distinguish it from a broken connection, and [`is_reader_gone`] detects the mark when the
+//! process exits.
 //!
 //! Every line is escaped ([`escape`]). Newlines in a result are its layout, so values are escaped
 //! before they are laid out; [`row`] does that for the cells of a table.
@@ -51,13 +52,14 @@ fn mark(error: io::Error) -> io::Error {
     if error.kind() == ErrorKind::BrokenPipe { io::Error::new(ErrorKind::BrokenPipe, ReaderGone) } else { error }
 }
 
-/// Whether a command ended because nobody reads its results any more.
+/// Whether a command ended because its standard output was closed.
 pub fn is_reader_gone(error: &anyhow::Error) -> bool {
     let marked = |e: &io::Error| e.get_ref().is_some_and(|inner| inner.is::<ReaderGone>());
     error.chain().any(|cause| cause.downcast_ref().is_some_and(marked))
 }
 
-/// Resolves when nobody reads standard output any more, also while there is nothing to write; never where it is no pipe.
+/// Resolves when the reader of standard output closes it, even while there is nothing to write.
+/// Never resolves if standard output is not a pipe.
 pub async fn reader_gone() {
     let is_pipe = std::fs::metadata(STDOUT).is_ok_and(|file| file.file_type().is_fifo());
     // Opened once more, because it is made non-blocking.
@@ -104,7 +106,8 @@ impl OutputArgument {
         print_lines(&text)
     }
 
-    /// Tell a program what was done. A person sees it from there being no error, and from what is said on the way.
+    /// Prints `done` only as JSON. In table mode, progress messages and the absence of an error
+    /// show success.
     pub fn tell(self, done: &impl Serialize) -> anyhow::Result<()> {
         self.show(done, String::new)
     }
@@ -150,13 +153,13 @@ pub fn counted(count: impl Display, noun: &str) -> String {
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
-/// A bar for long work, where somebody looks.
+/// A progress bar, which is drawn only on a terminal.
 pub fn progress(length: u64, what: String) -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:40} {pos} of {len} {msg}, {elapsed}").expect("a constant template");
     ProgressBar::new(length).with_style(style).with_message(what)
 }
 
-/// One line on standard error. Nobody need read that either.
+/// Writes one line to standard error, and ignores a failure to do so.
 pub fn say(text: impl Display) {
     let _ = writeln!(io::stderr(), "rookery: {}", escape(&text.to_string()));
 }

@@ -1,7 +1,9 @@
-//! `rookery reassign`: replicas that move between brokers.
+//! `rookery reassign`: moves replicas between brokers.
 //!
-//! They move whether anybody waits or not. A throttle does not go by itself, as in Kafka: whoever waits until nothing moves takes it away, and so does who
-//! cancels. What nobody has waited for is left to `rookery reassign wait`, and told by `rookery reassign status`.
+//! Reassignments continue whether or not a command waits for them. As in Kafka, a throttle does not
+//! expire. A command removes it when it has waited for all reassignments, or has cancelled them.
+//! Otherwise `rookery reassign status` reports the throttle, and `rookery reassign wait` removes
+//! it.
 
 mod losses;
 pub(super) mod plan_file;
@@ -275,7 +277,8 @@ fn begin(http: &HttpAddress, request: Request, course: Course) -> Result<()> {
     Ok(())
 }
 
-/// Where each partition is to be. Of a whole topic the brokers take turns at being the first, so that each leads its share.
+/// The target replicas of each partition. For a whole topic, the first replica rotates among the
+/// brokers, so that each leads its share.
 fn plan(http: &HttpAddress, subject: &Subject, to: &[i32]) -> Result<Vec<Value>> {
     let Subject { topic, partition } = subject;
     if let Some(partition) = partition {
@@ -340,7 +343,8 @@ fn shown(moves: &[Move], none: &str) -> String {
     table.to_string()
 }
 
-/// Until nothing moves any more, whoever began it; `all` is how many partitions did at first.
+/// Waits until all reassignments have finished, including those that other clients started. `all`
+/// is their initial number.
 fn wait(http: &HttpAddress, all: usize, is_throttled: bool) -> Result<()> {
     let bar = progress(all as u64, "partitions moved".to_owned());
     let mut notices = StallNotices::new();

@@ -76,7 +76,8 @@ pub struct ServerArguments {
     /// Listen address of the HTTP admin API [http.listener]
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
-    /// The initial voters of the metadata quorum, by their peer addresses: 1@HOST:PORT,2@... [controller.quorum.voters]
+    /// The initial voters of the metadata quorum, by their peer addresses: 1@HOST:PORT,2@...
+    /// [controller.quorum.voters]
     #[arg(long, value_name = "VOTERS")]
     voters: Option<String>,
     /// broker, controller, or both [process.roles]
@@ -213,7 +214,8 @@ fn reload_on_hangup(reload: Arc<Notify>) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Resolves at the first SIGTERM or Ctrl-C. Asked twice, the process ends at once, also when it stops for a reason of its own.
+/// Resolves at the first SIGTERM or Ctrl-C. A second signal ends the process at once, even if the
+/// node is stopping for another reason.
 fn told_to_stop() -> impl Future<Output = ()> {
     let mut terminate = signal(SignalKind::terminate()).expect("a process can listen to SIGTERM");
     let (told, first) = oneshot::channel();

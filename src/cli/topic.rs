@@ -16,9 +16,10 @@ use rookery_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest};
 use rookery_raft::image::config_def::DURABILITY;
 use serde_json::json;
 
-/// Controllers decide at once, or have no majority: whoever waits hears of that only when this time is over.
+/// The timeout of a change. A controller with a majority decides at once; without one, the caller
+/// gets an error only after this time.
 pub const CHANGE_MAX_MS: i32 = 10_000;
-/// The same, for a change that is tried again.
+/// The timeout of one attempt at a change that is retried.
 const TRY_MAX_MS: i32 = 3_000;
 
 /// Create, list, describe, search, grow and delete topics, and elect partition leaders
@@ -140,9 +141,9 @@ pub fn config(text: &str) -> Result<CreatableTopicConfig> {
     Ok(CreatableTopicConfig { name: SmolStr::new(name), value: Some(SmolStr::new(value)) })
 }
 
-/// Creates a topic; whether it was not there before. A cluster that has just started may have too few brokers for the
-/// replicas: that is worth waiting for. A connection that breaks is not: nobody knows then whether the topic was
-/// created.
+/// Creates a topic, and returns whether it is new. Retries while there are too few brokers for the
+/// replicas, as in a cluster that has just started. Does not retry after a broken connection,
+/// because the topic may have been created.
 pub async fn create(client: &mut KafkaClient, topic: CreatableTopic, if_not_exists: bool) -> Result<bool> {
     let name = topic.name.to_string();
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: TRY_MAX_MS, ..Default::default() };

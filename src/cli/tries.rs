@@ -12,7 +12,8 @@ const QUIET: Duration = Duration::from_millis(500);
 /// Reasons that change are not told faster than this.
 const TELL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What was named is not there, and another try does not change that; a command ends with its own exit code then ([`super::exit`]).
+/// A named resource does not exist, and a retry would not help. The command ends with a distinct
+/// exit code ([`super::exit`]).
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct NotThere(pub String);
@@ -22,7 +23,7 @@ pub struct NotThere(pub String);
 #[error("{0}")]
 pub struct Hopeless(pub String);
 
-/// Stands before the last error of what was tried for so many seconds.
+/// The context of the last error after retries have timed out, with the timeout in seconds.
 #[derive(Debug, thiserror::Error)]
 #[error("timed out after {0} s")]
 pub struct GaveUp(u64);
@@ -41,12 +42,13 @@ pub struct Tries {
 }
 
 impl Tries {
-    /// From now on, for so long.
+    /// Allows retries for `patience`, starting now.
     pub fn new(patience: Duration) -> Self {
         Self { patience, retries: Retries::new(patience), told: None }
     }
 
-    /// After a try that failed: waits a moment for the next one, or gives the error back where there is none.
+    /// Handles a failed attempt: waits for the backoff, or returns the error if it is not retriable
+    /// or the time is up.
     pub async fn failed(&mut self, error: anyhow::Error) -> Result<()> {
         if is_hopeless(&error) {
             return Err(error);

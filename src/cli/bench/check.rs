@@ -1,5 +1,5 @@
-//! What a reader can know of what it reads: whether offsets follow one another, whether checksums hold, whether this run's records
-//! come once and in order, and how long they took.
+//! Checks consumed batches: offsets are consecutive, checksums are valid, and this run's records
+//! arrive once and in order. Also collects their due times, for latencies.
 
 use super::pace::Nanos;
 use super::payload::{Run, Stamp};
@@ -16,7 +16,7 @@ pub enum Depth {
     Stamps(u64),
 }
 
-/// Records of a batch unpack to at most so many bytes.
+/// Maximum decompressed size of a batch.
 const PLAIN_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,7 +66,8 @@ impl PartitionCheck {
         self.next_offset
     }
 
-    /// A batch is there: where to go on, known from its header alone. Gives how many of its first offsets were read before.
+    /// Advances the next offset from the batch header alone, and counts gaps. Returns how many of
+    /// the batch's first offsets were already read.
     pub fn pass(&mut self, batch: &RecordBatch, tally: &mut Tally) -> u64 {
         let (base, next) = (batch.base_offset(), batch.next_offset());
         tally.gaps += u64::try_from(base - self.next_offset).unwrap_or(0);
@@ -75,7 +76,8 @@ impl PartitionCheck {
         before
     }
 
-    /// What is in it. `before` is what [`pass`](Self::pass) gave; this run's records add to `runs` when they were due.
+    /// Checks and counts the batch's records. `before` is the result of [`pass`](Self::pass). The
+    /// due times of this run's records are added to `runs`.
     pub fn look(&mut self, batch: &RecordBatch, before: u64, depth: Depth, tally: &mut Tally, runs: &mut Vec<Run>) {
         tally.batches += 1;
         tally.batch_bytes += batch.size() as u64;

@@ -1,13 +1,15 @@
-//! A reader of a whole topic.
+//! A consumer of a whole topic.
 //!
-//! Partitions are read over a number of connections to their leaders. A connection has one fetch under way: what it brings says where
-//! the next one begins. That next one is sent before what came is looked at, so that broker and reader work at once.
+//! Partitions are spread over several connections to their leaders. A connection has one fetch in
+//! flight, whose response gives the offsets of the next. That next fetch is sent before the records
+//! are checked, so that the broker and the consumer work in parallel.
 //!
-//! A connection's task owns the positions of its partitions. Whatever goes wrong ends the task, which gives them back; then leaders
-//! are looked up and new tasks begin where the old ones ended.
+//! A connection's task owns the positions of its partitions. Any error ends the task, which returns
+//! the positions. The leaders are then looked up, and new tasks continue from there.
 //!
-//! A connection has a fetch session (KIP-227) where the broker gives it one: as with Kafka's own clients, a request names what changed, so that
-//! ten thousand idle partitions cost this tool and the broker next to nothing.
+//! A connection uses a fetch session (KIP-227) if the broker grants one. As with Kafka's own
+//! clients, a request then names only what changed, so that ten thousand idle partitions cost this
+//! tool and the broker almost nothing.
 
 use super::check::{Depth, PartitionCheck, Tally};
 use super::client_id;
@@ -36,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 /// The first that has fetch sessions.
 const SESSIONS_FROM: i16 = 7;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// A connection that lasted so long worked, even if nothing came.
+/// A connection that lasted this long counts as working, even if no records arrived.
 const STEADY_MIN: Duration = Duration::from_secs(1);
 
 /// Offset behind the last record of each partition, once it is known.
@@ -49,22 +51,22 @@ pub struct ConsumerSettings {
     pub topic: SmolStr,
     /// To each broker.
     pub connections: usize,
-    /// Of one answer.
+    /// Maximum bytes per fetch response (`fetch.max.bytes`).
     pub fetch_bytes: i32,
-    /// Of one partition in an answer.
+    /// Maximum bytes per partition in a fetch response (`max.partition.fetch.bytes`).
     pub partition_bytes: i32,
-    /// An answer waits for so many bytes,
+    /// Minimum bytes per fetch response (`fetch.min.bytes`).
     pub min_bytes: i32,
-    /// but not longer than this.
+    /// Maximum time that the broker waits for `min_bytes` (`fetch.max.wait.ms`).
     pub max_wait: Duration,
     pub depth: Depth,
     /// Bytes of a record that are the user's, where that is known without looking.
     pub record_bytes: Option<u64>,
     /// Enough, for all readers of the recorder together.
     pub records_max: Option<u64>,
-    /// An answer that takes longer, beyond `max_wait`, never comes.
+    /// A fetch fails if it takes this much longer than `max_wait`.
     pub request_timeout: Duration,
-    /// If nothing can be read for so long, nothing ever will be.
+    /// The consumer gives up if it cannot read for this long.
     pub patience: Duration,
 }
 
@@ -102,7 +104,7 @@ struct Session {
 }
 
 impl Session {
-    /// After an answer that names this session.
+    /// The session state after a response with the session id `id`.
     fn next(self, id: i32) -> Self {
         match id {
             0 => Self::default(),
@@ -186,7 +188,7 @@ impl Consumer {
         consumed
     }
 
-    /// Spread partitions that nobody reads over new connections.
+    /// Spreads the partitions that no task is reading over new connections.
     async fn begin(&self, lookup: &mut Lookup, idle: &mut Vec<Position>, tasks: &mut JoinSet<Left>) -> Result<()> {
         let leaders = lookup.ask().await?;
         let leader_of: BTreeMap<i32, i32> = leaders.of.into_iter().collect();
@@ -265,7 +267,7 @@ impl Consumer {
         round: usize,
     ) -> Option<FetchRequest> {
         let ends = self.ends.borrow().clone();
-        // A broker fills its answer in the order of the request: everyone is first once.
+        // A broker fills its response in request order, so rotate which partition is first.
         let first = round % positions.len().max(1);
         let (behind, ahead) = positions.split_at_mut(first);
         let (mut partitions, mut forgotten, mut is_over) = (Vec::new(), Vec::new(), true);
@@ -311,7 +313,7 @@ impl Consumer {
         })
     }
 
-    /// The answer; none if it is not waited for any more.
+    /// Waits for the fetch response. Returns `None` if it is no longer needed.
     async fn answer(&mut self, connection: &mut Connection<Stream>, positions: &[Position]) -> Result<Option<Bytes>> {
         let longest = self.settings.max_wait + self.settings.request_timeout;
         let answered = timeout(longest, async {

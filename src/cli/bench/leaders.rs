@@ -1,4 +1,4 @@
-//! Who leads which partition: asked at the start, and whenever a request says that something has changed.
+//! Looks up partition leaders: at the start, and whenever a failed request suggests a change.
 
 use super::super::client::{Bootstrap, KafkaClient};
 use crate::ClusterAddress;

@@ -1,8 +1,9 @@
-//! `rookery bench`: load on any Kafka-compatible cluster, and what came of it.
+//! `rookery bench`: puts load on any Kafka-compatible cluster and reports the results.
 //!
-//! In: what to write or read, and how fast. Out: a table, or a line of JSON with everything; a progress bar meanwhile. It knows the
-//! cluster only by the Kafka protocol, so that one tool measures every broker; and it has to cost little beside a broker, because
-//! both often share a machine.
+//! The arguments say what to write or read, and how fast. The output is a table or one line of JSON
+//! with all figures, and a progress bar during the run. The tool uses only the Kafka protocol, so
+//! it can measure any broker. It must use few resources, because it often shares a machine with the
+//! broker.
 //!
 //! | command | what it does |
 //! |---|---|
@@ -13,26 +14,28 @@
 //!
 //! # What is measured
 //!
-//! - A **closed loop** keeps a number of records under way: how much a cluster can take. Its latencies are those of its queue.
-//! - An **open loop** (`--rate`) has records due at even distances whatever the cluster does; latency counts from then. A cluster that
-//!   stalls for a second at a thousand records a second has a thousand records late, not one (no coordinated omission).
-//! - Latencies are counted in HDR histograms, one microsecond to one hour, to three digits.
-//! - Nothing is lost in silence: records that were not acknowledged, were due and not made, are missing, came twice or are damaged are
-//!   counted, shown, and (but for an interruption) a failure.
+//! - A **closed loop** keeps a fixed number of records in flight, and measures the maximum
+//!   throughput. Its latencies are those of its own queue.
+//! - In an **open loop** (`--rate`), records are due at even intervals whatever the cluster does,
+//!   and latency counts from the due time. If the cluster stalls for a second at a thousand records
+//!   per second, a thousand records are late, not one (no coordinated omission).
+//! - Latencies go into HDR histograms, from one microsecond to one hour, with three digits.
+//! - Records that are unacknowledged, due but never created, missing, duplicated or damaged are
+//!   counted and shown. They fail the run, unless it was interrupted.
 //!
 //! # The parts
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `arguments` | what can be asked for |
-//! | `session` | the course of a run |
+//! | `arguments` | the command-line options |
+//! | `session` | the steps of a run |
 //! | `pace` | the clock; when records are due |
-//! | `payload` | batches that cost next to nothing |
-//! | `producer`, `partition` | batches under way, and what becomes of them |
-//! | `consumer`, `check` | what is read, and whether it is whole |
+//! | `payload` | builds batches cheaply |
+//! | `producer`, `partition` | batches in flight, and their outcomes |
+//! | `consumer`, `check` | reads records and checks them |
 //! | `leaders` | the leader of each partition |
-//! | `recorder`, `processes` | what happened when; what it cost |
-//! | `monitor`, `report` | what is shown meanwhile and at the end |
+//! | `recorder`, `processes` | latencies and counts; resource use |
+//! | `monitor`, `report` | the progress display and the final report |
 
 mod arguments;
 mod check;

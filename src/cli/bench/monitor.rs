@@ -1,4 +1,5 @@
-//! Watches a run: once a second what came in that second goes into the series, brokers are looked at, and the progress bar moves.
+//! Monitors a run. Every second, it adds that second's figures to the series, samples the brokers
+//! and updates the progress bar.
 
 use super::pace::{Clock, Nanos};
 use super::processes::{self, Brokers, BrokersUsage, Usage};
@@ -23,7 +24,7 @@ const WIDTH: u64 = 1000;
 pub enum Goal {
     Records(u64),
     Time(Duration),
-    /// Nobody knows.
+    /// The run has no known end.
     Open,
 }
 
@@ -49,7 +50,8 @@ pub struct Cost {
 }
 
 impl Monitor {
-    /// Watches until the run is `done`. Without a warm-up the cost counts from now: the task may have its first turn only after much of the load.
+    /// Monitors the run until `done` is cancelled. Without a warm-up, resource use counts from this
+    /// call, because the task may first be scheduled after much of the load.
     pub fn start(self, done: CancellationToken) -> Result<JoinHandle<Result<Cost>>> {
         let begun = (self.clock.now() >= self.measured_from).then(|| self.begin()).transpose()?;
         Ok(tokio::spawn(self.run(begun, done)))

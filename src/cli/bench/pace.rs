@@ -1,7 +1,8 @@
 //! When records are due: the clock of a run, and the schedule of an open loop.
 //!
-//! In an open loop record `n` is due at a time that follows from `n` alone. Whatever makes a record late, a broker that stalls
-//! or a generator that is busy, is part of its latency, and a backlog costs no memory: it is a number.
+//! In an open loop, the due time of record `n` depends only on `n`. Any delay, whether from a
+//! stalled broker or a busy generator, is part of its latency. A backlog is only a count, so it
+//! takes no memory.
 
 use rookery_base::clock;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ pub fn nanos(duration: Duration) -> Nanos {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The one clock of a run: it never jumps, and says what its times are in the calendar as of the start.
+/// The monotonic clock of a run. It converts to Unix time with the offset measured at the start.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     began: Instant,
@@ -77,8 +78,8 @@ impl Schedule {
     }
 }
 
-/// Timers of the runtime are a millisecond coarse, which would be part of every latency: a thread of its own wakes the producer
-/// when a record is due.
+/// A thread that wakes the producer when a record is due. The runtime's timers have a resolution of
+/// one millisecond, which would add to every latency.
 pub struct Pacer {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -93,7 +94,8 @@ pub struct Beat {
     pub made: AtomicU64,
 }
 
-/// Who is behind is woken less often, by this part of its delay: a hundred producers whom a broker holds back would keep the machine busy with wake-ups.
+/// A producer that is behind is woken at intervals of its delay divided by this. Otherwise a
+/// hundred producers that a broker holds back would keep the machine busy with wake-ups.
 const DELAY_PER_STEP: u64 = 100;
 /// Above ten thousand records a second, several go with one wake-up.
 const STEP_MIN: Nanos = 100_000;
@@ -156,7 +158,7 @@ mod tests {
     fn a_backlog_keeps_the_times_at_which_its_records_were_due() {
         let schedule = Schedule::new(1_000_000_000, 1000.0);
         assert_eq!((schedule.count(0), schedule.count(999_999_999), schedule.count(1_000_000_000)), (0, 0, 1));
-        // A stall of a second: a thousand more records are due at once, a millisecond apart as ever.
+        // After a one-second stall, a thousand more records are due, still a millisecond apart.
         assert_eq!(schedule.count(2_000_000_000), 1001);
         assert_eq!(schedule.due(500), 1_500_000_000);
     }

@@ -1,24 +1,28 @@
-//! What a producer knows of one partition: which batches wait, which are under way, and what an answer means for them.
+//! A producer's state for one partition: queued batches, batches in flight, and how responses
+//! affect them.
 //!
-//! A batch gets its sequence when it is sealed and keeps it, and its bytes, however often it is sent. It is in exactly one place:
-//! in the queue, in a request on the wire, or acknowledged. The queue is in order of age.
+//! A batch gets its sequence number when it is sealed. Retries change neither that nor its bytes. A
+//! batch is in exactly one state: queued, in flight or acknowledged. The queue is ordered by age.
 //!
-//! | state | what is sent | leaves it |
+//! | state | what is sent | transition |
 //! |---|---|---|
-//! | flowing | the oldest, while fewer than `in_flight_max` are on the wire | to *resending* when a batch comes back |
-//! | resending | once nothing is on the wire and the pause is over: the oldest of those that came back, alone | to *flowing* when none of them is left |
+//! | flowing | the oldest batch, while fewer than `in_flight_max` are in flight | to *resending* when a batch fails |
+//! | resending | once nothing is in flight and the backoff is over: the oldest failed batch, alone | to *flowing* when no failed batch is left |
 //!
-//! So a batch that is sent again never overtakes, and is never overtaken by, one that is still on its way, and the broker finds
-//! the sequences in order; those that were behind the failed one and were refused for it (OUT_OF_ORDER_SEQUENCE_NUMBER) come
-//! back, too. A broker that already has a batch says so or acknowledges it again: either way it is there once. It knows its last five
-//! batches again, no more. Hence *alone*: with newer ones behind it, a batch that the broker has already would be out of those five
-//! when the connection breaks a second time.
+//! So a retried batch is never reordered with one that is in flight, and the broker sees the
+//! sequence numbers in order. Batches that followed the failed one and were refused because of it
+//! (OUT_OF_ORDER_SEQUENCE_NUMBER) are retried too. A broker that already has a batch reports a
+//! duplicate or acknowledges it again; either way it stores the batch once. But it remembers only
+//! the last five batches. That is why a retry goes *alone*: newer batches could push it out of
+//! those five before the connection breaks a second time.
 //!
-//! Until a batch is acknowledged, one is on the wire: a leader that knows nothing of a producer takes whatever sequence comes first (Apache Kafka does), so that
-//! the batch before it, refused because the topic was not known there yet, could never follow.
+//! Only one batch is in flight until the first acknowledgement. A leader without state for a
+//! producer accepts any first sequence number (Apache Kafka does). If it accepted the second batch,
+//! the first one, refused because the leader did not know the topic yet, could never be written.
 //!
-//! All that is on the wire is on its way to one broker: the first batch for a new leader waits for the answers of the old one. Else it
-//! could arrive before those, or so many could follow it that the new leader no longer knew an old one again.
+//! All batches in flight go to one broker: the first batch for a new leader waits for the old
+//! leader's responses. Otherwise it could overtake those batches, or enough batches could follow it
+//! that the new leader would no longer recognize an old one as a duplicate.
 
 use super::pace::Nanos;
 use super::payload::SealedBatch;
@@ -53,7 +57,8 @@ pub struct Partition {
     in_flight: usize,
     /// One was acknowledged: the leader knows this producer.
     is_known: bool,
-    /// Nothing is sent until the wire is empty: a batch is there again, or the others went to another leader.
+    /// Nothing is sent until no batch is in flight: a batch is being retried, or those in flight
+    /// went to another leader.
     draining: bool,
     not_before: Nanos,
     next_sequence: i32,
@@ -138,7 +143,7 @@ impl Partition {
         self.draining = self.in_flight > 0;
     }
 
-    /// A batch could not be sent, or nobody knows what became of it.
+    /// Queues a batch again because it could not be sent, or its outcome is unknown.
     pub fn give_back(&mut self, mut sent: Numbered, now: Nanos) {
         self.landed();
         sent.again = true;
@@ -147,7 +152,7 @@ impl Partition {
         self.queue.insert(at, sent);
     }
 
-    /// An answer to a batch.
+    /// Handles the broker's response for a batch.
     pub fn answered(&mut self, sent: Numbered, code: i16, base_offset: i64, now: Nanos) -> Outcome {
         let error = ErrorCode::from_code(code);
         // It is next to be appended only if no older one waits.
@@ -202,7 +207,8 @@ mod tests {
         partition.push(sealed);
     }
 
-    /// A leader as KIP-98 has it: takes the next sequence, or any if it knows none, knows the last five batches again, refuses everything else.
+    /// A leader as in KIP-98. It accepts the next sequence number, or any from an unknown producer,
+    /// recognizes duplicates of the last five batches, and refuses everything else.
     struct Leader {
         next: Option<i32>,
         log: Vec<(RecordBatchHeader, i64)>,
@@ -229,8 +235,8 @@ mod tests {
 
     type Wire = VecDeque<(Numbered, Option<(i16, i64)>)>;
 
-    /// Requests and answers are lost, refused and late, whole connections break, leaders change while batches are on their way to
-    /// the old one; sequences wrap. Found that batches that came back must go alone.
+    /// Requests and responses are lost, refused or late, connections break, leaders change with
+    /// batches in flight, and sequence numbers wrap. This fails unless retries go alone.
     #[test]
     fn whatever_is_lost_every_batch_is_there_once_and_in_order() {
         let mut retried = 0;
@@ -240,7 +246,8 @@ mod tests {
             let mut partition = Partition::new(0, 5);
             partition.next_sequence = i32::MAX - 20;
             let mut leader = Leader { next: None, log: Vec::new(), end: 0 };
-            // On the wires to two brokers, in order: the batch, and the answer once the broker has seen it.
+            // In flight to each of two brokers, in order: the batch, and its response once the
+            // broker has processed it.
             let mut wires: [Wire; 2] = Default::default();
             let mut leads = 0;
             let (mut now, mut made, mut acknowledged) = (0, 0, 0);
@@ -285,7 +292,8 @@ mod tests {
                         }
                     }
                     _ if random.random_ratio(1, 10) => {
-                        // The connection breaks; what was sent may or may not have arrived, the front part of it.
+                        // The connection breaks. Any prefix of the batches in flight may have
+                        // arrived.
                         let mut arrives = true;
                         for (sent, answer) in std::mem::take(wire) {
                             arrives &= one == leads && random.random_bool(0.7);

@@ -1,11 +1,12 @@
-//! Batches that cost next to nothing to make.
+//! Builds record batches cheaply.
 //!
-//! Every record of a run has the same size, so the bytes of a batch are the same up to a few numbers: which record it is,
-//! when it was due, and the header. A buffer is filled once with as many records as a batch holds; after that a record costs 24
-//! bytes written in place, a batch one checksum. A batch of fewer records is the front part of the same bytes. Buffers come
-//! back when their batch was acknowledged.
+//! All records of a run have the same size, so batches differ only in their header and in each
+//! record's number and due time. A buffer is filled once with the records of a full batch. After
+//! that, a record costs 24 bytes written in place, and a batch one checksum. A smaller batch is a
+//! prefix of the same bytes. A buffer is reused once its batch is acknowledged.
 //!
-//! A compressed batch is really compressed, each time: its records carry their times inside.
+//! With compression, every batch is compressed separately, because its records hold their due
+//! times.
 
 use super::pace::Nanos;
 use anyhow::{Context, Result, bail};
@@ -64,7 +65,8 @@ pub struct Shape {
     pub value_bytes: usize,
     /// Bytes of a key; no key if 0.
     pub key_bytes: usize,
-    /// Bytes of a full batch with its header, before compression. A larger record makes a batch of its own.
+    /// Size of a full batch with its header, before compression. A larger record gets a batch of
+    /// its own.
     pub batch_bytes: usize,
     pub codec: Compression,
     /// Which part of a value is the same in every record, from 0 to 1: what a codec can save.
@@ -228,7 +230,7 @@ impl Mold {
         self.batch_records() - batch.count
     }
 
-    /// Add record `counter`. There must be room.
+    /// Adds record `counter`. The batch must not be full.
     pub fn push(&self, batch: &mut OpenBatch, due: Nanos, counter: u64) {
         let number = Stamp::number(self.producer.number, counter);
         let stamp = Stamp { due, number, run: self.producer.run };
@@ -240,8 +242,8 @@ impl Mold {
         }
     }
 
-    /// No more records: header, compression, checksum. `timestamp` is in milliseconds since 1970, that of every record.
-    /// There must be a record.
+    /// Finishes a batch, which must not be empty: writes the header, compresses and checksums it.
+    /// Every record gets `timestamp`, in milliseconds since 1970.
     pub fn seal(&self, batch: OpenBatch, timestamp: i64, base_sequence: i32) -> Result<SealedBatch> {
         let OpenBatch { mut buffer, count, runs } = batch;
         let end = self.layout.ends[count - 1];
@@ -278,7 +280,7 @@ impl Mold {
         Ok(SealedBatch { bytes, runs, count: records_count.unsigned_abs(), last_sequence, buffer })
     }
 
-    /// The buffer of a batch that is done with. It is used again unless somebody still looks at it.
+    /// Keeps a finished batch's buffer for reuse, unless something else still references it.
     pub fn reclaim(&mut self, batch: SealedBatch) {
         let SealedBatch { bytes, buffer, .. } = batch;
         drop(bytes);

@@ -1,22 +1,25 @@
-//! A producer with many batches under way, as cheap as it can be.
+//! A producer with many batches in flight and little overhead.
 //!
-//! One task owns everything and only ever reacts: records become due, answers come, time passes. Each connection has a task of
-//! its own that moves bytes and nothing else.
+//! One task owns all state and reacts to events: due records, responses and timers. Each connection
+//! has its own task, which only transfers bytes.
 //!
 //! ```text
-//!  plan ─ due ─▶ open batch ─ full, or lingered ─▶ partition's queue ─▶ request on a link ─▶ answer ─▶ recorder
-//!                    ▲                                   ▲                    │
-//!                    └──── one at a time, partitions     └── failed ──────────┘  (partition.rs)
+//!  plan ─ due ─▶ open batch ─ full, or lingered ─▶ partition's queue ─▶ request ─▶ recorder
+//!                    ▲                                   ▲                 │
+//!                    └──── one at a time, partitions     └── failed ───────┘  (partition.rs)
 //!                          in turn (sticky, KIP-480)
 //! ```
 //!
-//! - One batch takes records at a time; when it is closed, the next partition has its turn. It is closed when it is full, or when it
-//!   has lingered and could be sent at once: as long as it could not, more records join it, so that a busy cluster gets larger
-//!   batches and an idle one small ones at once.
-//! - A partition is sent over one connection to its leader; a request takes at most one batch of each partition.
-//! - Bounded: records made and not acknowledged (`--in-flight`), requests of a connection, bytes of a request.
-//! - A connection that breaks, or an answer that does not come, gives its batches back; leaders are looked up. Nothing is dropped: what was
-//!   neither acknowledged nor refused at the end is counted as such.
+//! - One batch is open at a time; when it closes, the next partition has its turn. It closes when
+//!   it is full, or when it has lingered and can be sent at once. Until then more records join it,
+//!   so a busy cluster gets larger batches, and an idle one gets small batches without delay.
+//! - Each partition uses one connection to its leader. A request has at most one batch per
+//!   partition.
+//! - Unacknowledged records (`--in-flight`), requests per connection and bytes per request are
+//!   bounded.
+//! - After a broken connection or a request timeout, the batches are queued again and the leaders
+//!   are looked up. Nothing is dropped: records that are neither acknowledged nor refused at the
+//!   end are counted as unacknowledged.
 
 use super::client_id;
 use super::leaders::{Leaders, Lookup};
@@ -41,7 +44,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{MissedTickBehavior, interval, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-/// How often time-outs, pauses and the end are looked at.
+/// How often timeouts, retry backoffs and the end of the run are checked.
 const HOUSEKEEPING: Duration = Duration::from_millis(10);
 const LOOKUP_PAUSE: Duration = Duration::from_millis(50);
 /// Events that wait; those who bring them wait then.
@@ -60,7 +63,7 @@ pub struct ProducerSettings {
     pub connections: usize,
     /// Under way on a connection; also batches of a partition.
     pub requests_in_flight: usize,
-    /// A request that has so many takes no further batch.
+    /// A request of this many bytes takes no further batch.
     pub request_bytes: usize,
     /// How long a batch that is not full may wait.
     pub linger: Nanos,
@@ -68,9 +71,9 @@ pub struct ProducerSettings {
     pub in_flight_records: u64,
     /// Bytes of a record that are the user's.
     pub record_bytes: u64,
-    /// An answer that takes longer never comes.
+    /// The timeout in a Produce request. The producer itself waits half as long again.
     pub request_timeout: Duration,
-    /// If nothing is acknowledged for so long, nothing ever will be.
+    /// The producer gives up if nothing is acknowledged for this long.
     pub patience: Duration,
 }
 
@@ -92,7 +95,8 @@ impl Plan {
         self.until.is_some_and(|until| now >= until)
     }
 
-    /// How many records may have been made by now, given how many were made and how many of those before the measurement.
+    /// How many records may have been created by `now`. `made` is the number so far, and
+    /// `made_before` the number when the measurement began.
     fn allowed(&self, now: Nanos, made: u64, made_before: Option<u64>) -> u64 {
         match self.schedule {
             Some(schedule) => {
@@ -286,7 +290,8 @@ impl Producer {
         Ok(())
     }
 
-    /// Work until everything is made and acknowledged, `stop` asks for no more records, or `abandon` for the end.
+    /// Runs until all records are created and acknowledged. `stop` ends the creation of records,
+    /// and `abandon` ends the run at once.
     pub async fn run(
         mut self,
         plan: Plan,
@@ -331,7 +336,7 @@ impl Producer {
                     }
                 }
                 () = beat.due.notified(), if plan.schedule.is_some() => {}
-                // What has lingered and still cannot be sent waits for an answer.
+                // A batch that has lingered and still cannot be sent waits for a response.
                 () = sleep_until(self.clock.instant(lingers.unwrap_or(0))), if lingers.is_some_and(|at| at > now) => {}
                 _ = housekeeping.tick() => self.keep_house()?,
                 () = stop.cancelled(), if !stopped => {
@@ -419,8 +424,9 @@ impl Producer {
         Ok(())
     }
 
-    /// Whether a batch for the partition would have to wait for answers to others. One without reachable leader is not busy: it
-    /// must not take the records that others could have.
+    /// Whether a batch for the partition would have to wait for other batches' responses. A
+    /// partition without a reachable leader is not busy, so that its batch does not collect records
+    /// that other partitions could send.
     fn is_busy(&self, at: usize, now: Nanos) -> bool {
         let partition = &self.partitions[at];
         let connected = |link: &usize| matches!(self.links[*link].state, LinkState::Open(..));
@@ -498,7 +504,8 @@ impl Producer {
         };
         link.correlation_id = link.correlation_id.wrapping_add(1);
         let frame = frames::encode(&request, *version, link.correlation_id, client_id(&self.settings.client))?;
-        // There is room for as many as may be in flight; one that has closed says so by an event.
+        // The channel has capacity for all requests in flight. An event reports a closed
+        // connection.
         let _ = frames.try_send(frame);
         link.in_flight.push_back(Request { correlation_id: link.correlation_id, sent: now, batches });
         Ok(())
@@ -624,7 +631,7 @@ impl Producer {
     fn keep_house(&mut self) -> Result<()> {
         let (now, timeout) = (self.clock.now(), nanos(self.settings.request_timeout));
         for at in 0..self.links.len() {
-            // The leader may take the whole time-out; its answer needs a moment more.
+            // The leader may use the whole timeout, and its response needs time to arrive.
             let late = |request: &Request| now.saturating_sub(request.sent) > timeout + timeout / 2;
             if self.links[at].in_flight.front().is_some_and(late) {
                 self.close_link(at, "no answer in time", now);
@@ -690,7 +697,8 @@ impl Producer {
     }
 }
 
-/// Leaders of all partitions. A node may hear of a new topic, or of a new leader, a moment after others.
+/// Waits until all partitions have leaders. A node may learn of a new topic or leader slightly
+/// later than others.
 async fn every_leader(settings: &ProducerSettings, lookup: &mut Lookup) -> Result<Leaders> {
     let mut tries = Tries::new(settings.patience);
     loop {
@@ -782,7 +790,7 @@ async fn keep_looking_up(mut lookup: Lookup, asked: Arc<Notify>, events: mpsc::S
                     return;
                 }
             }
-            // Whoever asked goes on asking; this one does not forget it either.
+            // Retry after the pause, without waiting for the producer to request it again.
             Err(_) => asked.notify_one(),
         }
         sleep(LOOKUP_PAUSE).await;

@@ -1,6 +1,7 @@
-//! What was measured: latencies as histograms, and how much of what in each second.
+//! Records measurements: latency histograms, and counts for each second.
 //!
-//! Only records that were due after the warm-up count, and they count where and when they were acknowledged or received.
+//! Only records that were due after the warm-up count. They count in the second in which they were
+//! acknowledged or received.
 
 use super::pace::Nanos;
 use super::payload::Run;
@@ -127,7 +128,7 @@ impl Recorder {
         (self.measured_from, self.current_began, self.last) = (measured_from, measured_from, measured_from);
     }
 
-    /// Records that were due at these times are there at `now`; each has so many bytes.
+    /// Counts records of `record_bytes` each that arrived at `now`. `runs` has their due times.
     pub fn arrived(&mut self, runs: &[Run], record_bytes: u64, now: Nanos) {
         let measured_from = self.measured_from;
         for run in runs.iter().filter(|run| run.due >= measured_from) {
@@ -149,7 +150,7 @@ impl Recorder {
         self.last = self.last.max(now);
     }
 
-    /// Records that are not there at the end have been waiting at least so long.
+    /// Counts the time until `now` as the latency of records that are still missing at the end.
     pub fn overdue(&mut self, runs: &[Run], now: Nanos) {
         let measured_from = self.measured_from;
         for run in runs.iter().filter(|run| run.due >= measured_from) {
@@ -229,7 +230,8 @@ mod tests {
         recorder.begin(1000 * MS);
         recorder.arrived(&[Run { due: 999 * MS, count: 10 }, Run { due: 1000 * MS, count: 1 }], 100, 1001 * MS);
         assert_eq!((recorder.records, recorder.bytes), (1, 100));
-        // A second without an answer at a thousand records a second: half of them are over half a second late.
+        // After a one-second stall at a thousand records per second, half of them are over half a
+        // second late.
         let stalled: Vec<Run> = (0..1000).map(|n| Run { due: (1001 + n) * MS, count: 1 }).collect();
         recorder.arrived(&stalled, 100, 2001 * MS);
         recorder.roll(2002 * MS);

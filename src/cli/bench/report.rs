@@ -1,4 +1,4 @@
-//! What is told at the end: a table for people, a line of JSON for programs, and whether all is well.
+//! The final report: a table or a line of JSON, and whether the run succeeded.
 
 use super::super::output::Results;
 use super::arguments::LoadArguments;
@@ -47,7 +47,7 @@ pub struct ProducedReport {
     pub throughput: Throughput,
     /// Records, those of the warm-up included.
     pub acknowledged: u64,
-    /// Were made, and nobody knows whether they are there.
+    /// Records that were created, but whose outcome is unknown.
     pub unacknowledged: u64,
     /// Were due, and never made.
     pub unsent: u64,
@@ -186,7 +186,7 @@ pub struct Report {
     pub consumed: Option<ConsumedReport>,
     pub client: ClientReport,
     pub brokers: Option<BrokersUsage>,
-    /// Somebody ended it before its time.
+    /// Whether the run was interrupted before its end.
     pub interrupted: bool,
     /// Why it ended before its time.
     pub failure: Option<String>,

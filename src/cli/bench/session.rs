@@ -373,7 +373,8 @@ async fn produce(
     Ok(all)
 }
 
-/// What all readers have read. They know where to end; those that do not get there in time are stopped.
+/// Waits for all consumers and sums their results. They know their end offsets; those that do not
+/// reach them in time are stopped.
 async fn gather(
     readers: &mut JoinSet<Consumed>,
     patience: Duration,
