@@ -1,15 +1,15 @@
-//! What one client can take from others: connections, and time on each of them.
+//! Limits on what one client can take from others: connections, and time on each connection.
 //!
-//! | bound | beyond it |
+//! | limit | when it is exceeded |
 //! |---|---|
-//! | connections | only probes are answered, and everybody else is told so; beyond those too, clients wait in the listener's backlog |
+//! | connections | only probes are served, and other requests are refused; when the probes' connections are used up too, clients wait in the listener's backlog |
 //! | connections of one address: seven eighths | the same, for that address |
 //! | long polls: half of the connections | a receive does not wait, and its connection is closed |
 //! | schema registry clients: a quarter of the connections | the connection is closed after the response; beyond another half, 503 |
 //! | waiting tails of one client: an eighth of the connections | 429 |
-//! | time until the head of a request has come, from the last answer on | the connection is closed |
-//! | time until its body has come; in a stream of records, each of them | 408 |
-//! | time in which a client takes nothing of an answer | the connection is closed |
+//! | time from the previous response until the head of a request has arrived | the connection is closed |
+//! | time until its body has arrived; in a stream of records, until each record has | 408 |
+//! | time in which a client reads nothing of a response | the connection is closed |
 
 use super::Problem;
 use super::connections::BUFFER_BYTES;
@@ -24,7 +24,8 @@ use std::time::Duration;
 pub struct Bounds {
     /// Connections on which everything is answered.
     pub connections: usize,
-    /// More of them, for probes: whoever restarts a node that does not answer should not do so because others ask much of it.
+    /// Additional connections for health probes, so that a supervisor does not restart a node only
+    /// because other clients keep it busy.
     pub connections_for_probes: usize,
     pub is_registry_listener: bool,
     pub head_time: Duration,

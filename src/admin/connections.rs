@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 /// A probe that waits longer has decided already.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
-/// A probe asks as soon as it is connected; whoever does not is in the way of the next one.
+/// A probe sends its request as soon as it connects. A silent client would block the next probe.
 const PROBE_HEAD_TIME: Duration = Duration::from_secs(1);
 /// What a connection reads at once, and so the longest head of a request.
 pub(super) const BUFFER_BYTES: usize = 32 << 10;
@@ -65,7 +65,7 @@ pub async fn serve(
     while let Some((place, stream, address)) = stop.run_until_cancelled(accept(&places, &mut listener)).await {
         let slot = slots.try_take(address);
         let (http, app) = if slot.is_none() { (&once, &probes) } else { (&http, &app) };
-        // An answer that nobody reads is the kernel's to give up: only it knows what has been taken.
+        // The kernel times out an unread response: only it knows what the client has received.
         #[cfg(target_os = "linux")]
         if let Err(error) = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(bounds.unread_time)) {
             tracing::debug!(%error, "cannot set the TCP timeout of a new HTTP connection; closing it");
@@ -95,7 +95,7 @@ pub async fn serve(
         tokio::task::yield_now().await;
     }
     drop(listener);
-    // Whoever has not finished by then is left behind.
+    // Connections that are still open after this time are abandoned.
     let _ = timeout(DRAIN_MAX, connections.shutdown()).await;
 }
 
@@ -167,7 +167,7 @@ impl Server {
 }
 
 async fn accept(places: &Arc<Semaphore>, listener: &mut TcpListener) -> (OwnedSemaphorePermit, TcpStream, IpAddr) {
-    // Before accept: while there is no place, clients wait in the backlog and nothing is spent on them.
+    // Take the permit before accepting, so that excess clients wait in the backlog at no cost.
     let place = places.clone().acquire_owned().await.expect("the semaphore is never closed");
     let (stream, peer) = Listener::accept(listener).await;
     (place, stream, peer.ip().to_canonical())
@@ -205,7 +205,7 @@ mod tests {
     use tokio_util::sync::DropGuard;
 
     const SOON: Duration = Duration::from_millis(200);
-    /// Nothing that is tested here takes so long, unless it never ends.
+    /// Only an operation that hangs reaches this timeout.
     const NEVER: Duration = Duration::from_secs(10);
 
     fn served(bounds: Bounds) -> (SocketAddr, String, DropGuard) {
@@ -302,7 +302,7 @@ mod tests {
         let of_body = |path: &str| post_of(path, json, &" ".repeat(1 << 20)).trim_end().to_owned() + "\r\n\r\n";
         for (request, status) in [
             ("GET / HTTP/1.1\r\nx: ".to_owned(), None),
-            // The connection stays open behind an answer, but not for ever.
+            // The connection stays open after a response, but not forever.
             (get_of("/health/live").replace("close", "keep-alive"), Some(200)),
             (of_body("/admin/v1/quorum/transfer"), Some(408)),
             (of_body(&format!("{topic}/records")), Some(408)),

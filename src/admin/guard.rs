@@ -1,8 +1,9 @@
-//! Keeps web pages from reading or changing a cluster that listens on their reader's loopback.
+//! Keeps web pages from reading or changing a cluster that listens on the browser's machine.
 //!
-//! A page of another site may send requests here, but not with JSON, nor with methods other than GET and POST, without being asked first,
-//! which nobody answers. It may also have its own name lead here (DNS rebinding): then the browser takes this node for that site, and only
-//! `Host` tells.
+//! A page of another site can send requests here. But JSON bodies, and methods other than GET and
+//! POST, need a CORS preflight request, which this node never approves. A site can also make its
+//! own name resolve to this node (DNS rebinding). The browser then treats the node as that site,
+//! and only the `Host` header reveals it.
 //!
 //! A trusted proxy may name the host that its client used in `X-Forwarded-Host`. That name replaces
 //! `Host` for the routes, and is a valid `Origin`, only if both names are allowed: a page can set
@@ -20,7 +21,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The names by which a node may be called, besides `localhost` and any address: no page can take these.
+/// The allowed host names, besides `localhost` and IP addresses, which no web page can rebind.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostNames(Arc<BTreeSet<String>>);
 

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Above the time-outs inside requests, below that of a whole HTTP request.
+/// Longer than the timeouts inside Kafka requests, and shorter than that of a whole HTTP request.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 const CONNECTIONS_MAX: usize = 16;
 /// Of a cluster that does not answer not every broker need be tried.
@@ -254,7 +254,8 @@ impl Kafka {
         .await
     }
 
-    /// Until this node knows all that the cluster has decided by now, whoever was asked for it.
+    /// Waits until this node has applied all metadata committed so far, including changes that were
+    /// requested through other nodes.
     pub async fn catch_up(&self) -> Result<(), ClientError> {
         let decided = self.metadata_log().await?.high_watermark;
         while self.image().offset.0 + 1 < decided {

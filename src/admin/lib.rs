@@ -148,7 +148,8 @@ pub trait NodeView: Send + Sync + 'static {
     fn scrub(&self) -> Option<serde_json::Value>;
     /// The cluster as this node sees it; voters are asked how they are.
     fn cluster(&self) -> BoxFuture<'_, ClusterView>;
-    /// Prometheus text; also of each partition that is led here and each group that is coordinated here, if asked for.
+    /// Metrics in the Prometheus text format. `of_partitions` adds those of each partition that
+    /// this node leads and each group that it coordinates.
     fn metrics(&self, of_partitions: bool) -> BoxFuture<'_, String>;
     /// The metadata this node has applied.
     fn image(&self) -> Arc<MetadataImage>;
@@ -192,9 +193,11 @@ pub trait NodeView: Send + Sync + 'static {
 
 /// What an operator can ask a node for.
 pub trait NodeActions: Send + Sync + 'static {
-    /// Have the voters of the metadata quorum changed; any node forwards to the controller. Whether that was needed.
+    /// Changes the voters of the metadata quorum; any node forwards the request to the active
+    /// controller. Returns whether a change was needed.
     fn change_voters(&self, change: VoterChange) -> BoxFuture<'static, Result<bool, Problem>>;
-    /// Make another voter the active controller; any node forwards to the one there is. Which node it is then.
+    /// Makes another voter the active controller; any node forwards the request to the current one.
+    /// Returns the new controller's node id.
     fn transfer_controller(&self) -> BoxFuture<'static, Result<i32, Problem>>;
     /// Read all that is stored here and look for damage; whether that was not under way.
     fn scrub_now(&self) -> Result<bool, Problem>;
@@ -209,7 +212,7 @@ pub struct AdminConfig {
     pub names: HostNames,
     /// Its part of `memory.budget`.
     pub memory_bytes: usize,
-    /// Where records that are read are unpacked.
+    /// Decompresses the records that the API reads.
     pub unpackers: Unpackers,
 }
 

@@ -1,4 +1,5 @@
-//! The HTTP API's part of `memory.budget`: large bodies while they are worked on, and large answers until they are read.
+//! The HTTP API's share of `memory.budget`: large request bodies while they are processed, and
+//! large responses until the client has read them.
 //!
 //! A request that finds no free memory gets 503 before it has changed anything (a stream of records
 //! ends there), because a slow client could keep it waiting. Only a receive that has locked records
@@ -25,7 +26,8 @@ use tokio::time::timeout;
 
 /// No more than this is not counted.
 const SMALL: usize = 32 << 10;
-/// Bytes of memory for one of a body: itself, what it is read into, and the request that is made of that.
+/// Bytes of memory per byte of a body: the body, its parsed form, and the Kafka request built from
+/// it.
 pub const BODY_COST: usize = 3;
 /// Even the smallest node takes one of Fluent Bit's chunks, which have about 2 MB before encoding.
 const PRODUCE_BYTES_MIN: usize = 4 << 20;
@@ -177,7 +179,8 @@ pub(super) fn used_up() -> Problem {
     )
 }
 
-/// Counts what is looked at until its last byte is written. The answer to a change is never refused: the change has been made.
+/// Counts a large response to a GET until its last byte is written. The response to a change is
+/// never refused, because the change has already been made.
 pub async fn count_answer(
     State(memory): State<Memory>,
     caller: Caller,

@@ -1,4 +1,5 @@
-//! What a request names, found in the metadata or refused by name: topics, partitions; numbers in paths, and how long a list may be.
+//! Looks up the topics and partitions that a request names, with errors that name what is missing.
+//! Also checks numbers in paths and the length of lists.
 
 use super::Problem;
 use rookery_protocol::error::ErrorCode;

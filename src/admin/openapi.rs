@@ -1,6 +1,7 @@
-//! `GET /openapi.json`: made from the handlers, which are their routes and their documentation at once.
+//! `GET /openapi.json`: generated from the handlers, whose attributes define both their routes and
+//! their documentation.
 //!
-//! What is the same for all operations is put in here, so that none repeats it: parameters in paths, errors, tags.
+//! This module adds what all operations share: path parameters, errors and tags.
 
 use super::registry::dialect::is_registry_path;
 use super::{Api, Problem, access, moves, security, v3};

@@ -16,7 +16,8 @@ use std::fmt;
 use std::str::FromStr;
 use utoipa::IntoParams;
 
-/// One page of what comes in the order of its keys, behind that key; and the last key, if there is more.
+/// Returns up to `size` items with keys greater than `after`, and the page's last key if more items
+/// follow. `items` must be sorted by key.
 pub fn cut<T, K: Ord>(
     items: impl IntoIterator<Item = T>,
     key: impl Fn(&T) -> K,

@@ -1,4 +1,5 @@
-//! How far a consumer group is: the offsets it has committed, as its coordinator has them, and where those partitions end, as their leaders say.
+//! A consumer group's progress: its committed offsets, from the coordinator, and the end offsets of
+//! those partitions, from their leaders.
 
 use super::kafka::Kafka;
 use super::leaders::{ByLeader, PartitionResults, partition_error, within};

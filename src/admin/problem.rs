@@ -1,7 +1,8 @@
 //! Errors as problem documents (RFC 9457).
 //!
-//! Each carries Kafka's name and number of the error where there is one, and `error_code` and `message` as clients of Confluent's REST
-//! API read them: the first is the HTTP status, or a longer number that begins with it.
+//! A document carries Kafka's error name and code, if there is one. It also has `error_code` and
+//! `message` for clients of Confluent's REST API; `error_code` is the HTTP status, or a longer
+//! number that begins with it.
 
 use axum::extract::Request;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};

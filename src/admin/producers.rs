@@ -55,7 +55,7 @@ pub struct ProducerLease {
 /// One producer.
 struct Producer {
     id: i64,
-    /// The next sequence number in each partition, by topic id, because a topic can be made anew.
+    /// The next sequence number in each partition, by topic id, because a topic can be recreated.
     next: BTreeMap<(rookery_raft::ids::TopicId, i32), i32>,
     is_sound: bool,
     used: Instant,
@@ -121,7 +121,7 @@ impl Drop for ProducerLease {
 }
 
 impl Producer {
-    /// Write records to partitions of a topic, and say of each what became of it, in the order in which they came.
+    /// Writes records to partitions of a topic. Returns one result per record, in input order.
     async fn write(
         &mut self,
         kafka: &Kafka,
@@ -154,8 +154,9 @@ impl Producer {
     }
 }
 
-/// Write records to one partition in one batch; if the broker refuses that for a single record's sake, in smaller ones. Also returns the next
-/// sequence number, unless it is not known whether a batch was written.
+/// Writes records to one partition in one batch, and splits the batch if the broker refuses it
+/// because of a single record. Also returns the next sequence number, or `None` if it is unknown
+/// whether a batch was written.
 async fn write(
     kafka: &Kafka,
     (id, mut sequence): (i64, i32),
@@ -167,7 +168,7 @@ async fn write(
     while let Some(part) = left.pop() {
         match append(kafka, (id, sequence), topic, partition, part).await {
             Ok(written) => {
-                // Kafka's sequence numbers begin anew behind the last one.
+                // Kafka's sequence numbers wrap to 0 after `i32::MAX`.
                 sequence = ((i64::from(sequence) + part.len() as i64) & i64::from(i32::MAX)) as i32;
                 results.extend(written.into_iter().map(Ok));
             }

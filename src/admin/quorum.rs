@@ -1,7 +1,8 @@
 //! The metadata quorum as its leader sees it: `GET /admin/v1/quorum`.
 //!
-//! It is what Kafka's DescribeQuorum says, which any broker has from the active controller: so any node answers. Offsets are Kafka's: the end of a
-//! log is the offset of the entry that comes next.
+//! The data comes from Kafka's DescribeQuorum, which every broker forwards to the active
+//! controller, so any node can respond. As in Kafka, a log's end offset is the offset of its next
+//! entry.
 
 use super::events::set;
 use super::{Api, Caller, Problem};

@@ -1,9 +1,10 @@
 //! What the brokers have on their disks: `GET /admin/v1/storage`.
 //!
-//! Each broker is asked for its own (DescribeLogDirs), all of them at once. One that does not answer in time is told
-//! of with its error, beside what the others say. A page lists the largest replicas behind the last one of the page
-//! before, and of each broker no more are kept than that takes; the others are counted. A replica that grows or
-//! shrinks between two pages may be on both, or on none.
+//! All brokers get a DescribeLogDirs request concurrently. A broker that does not respond in time
+//! is listed with its error, beside the results of the others. A page lists the largest replicas
+//! after the last one of the previous page. At most a page of each broker's replicas is kept; the
+//! rest are only counted. A replica that grows or shrinks between two pages may appear on both, or
+//! on neither.
 
 use super::kafka::Kafka;
 use super::named::{self, topic};
@@ -113,7 +114,8 @@ fn add(view: &mut StorageView, other: StorageView) {
     view.more += other.more;
 }
 
-/// Puts the largest replicas first, leaves out those up to a place, and only counts those beyond the limit.
+/// Sorts the replicas by size, largest first, and keeps `limit` of those that follow `after`.
+/// Further ones are only counted.
 fn cut(mut view: StorageView, after: Option<&Place>, limit: usize) -> StorageView {
     view.replicas.retain(|replica| after.is_none_or(|after| Place::of(replica) > *after));
     view.replicas.sort_by_cached_key(Place::of);
@@ -123,7 +125,8 @@ fn cut(mut view: StorageView, after: Option<&Place>, limit: usize) -> StorageVie
     view
 }
 
-/// Where a replica stands in the list, which begins with the largest: `1024:orders:3:1`, on broker 1.
+/// A replica's position in the list, which begins with the largest. `1024:orders:3:1` is 1024 bytes
+/// of `orders-3` on broker 1.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     size_bytes: Reverse<i64>,

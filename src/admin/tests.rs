@@ -183,7 +183,7 @@ async fn what_is_asked_wrongly_is_answered_with_a_problem_document() {
     assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("\"node_id\":3"), "{answer}");
 }
 
-/// Whatever is routed without being documented, or the other way round, is a line of the difference.
+/// A failure shows each route that is undocumented, and each documented path without a route.
 #[test]
 fn every_route_is_documented_and_every_documented_path_is_routed() {
     let fake = Arc::new(Fake::default());

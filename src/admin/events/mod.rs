@@ -1,7 +1,7 @@
-//! What `GET /admin/v1/events` answers: the event log of the cluster. Field names are part of the API.
+//! `GET /admin/v1/events`: the cluster's event log. Field names are part of the API.
 //!
-//! The log is part of the metadata: every node answers the same once it has applied the same. Events are numbered without gaps; a page
-//! ends with the number to go on from.
+//! The log is part of the metadata, so nodes that have applied the same offset return the same
+//! events. Events are numbered without gaps, and a page ends with the number to continue from.
 
 mod words;
 

@@ -9,7 +9,7 @@ use rookery_raft::image::events::{
 use rookery_raft::record::{Cause, ConfigResource, ConfigResourceType, DirectoryState, Finding};
 use std::fmt::Write;
 
-/// Of a long list, so many are said.
+/// Maximum number of list items that an event's text names.
 const SAID_MAX: usize = 4;
 
 /// What happened.
@@ -71,7 +71,8 @@ pub fn what(happening: &Happening) -> String {
 pub fn because(event: &Event) -> String {
     let cause = event.provenance.cause;
     let about_partitions = matches!(event.what, Happening::PartitionsChanged { .. });
-    // The words of a cause speak of the broker as "it"; where partitions changed, that would be the partition.
+    // A cause's own text calls the broker "it", which in a partition event would mean the
+    // partition.
     let said = match cause {
         Cause::Observed => "",
         Cause::Convicted(conviction) if about_partitions => return format!("a broker was declared dead: {conviction}"),

@@ -65,7 +65,8 @@ async fn drain_broker(
     let id = broker.id();
     let leaving = BTreeSet::from([id]);
     let planned = |image: &MetadataImage| plan(image, &leaving, false).map_err(|e| Problem::conflict(e.to_string()));
-    // One that is gone can change no config of its own, and gets no partitions while others are there.
+    // A fenced broker cannot change its own configs, and gets no new partitions while other brokers
+    // are available.
     if !broker.fenced && !image.is_cordoned(id) {
         // Whether it is possible at all shows before anything is changed.
         planned(&image)?;

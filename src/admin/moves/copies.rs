@@ -1,4 +1,5 @@
-//! How far the copies are that a move makes: what new replicas have of their leaders' bytes, as each broker tells it (DescribeLogDirs).
+//! The progress of reassignments: how much of the leader's log each new replica has, from each
+//! broker's DescribeLogDirs response.
 
 use super::super::kafka::Kafka;
 use futures_util::future::join_all;
@@ -13,7 +14,8 @@ use std::collections::BTreeMap;
 pub(super) struct Sizes(BTreeMap<(NodeId, SmolStr, i32), u64>);
 
 impl Sizes {
-    /// Those of the leaders and of the new replicas; a broker that does not answer in time leaves its own out.
+    /// Fetches the log sizes of the leaders and the new replicas. The sizes on a broker that does
+    /// not respond in time are missing.
     pub(super) async fn of(kafka: &Kafka, moving: &[Moving<'_>]) -> Self {
         let mut asked: BTreeMap<NodeId, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
         for (topic, number, partition) in moving {
@@ -40,7 +42,8 @@ impl Sizes {
         Self(sizes)
     }
 
-    /// What the new replicas of a partition have, and what they will have: as much as the leader, each of them. Nothing if the leader's size is not known.
+    /// The bytes that a partition's new replicas have copied, and their target: the leader's size
+    /// for each of them. `None` if the leader's size is unknown.
     pub(super) fn copied(&self, (topic, number, partition): Moving<'_>) -> Option<(u64, u64)> {
         let size = |broker: NodeId| self.0.get(&(broker, SmolStr::new(topic), number)).copied();
         let whole = size(partition.leader)?;

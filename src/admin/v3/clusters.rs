@@ -23,7 +23,8 @@ pub fn routes() -> OpenApiRouter<Api> {
 }
 
 fn cluster(scope: &Scope) -> ClusterData {
-    // As clients are told it: the active controller if it is a broker too, else any broker, because all pass on.
+    // As in Metadata responses: the active controller if it is also a broker, and otherwise any
+    // broker, because all brokers forward to the controller.
     let active = scope.brokers().map(|b| b.id()).find(|id| Some(*id) == scope.controller);
     let controller = active.or_else(|| scope.brokers().next().map(|b| b.id()));
     ClusterData {

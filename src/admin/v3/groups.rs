@@ -170,7 +170,8 @@ async fn describe_once(scope: &Scope, ids: &[String]) -> Result<Vec<Group>, Clie
     let image = scope.caller.image();
     let mut of: BTreeMap<NodeId, Vec<SmolStr>> = BTreeMap::new();
     for id in ids {
-        // Without the topic that holds groups there are none; without its leader nobody can tell.
+        // Without `__consumer_offsets` there are no groups. A partition without a leader is an
+        // error.
         let Some(coordinator) = coordinator(&image, id)? else { return Ok(Vec::new()) };
         of.entry(coordinator).or_default().push(SmolStr::new(id));
     }

@@ -1,4 +1,4 @@
-//! How far a consumer group is behind the end of what it reads: the offsets it has committed, and those of the last records.
+//! Consumer group lag: the distance between a group's committed offsets and the log end offsets.
 
 use super::super::pages::PartitionKey;
 use super::super::positions::{Position, positions, share_positions};

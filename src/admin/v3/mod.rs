@@ -1,6 +1,7 @@
-//! The cluster in the resource model of Confluent's REST API v3: names of fields, kinds, links.
+//! The cluster in the resource model of Confluent's REST API v3, with its field names, kinds and
+//! links.
 //!
-//! | resources below `/v3/clusters/{id}` | where the answer comes from |
+//! | resources below `/v3/clusters/{id}` | source of the data |
 //! |---|---|
 //! | itself, `brokers`, `topics`, `partitions`, `replicas`, `reassignment` ([`clusters`], [`topics`], [`partitions`], [`reassignments`]) | this node's metadata |
 //! | `configs` of a topic or a broker, or of all of them, `broker-configs` ([`configs`]) | brokers |
@@ -9,9 +10,9 @@
 //! | `records`: written ([`produce`], [`produce_batch`]) and, unlike in Confluent's API, read ([`records`]) | leaders |
 //! | `acls` ([`acls`]) | brokers |
 //!
-//! Changes are asked of brokers as well, which pass them on to the controller. Other than in Confluent's API, lists have pages
-//! ([`resource::Page`]). [`v2`] adapts the older produce API to this one, and [`schemas`] converts
-//! records to and from JSON.
+//! Changes also go to brokers, which forward them to the controller. Unlike in Confluent's API,
+//! lists have pages ([`resource::Page`]). [`v2`] adapts the older produce API to this one, and
+//! [`schemas`] converts records to and from JSON.
 
 mod acls;
 mod clusters;
@@ -47,7 +48,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use utoipa_axum::router::OpenApiRouter;
 
-/// Until an answer begins: several requests to brokers, one after the other.
+/// Time limit until a response begins. It covers several consecutive requests to brokers.
 const ANSWER_MAX: Duration = Duration::from_secs(40);
 
 pub fn routes() -> OpenApiRouter<Api> {

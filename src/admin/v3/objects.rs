@@ -1,7 +1,7 @@
-//! JSON objects that follow each other in a stream, cut into single ones before anybody reads them.
+//! Splits a stream of consecutive JSON objects into single objects, before they are parsed.
 //!
-//! Only quotes and braces are looked at, each byte once: what else is wrong with an object is found by whoever reads it, and does not
-//! hurt the next one.
+//! It scans only for quotes and braces, and visits each byte once. The parser finds any other error
+//! in an object, which does not affect the next one.
 
 use super::super::Problem;
 use bytes::{Buf, Bytes, BytesMut};
@@ -19,7 +19,7 @@ pub struct Objects {
 }
 
 impl Objects {
-    /// Objects of at most so many bytes.
+    /// Accepts objects of at most `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
         Self { buffer: BytesMut::new(), bytes_max, seen: 0, depth: 0, in_text: false, escaped: false }
     }

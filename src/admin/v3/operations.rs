@@ -1,4 +1,5 @@
-//! What whoever asks may do with a topic, by Kafka's names. A broker says it, as it does to any client.
+//! The operations that the caller may perform on a topic, by their Kafka names. A broker reports
+//! them, as it does to any client.
 
 use super::super::kafka::Kafka;
 use rookery_client::retry::Repeat;

@@ -1,7 +1,8 @@
-//! Writing records: one, or a stream of them, each answered in its turn.
+//! Produces one record or a stream of records, with one result per record, in order.
 //!
-//! What has come is written in rounds: the records of a round go out together, one batch for each partition, and are answered before the
-//! next round begins. So a stream needs no more room than a round, and a fast one makes large batches.
+//! Records are written in rounds. The records of a round are sent together, in one batch per
+//! partition, and their results are returned before the next round begins. So a stream needs memory
+//! for only one round, and a fast stream makes large batches.
 
 use super::super::memory::{BODY_COST, Held};
 use super::super::{Api, Problem};
@@ -139,13 +140,14 @@ struct Writing {
     incoming: BodyDataStream,
     objects: Objects,
     writer: Writer,
-    /// A stream in which no record comes for so long is over.
+    /// The stream ends if no record arrives within this time.
     record_time: Duration,
     ended: bool,
 }
 
 impl Writing {
-    /// Write the records of a round: the answers. What is wrong behind them ends the stream.
+    /// Writes the records of a round and returns their results as lines of JSON. A `problem` is
+    /// reported after them, and ends the stream.
     async fn answer(&mut self, records: Vec<Bytes>, problem: Option<Problem>) -> Bytes {
         self.ended |= problem.is_some();
         let records = records.into_iter().map(|record| read(&record)).collect();
@@ -162,7 +164,8 @@ impl Writing {
         out.into()
     }
 
-    /// At least one record, and all that have come with it and fit a round; and what is wrong with the stream behind them.
+    /// Waits for one record, and adds those that have already arrived and fit into the round. Also
+    /// returns any error in the stream after them.
     async fn gather(&mut self) -> (Vec<Bytes>, Option<Problem>) {
         let (mut records, mut bytes) = (Vec::new(), 0);
         let deadline = Instant::now() + self.record_time;
@@ -187,7 +190,7 @@ impl Writing {
                         return (records, Some(problem));
                     }
                 }
-                // Whoever has gone reads no answer either.
+                // The client has disconnected, so it would not read an error.
                 Ok(Some(Err(_))) => self.ended = true,
                 Ok(None) if self.objects.is_at_end() => self.ended = true,
                 Ok(None) => return (records, Some(Problem::bad_request("the stream ends inside a record"))),

@@ -1,4 +1,4 @@
-//! Writing a few records at once, each under an id by which its answer is found.
+//! Produces several records in one request. Each has an id that identifies its result.
 
 use super::super::{Api, Problem};
 use super::scope::Scope;

@@ -1,4 +1,5 @@
-//! Partitions whose replicas move now. What makes them move is in [`super::super::moves`], or Kafka's own request.
+//! Lists the reassignments in progress. [`super::super::moves`] or Kafka's
+//! AlterPartitionReassignments starts them.
 
 use super::super::pages::PartitionKey;
 use super::super::{Api, Problem};

@@ -1,4 +1,4 @@
-//! [`Scope`]: what a request is about, out of its path: the cluster, and the topic, partition or broker in it.
+//! [`Scope`]: what a request's path names: the cluster, and a topic, partition or broker in it.
 
 use super::super::kafka::listener;
 use super::super::{Api, Caller, Problem, named};

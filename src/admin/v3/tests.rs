@@ -1,4 +1,5 @@
-//! What is answered from the metadata, and what is refused before any broker is asked. The rest needs brokers: `tests/it/http.rs`.
+//! Tests responses that come from the metadata, and requests that are refused before they reach a
+//! broker. Tests that need brokers are in `tests/it/http.rs`.
 
 use super::super::tests::{Fake, ask_of, get_of, post_of};
 use rookery_testing::scenario::Scenario;

@@ -172,8 +172,9 @@ impl Writer {
         Self { producer: scope.caller.producer(), scope }
     }
 
-    /// Write records, and say of each what became of it, in this order. Those that could not even be read stay what they are.
-    /// `memory` covers the request, and grows if encoding enlarges the records.
+    /// Writes records and returns one result per record, in input order. Records that could not be
+    /// parsed keep their errors. `memory` covers the request, and grows if encoding enlarges the
+    /// records.
     pub async fn write(
         &mut self,
         records: Vec<Result<ProduceRequest, Problem>>,

@@ -1,4 +1,4 @@
-//! The links of an answer: events in the order they happened, then what is the case now.
+//! The steps of an explanation: events in chronological order, then the current state.
 
 use super::{Reason, Scene, Why};
 use crate::events::{because, view, what};
@@ -9,7 +9,7 @@ use rookery_raft::record::{Cause, Finding};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Of the suspicions before a fence, so many are told.
+/// Maximum number of suspicions that are listed before a fencing.
 const SUSPICIONS_MAX: usize = 4;
 
 /// Collects links.
@@ -39,7 +39,8 @@ impl Scene {
         })
     }
 
-    /// What the broker's disk was last seen to do, if that is bad. A new controller sees anew what is bad then.
+    /// The latest finding about the broker's disk, if it is a fault. A new controller clears it,
+    /// because that controller reports the current faults again.
     pub(crate) fn bad_disk(&self, id: NodeId) -> Option<(Found<'_>, Finding)> {
         let disk = |event: &Event| match &event.what {
             Happening::Observed(seen) if seen.finding == Finding::ControllerActivated => Some(Finding::DiskInOrder),
@@ -105,7 +106,8 @@ impl Chain {
         suspicions.take(SUSPICIONS_MAX).for_each(|suspicion| self.event(suspicion));
     }
 
-    /// What is not decided yet: gossip's opinion of a broker that still counts, and what keeps decisions from being made.
+    /// Adds what the controller has not acted on yet: evidence that one of `brokers` is down, and
+    /// anything that keeps the controller from deciding.
     pub(super) fn undecided(&mut self, scene: &Scene, brokers: impl IntoIterator<Item = NodeId>) {
         for id in brokers {
             if let Some(accused) = scene.accused(id) {

@@ -1,10 +1,11 @@
-//! What `GET /admin/v1/why/…` answers: what is wrong with a partition, a broker or a group now, and how it came to that.
+//! `GET /admin/v1/why/…`: what is wrong with a partition, a broker or a group, and what caused it.
 //!
 //! `routes` gathers a [`Scene`], and pure functions turn it into a [`Why`]. The metadata shows what
 //! is wrong, and its event log since when and why. Gossip and the voters add failures that the
 //! controller has not acted on yet. Any node responds from its own image.
 //!
-//! Events may be forgotten by then, or list only the first of many partitions. The answer then has fewer times, but it is no less true.
+//! Events may have expired, or list only the first of many partitions. The response then has fewer
+//! timestamps, but is still correct.
 
 mod broker;
 mod chain;
@@ -70,7 +71,8 @@ impl Scene {
         }
     }
 
-    /// Why the leader of a partition may not speak for it: a controller confirms leaders, and without one all other in-sync replicas have to.
+    /// Why the leader cannot serve the partition, if it cannot confirm its leadership. The
+    /// controller confirms leaders; without one, all other in-sync replicas must do so.
     pub(super) fn unconfirmed(&self, partition: &PartitionRegistration) -> Option<String> {
         let leader = partition.leader;
         if !self.has_lost_majority() || !partition.has_leader() || partition.replicas.len() == 1 {
@@ -101,7 +103,8 @@ impl Scene {
         self.controller.is_none().then(|| advice.to_owned())
     }
 
-    /// What speaks against a node, in words. Gossip on a node that is alone accuses nobody: the voters are asked, too.
+    /// Describes the evidence that a node is down. Gossip on an isolated node suspects no other
+    /// node, so the state of the voters is checked too.
     fn accused(&self, id: NodeId) -> Option<String> {
         match (self.liveness.get(&id), self.voters.get(&id)) {
             (Some(Liveness::Down), _) => Some(format!("gossip on node {} reports broker {id} down", self.node)),

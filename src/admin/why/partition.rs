@@ -273,7 +273,7 @@ impl Asked<'_> {
             ));
             said.push("below min.insync.replicas: writes with acks=all are refused".to_owned());
         }
-        // A leader that is fenced or gone would not be one any more; one that is only doubted still is.
+        // A fenced or unregistered broker loses its leadership, but a suspected one keeps it.
         if let Some(accused) = scene.accused(p.leader) {
             said.push(format!("{accused}, and it is still the leader"));
             waiting.push("the active controller to check whether the broker is down".to_owned());

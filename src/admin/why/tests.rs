@@ -45,7 +45,7 @@ fn a_partition_whose_only_replica_was_killed() {
         )
     );
     assert_eq!(why.because[0].time.as_deref(), Some("1970-01-01T12:00:07.000Z"));
-    // It is back, and the answer with it.
+    // When the broker returns, the partition is healthy again.
     scenario.start(2);
     let why = partition(&scenario.scene(&[(2, Liveness::Alive)]), "t", 0).unwrap();
     assert_eq!((why.healthy, why.summary.as_str()), (true, "healthy: leader 2 (epoch 2), in sync {2} of {2}"));
@@ -209,7 +209,7 @@ fn a_disk_that_was_seen_full() {
     assert!(seen(Finding::ControllerActivated).healthy, "another controller says it again if it is so");
 }
 
-/// A group that has so many records to read in each partition of a topic.
+/// A group with the given lag in each partition of a topic.
 fn lagging(state: &str, lags: &[i64]) -> Result<GroupState, ClientError> {
     let position = |(partition, lag): (i32, &i64)| {
         (TopicPartition { topic: "t".into(), partition }, Position { committed: 7, end: 7 + lag })
@@ -233,7 +233,8 @@ fn led_by(scenario: &Scenario) -> NodeId {
     topic.partition(partition_of("g", 4)).unwrap().leader
 }
 
-/// It was well with 40,000 records to read and nobody there, and not well because a follower of its state was dead.
+/// A group with a backlog and no members is unhealthy. A dead follower of its `__consumer_offsets`
+/// partition does not make it unhealthy.
 #[test]
 fn a_group_is_as_well_as_it_reads() {
     let mut scenario = Scenario::with_brokers(3);

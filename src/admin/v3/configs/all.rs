@@ -1,6 +1,7 @@
 //! The configs of all topics, and those of all brokers, in one list.
 //!
-//! Owners are asked one after the other until the page is full: a page costs what is on it, however many topics there are.
+//! Topics or brokers are described one at a time until the page is full, so the cost of a page does
+//! not depend on the number of topics.
 
 use super::super::resource::{List, Page};
 use super::super::scope::Scope;
@@ -52,7 +53,7 @@ async fn list<O: Clone + Ord + fmt::Display + FromStr>(
     let after = page.after::<ConfigKey<O>>()?;
     let mut found = Vec::new();
     for id in owners {
-        // One more than there is room for tells that there is a next page.
+        // One entry beyond the page size shows that there is a next page.
         if found.len() > page.size() {
             break;
         }
@@ -82,7 +83,8 @@ async fn list<O: Clone + Ord + fmt::Display + FromStr>(
 )]
 async fn list_configs_of_all_topics(scope: Scope, page: Page) -> Result<Json<List<ConfigData>>, Problem> {
     let from = page.after::<ConfigKey<String>>()?.map(|key| key.owner).unwrap_or_default();
-    // Every topic has configs, and only those of the first may have been on the page before: no page reaches further.
+    // Every topic has configs, and only the first topic's may have been on the previous page. So a
+    // page needs no more topics than this.
     let topics = scope.topics_from(&from, AclOperation::DescribeConfigs).take(page.size() + 1);
     let names: Vec<String> = topics.map(|topic| topic.name.to_string()).collect();
     list(&scope, &page, ("KafkaTopicConfig", "topics/-/configs"), names, |name| Owner::topic(name)).await
