@@ -1,4 +1,4 @@
-//! The configs of one resource: what to ask for, and what the answer says.
+//! The configs of one resource: builds the requests and reads the responses.
 
 use super::{ClientError, check};
 use rookery_protocol::codec::SmolStr;
@@ -71,7 +71,8 @@ pub fn described(answer: DescribeConfigsResponse) -> Result<Vec<DescribeConfigsR
     Ok(result.configs)
 }
 
-/// Asks for changes, of which either all are made or none: a name with a [`Change`], or with its value, or with none for the default.
+/// Builds a request that applies all changes or none. Each name comes with a [`Change`], a value,
+/// or `None` to restore the default.
 pub fn alter<C: Into<Change>>(
     resource: &ConfigResource,
     changes: impl IntoIterator<Item = (SmolStr, C)>,

@@ -167,7 +167,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Ok(connection)
     }
 
-    /// Ask in the highest version that both sides know, at most `version_max`. After an error the connection is of no use.
+    /// Sends a request in the highest version that both sides support, at most `version_max`. After
+    /// an error, the connection is unusable.
     pub async fn ask<R: Request>(&mut self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
         let version = self.offered.version::<R>(version_max)?;
         let frame = self.frame(request, version)?;

@@ -1,7 +1,8 @@
-//! Connections that are kept for the next request.
+//! A pool of reusable connections.
 //!
-//! A request has a connection for itself, so that one that takes long holds up no other. To each broker there are at most
-//! [`ClientConfig::connections_max`]; whoever comes then waits for a place, within the time that its answer may take.
+//! Each request has a connection to itself, so a slow request delays no other. Each broker gets at
+//! most [`ClientConfig::connections_max`] connections. Further requests wait for a free one, and
+//! that wait counts against their timeout.
 
 use super::{ClientError, ClientSecurity, Connection, Relay, Stream, relay};
 use futures_util::future::BoxFuture;
@@ -25,7 +26,7 @@ pub type Silence = Arc<dyn Fn(&str) + Send + Sync>;
 pub struct ClientConfig {
     /// What the client calls itself.
     pub client_id: &'static str,
-    /// Until an answer is there, the connection included.
+    /// The timeout of a request, including the time to connect.
     pub answer_max: Duration,
     /// To one broker.
     pub connections_max: usize,
@@ -83,7 +84,8 @@ impl Connections {
         Self { relay: Some(relay), ..Self::new(config) }
     }
 
-    /// Ask the broker at an address, in the highest version that both sides know, at most `version_max`.
+    /// Sends a request to the broker at `address`, in the highest version that both sides support,
+    /// at most `version_max`.
     pub async fn ask<R: Request>(
         &self,
         address: &str,
@@ -119,7 +121,8 @@ impl Connections {
         answered.map_err(|_| ClientError::Interrupted(format!("{address} did not respond within {waited} s")))?
     }
 
-    /// Ask one broker after the other until one answers. What may have been changed already is not asked for again.
+    /// Tries the brokers in turn until one responds. A change that may already have been applied is
+    /// not sent again.
     pub async fn ask_one_of<R: Request>(&self, addresses: &[String], request: &R) -> Result<R::Response, ClientError> {
         let brokers: Vec<_> = addresses.iter().map(|address| (self, address.as_str())).collect();
         ask_in_turn(&brokers, request).await
@@ -177,7 +180,8 @@ impl Places {
     }
 }
 
-/// Kafka's names tell. Producer ids that nobody uses harm nobody.
+/// Whether a request is safe to repeat, judged by its API name. InitProducerId counts, because an
+/// unused producer id is harmless.
 pub fn changes_nothing(key: ApiKey) -> bool {
     let name = key.name();
     name.contains("Describe")

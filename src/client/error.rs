@@ -67,7 +67,7 @@ impl ClientError {
         }
     }
 
-    /// An answer without what was asked for.
+    /// The error for a response that omits what was requested.
     pub fn nothing_said_of(what: impl std::fmt::Display) -> Self {
         Self::Interrupted(format!("the broker's response omits {what}"))
     }

@@ -21,7 +21,7 @@ pub const NAMED_TOPICS_VERSION_MAX: i16 = 12;
 const ACKS_MAX_MS: i32 = 10_000;
 
 impl Connections {
-    /// Append one batch; the answer comes when every in-sync replica has it.
+    /// Appends one batch with `acks=all`: the leader responds when every in-sync replica has it.
     pub async fn produce(
         &self,
         leader: &str,
@@ -50,8 +50,8 @@ impl Connections {
         Ok(answer)
     }
 
-    /// The offset at a time, in milliseconds since 1970; [`EARLIEST`] or [`LATEST`]. A leader that has just begun does not know
-    /// the end yet (KIP-207), which is a retriable error.
+    /// The offset at `timestamp`, which is in milliseconds since 1970, [`EARLIEST`] or [`LATEST`].
+    /// A new leader may not know the end offset yet (KIP-207), which is a retriable error.
     pub async fn list_offset(
         &self,
         leader: &str,
@@ -125,8 +125,9 @@ pub struct Unpacked {
     pub next_offset: i64,
 }
 
-/// The records of a fetch that began at an offset, at most so many. They take `bytes_max` in memory at most, or are a single one: what is more
-/// comes with the next fetch, as does what is wrong behind the first record.
+/// Decodes up to `records_max` records of a fetch that began at `offset`. They take at most
+/// `bytes_max` in memory, unless there is only one. Further records, and any error after the first
+/// record, are left for the next fetch.
 pub fn unpack(batches: Bytes, offset: i64, records_max: usize, bytes_max: usize) -> Result<Unpacked, BatchError> {
     unpack_fetched(
         PartitionData { records: Some(batches.into()), ..Default::default() },

@@ -1,7 +1,7 @@
 //! Where Kafka's producers put records with a key.
 
-/// The partition of a key among so many, as Kafka's own producer chooses it (`BuiltInPartitioner`): records with one key stay in
-/// one partition, whichever client wrote them.
+/// The partition for a key, as Kafka's producer chooses it (`BuiltInPartitioner`), so that records
+/// with the same key go to the same partition whichever client writes them.
 pub fn partition_of_key(key: &[u8], partitions: u32) -> u32 {
     (murmur2(key) & 0x7fff_ffff) % partitions.max(1)
 }

@@ -53,8 +53,9 @@ pub(super) fn limit(image: &MetadataImage, moves: &[ReplicaChange], bytes_per_se
     throttle
 }
 
-/// Another rate for what moves already. Brokers that have copied their part and still have the old one get it too: there is one rate to be told. Those that
-/// are gone copy nothing, and cannot change their configs.
+/// Changes the rate of running reassignments. Brokers that have finished copying but still have the
+/// old rate get the new one too, so that there is one rate to report. Brokers that are down are
+/// skipped: they copy nothing, and cannot change their configs.
 pub(super) fn change(image: &MetadataImage, moves: &[ReplicaChange], bytes_per_second: u64) -> Throttle {
     let mut throttle = limit(image, moves, bytes_per_second);
     let had = image.cluster.brokers().map(|b| ConfigResource::broker(b.id())).filter(|b| value(image, b).is_some());
@@ -64,7 +65,8 @@ pub(super) fn change(image: &MetadataImage, moves: &[ReplicaChange], bytes_per_s
     throttle
 }
 
-/// Takes away whatever throttles copies now. Brokers that are gone cannot change their configs: their rates hold for no replica then.
+/// Removes all replication throttles. Brokers that are down cannot change their configs, so they
+/// keep their rates, which then apply to no replica.
 pub(super) fn none(image: &MetadataImage) -> Throttle {
     let is_set = |resource: &ConfigResource, set: &BTreeMap<String, String>| {
         set.contains_key(name(resource)) && can_change(image, resource)
@@ -92,7 +94,8 @@ pub(super) fn undo(image: &MetadataImage, throttle: &Throttle) -> Throttle {
     throttle.iter().map(undo).collect()
 }
 
-/// The lowest rate that a broker has, in bytes a second. One that is gone cannot give its own up, and copies nothing.
+/// The lowest rate of any unfenced broker, in bytes per second. A fenced broker cannot remove its
+/// rate, and copies nothing.
 pub fn rate(image: &MetadataImage) -> Option<u64> {
     let of = |id: NodeId| value(image, &ConfigResource::broker(id))?.trim().parse::<u64>().ok();
     image.cluster.brokers().filter(|broker| !broker.fenced).filter_map(|broker| of(broker.id())).min()
