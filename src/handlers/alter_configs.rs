@@ -3,7 +3,8 @@
 
 use super::Handlers;
 use super::config_changes::{
-    OFFSETS_POLICY, Refusal, Wanted, change, check_offsets_policy, check_on_broker, invalid, is_offsets_topic, no_value,
+    OFFSETS_POLICY, Refusal, ResourceEdit, change, check_offsets_policy, check_on_broker, invalid, is_offsets_topic,
+    no_value,
 };
 use super::context::RequestContext;
 use rookery_protocol::messages::alter_configs::{AlterConfigsResource, AlterConfigsResourceResponse};
@@ -18,7 +19,7 @@ pub async fn handle(
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let validate_only = request.validate_only;
-    let wanted = request.resources.iter().map(|resource| Wanted {
+    let wanted = request.resources.iter().map(|resource| ResourceEdit {
         resource_type: resource.resource_type,
         name: &resource.resource_name,
         changes: configs(handlers, resource),

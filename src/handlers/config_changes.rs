@@ -91,7 +91,7 @@ fn check_broker_config(config: &ServerConfig, name: &str, value: &str) -> Result
 }
 
 /// One resource of a request.
-pub struct Wanted<'r, C> {
+pub struct ResourceEdit<'r, C> {
     /// Kafka's `ConfigResource.Type`.
     pub resource_type: i8,
     pub name: &'r SmolStr,
@@ -104,7 +104,7 @@ pub struct Wanted<'r, C> {
 pub async fn change<C: ConfigEdit>(
     handlers: &Handlers,
     context: &RequestContext,
-    wanted: Vec<Wanted<'_, C>>,
+    wanted: Vec<ResourceEdit<'_, C>>,
     request: impl FnOnce(Vec<(ConfigResource, C)>) -> ControllerRequest,
 ) -> Vec<(i16, Option<SmolStr>)> {
     let mut times: BTreeMap<(i8, &str), u32> = BTreeMap::new();
@@ -127,8 +127,8 @@ pub async fn change<C: ConfigEdit>(
         }));
     }
     if !asked.is_empty() {
-        let answer = send(handlers, context, request(asked)).await;
-        let results = match answer {
+        let reply = send(handlers, context, request(asked)).await;
+        let results = match reply {
             Ok(ControllerResponse::AlterConfigs(results)) if results.len() == places.len() => {
                 results.into_iter().map(|r| r.map_err(|error| (controller_code(&error), error.to_string()))).collect()
             }

@@ -43,8 +43,8 @@ pub async fn handle(
         let create =
             Create { topics: asked.iter().map(|topic| wanted(topic)).collect(), validate_only: request.validate_only };
         let timeout = bounded_timeout(request.timeout_ms);
-        let answer = handlers.broker.ask_controller(ControllerRequest::CreatePartitions(create), timeout).await;
-        match answer {
+        let reply = handlers.broker.ask_controller(ControllerRequest::CreatePartitions(create), timeout).await;
+        match reply {
             Ok(ControllerResponse::CreatePartitions(outcomes)) if outcomes.len() == asked.len() => {
                 results.extend(asked.iter().zip(outcomes).map(|(topic, outcome)| {
                     let outcome = match outcome {

@@ -55,8 +55,8 @@ pub async fn handle(
         let create =
             Create { topics: asked.iter().map(|(_, new)| new.clone()).collect(), validate_only: request.validate_only };
         let timeout = bounded_timeout(request.timeout_ms);
-        let answer = handlers.broker.ask_controller(ControllerRequest::CreateTopics(create), timeout).await;
-        match answer {
+        let reply = handlers.broker.ask_controller(ControllerRequest::CreateTopics(create), timeout).await;
+        match reply {
             Ok(ControllerResponse::CreateTopics(outcomes)) if outcomes.len() == asked.len() => {
                 for ((topic, new), outcome) in asked.iter().zip(outcomes) {
                     results.push(match outcome {

@@ -71,9 +71,9 @@ async fn delete(
             None => TopicRef::Id(TopicId(topic.topic_id)),
         })
         .collect();
-    let answer =
+    let reply =
         handlers.broker.ask_controller(ControllerRequest::DeleteTopics { topics }, bounded_timeout(timeout_ms)).await;
-    match answer {
+    match reply {
         Ok(ControllerResponse::DeleteTopics(outcomes)) if outcomes.len() == asked.len() => asked
             .iter()
             .zip(outcomes)

@@ -237,19 +237,19 @@ fn client_metrics(image: &MetadataImage, resource: &DescribeConfigsResource) -> 
 
 fn entry(def: &'static ConfigDef, name: &str, values: &[SourcedValue<'_>]) -> Described {
     // An empty value is reported as null, unless it is a list. So is every password.
-    let told = |value: &str| {
+    let shown = |value: &str| {
         (def.kind != ConfigType::Password && (def.kind.is_list() || !value.is_empty()))
             .then(|| without_url_credentials(name, value).into())
     };
     let first = values.first();
     let synonym = |found: &SourcedValue<'_>| DescribeConfigsSynonym {
         name: SmolStr::new(found.name),
-        value: told(found.value),
+        value: shown(found.value),
         source: source_number(found.source),
     };
     let config = DescribeConfigsResourceResult {
         name: SmolStr::new(name),
-        value: first.and_then(|first| told(first.value)),
+        value: first.and_then(|first| shown(first.value)),
         config_source: first.map_or(source_number(ConfigSource::Default), |first| source_number(first.source)),
         is_sensitive: def.kind == ConfigType::Password,
         synonyms: values.iter().map(synonym).collect(),

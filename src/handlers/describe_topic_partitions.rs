@@ -21,8 +21,8 @@ pub async fn handle(
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let image = handlers.broker.image();
-    let room_max = handlers.broker.config.limits.described_partitions;
-    let mut room = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, room_max);
+    let limit_max = handlers.broker.config.limits.described_partitions;
+    let mut remaining = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, limit_max);
     let (from_topic, from_partition) = match &request.cursor {
         Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index),
         None => ("", 0),
@@ -54,17 +54,17 @@ pub async fn handle(
             continue;
         };
         let first = if *name == from_topic { from_partition } else { 0 };
-        if room == 0 {
+        if remaining == 0 {
             response.next_cursor = Some(Cursor { topic_name: SmolStr::new(name), partition_index: first });
             return response;
         }
         let partitions: Vec<_> = topic
             .iter()
             .skip_while(|(number, _)| *number < first)
-            .take(room)
+            .take(remaining)
             .map(|(number, p)| partition(&image, number, p))
             .collect();
-        room -= partitions.len();
+        remaining -= partitions.len();
         let next = first + i32::try_from(partitions.len()).expect("bounded by a setting of 32 bits");
         let more = usize::try_from(next).is_ok_and(|next| next < topic.partitions.len());
         response.topics.push(DescribeTopicPartitionsResponseTopic {

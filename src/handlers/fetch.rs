@@ -78,7 +78,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     };
     let isolation = IsolationLevel::from_wire(request.isolation_level);
     let location = client_location(handlers, context, &request.rack_id);
-    let answer = handlers.replicas.fetch_isolated(&fetch, bounds, isolation, location).await;
+    let fetched = handlers.replicas.fetch_isolated(&fetch, bounds, isolation, location).await;
     let advertising = handlers.broker.advertising();
     let image = handlers.broker.image();
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
@@ -87,7 +87,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let mut denial = in_handler::read_denials(context, &image);
     let version = context.version;
     let metadata = &*image;
-    let reads = answer.reads.into_iter().map(move |read| {
+    let reads = fetched.reads.into_iter().map(move |read| {
         let asked = read.asked.clone();
         let data = match denial(&asked.name.topic) {
             Some(error_code) => failed(&asked, error_code),
@@ -122,7 +122,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
         node_endpoints: endpoints(&image, context, leaders),
         ..Default::default()
     };
-    context.memory.hold_records(answer.memory, record_bytes(&response));
+    context.memory.hold_records(fetched.memory, record_bytes(&response));
     response
 }
 

@@ -3,7 +3,7 @@
 use super::Handlers;
 use super::broker_loggers::{self, BROKER_LOGGER};
 use super::config_changes::{
-    OFFSETS_POLICY, Refusal, Wanted, change, check_offsets_policy, check_on_broker, code_and_message, invalid,
+    OFFSETS_POLICY, Refusal, ResourceEdit, change, check_offsets_policy, check_on_broker, code_and_message, invalid,
     is_offsets_topic, no_value, repeated,
 };
 use super::context::RequestContext;
@@ -21,7 +21,7 @@ pub async fn handle(
     // Log levels belong to this node; all other configs go to the controller.
     let (loggers, stored): (Vec<_>, Vec<_>) =
         request.resources.iter().partition(|resource| resource.resource_type == BROKER_LOGGER);
-    let wanted = stored.iter().map(|resource| Wanted {
+    let wanted = stored.iter().map(|resource| ResourceEdit {
         resource_type: resource.resource_type,
         name: &resource.resource_name,
         changes: bounded_changes(handlers, resource),

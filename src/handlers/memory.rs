@@ -40,15 +40,15 @@ pub(super) const WAITING_BYTES: usize = 640;
 pub(super) const ENTRY_BYTES: usize = 400;
 /// A reservation up to this size is not counted, so most requests never wait for a pool. The total
 /// stays bounded, because a connection runs one deferred request at a time.
-const OF_CONNECTION: usize = 4 << 10;
+const UNCOUNTED_BYTES: usize = 4 << 10;
 /// The memory of a Produce request for one partition of one topic. If possible it is added to the
 /// frame's reservation, so that the request does not queue behind ones with many partitions.
-const NARROW_BYTES: usize = 2 * WAITING_BYTES;
+const SINGLE_PARTITION_BYTES: usize = 2 * WAITING_BYTES;
 /// The longest wait for records of a fetch that holds memory, while over half of the fetch pool is
 /// in use.
 const CROWDED_WAIT_MS: i32 = 100;
 /// A request may have this many entries however small the memory budget is.
-const ENTRIES_LEAST: usize = 1 << 14;
+const ENTRY_LIMIT_MIN: usize = 1 << 14;
 
 pub struct Memory {
     produces: Pool,
@@ -61,9 +61,9 @@ impl Memory {
     pub fn new(shares: &MemoryShares) -> Self {
         Self {
             produces: Pool::new("produces", shares.produces),
-            fetches: Pool::above(OF_CONNECTION, "fetches", shares.fetches),
-            reads: Pool::above(OF_CONNECTION, "other_requests", shares.other_requests / 2),
-            others: Pool::above(OF_CONNECTION, "other_requests", shares.other_requests / 2),
+            fetches: Pool::above(UNCOUNTED_BYTES, "fetches", shares.fetches),
+            reads: Pool::above(UNCOUNTED_BYTES, "other_requests", shares.other_requests / 2),
+            others: Pool::above(UNCOUNTED_BYTES, "other_requests", shares.other_requests / 2),
         }
     }
 
@@ -86,7 +86,7 @@ impl Memory {
     /// The most entries that a request may have. With more, it would not fit even into an empty
     /// pool.
     pub fn entries_max(&self, key: ApiKey) -> usize {
-        (self.pool(key).total() / cost(key, 1, 0, 0).max(ENTRY_BYTES)).max(ENTRIES_LEAST)
+        (self.pool(key).total() / cost(key, 1, 0, 0).max(ENTRY_BYTES)).max(ENTRY_LIMIT_MIN)
     }
 
     /// How long a fetch may wait for records, given its reservation `held` and its `max_wait_ms`,
@@ -108,12 +108,13 @@ pub struct RequestMemory {
 }
 
 impl RequestMemory {
-    /// The `frame_bytes` for [`cost`]. Produce first tries to reserve at least [`NARROW_BYTES`].
+    /// The `frame_bytes` for [`cost`]. Produce first tries to reserve at least
+    /// [`SINGLE_PARTITION_BYTES`].
     pub fn count_frame(&mut self, key: ApiKey, length: usize) -> usize {
         if key != ApiKey::Produce {
             return length;
         }
-        self.frame.try_grow_to(NARROW_BYTES);
+        self.frame.try_grow_to(SINGLE_PARTITION_BYTES);
         length.max(self.frame.bytes())
     }
 

@@ -49,31 +49,31 @@ pub async fn handle(
         Some(asked) if asked.is_empty() && version == 0 => all_topics(&image, connection),
         Some(asked) => {
             let create = request.allow_auto_topic_creation && handlers.broker.config.topics.auto_create;
-            let mut answers = Vec::with_capacity(asked.len());
+            let mut results = Vec::with_capacity(asked.len());
             let mut missing = Vec::new();
             for topic in asked {
-                let mut answer = asked_topic(&image, connection, version, topic);
-                if answer.error_code == ErrorCode::UnknownTopicOrPartition.code() && create {
+                let mut result = asked_topic(&image, connection, version, topic);
+                if result.error_code == ErrorCode::UnknownTopicOrPartition.code() && create {
                     match &topic.name {
                         Some(name) if !in_handler::may_create_topic(handlers, context, name) => {
-                            answer.error_code = ErrorCode::TopicAuthorizationFailed.code();
+                            result.error_code = ErrorCode::TopicAuthorizationFailed.code();
                         }
                         // Internal topics are created with their own settings, not the defaults.
                         Some(name) if name == GROUP_METADATA_TOPIC => handlers.broker.create_group_metadata_topic(),
                         Some(name) if is_reserved(name) => {}
-                        name => missing.extend(name.clone().map(|name| (answers.len(), name))),
+                        name => missing.extend(name.clone().map(|name| (results.len(), name))),
                     }
                 }
-                answers.push(answer);
+                results.push(result);
             }
             if !missing.is_empty() {
                 let names = missing.iter().map(|(_, name)| name.clone()).collect();
                 let created = super::auto_creation::create(handlers, context, names).await;
                 for ((at, _), error) in missing.into_iter().zip(created) {
-                    answers[at].error_code = error.code();
+                    results[at].error_code = error.code();
                 }
             }
-            answers
+            results
         }
     };
     if request.include_topic_authorized_operations {

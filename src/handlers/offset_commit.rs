@@ -56,7 +56,7 @@ pub async fn handle(
         };
         handlers.groups.offset_commit(commit, version).await
     };
-    let mut response = answer(&image, version, &request, result);
+    let mut response = build_response(&image, version, &request, result);
     send_classic_member_to_rebalance(handlers, &request, &mut response).await;
     response
 }
@@ -90,7 +90,7 @@ fn find<'a>(image: &'a MetadataImage, version: i16, topic: &OffsetCommitRequestT
     if version >= 10 { image.topics.by_id(TopicId(topic.topic_id)) } else { image.topics.by_name(&topic.name) }
 }
 
-fn answer(
+fn build_response(
     image: &MetadataImage,
     version: i16,
     request: &OffsetCommitRequest,

@@ -27,7 +27,7 @@ pub async fn handle(
 }
 
 fn partition(handlers: &Handlers, topic_id: Option<TopicId>, asked: &OffsetForLeaderPartition) -> EpochEndOffset {
-    let answer = |error: i16, leader_epoch: i32, end_offset: i64| EpochEndOffset {
+    let result = |error: i16, leader_epoch: i32, end_offset: i64| EpochEndOffset {
         error_code: error,
         partition: asked.partition,
         leader_epoch,
@@ -35,14 +35,14 @@ fn partition(handlers: &Handlers, topic_id: Option<TopicId>, asked: &OffsetForLe
     };
     let id = topic_id.map(|topic_id| TopicIdPartition { topic_id, partition: asked.partition });
     let Some(id) = id.filter(|id| handlers.broker.image().partition(*id).is_some()) else {
-        return answer(ErrorCode::UnknownTopicOrPartition.code(), -1, -1);
+        return result(ErrorCode::UnknownTopicOrPartition.code(), -1, -1);
     };
     let Some(partition) = handlers.replicas.partition(id) else {
-        return answer(ErrorCode::NotLeaderOrFollower.code(), -1, -1);
+        return result(ErrorCode::NotLeaderOrFollower.code(), -1, -1);
     };
     match partition.epoch_end(LeaderEpoch(asked.current_leader_epoch), LeaderEpoch(asked.leader_epoch)) {
-        Ok(Some(end)) => answer(0, end.epoch.0, end.end_offset),
-        Ok(None) => answer(0, -1, -1),
-        Err(error) => answer(error.kafka_code(), -1, -1),
+        Ok(Some(end)) => result(0, end.epoch.0, end.end_offset),
+        Ok(None) => result(0, -1, -1),
+        Err(error) => result(error.kafka_code(), -1, -1),
     }
 }

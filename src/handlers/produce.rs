@@ -232,7 +232,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     if request.acks == 0 {
         let partitions = topics.into_iter().flat_map(|(.., partitions)| partitions);
         let errors = partitions.filter_map(|(.., appended)| appended.err()).map(|refusal| refusal.code);
-        return Outcome::Done(without_answer(errors.chain(denied_partitions.map(|partition| partition.error_code))));
+        return Outcome::Done(without_response(errors.chain(denied_partitions.map(|partition| partition.error_code))));
     }
     let waiting = topics.iter().map(|(.., partitions)| partitions.len()).sum::<usize>() + denied_partitions.count();
     context.memory.frame.keep(WAITING_BYTES * waiting);
@@ -408,7 +408,7 @@ async fn validate_schemas(
 
 /// Completes a request with `acks=0`, which gets no response. If a partition failed, the broker
 /// closes the connection, so that the client refreshes its metadata.
-fn without_answer(error_codes: impl Iterator<Item = i16>) -> Completion {
+fn without_response(error_codes: impl Iterator<Item = i16>) -> Completion {
     let errors: BTreeSet<i16> = error_codes.collect();
     count_errors(ApiKey::Produce as i16, &errors);
     match errors.first().copied() {
@@ -446,18 +446,18 @@ fn partition_response(
             base_offset: -1,
             record_errors: refusal.records,
             error_message: refusal.message.map(SmolStr::new),
-            current_leader: hint(broker, version, id, index, refusal.code),
+            current_leader: leader_hint(broker, version, id, index, refusal.code),
             ..Default::default()
         },
     }
 }
 
 /// The current leader, for a client that sent its batch to the wrong broker (KIP-951).
-fn hint(broker: &Broker, version: i16, id: Option<TopicId>, index: i32, code: i16) -> LeaderIdAndEpoch {
-    let asks_elsewhere =
+fn leader_hint(broker: &Broker, version: i16, id: Option<TopicId>, index: i32, code: i16) -> LeaderIdAndEpoch {
+    let is_wrong_leader =
         [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch].map(ErrorCode::code).contains(&code);
     match id {
-        Some(topic_id) if asks_elsewhere && version >= HINTS_FROM => {
+        Some(topic_id) if is_wrong_leader && version >= HINTS_FROM => {
             let (leader_id, leader_epoch) =
                 leader_of(&broker.image(), broker.advertising(), TopicIdPartition { topic_id, partition: index });
             LeaderIdAndEpoch { leader_id, leader_epoch }
