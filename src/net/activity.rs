@@ -22,7 +22,7 @@ struct State {
 
 /// Counts as a pending response until it is dropped.
 #[derive(Debug)]
-pub struct Due<'a>(&'a Activity);
+pub struct PendingResponse<'a>(&'a Activity);
 
 impl Activity {
     /// The state of a new connection, whose idle time starts now.
@@ -31,9 +31,9 @@ impl Activity {
     }
 
     /// Records that a request was read.
-    pub fn due(&self) -> Due<'_> {
+    pub fn due(&self) -> PendingResponse<'_> {
         self.state.lock().due += 1;
-        Due(self)
+        PendingResponse(self)
     }
 
     /// When the connection will have been idle for `idle_max`, if no request arrives first. `None`
@@ -44,7 +44,7 @@ impl Activity {
     }
 }
 
-impl Drop for Due<'_> {
+impl Drop for PendingResponse<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.due -= 1;

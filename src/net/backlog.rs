@@ -18,7 +18,7 @@
 //! So requests are counted in two generations. When the backlog is full, its requests form the
 //! *older* generation, and later ones the *newer* one. While it is full, the newer generation
 //! replaces the older once all of the older requests have completed, or none has for
-//! [`STANDS_STILL`]. In that case the remaining older requests are no longer counted.
+//! [`STALL_TIMEOUT`]. In that case the remaining older requests are no longer counted.
 //!
 //! Requests of up to [`TINY_BYTES`](super::budget::TINY_BYTES) are not counted, or a heartbeat
 //! could wait behind a long poll. Tens of thousands of producers of small batches can therefore
@@ -31,7 +31,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 /// How long the older generation may make no progress. A busy but healthy disk commits sooner.
-const STANDS_STILL: Duration = Duration::from_millis(500);
+const STALL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The bytes of requests that await a response, across all connections of a node.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub struct Backlog {
     count: Mutex<Count>,
     /// Held by the first request in the queue of waiters.
     turn: tokio::sync::Mutex<()>,
-    answered: Notify,
+    completed: Notify,
 }
 
 #[derive(Debug)]
@@ -50,12 +50,12 @@ struct Count {
     newer_bytes: usize,
     older_bytes: usize,
     /// When the generation last changed, or a request of an earlier generation last completed.
-    moved_at: Instant,
+    progressed_at: Instant,
 }
 
 /// One request's share of the backlog. Dropping it releases the share and unmutes the connection.
 #[derive(Debug)]
-pub struct Unanswered<'a> {
+pub struct BacklogShare<'a> {
     backlog: &'a Backlog,
     bytes: usize,
     generation: u64,
@@ -68,21 +68,21 @@ pub type Muted = oneshot::Receiver<()>;
 impl Backlog {
     /// Creates an empty backlog with a bound of `bound` bytes.
     pub fn new(bound: usize) -> Arc<Self> {
-        let count = Mutex::new(Count { generation: 0, newer_bytes: 0, older_bytes: 0, moved_at: Instant::now() });
-        Arc::new(Self { bound, count, turn: tokio::sync::Mutex::default(), answered: Notify::new() })
+        let count = Mutex::new(Count { generation: 0, newer_bytes: 0, older_bytes: 0, progressed_at: Instant::now() });
+        Arc::new(Self { bound, count, turn: tokio::sync::Mutex::default(), completed: Notify::new() })
     }
 
     /// Waits in FIFO order until the backlog is not full, then counts a request of `bytes` bytes.
     /// Returns [`Muted`] if the backlog is then above its bound.
-    pub(super) async fn admit(&self, bytes: usize) -> (Unanswered<'_>, Option<Muted>) {
+    pub(super) async fn admit(&self, bytes: usize) -> (BacklogShare<'_>, Option<Muted>) {
         let _turn = self.turn.lock().await;
         while let Some(until) = self.full_until() {
-            let _stands_still = timeout_at(until, self.answered.notified()).await;
+            let _timed_out = timeout_at(until, self.completed.notified()).await;
         }
         let mut count = self.count.lock();
         count.newer_bytes += bytes;
         let (unmutes, muted) = (count.older_bytes + count.newer_bytes > self.bound).then(oneshot::channel).unzip();
-        (Unanswered { backlog: self, bytes, generation: count.generation, _unmutes: unmutes }, muted)
+        (BacklogShare { backlog: self, bytes, generation: count.generation, _unmutes: unmutes }, muted)
     }
 
     /// Advances the generation if it can. If the backlog is still full, returns when to check again
@@ -90,7 +90,7 @@ impl Backlog {
     fn full_until(&self) -> Option<Instant> {
         let mut count = self.count.lock();
         while (count.older_bytes + count.newer_bytes) / 2 > self.bound {
-            let (now, until) = (Instant::now(), count.moved_at + STANDS_STILL);
+            let (now, until) = (Instant::now(), count.progressed_at + STALL_TIMEOUT);
             if count.older_bytes > 0 && now < until {
                 return Some(until);
             }
@@ -98,14 +98,14 @@ impl Backlog {
                 generation: count.generation + 1,
                 newer_bytes: 0,
                 older_bytes: count.newer_bytes,
-                moved_at: now,
+                progressed_at: now,
             };
         }
         None
     }
 }
 
-impl Drop for Unanswered<'_> {
+impl Drop for BacklogShare<'_> {
     fn drop(&mut self) {
         let mut count = self.backlog.count.lock();
         let age = count.generation - self.generation;
@@ -115,10 +115,10 @@ impl Drop for Unanswered<'_> {
             _ => {}
         }
         if age > 0 {
-            count.moved_at = Instant::now();
+            count.progressed_at = Instant::now();
         }
         drop(count);
-        self.backlog.answered.notify_one();
+        self.backlog.completed.notify_one();
     }
 }
 
@@ -140,7 +140,7 @@ mod tests {
             let mut next = Box::pin(backlog.admit(10));
             tokio::select! {
                 _ = &mut next => panic!("beyond twice the bound"),
-                () = sleep(STANDS_STILL / 2) => drop(admitted.remove(0)),
+                () = sleep(STALL_TIMEOUT / 2) => drop(admitted.remove(0)),
             }
             admitted.push(next.now_or_never().unwrap());
         }
@@ -151,7 +151,7 @@ mod tests {
         let (backlog, begin) = (Backlog::new(100), Instant::now());
         let stuck = backlog.admit(1000).await;
         let (one, muted) = backlog.admit(60).await;
-        assert!(muted.is_none() && begin.elapsed() == STANDS_STILL);
+        assert!(muted.is_none() && begin.elapsed() == STALL_TIMEOUT);
         drop(stuck);
         assert!(backlog.admit(60).now_or_never().unwrap().1.is_some(), "it is not taken off twice");
         drop(one);
@@ -164,11 +164,11 @@ mod tests {
         let _stuck = backlog.admit(195).await;
         let mut last = backlog.admit(10).await;
         for _ in 0..10 {
-            let answered = async move {
-                sleep(STANDS_STILL / 5).await;
+            let completed = async move {
+                sleep(STALL_TIMEOUT / 5).await;
                 drop(last);
             };
-            (last, ()) = tokio::join!(backlog.admit(10), answered);
+            (last, ()) = tokio::join!(backlog.admit(10), completed);
         }
         assert!(backlog.admit(10).now_or_never().is_some());
     }

@@ -1,14 +1,14 @@
 //! One client connection: a reader runs its requests in order, and a writer sends the responses in
 //! the same order.
 
-use super::activity::{Activity, Due};
+use super::activity::{Activity, PendingResponse};
 use super::authenticator::{Authenticator, Route};
-use super::backlog::{Backlog, Unanswered};
+use super::backlog::{Backlog, BacklogShare};
 use super::budget::{FRAME_STEP_BYTES, RequestBudget, TINY_BYTES};
 use super::login::Login;
 use super::oversized::{self, FrameStream};
 use super::pace::{Pace, TooSlow};
-use super::request_clock::{RequestClock, count_errors, waited_for_room};
+use super::request_clock::{RequestClock, count_errors, record_memory_wait};
 use super::{ConnectionInfo, Handled, ReadPause, Reply, RequestHandler, Session, refusal};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::{Either, OptionFuture, poll_immediate};
@@ -55,7 +55,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 /// A request in the writer's queue: its result, its clock, and the guards that keep the connection
 /// from being idle and the request in the backlog until the response is written.
-type Answered<'a> = (Handled, RequestClock, Due<'a>, Option<Unanswered<'a>>);
+type QueuedResponse<'a> = (Handled, RequestClock, PendingResponse<'a>, Option<BacklogShare<'a>>);
 
 /// The fixed and the mutable state of a connection.
 pub(super) struct Client<'a> {
@@ -85,7 +85,7 @@ pub(super) enum Ended {
     #[error("only {arrived} of a request's {length} bytes arrived in {} s, and {cause}", .after.as_secs())]
     SlowRequest { length: usize, arrived: usize, after: Duration, cause: TooSlow },
     #[error("{bytes} bytes of a request waited {} s for memory (queued.max.request.bytes)", MEMORY_WAIT_MAX.as_secs())]
-    Crowded { bytes: usize },
+    MemoryTimeout { bytes: usize },
     #[error(
         "the client left while its Produce request of {length} bytes was written in parts ({error}): send less at \
          once, or raise the client's timeout or the broker's memory.budget"
@@ -110,7 +110,10 @@ impl Ended {
     fn refuses_valid_request(&self) -> bool {
         /// The first bytes of TLS and of HTTP decode to larger lengths than this.
         const PLAUSIBLE_BYTES_MAX: i32 = 256 << 20;
-        matches!(self, Self::FrameLength(0..=PLAUSIBLE_BYTES_MAX, _) | Self::Crowded { .. } | Self::Abandoned { .. })
+        matches!(
+            self,
+            Self::FrameLength(0..=PLAUSIBLE_BYTES_MAX, _) | Self::MemoryTimeout { .. } | Self::Abandoned { .. }
+        )
     }
 }
 
@@ -164,7 +167,7 @@ async fn serve(
     handler.connection_opened(info);
     let close_guard = CloseGuard { handler, info };
     let activity = Activity::new();
-    let (queue, mut responses) = mpsc::channel::<Answered>(IN_FLIGHT_MAX);
+    let (queue, mut responses) = mpsc::channel::<QueuedResponse>(IN_FLIGHT_MAX);
     let revoked = client.authenticator.as_ref().map(|authenticator| Box::pin(authenticator.revoked()));
 
     let read = async {
@@ -180,7 +183,7 @@ async fn serve(
     };
     let write = async {
         let mut result = Ok(());
-        while let Some((handled, clock, _due, _unanswered)) = responses.recv().await {
+        while let Some((handled, clock, _due, _backlog_share)) = responses.recv().await {
             result = write_response(&mut output, handled, &clock, limits.idle_max).await;
             if result.is_err() {
                 break;
@@ -252,7 +255,7 @@ async fn both(
 }
 
 /// Completes if the next read is the end of the stream. Stays pending if more data arrives.
-pub(super) async fn has_left(input: &mut (impl AsyncBufRead + Unpin)) -> Result<(), Ended> {
+pub(super) async fn client_closed(input: &mut (impl AsyncBufRead + Unpin)) -> Result<(), Ended> {
     if input.fill_buf().await?.is_empty() { Ok(()) } else { pending().await }
 }
 
@@ -263,7 +266,7 @@ async fn read_requests<'a>(
     budget: &RequestBudget,
     limits: &'a ConnectionLimits,
     activity: &'a Activity,
-    queue: &mpsc::Sender<Answered<'a>>,
+    queue: &mpsc::Sender<QueuedResponse<'a>>,
 ) -> Result<(), Ended> {
     let mut idle_check = pin!(sleep(limits.idle_max));
     loop {
@@ -319,15 +322,15 @@ async fn read_requests<'a>(
         if let Handled::Reply(_) = handled {
             clock.stop();
         }
-        let (unanswered, muted) = admitted.filter(|_| matches!(handled, Handled::Later(_))).unzip();
-        if queue.send((handled, clock, due, unanswered)).await.is_err() {
+        let (backlog_share, muted) = admitted.filter(|_| matches!(handled, Handled::Later(_))).unzip();
+        if queue.send((handled, clock, due, backlog_share)).await.is_err() {
             return Ok(()); // the writer has failed, and reports the error
         }
         if let Some(muted) = muted.flatten() {
             tokio::select! {
                 biased;
-                _answered = muted => {}
-                left = has_left(input) => return left,
+                _unmuted = muted => {}
+                left = client_closed(input) => return left,
             }
         }
     }
@@ -393,15 +396,15 @@ async fn read_body(
 ) -> Result<(Bytes, Held), Ended> {
     let mut counted = length.min(FRAME_STEP_BYTES);
     let mut held = match length {
-        0..=FRAME_STEP_BYTES => room(budget.take(length), length, &mut pace).await?,
-        _ => room(budget.take_first_step(), FRAME_STEP_BYTES, &mut pace).await?,
+        0..=FRAME_STEP_BYTES => wait_for_memory(budget.take(length), length, &mut pace).await?,
+        _ => wait_for_memory(budget.take_first_step(), FRAME_STEP_BYTES, &mut pace).await?,
     };
     let mut frame = BytesMut::with_capacity(counted);
     while frame.len() < length {
         if frame.len() == counted {
             // Reserve the whole frame. The first step is released once that succeeds.
             counted = length;
-            held = room(budget.take(length), length, &mut pace).await?;
+            held = wait_for_memory(budget.take(length), length, &mut pace).await?;
             frame.reserve(length - frame.len());
         }
         let mut limited = (&mut *input).take((counted - frame.len()) as u64);
@@ -415,16 +418,20 @@ async fn read_body(
 
 /// Waits for the reservation `taken`, up to [`MEMORY_WAIT_MAX`]. The wait does not count against
 /// the client's pace.
-pub(super) async fn room(taken: impl Future<Output = Held>, bytes: usize, pace: &mut Pace) -> Result<Held, Ended> {
+pub(super) async fn wait_for_memory(
+    taken: impl Future<Output = Held>,
+    bytes: usize,
+    pace: &mut Pace,
+) -> Result<Held, Ended> {
     let mut taken = pin!(taken);
     if let Some(held) = poll_immediate(&mut taken).await {
-        waited_for_room(Duration::ZERO);
+        record_memory_wait(Duration::ZERO);
         return Ok(held);
     }
     let asked = Instant::now();
-    let held = timeout(MEMORY_WAIT_MAX, taken).await.map_err(|_| Ended::Crowded { bytes })?;
+    let held = timeout(MEMORY_WAIT_MAX, taken).await.map_err(|_| Ended::MemoryTimeout { bytes })?;
     let waited = asked.elapsed();
-    waited_for_room(waited);
+    record_memory_wait(waited);
     pace.exclude(waited);
     Ok(held)
 }

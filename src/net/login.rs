@@ -3,7 +3,7 @@
 //! Its frames take nothing from the request budget, so it cannot delay authenticated clients.
 
 use super::authenticator::{Authenticator, Failure, Route};
-use super::connection::{Client, Ended, has_left, write_response};
+use super::connection::{Client, Ended, client_closed, write_response};
 use super::request_clock::RequestClock;
 use super::{ConnectionInfo, LoginKind, RequestBudget, RequestHandler, Session};
 use bytes::Bytes;
@@ -65,7 +65,7 @@ impl Login {
                             Err(failure) => return Ok(Some((failure, clock))),
                         },
                         // Cancels the login, which may be queued for the CPU.
-                        _ = has_left(input) => return Err(Ended::Io(io::ErrorKind::UnexpectedEof.into())),
+                        _ = client_closed(input) => return Err(Ended::Io(io::ErrorKind::UnexpectedEof.into())),
                     }
                 };
                 write_response(output, response, &clock, LOGIN_TIME_MAX).await?;

@@ -6,7 +6,7 @@
 
 use super::authenticator::Route;
 use super::budget::RequestBudget;
-use super::connection::{Client, ConnectionLimits, Ended, room};
+use super::connection::{Client, ConnectionLimits, Ended, wait_for_memory};
 use super::pace::{Pace, TooSlow};
 use super::produce_parts::PartWriter;
 use super::refusal::{self, PREFIX_BYTES};
@@ -88,7 +88,7 @@ impl<'a, R: AsyncBufRead + Unpin> FrameStream<'a, R> {
 
     /// Waits for memory. That time does not count against the client's pace.
     pub async fn reserve(&mut self, taken: impl Future<Output = Held>, bytes: usize) -> Result<Held, Ended> {
-        room(taken, bytes, &mut self.pace).await
+        wait_for_memory(taken, bytes, &mut self.pace).await
     }
 
     /// Keeps `time`, in which the broker did not read, from counting against the client's pace.

@@ -18,7 +18,7 @@ static TIMES: LazyLock<BTreeMap<i16, TimesOfApi>> =
 static QUEUE: LazyLock<Histogram> = LazyLock::new(|| metrics::histogram!("rookery_net_queue_seconds"));
 
 /// Records how long a request waited for memory from the budget before reading continued.
-pub fn waited_for_room(waited: Duration) {
+pub fn record_memory_wait(waited: Duration) {
     QUEUE.record(waited.as_secs_f64());
 }
 
@@ -56,8 +56,8 @@ impl RequestClock {
 
     /// Records the handling time. Call it when the response is ready.
     pub fn stop(&self) {
-        if let Some([answering, _]) = self.times() {
-            answering.record(self.began.elapsed().as_secs_f64());
+        if let Some([handling, _]) = self.times() {
+            handling.record(self.began.elapsed().as_secs_f64());
         }
     }
 
