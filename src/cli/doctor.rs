@@ -49,9 +49,11 @@ const CLOCKS_MAX: usize = 10;
 #[derive(Args)]
 #[command(after_help = "\
 Takes the arguments of `rookery server` and checks that a node could run with them.
+--http also takes the URL of a running node; http.listener then stays as configured.
 
   rookery doctor --config server.toml
-  rookery doctor --data-dir /data --http 127.0.0.1:8090")]
+  rookery doctor --data-dir /data --http 127.0.0.1:8090
+  rookery doctor --config server.toml --http https://n2:8090")]
 pub struct DoctorArguments {
     #[command(flatten)]
     discovery: super::address::DiscoveryFlags,
@@ -90,15 +92,24 @@ impl From<HealthCheck> for Finding {
     }
 }
 
-/// Look, and tell.
-pub fn run(arguments: &DoctorArguments) -> Result<()> {
+/// Takes a URL in `--http` out of the server's arguments, and returns the node that it names.
+fn take_node_url(arguments: &mut DoctorArguments) -> Result<Option<HttpAddress>> {
+    let Some(url) = arguments.server.take_http_url() else { return Ok(None) };
+    let url = checked_url(&url).map_err(|why| WrongUsage(format!("--http: {why}")))?;
+    Ok(Some(HttpAddress::new(&url, &arguments.discovery.properties().security)))
+}
+
+/// Runs the checks and prints the findings.
+pub fn run(mut arguments: DoctorArguments) -> Result<()> {
+    let from_url = take_node_url(&mut arguments)?;
+    let has_http_flag = from_url.is_some() || arguments.server.names_http();
     let config = arguments.server.config()?;
-    let named = std::env::var(super::HTTP_VARIABLE).ok().filter(|_| !arguments.server.names_http());
+    let named = std::env::var(super::HTTP_VARIABLE).ok().filter(|_| !has_http_flag);
     let client = &arguments.discovery.properties().security;
     let named = named.map(|url| checked_url(&url).map(|url| HttpAddress::new(&url, client)));
     let named = named.transpose().map_err(|why| WrongUsage(format!("{}: {why}", super::HTTP_VARIABLE)))?;
     let discovery = arguments.discovery.clone().without_variable_if(arguments.server.names_config());
-    let named = discovery.admin_api().filter(|_| !arguments.server.names_http()).or(named);
+    let named = discovery.admin_api().filter(|_| !has_http_flag).or(named).or(from_url);
     named.iter().try_for_each(HttpAddress::discover)?;
     let expects_node = named.is_some();
     let is_https = config.settings.node().boolean("http.ssl.enable")?;
@@ -354,7 +365,29 @@ fn cluster(view: &ClusterView) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use clap::Parser;
     use rookery_api::{QuorumSummary, VoterSummary};
+
+    #[derive(Parser)]
+    struct CommandLine {
+        #[command(flatten)]
+        doctor: DoctorArguments,
+    }
+
+    /// The node that `--http` names by a URL, and whether the flag sets `http.listener` instead.
+    fn http_flag(value: &str) -> Result<(Option<String>, bool)> {
+        let mut arguments = CommandLine::try_parse_from(["doctor", "--http", value])?.doctor;
+        let node = take_node_url(&mut arguments)?;
+        Ok((node.map(|node| node.to_string()), arguments.server.names_http()))
+    }
+
+    #[test]
+    fn the_http_flag_takes_a_url_or_a_listener() {
+        assert_eq!(http_flag("n1:8090").unwrap(), (None, true));
+        assert_eq!(http_flag("http://n1:8090/").unwrap(), (Some("http://n1:8090".to_owned()), false));
+        assert_eq!(http_flag("https://n1:8090").unwrap(), (Some("https://n1:8090".to_owned()), false));
+        assert!(http_flag("ftp://n1:8090").unwrap_err().is::<WrongUsage>());
+    }
 
     #[test]
     fn a_disk_that_cannot_be_written_is_told_and_nothing_is_left_on_one_that_can() {

@@ -199,7 +199,7 @@ pub fn execute(node: &dyn NodeRunner) -> u8 {
         Command::Restore(arguments) => backup::restore(&arguments),
         Command::Tiering(arguments) => tiering::run(&arguments),
         Command::Health(arguments) => health::show(&arguments),
-        Command::Doctor(arguments) => doctor::run(&arguments),
+        Command::Doctor(arguments) => doctor::run(*arguments),
         Command::Completions { shell } => completions(shell),
         Command::ManPages { directory } => man_pages(&directory),
         Command::Quorum(arguments) => cluster::quorum(&arguments),

@@ -116,6 +116,11 @@ impl ServerArguments {
         self.http.is_some()
     }
 
+    /// Removes and returns the value of `--http` if it is a URL, which is no valid `http.listener`.
+    pub(crate) fn take_http_url(&mut self) -> Option<String> {
+        self.http.take_if(|http| http.contains("://"))
+    }
+
     /// Whether a configuration file is among the arguments.
     pub(crate) fn names_config(&self) -> bool {
         self.config.is_some()
