@@ -1,4 +1,4 @@
-//! Where nodes listen for their peers.
+//! The addresses at which nodes listen for their peers.
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use rookery_raft::ids::{DirectoryId, NodeId};
@@ -8,15 +8,18 @@ use std::sync::Arc;
 /// One node's entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerAddress {
-    /// `host:port`; a name is resolved at every connect, so that a container that moved is found again.
+    /// `host:port`. A host name is resolved on every connect, so a container that moved is found
+    /// again.
     pub address: Arc<str>,
-    /// Tried when that one leads to nobody, or to somebody else.
+    /// A fallback address, tried when `address` is unreachable or leads to a different node.
     pub other: Option<Arc<str>>,
-    /// The directory that must answer there, when it is known: a wiped disk is then refused, not talked to.
+    /// The directory id that the node must have, if known. A node with a wiped disk is then
+    /// refused.
     pub directory_id: Option<DirectoryId>,
 }
 
-/// Node id → peer address, shared and updatable. A changed entry makes the node's connections stale.
+/// A shared, updatable map from node id to peer address. Changing an entry makes the connections to
+/// that node stale.
 #[derive(Clone, Default)]
 pub struct AddressBook {
     entries: Arc<ArcSwap<BTreeMap<NodeId, Arc<PeerAddress>>>>,
@@ -34,7 +37,7 @@ impl AddressBook {
         self.put(node, PeerAddress { address: address.into(), other: None, directory_id });
     }
 
-    /// Adds or changes the entry of a node that is at one of two places.
+    /// Adds or changes the entry of a node that listens at one of two addresses.
     pub fn set_either(&self, node: NodeId, address: impl Into<Arc<str>>, other: Option<Arc<str>>) {
         self.put(node, PeerAddress { address: address.into(), other, directory_id: None });
     }
@@ -78,7 +81,7 @@ impl AddressBook {
         });
     }
 
-    /// Forgets a node: calls to it fail with [`super::PeerError::NoAddress`].
+    /// Removes a node's entry. Calls to it then fail with [`super::PeerError::NoAddress`].
     pub fn remove(&self, node: NodeId) {
         self.entries.rcu(|book| {
             let mut next = BTreeMap::clone(book);
@@ -87,7 +90,7 @@ impl AddressBook {
         });
     }
 
-    /// One entry.
+    /// The entry for `node`, if there is one.
     pub fn get(&self, node: NodeId) -> Option<Arc<PeerAddress>> {
         self.entries.load().get(&node).cloned()
     }

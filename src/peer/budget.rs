@@ -1,19 +1,24 @@
-//! The bytes that a server holds for its peers: a part for the requests of each lane, so that none starves another, and one for large answers.
+//! The peer server's memory budget. Each lane has its own share for requests, so that no lane
+//! starves another. One more share is for large responses.
 //!
-//! Within a lane, tiny requests (votes, heartbeats, long polls) have an eighth to themselves: they never stand behind a large one, nor does that wait for a poll to end. No
-//! request counts for more than half of the rest, so a peer that stops in the middle of a frame does not stop the others. One that is larger comes on top of it: it is a record
-//! of the metadata, or lists a hundred thousand partitions, and refusing it would stop the cluster for good.
+//! Within a lane, one eighth is reserved for tiny requests (votes, heartbeats, long polls). They
+//! never wait behind a large request, and a large request never waits for a long poll to end. A
+//! request is charged at most half of its pool, so a peer that stalls in the middle of a frame does
+//! not block the others. A larger request is still accepted and exceeds the budget: it is a
+//! metadata record or lists a hundred thousand partitions, and refusing it would stop the cluster
+//! permanently.
 
 use super::Lane;
 use rookery_base::memory::{Held, Pool};
 
-/// A request or answer of no more than this is a tiny one.
+/// A request or response of at most this size counts as tiny.
 const TINY_BYTES: usize = 4 << 10;
 
-/// Of one server.
+/// The memory budget of one server.
 pub(super) struct PeerBudget {
     lanes: [Requests; Lane::ALL.len()],
-    /// Those that [may be made again](super::PeerService::may_repeat), until they are written.
+    /// Responses that [can be recomputed](super::PeerService::may_repeat). Each is charged until it
+    /// has been written.
     pub answers: Pool,
 }
 
@@ -23,7 +28,7 @@ struct Requests {
 }
 
 impl PeerBudget {
-    /// A budget of so many bytes.
+    /// Splits a budget of `total` bytes between the lanes and the responses.
     pub fn new(total: usize) -> Self {
         let part = |thirty_seconds: usize| total / 32 * thirty_seconds;
         let lanes = Lane::ALL.map(|lane| {
@@ -38,7 +43,7 @@ impl PeerBudget {
         Self { lanes, answers: Pool::above(TINY_BYTES, "peers", part(8)) }
     }
 
-    /// Waits until there is room for a request of so many bytes.
+    /// Reserves memory for a request of `bytes` bytes, waiting until it is available.
     pub async fn take(&self, lane: Lane, bytes: usize) -> Held {
         let Requests { tiny, large } = &self.lanes[lane as usize];
         let pool = if bytes <= TINY_BYTES { tiny } else { large };

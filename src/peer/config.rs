@@ -1,4 +1,4 @@
-//! Bounds and times of inter-broker connections.
+//! Limits and timeouts of inter-broker connections.
 
 use super::Lane;
 use rookery_raft::image::config_def::MESSAGE_BYTES_MAX;
@@ -7,63 +7,69 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 const MIB: usize = 1 << 20;
-/// A replication frame takes the largest batch there may be, or as much of smaller ones, and what is said of each partition: some 60
-/// bytes, of so many partitions as no broker has. What did not fit would stop the replication of its partition for ever.
+/// A replication frame holds the largest allowed batch (or as many bytes of smaller batches), plus
+/// about 60 bytes per partition for more partitions than any broker has. A response that did not
+/// fit would stop the replication of its partition permanently.
 const REPLICATION_FRAME_BYTES: usize = MESSAGE_BYTES_MAX as usize + 28 * MIB;
-// Lengths on the wire are 32 bits; this leaves room for headers without a thought.
+// Lengths on the wire are 32 bits wide. This ceiling leaves ample space for headers.
 const FRAME_BYTES_CEILING: usize = 1 << 30;
 
-/// Bounds of one lane.
+/// The limits of one lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LaneLimits {
-    /// Largest body of one frame, either way, in bytes. A peer that announces more is cut off.
+    /// Maximum size of a frame's body in either direction, in bytes. A peer that announces a larger
+    /// one is disconnected.
     pub frame_bytes_max: usize,
-    /// Calls in flight per (node, lane) at the caller, and per connection at the server.
+    /// Maximum calls in flight: per (node, lane) at the client, and per connection at the server.
     pub in_flight_max: usize,
 }
 
-/// Bounds and times; the defaults are for one data centre.
+/// Limits and timeouts. The defaults suit a single data centre.
 #[derive(Clone, Debug)]
 pub struct PeerConfig {
-    /// TCP connect, at most.
+    /// Timeout of the TCP connect.
     pub connect_timeout: Duration,
-    /// From the connection to the end of the handshake, at most; at both ends.
+    /// Maximum time from the connect to the end of the handshake. Both ends enforce it.
     pub handshake_timeout: Duration,
-    /// From a request's header to the end of its body, at most: who stalls inside a frame would hold the lane's budget.
+    /// Maximum time from a request's header to the end of its body. Without it, a peer that stalls
+    /// inside a frame would keep holding the lane's memory budget.
     pub body_timeout: Duration,
-    /// Sent bytes that stay unacknowledged this long end the connection (TCP_USER_TIMEOUT, RFC 5482).
+    /// The connection closes if sent bytes stay unacknowledged this long (TCP_USER_TIMEOUT, RFC
+    /// 5482).
     pub unacknowledged_max: Duration,
-    /// An idle connection sends its first keepalive after this; three unanswered ones, a second apart, end it.
+    /// Idle time before the first TCP keepalive probe. Three unacknowledged probes, one second
+    /// apart, close the connection.
     pub keepalive_idle: Duration,
-    /// First delay after a failed connect; doubles with each further one.
+    /// Delay after the first failed connect. It doubles with each further failure.
     pub backoff_initial: Duration,
     /// Longest delay between connects.
     pub backoff_max: Duration,
-    /// Connections a server holds at once; more are closed at accept.
+    /// Maximum open connections per server. Further ones are refused in the handshake.
     pub connections_max: usize,
-    /// Unfinished handshakes of a server. A further one evicts the oldest of the busiest address.
+    /// Maximum unfinished handshakes per server. A further connection evicts the oldest handshake
+    /// of the address that has the most.
     pub handshakes_max: usize,
-    /// How long a graceful end waits for requests that are being served.
+    /// How long a graceful shutdown waits for requests in progress.
     pub shutdown_grace: Duration,
-    /// Bytes of requests and answers that a server holds, over all connections.
+    /// The server's memory budget for requests and responses over all connections, in bytes.
     pub memory_bytes: usize,
-    /// Bounds by lane, in the order of [`Lane::ALL`].
+    /// The limits of each lane, in the order of [`Lane::ALL`].
     pub lanes: [LaneLimits; Lane::ALL.len()],
-    /// Where connections run; without, where they were asked for.
+    /// The runtimes that connections run on. With `None`, they run on the caller's runtime.
     pub runtimes: Option<Runtimes>,
 }
 
-/// The two runtimes of a node: however long the queue of one is, the tasks of the other do not stand in it.
+/// The two runtimes of a node. A long run queue on one does not delay the tasks of the other.
 #[derive(Clone, Debug)]
 pub struct Runtimes {
-    /// Of what is small and must be on time: all lanes but one.
+    /// For small, time-critical traffic: every lane except [`Lane::Replication`].
     pub control: Handle,
-    /// Of records: [`Lane::Replication`].
+    /// For record data: [`Lane::Replication`].
     pub data: Handle,
 }
 
 impl PeerConfig {
-    /// Where the connections of a lane run. Must be called inside a tokio runtime.
+    /// The runtime for a lane's connections. Must be called inside a tokio runtime.
     pub(super) fn runtime(&self, lane: Lane) -> Handle {
         match &self.runtimes {
             None => Handle::current(),
@@ -72,7 +78,7 @@ impl PeerConfig {
         }
     }
 
-    /// The bounds of one lane; a frame never exceeds 1 GiB, whatever is set.
+    /// The limits of one lane. The frame size is capped at 1 GiB, whatever is configured.
     pub fn lane(&self, lane: Lane) -> LaneLimits {
         let limits = self.lanes[lane as usize];
         LaneLimits {

@@ -1,8 +1,10 @@
-//! The dialling end of a connection.
+//! The client end of a connection.
 //!
-//! States: *open* → *closed*, once. One task reads responses and writes requests; it ends, and closes the connection, when the peer goes
-//! away, breaks the protocol, or when the last handle is dropped (the writer then says goodbye). Calls are registered in [`Calls`], whose
-//! lock also holds the state: nothing can be registered after the close, so no caller is left waiting.
+//! A connection goes from *open* to *closed* once. One task reads responses and writes requests. It
+//! exits and closes the connection when the peer disconnects or violates the protocol, or when the
+//! last handle is dropped (the writer then sends a goodbye frame). Calls are registered in
+//! [`Calls`], whose lock also guards the state. No call can register after the close, so no caller
+//! is left waiting.
 
 use super::frame::{self, FrameError, FrameHeader, Outbound, Role};
 use super::metrics::ConnectionMetrics;
@@ -29,7 +31,8 @@ use tokio_util::task::TaskTracker;
 
 const READ_BUFFER: usize = 32 * 1024;
 
-/// Connects and shakes hands, each within its time, at the other address if the first one leads nowhere. `local` is who we say we are.
+/// Connects and performs the handshake, each with its own timeout. Tries the fallback address if
+/// the first one fails. `local` is the identity sent in the hello.
 pub(super) async fn dial(
     node: NodeId,
     lane: Lane,
@@ -42,7 +45,8 @@ pub(super) async fn dial(
     let first = dial_at(node, &entry.address, &greeting, local, config, security).await;
     match &entry.other {
         Some(other) if first.is_err() => {
-            // Whoever waits for this at most as long as for one place still hears what the first one said.
+            // Keep this attempt short, so that a caller whose timeout allows for only one address
+            // still gets the first address's error.
             let within = config.connect_timeout / 4;
             let second = timeout(within, dial_at(node, other, &greeting, local, config, security)).await;
             second.ok().and_then(Result::ok).map_or(first, Ok)
@@ -79,12 +83,13 @@ async fn dial_at(
     Ok((stream, hello::accepted(&reply, local, node)?))
 }
 
-/// An open connection to one node on one lane; dropping the last handle ends it with a goodbye.
+/// An open connection to one node on one lane. Dropping the last handle sends a goodbye frame and
+/// closes it.
 pub(super) struct Connection {
     node: NodeId,
     lane: Lane,
     limits: LaneLimits,
-    // For whom and where it was opened: both are compared by pointer.
+    // The local identity and the address entry it was opened with. Both are compared by pointer.
     local: Arc<PeerIdentity>,
     entry: Arc<PeerAddress>,
     opened: Instant,
@@ -103,7 +108,7 @@ pub(super) struct Surroundings<'a> {
 }
 
 impl Connection {
-    /// Dials, and starts the connection's task.
+    /// Connects and starts the connection's task.
     pub async fn open(
         node: NodeId,
         lane: Lane,
@@ -131,22 +136,23 @@ impl Connection {
         Ok(Arc::new(Self { node, lane, limits, local, entry, opened, queue, calls, metrics }))
     }
 
-    /// Whether a call under this identity to this address may use it.
+    /// Whether the connection is open and was opened with this identity and address entry.
     pub fn serves(&self, local: &Arc<PeerIdentity>, entry: &Arc<PeerAddress>) -> bool {
         Arc::ptr_eq(&self.local, local) && Arc::ptr_eq(&self.entry, entry) && self.is_open()
     }
 
-    /// Whether it has not ended.
+    /// Whether the connection is still open.
     pub fn is_open(&self) -> bool {
         self.calls.0.lock().closed.is_none()
     }
 
-    /// When its handshake was done.
+    /// When the handshake finished.
     pub fn opened(&self) -> Instant {
         self.opened
     }
 
-    /// One call; the caller bounds its time, and dropping the future forgets it.
+    /// Sends a request and waits for its response. The caller applies the timeout. Dropping the
+    /// future unregisters the call.
     pub async fn call(&self, kind: u16, segments: Vec<Bytes>) -> Result<Bytes, PeerError> {
         let (respond, response) = oneshot::channel();
         let ticket = self.calls.register(respond).ok_or(PeerError::Closed(self.node))?;
@@ -175,7 +181,7 @@ struct Waiting {
     closed: Option<ClosedReason>,
 }
 
-// A registered call; dropping it forgets the call, whatever became of it.
+// A registered call. Dropping it unregisters the call, whatever its outcome.
 struct Ticket<'a> {
     calls: &'a Calls,
     correlation: u64,
@@ -199,7 +205,7 @@ impl Calls {
         Some(Ticket { calls: self, correlation })
     }
 
-    // A response nobody waits for any more is dropped.
+    // Drops the response if its caller has stopped waiting.
     fn complete(&self, correlation: u64, result: Result<Bytes, PeerError>) {
         let waiting = self.0.lock().by_correlation.remove(&correlation);
         if let Some(respond) = waiting {
@@ -282,7 +288,7 @@ impl ConnectionTask {
     }
 }
 
-/// The frame that makes an end a planned one.
+/// The frame that announces a deliberate close.
 pub(super) fn goodbye() -> Outbound {
     frame::encode(KIND_GOODBYE, Role::Request, 0, Vec::new(), frame::Coverage::All, 0)
         .expect("an empty body always fits")

@@ -1,4 +1,4 @@
-//! What can go wrong between two nodes.
+//! Errors of connections and calls between two nodes.
 
 use super::PeerIdentity;
 use rookery_raft::ids::NodeId;
@@ -6,32 +6,34 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Why a handshake was refused. Travels in the reply as its number.
+/// Why a handshake was refused. The reply carries the variant's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[repr(u16)]
 pub enum Refusal {
-    /// The two version ranges do not meet.
+    /// The two version ranges do not overlap.
     #[error("no common version of the inter-broker protocol")]
     Version = 1,
-    /// Both ends are formed, into different clusters.
+    /// Both nodes have a cluster id, and the ids differ.
     #[error("it belongs to another cluster")]
     Cluster = 2,
-    /// The node that listens there is not the one that was meant: another node id, or another directory (a wiped disk).
+    /// The node at the address is not the intended one: it has a different node id, or a different
+    /// directory id (a wiped disk).
     #[error("the node at this address has a different node id or directory id")]
     Target = 3,
-    /// The dialling end carries the accepting node's id without being it: a node id used twice.
+    /// The client has the server's node id but is a different process, so the node id is used
+    /// twice.
     #[error("the node id is used twice")]
     DuplicateNodeId = 4,
     /// The two ends do not share a cluster secret.
     #[error("authentication failed")]
     Authentication = 5,
-    /// The lane is not known to the accepting end.
+    /// The server does not know the lane.
     #[error("unknown lane")]
     Lane = 6,
-    /// The accepting end has no room for another connection.
+    /// The server has reached its connection limit.
     #[error("too many connections")]
     Overloaded = 7,
-    /// The accepting end is about to stop.
+    /// The server is shutting down.
     #[error("shutting down")]
     ShuttingDown = 8,
     /// A reason this version does not know.
@@ -48,13 +50,13 @@ impl Refusal {
             .unwrap_or(Unknown)
     }
 
-    /// Whether the same attempt may succeed a little later without anybody changing a setting.
+    /// Whether the same attempt may succeed shortly, without a configuration change.
     pub fn is_transient(self) -> bool {
         matches!(self, Refusal::Overloaded | Refusal::ShuttingDown)
     }
 }
 
-/// A call to a peer that has no response.
+/// Why a call to a peer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// The address book has no entry for the node.
@@ -63,74 +65,78 @@ pub enum PeerError {
     /// TCP connect failed.
     #[error("cannot connect to node {node} at {address}: {kind}")]
     Connect {
-        /// To whom.
+        /// The target node.
         node: NodeId,
-        /// Where, as the address book says it.
+        /// The address from the address book.
         address: Arc<str>,
-        /// How; [`io::ErrorKind::ConnectionRefused`] means that nobody listens there.
+        /// The cause. [`io::ErrorKind::ConnectionRefused`] means that no process listens at the
+        /// address.
         kind: io::ErrorKind,
     },
-    /// The connection was made, the handshake did not finish.
+    /// The TCP connection was established, but the handshake did not finish.
     #[error("handshake with node {node} failed: {detail}")]
     Handshake {
-        /// With whom.
+        /// The target node.
         node: NodeId,
-        /// What happened.
+        /// A description of the failure.
         detail: Arc<str>,
     },
-    /// The other end refused us.
+    /// The peer refused the handshake.
     #[error("node {node} refused the connection: {refusal}")]
     Refused {
-        /// Who was meant.
+        /// The target node.
         node: NodeId,
-        /// Why.
+        /// The reason for the refusal.
         refusal: Refusal,
-        /// Who really answered, for instance under which cluster id.
+        /// The identity of the node that actually responded, including its cluster id.
         answered: PeerIdentity,
     },
     /// A recent connect failed and the next one is not due yet; nothing was sent.
     #[error("waiting to reconnect after: {0}")]
     BackingOff(Box<PeerError>),
-    /// The connection ended while the call was under way: its outcome is unknown.
+    /// The connection closed while the call was in flight. The outcome is unknown.
     #[error("the connection to node {0} closed")]
     Closed(NodeId),
     /// No response in time: the outcome is unknown.
     #[error("no response from node {node} within {timeout:?}")]
     TimedOut {
-        /// From whom.
+        /// The target node.
         node: NodeId,
-        /// The caller's limit.
+        /// The caller's timeout.
         timeout: Duration,
     },
-    /// A bound was met, here or at the other end; the service has not seen the request.
+    /// An in-flight limit was reached on this node or on the peer. The service has not seen the
+    /// request.
     #[error("too many requests in flight")]
     Overloaded,
-    /// A body above the lane's bound; the service has not seen it, or its response cannot be sent.
+    /// A body exceeds the lane's limit. Either the service has not seen the request, or its
+    /// response cannot be sent.
     #[error("a frame of {size} bytes exceeds the lane's limit of {limit}")]
     TooLarge {
-        /// Its size in bytes.
+        /// The body's size in bytes.
         size: usize,
-        /// The bound in bytes.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// No service is registered at the other end for this kind on this lane.
+    /// The peer has no service for this request kind on this lane.
     #[error("request kind {0} is not supported on this lane")]
     UnknownKind(u16),
-    /// This end or the other is stopping; the service has not seen the request.
+    /// This node or the peer is shutting down. The service has not seen the request.
     #[error("shutting down")]
     ShuttingDown,
-    /// The service's own refusal: a number and a sentence, both its own.
+    /// An error that the service returned. The service defines both the code and the message.
     #[error("the peer returned error {code}: {message}")]
     Service {
-        /// The service's number.
+        /// The service's error code.
         code: u16,
-        /// For people.
+        /// A human-readable description.
         message: Arc<str>,
     },
 }
 
 impl PeerError {
-    /// Whether the same call may succeed later. For [`PeerError::is_outcome_unknown`] errors only the caller knows if repeating is safe.
+    /// Whether the same call may succeed later. If [`PeerError::is_outcome_unknown`] is true, only
+    /// the caller knows whether a retry is safe.
     pub fn is_retriable(&self) -> bool {
         match self {
             PeerError::Refused { refusal, .. } => refusal.is_transient(),

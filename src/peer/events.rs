@@ -1,27 +1,29 @@
-//! Connections that opened and closed.
+//! Events for connections that open and close.
 
 use super::{Lane, PeerIdentity};
 use rookery_base::stalls::Stalls;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
-/// Who made the connection.
+/// Which node opened the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// The peer dialled us.
+    /// The peer connected to this node.
     Inbound,
-    /// We dialled the peer.
+    /// This node connected to the peer.
     Outbound,
 }
 
 /// How a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClosedReason {
-    /// The peer, or we, said so first: a planned end, no evidence of anything.
+    /// One end sent a goodbye frame first. The close was deliberate and is no evidence of a
+    /// failure.
     Goodbye,
-    /// The peer's kernel closed it without a word: its process is gone, or closed it in error.
+    /// The connection closed without a goodbye frame: the peer's process has exited, or closed it
+    /// after an error.
     Lost,
-    /// The peer broke the protocol and we cut it off.
+    /// The peer violated the protocol, so this node closed the connection.
     Protocol,
     /// This node is stopping.
     LocalShutdown,
@@ -32,30 +34,32 @@ pub enum ClosedReason {
 pub enum PeerEvent {
     /// A handshake succeeded.
     Opened {
-        /// With whom, as it said itself.
+        /// The identity that the peer sent in the handshake.
         peer: PeerIdentity,
-        /// For what.
+        /// The connection's lane.
         lane: Lane,
-        /// Who dialled.
+        /// Which node opened the connection.
         direction: Direction,
     },
     /// A connection that was `Opened` has ended.
     Closed {
-        /// With whom it had been opened: compare incarnation and epoch before believing anything about the node.
+        /// The peer's identity when the connection opened. Compare its incarnation and broker epoch
+        /// with the current ones before concluding anything about the node.
         peer: PeerIdentity,
-        /// For what.
+        /// The connection's lane.
         lane: Lane,
-        /// Who dialled.
+        /// Which node opened the connection.
         direction: Direction,
-        /// How.
+        /// How the connection ended.
         reason: ClosedReason,
         /// When this node noticed, on its monotonic clock.
         at: Instant,
     },
 }
 
-/// Where a node's server and pool tell of their connections. Bounded: a subscriber that falls more than 1024 events behind is told so
-/// (`RecvError::Lagged`) and has to fall back on heartbeats for what it missed.
+/// The channel on which a node's server and pool publish connection events. It is bounded: a
+/// subscriber that falls more than 1024 events behind gets `RecvError::Lagged`, and must rely on
+/// heartbeats for what it missed.
 #[derive(Clone)]
 pub struct PeerEvents(broadcast::Sender<PeerEvent>, Stalls);
 
@@ -72,14 +76,14 @@ impl PeerEvents {
         &self.1
     }
 
-    /// Events from now on.
+    /// Subscribes to future events.
     pub fn subscribe(&self) -> broadcast::Receiver<PeerEvent> {
         self.0.subscribe()
     }
 
     #[doc(hidden)]
     pub fn send(&self, event: PeerEvent) {
-        // No subscriber is no error: a node that is no controller has nobody to tell.
+        // Having no subscriber is normal on a node that is not a controller.
         let _ = self.0.send(event);
     }
 }

@@ -1,13 +1,13 @@
-//! Frames: what follows the handshake, both ways.
+//! Frames, which carry all traffic in both directions after the handshake.
 //!
 //! ```text
 //! length u32        bytes after this field: 24 + body
-//! kind u16          what is asked; a response repeats it
-//! flags u16         1 = response, 2 = error response; others are not known and end the connection
+//! kind u16          the request kind; a response repeats it
+//! flags u16         1 = response, 2 = error response; any other flag closes the connection
 //! correlation u64   pairs a response with its request, unique per connection
 //! checked u32       how many of the body's first bytes `body crc` covers
-//! body crc u32      CRC-32C of those
-//! header crc u32    CRC-32C of the 24 bytes before it: a wrong length is noticed before it is believed
+//! body crc u32      CRC-32C of those bytes
+//! header crc u32    CRC-32C of the preceding 24 bytes; detects a corrupt length before it is used
 //! body
 //! ```
 
@@ -22,8 +22,8 @@ use super::PeerError;
 /// Bytes of a frame before its body.
 pub(super) const HEADER_LEN: usize = 28;
 const AFTER_LENGTH: usize = HEADER_LEN - 4;
-// A body is read into a buffer of at most this, which then grows with what has really arrived.
-// Growing copies the body, so this covers a full replica fetch response.
+// Maximum initial size of a body's buffer, which then grows with the bytes actually received.
+// Growing copies the body, so this is large enough for a full replica fetch response.
 const READ_INITIAL: usize = 16 << 20;
 
 const FLAG_RESPONSE: u16 = 1;
@@ -34,11 +34,11 @@ const FLAG_ERROR: u16 = 2;
 pub(super) enum Coverage {
     /// All of it.
     All,
-    /// Its first segment: the others protect themselves.
+    /// Only its first segment. The others carry their own checksums.
     FirstSegment,
 }
 
-/// What a frame is.
+/// Whether a frame is a request or a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Request,
@@ -47,7 +47,7 @@ pub(super) enum Role {
     ErrorResponse,
 }
 
-/// A frame on its way out: its header, encoded, and the segments of its body.
+/// A frame to send: its encoded header and the segments of its body.
 pub(super) struct Outbound {
     pub header: Bytes,
     pub segments: Vec<Bytes>,
@@ -64,7 +64,7 @@ pub(super) struct FrameHeader {
     body_crc: u32,
 }
 
-/// Why the bytes on a connection are no frame.
+/// Why a frame could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FrameError {
     #[error("{0}")]
@@ -92,13 +92,13 @@ pub(super) enum FrameError {
 }
 
 impl FrameError {
-    /// Whether the peer, or what stands between, sent something wrong, rather than just going away.
+    /// Whether the peer, or the network in between, sent invalid data, as opposed to disconnecting.
     pub fn is_violation(&self) -> bool {
         !matches!(self, FrameError::Io(_) | FrameError::Truncated)
     }
 }
 
-/// Makes a frame; its body must not exceed `limit` bytes.
+/// Encodes a frame. Fails if the body exceeds `limit` bytes.
 pub(super) fn encode(
     kind: u16,
     role: Role,
@@ -184,7 +184,7 @@ pub(super) async fn read_body<R: AsyncRead + Unpin>(reader: &mut R, header: &Fra
     let mut rest = reader.take(header.body_len as u64);
     while body.len() < header.body_len {
         if body.len() == body.capacity() {
-            // Twice what has arrived, and never more than what is still to come.
+            // Double the buffer, but not beyond the body's length.
             body.reserve(body.len().min(header.body_len - body.len()));
         }
         if rest.read_buf(&mut body).await? == 0 {
@@ -204,7 +204,7 @@ const ERROR_SHUTTING_DOWN: u16 = 4;
 const ERROR_SERVICE: u16 = 5;
 const ERROR_MESSAGE_MAX: usize = 1024;
 
-/// The body of an error response: number u16, two numbers u32, a sentence.
+/// Encodes the body of an error response: a u16 error number, two u32 arguments and a message.
 pub(super) fn encode_error(error: &PeerError) -> Bytes {
     let (number, first, second, message) = match error {
         PeerError::Overloaded => (ERROR_OVERLOADED, 0, 0, ""),
@@ -212,7 +212,8 @@ pub(super) fn encode_error(error: &PeerError) -> Bytes {
         PeerError::UnknownKind(kind) => (ERROR_UNKNOWN_KIND, u32::from(*kind), 0, ""),
         PeerError::ShuttingDown => (ERROR_SHUTTING_DOWN, 0, 0, ""),
         PeerError::Service { code, message } => (ERROR_SERVICE, u32::from(*code), 0, &**message),
-        // A service that passes on an error of its own calls to other nodes: what it says to people is all that is left of it.
+        // The service passed on an error from its own call to another node. Only the error's text
+        // is sent.
         other => {
             let message = other.to_string();
             return encode_error(&PeerError::Service { code: u16::MAX, message: message.into() });
@@ -227,7 +228,8 @@ pub(super) fn encode_error(error: &PeerError) -> Bytes {
     body.freeze()
 }
 
-/// The error in an error response; `None` when its bytes are none of ours.
+/// Decodes the body of an error response. Returns `None` if it is malformed or the error is
+/// unknown.
 pub(super) fn decode_error(mut body: Bytes) -> Option<PeerError> {
     let number = body.try_get_u16().ok()?;
     let first = body.try_get_u32().ok()?;

@@ -1,15 +1,17 @@
-//! The handshake: one hello, one reply, each a bounded message of its own.
+//! The handshake: one hello and one reply, each a message of limited size.
 //!
 //! ```text
 //! message  magic "ROOKPEER" · length u16 · payload · crc32c(magic, length, payload) u32
-//! hello    version min u16 · version max u16 · lane u8 · identity · target node i32 · target directory? · auth kind u16 · auth u16+bytes
-//! reply    status u16 (0 = accepted) · version u16 · version min u16 · version max u16 · identity
+//! hello    version min u16 · version max u16 · lane u8 · identity · target node i32 ·
+//!          target directory? · auth kind u16 · auth u16+bytes
+//! reply    status u16 (0 = accepted) · version u16 · version min u16 · version max u16 ·
+//!          identity
 //! identity cluster id? · node i32 · directory 16 · incarnation 16 · broker epoch i64
 //! x?       0u8, or 1u8 and the 16 bytes
 //! ```
 //!
-//! A later version may append fields: what follows the known ones is ignored. These two messages are the only ones read before
-//! the other end is known, so their bound is small.
+//! A later version may append fields, so bytes after the known fields are ignored. These are the
+//! only two messages read before the peer is identified, so their size limit is small.
 
 use super::{Lane, PeerError, PeerIdentity, Refusal};
 use bytes::{Buf, BufMut, TryGetError};
@@ -19,9 +21,9 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use uuid::Uuid;
 
-/// Oldest version of the inter-broker protocol this build speaks.
+/// Oldest version of the inter-broker protocol that this build supports.
 pub const VERSION_MIN: u16 = 1;
-/// Newest version of the inter-broker protocol this build speaks.
+/// Newest version of the inter-broker protocol that this build supports.
 pub const VERSION_MAX: u16 = 1;
 
 /// The target of a hello that only requests the responder's identity, which every refusal carries.
@@ -30,7 +32,7 @@ pub(super) const ANY_NODE: NodeId = NodeId(-1);
 const MAGIC: &[u8; 8] = b"ROOKPEER";
 const PAYLOAD_MAX: usize = 2048;
 
-/// Why a handshake message is none.
+/// Why a handshake message could not be read or was rejected.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HelloError {
     #[error("{0}")]
@@ -55,12 +57,13 @@ impl From<TryGetError> for HelloError {
     }
 }
 
-/// What the dialling end says first.
+/// The client's first message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
     pub version_min: u16,
     pub version_max: u16,
-    /// As on the wire: an unknown lane is refused with a reply, not cut off.
+    /// The raw lane number, so that the server can refuse an unknown lane with a reply instead of
+    /// disconnecting.
     pub lane: u8,
     pub identity: PeerIdentity,
     pub target_node: NodeId,
@@ -69,10 +72,10 @@ pub(super) struct Hello {
     pub auth_kind: u16,
 }
 
-/// What the accepting end answers.
+/// The server's reply to a hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct HelloReply {
-    /// The chosen version, or why not.
+    /// The negotiated version, or the reason for the refusal.
     pub outcome: Result<u16, Refusal>,
     pub identity: PeerIdentity,
 }
@@ -83,13 +86,15 @@ impl Hello {
         Self { version_min, version_max, lane: lane as u8, identity, target_node, target_directory, auth_kind: 0 }
     }
 
-    /// What the accepting end thinks of it: the version and lane to speak, or the reason against.
+    /// Validates the hello on the server. Returns the version and lane to use, or the reason to
+    /// refuse.
     pub fn judge(&self, local: &PeerIdentity) -> Result<(u16, Lane), Refusal> {
         let version = self.version_max.min(VERSION_MAX);
         if version < self.version_min.max(VERSION_MIN) {
             return Err(Refusal::Version);
         }
-        // One side unformed is no mismatch: this is how an empty node learns that a cluster exists.
+        // A missing cluster id on either side is not a mismatch. This is how an empty node learns
+        // that a cluster exists.
         if let (Some(theirs), Some(ours)) = (self.identity.cluster_id, local.cluster_id)
             && theirs != ours
         {
@@ -170,7 +175,8 @@ impl HelloReply {
     }
 }
 
-/// The dialling end: says hello, reads the reply. The caller bounds the time, and holds the peer's cluster id against its own.
+/// Sends the client's hello and reads the reply. The caller applies the timeout and compares the
+/// peer's cluster id with its own.
 pub(super) async fn greet<S>(stream: &mut S, hello: &Hello) -> Result<HelloReply, HelloError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -189,7 +195,7 @@ pub(super) async fn read_hello<S: AsyncRead + Unpin>(stream: &mut S) -> Result<(
     Ok((Hello::decode(&payload)?, payload))
 }
 
-/// The accepting end's reply.
+/// Sends the server's reply.
 pub(super) async fn answer<S: AsyncWrite + Unpin>(stream: &mut S, reply: &HelloReply) -> io::Result<()> {
     stream.write_all(&message(&reply.encode())).await?;
     stream.flush().await
@@ -200,12 +206,13 @@ pub(super) async fn refuse_unauthenticated<S: AsyncWrite + Unpin>(stream: &mut S
     stream.write_all(&message(&(Refusal::Authentication as u16).to_be_bytes())).await
 }
 
-/// What the dialling end makes of a reply.
+/// Validates the reply on the client, and returns the server's identity.
 pub(super) fn accepted(reply: &HelloReply, local: &PeerIdentity, target: NodeId) -> Result<PeerIdentity, PeerError> {
     let answered = reply.identity;
     let refused = |refusal| PeerError::Refused { node: target, refusal, answered };
     reply.outcome.map_err(refused)?;
-    // The other end has checked all this. We check what we can see, so that neither end has to trust the other's version.
+    // The server has already checked this. The client checks again what it can, so that neither end
+    // depends on the checks in the other's version.
     if answered.node_id != target {
         return Err(refused(Refusal::Target));
     }

@@ -1,53 +1,55 @@
-//! Who a node is, to its peers.
+//! The identity that a node presents to its peers.
 
 use arc_swap::ArcSwap;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId};
 use std::sync::Arc;
 
-/// What each end of a connection says of itself.
+/// The identity that each end of a connection sends in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerIdentity {
-    /// The cluster it belongs to; `None` while it is unformed.
+    /// The node's cluster; `None` until it has formed or joined one.
     pub cluster_id: Option<ClusterId>,
     /// Its `node.id`.
     pub node_id: NodeId,
-    /// The metadata directory it runs on: a wiped disk is another one.
+    /// The id of its metadata directory. A wiped disk gets a new id.
     pub directory_id: DirectoryId,
-    /// This start of its process.
+    /// Identifies this run of its process.
     pub incarnation: IncarnationId,
-    /// Its registration when the connection was made; [`BrokerEpoch::UNKNOWN`] before the first.
+    /// Its broker epoch when the connection was made; [`BrokerEpoch::UNKNOWN`] before it first
+    /// registers.
     pub broker_epoch: BrokerEpoch,
 }
 
 /// This node's own identity, shared by the server and the pool.
 ///
-/// Cluster id and broker epoch become known while the node runs. A change makes every connection of the pool stale: the next call
-/// on each (node, lane) opens a new one under the new identity.
+/// The cluster id and broker epoch become known while the node runs. A change makes every
+/// connection of the pool stale: the next call on each (node, lane) opens a new one with the new
+/// identity.
 #[derive(Clone)]
 pub struct LocalIdentity(Arc<ArcSwap<PeerIdentity>>);
 
 impl LocalIdentity {
-    /// A node that knows this much of itself at start.
+    /// Starts with the identity that is known at startup.
     pub fn new(identity: PeerIdentity) -> Self {
         Self(Arc::new(ArcSwap::from_pointee(identity)))
     }
 
-    /// The identity now.
+    /// The current identity.
     pub fn current(&self) -> Arc<PeerIdentity> {
         self.0.load_full()
     }
 
-    /// The node has joined or formed a cluster.
+    /// Sets the cluster id after the node has joined or formed a cluster.
     pub fn set_cluster_id(&self, cluster_id: ClusterId) {
         self.change(|identity| identity.cluster_id = Some(cluster_id));
     }
 
-    /// The node has been registered under a new epoch.
+    /// Sets the broker epoch after the node has registered.
     pub fn set_broker_epoch(&self, broker_epoch: BrokerEpoch) {
         self.change(|identity| identity.broker_epoch = broker_epoch);
     }
 
-    /// The metadata directory was replaced by an empty one, under a new id.
+    /// Sets the directory id after the metadata directory was replaced by an empty one.
     pub fn set_directory_id(&self, directory_id: DirectoryId) {
         self.change(|identity| identity.directory_id = directory_id);
     }

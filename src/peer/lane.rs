@@ -1,29 +1,31 @@
-//! Lanes: what may wait behind what.
+//! Lanes keep different kinds of traffic from delaying each other.
 
 use super::frame::Coverage;
 
-/// One kind of traffic between two nodes; each has its own TCP connection, so that none waits behind another's bytes.
+/// One kind of traffic between two nodes. Each lane has its own TCP connection, which avoids
+/// head-of-line blocking between lanes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Lane {
     /// Raft: votes, appends, snapshots.
     Control = 0,
-    /// Requests to the active controller, and of observers.
+    /// Requests to the active controller, and requests from observers.
     Controller = 1,
-    /// Broker heartbeats. The end of this connection is evidence by itself.
+    /// Broker heartbeats. The close of this connection is itself evidence of a broker failure.
     Heartbeat = 2,
     /// Followers fetching from leaders. Replica copies, transactions and share groups use it too,
     /// on connections of their own.
     Replication = 3,
-    /// A fresh connection made only to see whether somebody answers; its end says nothing.
+    /// A new connection made only to check that the node responds. Its close is no evidence of a
+    /// failure.
     Probe = 4,
 }
 
 impl Lane {
-    /// All of them, in the order of their numbers.
+    /// All lanes, in the order of their numbers.
     pub const ALL: [Lane; 5] = [Lane::Control, Lane::Controller, Lane::Heartbeat, Lane::Replication, Lane::Probe];
 
-    /// The lane of a number from the wire.
+    /// The lane with this wire number, if there is one.
     pub fn from_wire(number: u8) -> Option<Lane> {
         Lane::ALL.get(usize::from(number)).copied()
     }
@@ -39,7 +41,8 @@ impl Lane {
         }
     }
 
-    // Record batches carry a CRC of their own, and the replica checks it: here only the structured first segment is covered.
+    // Record batches carry their own CRC, which the replica checks. So on the replication lane the
+    // frame's checksum covers only the structured first segment.
     pub(super) fn coverage(self) -> Coverage {
         match self {
             Lane::Replication => Coverage::FirstSegment,

@@ -1,9 +1,10 @@
-//! The room's metrics. Labels: `lane` (five values), `direction` (two), `end` (client, server).
+//! Metrics of peer connections. Labels: `lane` (five values), `direction` (two), `end` (client,
+//! server).
 
 use super::{Direction, Lane};
 use ::metrics::{Counter, Gauge, counter, gauge};
 
-/// Handles of one connection, looked up once.
+/// The metric handles of one connection, looked up once.
 #[derive(Clone)]
 pub(super) struct ConnectionMetrics {
     pub bytes_sent: Counter,
@@ -45,12 +46,12 @@ impl Drop for OpenGuard {
     }
 }
 
-/// Bytes of requests being read or served by a server, of one lane.
+/// Bytes of the requests that the server is reading or serving on one lane.
 pub(super) fn request_bytes(lane: Lane) -> Gauge {
     gauge!("rookery_peer_request_bytes", "lane" => lane.as_str())
 }
 
-/// A handshake that did not become a connection, at either end.
+/// Counts a failed handshake at the client or the server.
 pub(super) fn handshake_failed(end: &'static str) {
     counter!("rookery_peer_handshake_failures_total", "end" => end).increment(1);
 }

@@ -4,14 +4,16 @@
 //! A slot's states, all behind the slot's lock, which is never held across an await:
 //!
 //! ```text
-//! Idle ──call──▶ Connecting ──ok──▶ Open ──it closed, or identity or address changed──▶ (next call) Connecting
-//!                    │ error                └─closed soon after opening─▶ BackingOff
+//! Idle ──call──▶ Connecting ──ok──▶ Open ──closed or stale, next call──▶ Connecting
+//!                    │ error         └──closed soon after opening──▶ BackingOff
 //!                    ▼
-//!                BackingOff ──call before its end──▶ fails at once with the cause
-//!                    └──call after its end, or a changed address──▶ Connecting
+//!                BackingOff ──call during the backoff──▶ fails at once with the cause
+//!                    └──call after the backoff, or a changed address──▶ Connecting
 //! ```
 //!
-//! Only the task of the attempt leaves `Connecting`; callers wait for it (bounded by the slot's in-flight permits and their time-out).
+//! A connection is stale once the local identity or the peer's address has changed. Only the
+//! connecting task moves a slot out of `Connecting`. Callers wait for it, limited by the slot's
+//! in-flight permits and by their timeouts.
 
 use super::connection::{Connection, Surroundings};
 use super::metrics;
@@ -37,17 +39,17 @@ use tokio_util::task::TaskTracker;
 /// Randomness for the delays between connects: uniform in `[0, 1)`.
 pub type Jitter = Arc<dyn Fn() -> f64 + Send + Sync>;
 
-/// What a simulation has in the place of sockets.
+/// The transport that replaces sockets in a simulation.
 #[cfg(any(test, feature = "testing"))]
 pub trait Carrier: Send + Sync {
-    /// One request and its response; the pool bounds the time.
+    /// Sends a request and returns its response. The pool applies the timeout.
     fn call(&self, node: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Result<Bytes, PeerError>>;
-    /// Asks whether the node's process is there; the pool bounds the time.
+    /// Checks whether the node's process is alive. The pool applies the timeout.
     fn probe(&self, node: NodeId) -> BoxFuture<'static, ProbeOutcome>;
 }
 
-/// Calls to peers. A cheap handle. Its connections run on their lane's runtime, unless it has one
-/// of its own.
+/// A cheap handle for calling peers. Its connections run on their lane's runtime, unless the handle
+/// has its own runtime.
 #[derive(Clone)]
 pub struct PeerPool(Arc<Inner>, Purpose, Option<Handle>);
 
@@ -78,7 +80,7 @@ struct Slot {
 
 struct SlotState {
     link: Link,
-    // Consecutive attempts without a connection that lasted.
+    // Consecutive attempts that failed or whose connection closed soon after opening.
     failures: u32,
 }
 
@@ -164,7 +166,7 @@ impl PeerPool {
         }
     }
 
-    /// A pool over something else than sockets.
+    /// A pool that sends its calls through `carrier` instead of sockets.
     #[cfg(any(test, feature = "testing"))]
     #[doc(hidden)]
     pub fn carried_by(
@@ -178,11 +180,12 @@ impl PeerPool {
         Self(Arc::new(Inner { carrier: Some(carrier), ..inner }), None, None)
     }
 
-    /// One request and its response. `segments` are written one after the other without being copied together; on
-    /// [`Lane::Replication`] only the first is covered by the frame's checksum.
+    /// Sends a request and returns its response. `segments` are written in order without being
+    /// copied into one buffer. On [`Lane::Replication`] the frame's checksum covers only the first.
     ///
     /// # Errors
-    /// See [`PeerError::is_retriable`] and [`PeerError::is_outcome_unknown`]. A connection that ends fails its calls at once.
+    /// See [`PeerError::is_retriable`] and [`PeerError::is_outcome_unknown`]. A connection that
+    /// ends fails its calls at once.
     pub async fn call(
         &self,
         node: NodeId,
@@ -195,7 +198,7 @@ impl PeerPool {
         answered.unwrap_or(Err(PeerError::TimedOut { node, timeout }))
     }
 
-    /// A ping over the lane's own connection.
+    /// Pings the node over the lane's pooled connection.
     ///
     /// # Errors
     /// As [`PeerPool::call`].
@@ -203,8 +206,8 @@ impl PeerPool {
         self.call(node, lane, KIND_PING, Vec::new(), timeout).await.map(drop)
     }
 
-    /// Asks on a fresh connection whether the node's process is there. For the failure watcher: the outcomes are evidence of
-    /// different weight.
+    /// Checks on a new connection whether the node's process is alive. The failure watcher weighs
+    /// each outcome differently.
     pub async fn probe(&self, node: NodeId, timeout: Duration) -> ProbeOutcome {
         let Some(entry) = self.0.book.get(node) else {
             return ProbeOutcome::Failed(PeerError::NoAddress(node));
@@ -221,7 +224,7 @@ impl PeerPool {
         probe::probe(node, entry, &self.0.identity.current(), &self.0.config, self.0.security.as_ref(), timeout).await
     }
 
-    /// [`PeerPool::probe`] at an address of the caller's, whatever the book says.
+    /// Like [`PeerPool::probe`], but uses `address` instead of the address book.
     pub async fn probe_at(&self, node: NodeId, address: &str, timeout: Duration) -> ProbeOutcome {
         let entry = PeerAddress { address: address.into(), other: None, directory_id: None };
         self.probe_entry(node, &entry, timeout).await
@@ -235,7 +238,7 @@ impl PeerPool {
         }
     }
 
-    /// The addresses it dials.
+    /// The pool's address book.
     pub fn book(&self) -> &AddressBook {
         &self.0.book
     }
@@ -245,7 +248,8 @@ impl PeerPool {
         self.0.slots.lock().retain(|(slot_node, ..), _| *slot_node != node);
     }
 
-    /// Refuses new calls, lets those in flight finish for [`PeerConfig::shutdown_grace`], says goodbye and closes.
+    /// Refuses new calls, gives those in flight [`PeerConfig::shutdown_grace`] to finish, then
+    /// sends a goodbye frame on each connection and closes it.
     pub async fn shutdown(&self) {
         let inner = &self.0;
         inner.closing.cancel();
@@ -274,7 +278,7 @@ impl PeerPool {
         connection.call(kind, segments).await
     }
 
-    // Slots exist only for nodes with an address, so that calls to nobody cost no memory.
+    // Slots exist only for nodes with an address, so that calls to unknown nodes use no memory.
     fn slot(&self, node: NodeId, lane: Lane) -> Result<Arc<Slot>, PeerError> {
         let inner = &self.0;
         if self.0.book.get(node).is_none() {
@@ -300,7 +304,7 @@ impl PeerPool {
             let mut attempt = match self.step(slot, node, lane) {
                 Ok(Step::Ready(connection)) => return Ok(connection),
                 Ok(Step::Wait(attempt)) => attempt,
-                // Who waited for this very attempt is told its error, not that one has to wait.
+                // A caller that waited for this attempt gets its error instead of `BackingOff`.
                 Err(PeerError::BackingOff(cause)) if waited => return Err(*cause),
                 Err(error) => return Err(error),
             };
@@ -321,7 +325,8 @@ impl PeerPool {
                 let lasted = now.duration_since(connection.opened()) >= inner.config.backoff_max;
                 state.failures = if lasted { 0 } else { state.failures + 1 };
                 if state.failures > 1 {
-                    // The second one in a row that closed at once: the other end takes connections and drops them.
+                    // The second consecutive attempt ended early: the peer accepts connections and
+                    // then drops them.
                     let error = PeerError::Closed(node);
                     state.link =
                         Link::BackingOff { until: now + self.delay(state.failures), error: error.clone(), entry };
@@ -364,7 +369,7 @@ impl PeerPool {
     fn finish(&self, slot: &Slot, opened: Result<Arc<Connection>, PeerError>, entry: Arc<PeerAddress>) {
         let mut state = slot.state.lock();
         state.link = match opened {
-            // `failures` is forgiven once the connection has lasted, see `step`.
+            // `step` resets `failures` once the connection has stayed open long enough.
             Ok(connection) => Link::Open(connection),
             Err(error) => {
                 state.failures = state.failures.saturating_add(1);
@@ -374,7 +379,8 @@ impl PeerPool {
         };
     }
 
-    // Doubles from the first to the longest delay; half of it is random, so that a cluster does not dial in step.
+    // Doubles from `backoff_initial` to `backoff_max`. Half of the delay is random, so that the
+    // nodes of a cluster do not reconnect in lockstep.
     fn delay(&self, failures: u32) -> Duration {
         let PeerConfig { backoff_initial, backoff_max, .. } = self.0.config;
         let doubled = backoff_initial.saturating_mul(1u32 << failures.saturating_sub(1).min(16)).min(backoff_max);
@@ -382,7 +388,8 @@ impl PeerPool {
     }
 }
 
-// A refusal needs a person: it is told once per row of failures. A node that is merely away is not news.
+// A refusal needs an operator, so it is logged as a warning if it is the first of a run of
+// failures. A node that is merely unreachable is logged at debug level.
 fn report(error: &PeerError, failures: u32) {
     let refused = matches!(error, PeerError::Refused { .. } | PeerError::Handshake { .. });
     if refused {

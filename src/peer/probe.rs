@@ -1,4 +1,4 @@
-//! "Is that process there?", asked on a fresh connection.
+//! Checks on a new connection whether a node's process is alive.
 
 use super::connection::{dial, goodbye};
 use super::frame::{self, Coverage, Outbound, Role};
@@ -11,28 +11,31 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
-/// What asking showed. Each is evidence of its own weight; this room draws no conclusion.
+/// The result of a probe. The outcomes are evidence of different strength; the caller decides what
+/// they mean.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeOutcome {
-    /// The process answered a ping. Compare its incarnation: another one means that the earlier process is gone.
+    /// The process responded to a ping. A different incarnation than expected means that the
+    /// earlier process is gone.
     Answered {
-        /// Who answered.
+        /// The identity of the node that responded.
         identity: PeerIdentity,
-        /// From the first packet to the answer.
+        /// Time from the start of the connect to the response.
         elapsed: Duration,
     },
-    /// The host's kernel says that nobody listens there: the process is gone.
+    /// The host's kernel refused the connection: the process is gone.
     ConnectionRefused,
-    /// No answer in time: host gone, network cut, or process hanging.
+    /// No response in time: the host is down, the network is partitioned, or the process hangs.
     TimedOut,
-    /// A process answered, but refuses us; it is alive, though perhaps not the one that was meant.
+    /// A process responded but refused the handshake. It is alive, but may not be the intended
+    /// node.
     Rejected {
-        /// Why.
+        /// The reason for the refusal.
         refusal: Refusal,
-        /// Who answered.
+        /// The identity of the node that responded.
         identity: PeerIdentity,
     },
-    /// Anything else: no address, no route, reset on the way, another protocol.
+    /// Any other failure: no address, no route, a connection reset, or a different protocol.
     Failed(PeerError),
 }
 
@@ -45,7 +48,7 @@ pub(super) async fn probe(
     timeout: Duration,
 ) -> ProbeOutcome {
     let started = Instant::now();
-    // One limit for all of it: the ones within must not come first.
+    // `timeout` covers the whole probe, so the connect and handshake timeouts must not fire first.
     let within = timeout.saturating_mul(2);
     let config = PeerConfig { connect_timeout: within, handshake_timeout: within, ..config.clone() };
     let asked = async {
@@ -75,7 +78,7 @@ async fn ping(stream: &mut PeerStream, limit: usize) -> Result<(), frame::FrameE
     if (answer.kind, answer.role, answer.correlation) != (KIND_PING, Role::Response, 1) {
         return Err(frame::FrameError::Role);
     }
-    // A courtesy; the answer is in hand.
+    // Best effort: the response has already arrived.
     let _ = write.write_all(&goodbye().header).await;
     Ok(())
 }

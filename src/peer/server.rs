@@ -1,9 +1,9 @@
-//! The accepting end: listener, handshakes, and the bounds over all connections.
+//! The server end: the listener, handshakes, and the limits across all connections.
 //!
-//! One task accepts. Each connection has one task for its handshake, and another, in the runtime of
-//! its lane, for its `Session`. Each request that does not run inline has a task. All are tracked.
-//! `stopping` ends accepting and reading, running requests may finish within the grace period, and
-//! `abort` ends the rest.
+//! One task accepts connections. Each connection has one task for its handshake, and another for
+//! its `Session` on the runtime of its lane. Each request that does not run inline has its own
+//! task. All tasks are tracked. On shutdown, `stopping` ends accepting and reading, running
+//! requests may finish within the grace period, and `abort` cancels the rest.
 
 use super::budget::PeerBudget;
 use super::hello::{self, Hello, HelloError, HelloReply};
@@ -29,14 +29,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-// After an accept that failed (file descriptors are spent, for instance): how long until the next one.
+// The pause after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Serves the peers of this node until it is shut down or dropped.
 pub struct PeerServer {
     address: SocketAddr,
     shared: Arc<ServerShared>,
-    /// Cancelled with the end of the task that accepts.
+    /// Cancelled when the accept task exits.
     ended: CancellationToken,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct ServerShared {
     security: Option<PeerSecurity>,
 }
 
-/// When the listener last refused a node because it had no connection left.
+/// When the listener last refused a node because it had reached its connection limit.
 #[derive(Clone, Default)]
 pub struct PeerOverload(Arc<parking_lot::Mutex<Option<Instant>>>);
 
@@ -69,10 +69,11 @@ impl PeerOverload {
 }
 
 impl PeerServer {
-    /// Listens on `address` (port 0 chooses one) and serves from then on. Must be called inside a tokio runtime.
+    /// Listens on `address` (port 0 picks a free port) and starts serving. Must be called inside a
+    /// tokio runtime.
     ///
     /// # Errors
-    /// The address cannot be listened on; a port in use is [`io::ErrorKind::AddrInUse`].
+    /// Fails if the address cannot be bound. A port in use gives [`io::ErrorKind::AddrInUse`].
     pub fn bind(
         address: SocketAddr,
         identity: LocalIdentity,
@@ -120,7 +121,7 @@ impl PeerServer {
         Ok(Self { address, shared, ended })
     }
 
-    /// Where it listens, with the port that was chosen.
+    /// The bound address, with the actual port.
     pub fn local_addr(&self) -> SocketAddr {
         self.address
     }
@@ -135,8 +136,8 @@ impl PeerServer {
         self.ended.clone().cancelled_owned()
     }
 
-    /// Stops accepting and reading, lets requests that are being served finish for [`PeerConfig::shutdown_grace`], says goodbye
-    /// and closes every connection.
+    /// Stops accepting and reading, gives running requests [`PeerConfig::shutdown_grace`] to
+    /// finish, then sends a goodbye frame on each connection and closes it.
     pub async fn shutdown(&self) {
         let shared = &self.shared;
         shared.stopping.cancel();
@@ -273,7 +274,8 @@ impl Handshake {
         judged.ok().map(|(_, admitted)| admitted)
     }
 
-    /// A socket is woken by the runtime that it was registered with.
+    /// Re-registers the socket with `runtime`, because the runtime that a socket is registered with
+    /// delivers its wake-ups.
     fn move_to(&self, runtime: &Handle, tcp: TcpStream) -> Option<TcpStream> {
         let _there = runtime.enter();
         let moved = tcp.into_std().and_then(TcpStream::from_std);

@@ -1,4 +1,4 @@
-//! What a node does for its peers.
+//! The services that a node offers its peers.
 
 use super::{Lane, PeerError, PeerIdentity};
 use bytes::Bytes;
@@ -8,31 +8,35 @@ use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// First kind that belongs to this room.
+/// The first request kind that is reserved for this crate.
 pub const KIND_RESERVED_MIN: u16 = 0xff00;
-/// Answered by every server on every lane with the body it came with.
+/// Every server responds to this kind on every lane by echoing the request's body.
 pub const KIND_PING: u16 = 0xff00;
-/// One way, no response: the sender is about to close, on purpose.
+/// Announces that the sender is about to close the connection deliberately. It has no response.
 pub(super) const KIND_GOODBYE: u16 = 0xff01;
 
-/// The response of a service: segments, written one after the other without being copied together.
-/// On [`Lane::Replication`] only the first is covered by the frame's checksum: put the structured part there.
+/// A service's response: segments that are written in order without being copied into one buffer.
+/// On [`Lane::Replication`] the frame's checksum covers only the first, so put the structured part
+/// there.
 pub type ServiceFuture<'a> = Pin<Box<dyn Future<Output = Result<Vec<Bytes>, PeerError>> + Send + 'a>>;
 
-/// Serves requests of peers.
+/// Serves requests from peers.
 pub trait PeerService: Send + Sync + 'static {
     /// Serves one request, by default in a task of its own. It may wait indefinitely (long poll),
     /// and holds one of the connection's in-flight slots meanwhile. It is dropped unfinished only
     /// when a graceful shutdown times out.
     fn call(&self, from: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_>;
 
-    /// Whether a request with a large answer only reads. That answer is then counted until it is written; where there is no room for it, it is
-    /// dropped, and made again when there is. Other services' answers are as large as their requests, or have a budget of their own.
+    /// Whether the requests that have large responses are read-only, and so can be run again. Such
+    /// a response is charged to the memory budget until it is written. If it does not fit, the
+    /// server drops it and repeats the request once memory is available. Other services' responses
+    /// are about as large as their requests, or have their own budget.
     fn may_repeat(&self) -> bool {
         false
     }
 
-    /// Whether a request is kept while it is served. If not, the service is done with it before it first waits, and it is counted no longer.
+    /// Whether the service keeps the request's body while serving it. If not, the service must drop
+    /// the body before it first waits, and the body is no longer charged to the memory budget.
     fn keeps_requests(&self) -> bool {
         true
     }
@@ -44,7 +48,7 @@ pub trait PeerService: Send + Sync + 'static {
     }
 }
 
-/// Which service answers which kinds on which lane.
+/// Maps each lane and request kind to its service.
 #[derive(Clone, Default)]
 pub struct PeerServices {
     // First kind → (last kind, service). Ranges of a lane are disjoint.
@@ -52,7 +56,7 @@ pub struct PeerServices {
 }
 
 impl PeerServices {
-    /// No service: only pings are answered.
+    /// An empty set. A server with no services responds only to pings.
     pub fn new() -> Self {
         Self::default()
     }
@@ -60,7 +64,8 @@ impl PeerServices {
     /// Registers a service for a range of kinds on a lane.
     ///
     /// # Panics
-    /// When the range is empty, reserved, or overlaps another: a mistake in the program that no input can cause.
+    /// If the range is empty, reserved, or overlaps another. That is a programming error that no
+    /// input can cause.
     #[must_use]
     pub fn with(mut self, lane: Lane, kinds: RangeInclusive<u16>, service: Arc<dyn PeerService>) -> Self {
         let (first, last) = kinds.into_inner();
@@ -83,7 +88,7 @@ impl PeerServices {
             .fold(self, |all, ((lane, first), (last, service))| all.with(lane, first..=last, service))
     }
 
-    /// Replaces each service with what `wrap` makes of it.
+    /// Replaces each service with the result of `wrap`.
     #[doc(hidden)]
     pub fn wrapped(mut self, wrap: impl Fn(Lane, Arc<dyn PeerService>) -> Arc<dyn PeerService>) -> Self {
         for ((lane, _), (_, service)) in &mut self.ranges {

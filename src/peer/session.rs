@@ -1,4 +1,5 @@
-//! One accepted connection: reads requests, runs services, writes responses in the order in which they are ready.
+//! One accepted connection: reads requests, runs services, writes responses in the order in which
+//! they are ready.
 //!
 //! One task reads and writes. A request is read only once its bytes fit the lane's budget. It then
 //! runs beside the reader, inline or in a task of its own, so a long poll delays no other request.
@@ -30,7 +31,7 @@ const READ_BUFFER: usize = 32 * 1024;
 /// A larger request lists hundreds of partitions, and is worth a task.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 
-/// The accepting end of one connection after its handshake.
+/// The server end of one connection after its handshake.
 pub(super) struct Session {
     shared: Arc<ServerShared>,
     peer: PeerIdentity,
@@ -58,7 +59,7 @@ impl Session {
         Self { shared, peer, lane, remote, limits, in_flight, inline, metrics, request_bytes }
     }
 
-    /// Serves until one of the two ends it.
+    /// Serves requests until either end closes the connection.
     pub async fn run(self, mut stream: PeerStream) -> ClosedReason {
         let _open = self.metrics.count_open();
         let revoked = pin!(stream.revoked());
@@ -83,7 +84,8 @@ impl Session {
         // Requests outlive their connection (invariant 5).
         self.inline.take().into_iter().for_each(|request| self.spawn(request));
         if reason == ClosedReason::LocalShutdown {
-            // The writer says goodbye after the last response; services hold the other senders.
+            // The writer sends the goodbye frame after the last response. Running requests hold the
+            // other senders.
             drop(queue);
             tokio::select! {
                 _ = writer => {}
@@ -152,7 +154,7 @@ impl Session {
         Ok(None)
     }
 
-    // Waits until the lane's budget has room: this connection is not read from meanwhile.
+    // Waits until the request fits the lane's budget. The connection is not read in the meantime.
     async fn reserve(&self, bytes: usize) -> ReservedBytes {
         let held = self.shared.budget.take(self.lane, bytes).await;
         let gauge = self.request_bytes.clone();
@@ -195,7 +197,7 @@ impl Session {
             let bytes = service.keeps_requests().then_some(bytes);
             let result = answer(&*service, (peer, header.kind, body), &shared.budget.answers).await;
             drop(bytes);
-            // The peer may be gone: its response then has no reader, which is no error of ours.
+            // If the peer has disconnected, the response is dropped. That is not an error.
             respond(&queue, response(&header, result, lane, limits)).await;
             drop(permit);
         }
@@ -216,7 +218,7 @@ enum Refused {
     Error(PeerError),
 }
 
-// Bytes of one request out of the lane's budget.
+// One request's reservation in the lane's budget.
 struct ReservedBytes {
     gauge: ::metrics::Gauge,
     bytes: usize,
@@ -229,7 +231,8 @@ impl Drop for ReservedBytes {
     }
 }
 
-// What the service says; if it may say so again, within `answers`.
+// Calls the service. A repeatable request's response is charged to the pool; if it does not fit,
+// the request runs again once it does.
 async fn answer(
     service: &dyn PeerService,
     (peer, kind, body): (PeerIdentity, u16, Bytes),

@@ -9,7 +9,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 const BACKLOG: i32 = 1024;
 
-/// No Nagle delay; a peer that vanished without closing is noticed by keepalive when idle and by the user time-out when not.
+/// Disables Nagle's algorithm and sets up detection of a peer that vanished without closing:
+/// keepalive on an idle connection, and the TCP user timeout on a busy one.
 pub(super) fn tune(stream: &TcpStream, config: &PeerConfig) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
@@ -21,7 +22,8 @@ pub(super) fn tune(stream: &TcpStream, config: &PeerConfig) -> io::Result<()> {
     Ok(())
 }
 
-/// Listens with SO_REUSEADDR: a restarted node gets its port back while old connections linger in TIME_WAIT.
+/// Listens with SO_REUSEADDR: a restarted node gets its port back while old connections linger in
+/// TIME_WAIT.
 pub(super) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     if address.is_ipv6() {

@@ -1,4 +1,4 @@
-//! Two ends over real loopback sockets.
+//! Tests of a client and a server over real loopback sockets.
 
 mod inline;
 mod secured;
@@ -137,7 +137,7 @@ async fn call(pool: &PeerPool, lane: Lane, kind: u16, body: &'static [u8]) -> Re
     pool.call(NodeId(1), lane, kind, vec![Bytes::from_static(body)], LONG).await
 }
 
-// Calls until the pool has got over its backoff.
+// Repeats the call until the pool's backoff has ended.
 async fn call_again(pool: &PeerPool, lane: Lane, kind: u16) -> Bytes {
     let again = async {
         loop {
@@ -237,7 +237,8 @@ async fn the_wrong_cluster_node_or_directory_is_refused_with_its_reason() {
     assert_eq!(refused(identity(1, ours), 1, None).await, Some((Refusal::DuplicateNodeId, NodeId(1))));
 }
 
-/// Its settings say where it is by now, and the metadata where it was: nobody listens there, or another node.
+/// The configuration has the node's new address. The metadata has its old one, where no process or
+/// a different node listens.
 #[tokio::test]
 async fn a_moved_node_is_reached_at_its_new_address() {
     let pair = pair(PeerConfig::default());
@@ -280,7 +281,8 @@ async fn garbage_ends_its_connection_and_no_other() {
     assert_eq!(&parked.await.expect("joins").expect("answered")[..], b"released");
 }
 
-// After a good handshake, a frame whose length prefix says 2 GiB, with and without a header checksum that agrees.
+// After a valid handshake, sends a frame whose length is 2 GiB, with and without a matching header
+// checksum.
 #[tokio::test]
 async fn a_length_of_two_gib_ends_the_connection() {
     let mut pair = pair(PeerConfig::default());
@@ -364,11 +366,12 @@ async fn requests_wait_for_the_lanes_memory_not_for_ever() {
     }
 }
 
-/// Keeps no request; parks, or answers with more than any socket takes.
+/// A service that keeps no request. It parks the call, or returns more bytes than any socket buffer
+/// holds.
 #[derive(Default)]
 struct Reader {
     parks: Service,
-    /// Each answer that is in memory has a clone.
+    /// Each response in memory holds a clone.
     answers: Arc<()>,
     made: Gate,
 }
@@ -433,7 +436,7 @@ async fn parked_requests_that_are_not_kept_leave_room_for_others() {
     }
 }
 
-// A node whose process is gone from one moment to the next: its tasks vanish and the kernel closes its sockets.
+// A node whose process can be killed: its tasks vanish and the kernel closes its sockets.
 struct Process(Option<tokio::runtime::Runtime>);
 
 impl Process {
@@ -555,7 +558,7 @@ async fn a_probe_tells_silence_refusal_and_rejection_apart() {
     let rejected = pair.pool.probe(NodeId(1), LONG).await;
     assert!(matches!(rejected, ProbeOutcome::Rejected { refusal: Refusal::Target, .. }), "{rejected:?}");
 
-    // The kernel takes the connection, the process says nothing: it hangs.
+    // Like a hung process: the kernel accepts the connection, but no reply follows.
     let silent = TcpListener::bind(loopback()).await.expect("binds");
     let address = silent.local_addr().expect("bound").to_string();
     pair.pool.book().set(NodeId(1), address.as_str(), None);
@@ -569,7 +572,7 @@ async fn a_probe_tells_silence_refusal_and_rejection_apart() {
 #[tokio::test]
 async fn votes_and_probes_do_not_wait_behind_clients() {
     use tokio::runtime::{Builder, Handle};
-    // Nothing runs there until it is driven.
+    // This runtime runs nothing until the test drives it.
     let data = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let runtimes = Some(Runtimes { control: Handle::current(), data: data.handle().clone() });
     let pair = {
@@ -582,7 +585,7 @@ async fn votes_and_probes_do_not_wait_behind_clients() {
     for lane in [Lane::Control, Lane::Controller, Lane::Heartbeat] {
         assert_eq!(call(&pair.pool, lane, ECHO, b"vote").await.expect("an answer"), "vote");
     }
-    // From a pool that has one runtime, so that it is the server which keeps it waiting.
+    // This pool has a single runtime, so any delay comes from the server.
     let (plain, _events) = pool(&pair.pool_identity, PeerConfig::default());
     plain.book().set(NodeId(1), pair.server.local_addr().to_string(), None);
     let mut records = Box::pin(call(&plain, Lane::Replication, ECHO, b"records"));

@@ -1,4 +1,4 @@
-//! Writes a connection's frames: vectored, in the order they were queued, without copying a segment.
+//! Writes a connection's frames in queue order, with vectored I/O and without copying segments.
 
 use super::frame::Outbound;
 use bytes::{Buf, Bytes};
@@ -7,7 +7,8 @@ use std::io::{self, IoSlice};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
-// As many as one writev takes without a second allocation anywhere; well below IOV_MAX (1024).
+// Maximum slices per `writev`: few enough to need no extra allocation, and well below IOV_MAX
+// (1024).
 const SLICES_MAX: usize = 64;
 
 /// Runs until the queue's senders are gone, then writes `farewell` and closes the sending half.
@@ -27,7 +28,7 @@ pub(super) async fn write_frames<W: AsyncWrite + Unpin>(
                 None => return half.shutdown().await,
             }
         }
-        // What has queued up meanwhile goes out with the same system call.
+        // Send the frames that were queued in the meantime with the same system call.
         while pending.len() < SLICES_MAX
             && let Ok(frame) = queue.try_recv()
         {
@@ -76,7 +77,7 @@ mod tests {
     use std::pin::Pin;
     use std::task::{Context, Poll};
 
-    // Takes a few bytes at a time, never at a segment's border.
+    // Accepts a few bytes per write, never ending at a segment boundary.
     struct Trickle(Vec<u8>);
 
     impl AsyncWrite for Trickle {
