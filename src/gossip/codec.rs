@@ -1,4 +1,5 @@
-//! The bytes of SWIM messages. Big-endian, no lengths but the library's own.
+//! The wire format of SWIM messages. Integers are big-endian. The only length fields are those that
+//! `foca` adds.
 //!
 //! ```text
 //! identity  node i32 · generation u64 · incarnation 16 · family u8 (4, 6) · ip 4 or 16 · port u16
@@ -17,7 +18,7 @@ use uuid::Uuid;
 
 type Identity = GossipIdentity;
 
-/// Why bytes are no SWIM message, or a message has no room.
+/// Why a SWIM message could not be decoded, or does not fit its datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum CodecError {
     #[error("the datagram is truncated")]
@@ -36,7 +37,7 @@ impl From<TryGetError> for CodecError {
     }
 }
 
-/// The codec that `foca` is given.
+/// The codec passed to `foca`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SwimCodec;
 
@@ -86,7 +87,8 @@ impl foca::Codec<Identity> for SwimCodec {
     }
 }
 
-// All or nothing: the library requires that a member without room leaves no trace.
+// Writes all or nothing: `foca` requires that a member that does not fit leaves the buffer
+// unchanged.
 fn put_all(buf: &mut impl BufMut, bytes: &[u8]) -> Result<(), CodecError> {
     if buf.remaining_mut() < bytes.len() {
         return Err(CodecError::Full);
@@ -122,7 +124,7 @@ fn get_identity(buf: &mut impl Buf) -> Result<Identity, CodecError> {
         _ => return Err(CodecError::Identity),
     };
     let address = SocketAddr::new(ip, buf.try_get_u16()?);
-    // Nothing may make us send to an address that is nobody's or everybody's.
+    // A datagram must never make this node send to an unspecified, multicast or broadcast address.
     let reachable =
         address.port() != 0 && !ip.is_unspecified() && !ip.is_multicast() && ip != IpAddr::V4(Ipv4Addr::BROADCAST);
     if node_id.0 < 0 || generation > GENERATION_MAX || !reachable {

@@ -1,7 +1,8 @@
-//! A UDP socket and one task around the core.
+//! Runs the SWIM state machine in one task over a UDP socket.
 //!
-//! The task owns the core. It reads all that has arrived before it looks at its timers, sends what the core wants sent without ever
-//! waiting for the socket (a datagram that does not fit is lost, as datagrams are), publishes the view, and tells events.
+//! The task owns the state machine. It reads the datagrams that have arrived before it handles
+//! timers. It sends without waiting for the socket, and drops a datagram that does not fit the send
+//! buffer. It also publishes the view and emits events.
 
 use super::packet::{Dropped, PACKET_MAX};
 use super::swim::{Swim, SwimConfig};
@@ -22,22 +23,22 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-// Datagrams read before timers are looked at again: a flood must not stop the clock.
+// Maximum datagrams read between two timer checks, so that a flood cannot starve the timers.
 const READ_BATCH: usize = 64;
-// Names of seeds are resolved again this often: containers move.
+// How often the seeds' host names are resolved again, because containers move.
 const RESOLVE_EVERY: Duration = Duration::from_secs(5);
-// After an error of the socket: how long until the next attempt.
+// The pause after a socket error.
 const ERROR_PAUSE: Duration = Duration::from_millis(10);
 
-/// Where datagrams come from and go to: a UDP socket, or what a simulation has in its place.
+/// The datagram transport: a UDP socket, or a simulation's replacement for one.
 pub trait DatagramSocket: Send + Sync + 'static {
-    /// Resolves when something may have arrived.
+    /// Resolves when a datagram may have arrived.
     fn readable(&self) -> impl Future<Output = io::Result<()>> + Send;
-    /// The next datagram that has arrived.
+    /// Receives the next datagram without waiting.
     fn try_recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)>;
     /// Sends without waiting.
     fn try_send_to(&self, bytes: &[u8], to: SocketAddr) -> io::Result<usize>;
-    /// Where it listens.
+    /// The bound address.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
@@ -56,22 +57,23 @@ impl DatagramSocket for UdpSocket {
     }
 }
 
-/// What the gossip of one node needs.
+/// The configuration of one node's gossip.
 #[derive(Debug)]
 pub struct GossipConfig<S = std::net::UdpSocket> {
-    /// Where it listens: bound before there is anything to say, so that a port in use is noticed at start.
+    /// The socket, bound in advance so that a port in use is detected at startup.
     pub socket: S,
-    /// Who this node is. A port of 0 in its address stands for the socket's.
+    /// This node's identity. Port 0 in its address is replaced by the socket's port.
     pub identity: GossipIdentity,
-    /// The cluster it belongs to: gossip starts after formation.
+    /// The node's cluster. Gossip starts only after cluster formation.
     pub cluster_id: ClusterId,
     /// Timings.
     pub profile: GossipProfile,
-    /// Of all its randomness.
+    /// The seed of the random number generator.
     pub seed: u64,
 }
 
-/// A running gossip. Dropping it ends the task without a word; see [`Gossip::leave`].
+/// A handle to the running gossip task. Dropping it ends the task without notifying other nodes;
+/// see [`Gossip::leave`].
 pub struct Gossip {
     view: watch::Receiver<Arc<MembershipView>>,
     leaving: watch::Sender<bool>,
@@ -84,14 +86,15 @@ pub struct Gossip {
 impl Gossip {
     /// Starts the task. Must be called inside a tokio runtime.
     ///
-    /// `seeds` are nodes to greet while they are not among the living, by `host:port`, as the metadata has them now: voters, registered
-    /// brokers. A change is taken up at once, so that a node finds the others again after all of them have moved.
+    /// `seeds` holds the current `host:port` of the voters and registered brokers, from the
+    /// metadata. This node announces itself to each seed that is not a live member. A change takes
+    /// effect at once, so a node finds the others again even after all of them have moved.
     ///
-    /// Events are told on `events`. It is bounded by its maker; when it is full, events are dropped and counted, and the view remains
-    /// the truth.
+    /// Events are sent on `events`, whose capacity the caller chooses. When it is full, events are
+    /// dropped and counted. The view stays correct.
     ///
     /// # Errors
-    /// The socket cannot be used.
+    /// Fails if the socket cannot be used.
     pub fn start(
         config: GossipConfig,
         seeds: watch::Receiver<BTreeMap<NodeId, String>>,
@@ -151,27 +154,28 @@ impl Gossip {
         Ok(Self { view, leaving, stop, ended, task, address })
     }
 
-    /// Where it listens.
+    /// The bound address.
     pub fn local_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// What this node thinks of the others, as it changes.
+    /// Subscribes to this node's view of the other nodes.
     pub fn view(&self) -> watch::Receiver<Arc<MembershipView>> {
         self.view.clone()
     }
 
-    /// Resolves when a task of it has ended, for whatever reason.
+    /// Resolves when the gossip task or its resolver task has exited, for any reason.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + 'static {
         self.ended.clone().cancelled_owned()
     }
 
-    /// Tells the others that this node is about to leave, so that they can move its leaderships; it goes on answering.
+    /// Announces that this node is about to leave, so that its partition leaderships can be moved.
+    /// It keeps responding to probes.
     pub fn announce_leaving(&self) {
         self.leaving.send_replace(true);
     }
 
-    /// Tells some others that this node is gone, and ends.
+    /// Notifies a few other nodes that this node has left, and waits for the task to exit.
     pub async fn leave(mut self) {
         self.stop.cancel();
         if let Err(error) = (&mut self.task).await {
@@ -276,7 +280,7 @@ fn report(view: &MembershipView) {
     gauge!("rookery_gossip_distrust").set(f64::from(view.distrust));
 }
 
-/// The core takes the standard library's moments; the clock is the runtime's.
+/// Reads the runtime's clock as the `std` instant that the state machine takes.
 fn now() -> std::time::Instant {
     Instant::now().into_std()
 }
@@ -288,7 +292,7 @@ async fn sleep_until(deadline: Option<std::time::Instant>) {
     }
 }
 
-/// Turns the seeds' names into addresses, apart from the gossip's own task: a name server may take its time.
+/// Resolves the seeds' host names in a separate task, because DNS can be slow.
 struct Resolver {
     resolved: mpsc::Receiver<BTreeMap<NodeId, SocketAddr>>,
 }
@@ -321,7 +325,7 @@ impl Resolver {
                 }
                 tokio::select! {
                     biased;
-                    // Without a sender the names stay, and are still resolved.
+                    // If the sender is dropped, the last names are still resolved periodically.
                     Ok(()) = seeds.changed() => {}
                     () = tokio::time::sleep(until_tick(RESOLVE_EVERY)) => {}
                 }

@@ -1,14 +1,17 @@
-//! How far this node trusts itself: the local health multiplier of Lifeguard (Dadgar, Phillips, Currey 2018), with the two signs that show here.
+//! This node's own health: the local health multiplier of Lifeguard (Dadgar, Phillips, Currey
+//! 2018), driven by two signals.
 //!
-//! A score from 0 (well) to [`SCORE_MAX`]. Late timers and being suspected by others raise it; every probe period that begins on time lowers it.
-//! All waiting for others is multiplied by 1 + score, so that a slow node gives them the time it takes itself.
+//! The score ranges from 0 (healthy) to [`SCORE_MAX`]. Late timers and being suspected by other
+//! nodes raise it. Every probe period that begins on time lowers it. Probe and suspicion timeouts
+//! are multiplied by 1 + score, so a slow node gives other nodes more time to respond.
 
 use std::time::Duration;
 
-/// Probing slows down to a fifth at most, and a node that is well again is at full speed after 14 base periods.
+/// At this score probing runs at a fifth of its normal rate. A node that recovers is back at full
+/// rate after 14 base periods.
 pub(super) const SCORE_MAX: u8 = 4;
 
-/// See the module.
+/// The local health score.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LocalHealth {
     score: u8,
@@ -23,23 +26,23 @@ impl LocalHealth {
         self.score == 0
     }
 
-    /// A timer fired later than it may: by how many periods.
+    /// Raises the score after a late timer: by one, plus one for each full `period` of `lag`.
     pub fn late(&mut self, lag: Duration, period: Duration) {
         let periods = (lag.as_millis() / period.as_millis().max(1)).min(u128::from(SCORE_MAX));
         self.worsen(1 + periods as u8);
     }
 
-    /// Others suspect us, and we had to refute.
+    /// Raises the score after this node had to refute a suspicion.
     pub fn suspected(&mut self) {
         self.worsen(1);
     }
 
-    /// A probe period began on time.
+    /// Lowers the score after a probe period began on time.
     pub fn on_time(&mut self) {
         self.score = self.score.saturating_sub(1);
     }
 
-    /// How long to wait for others, where a healthy node waits `base`.
+    /// Scales `base`, the timeout of a healthy node, by the multiplier.
     pub fn stretch(self, base: Duration) -> Duration {
         base * (1 + u32::from(self.score))
     }

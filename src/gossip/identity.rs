@@ -1,39 +1,41 @@
-//! A process in the eyes of the gossip.
+//! The identity of a process in gossip.
 
 use rookery_raft::ids::{IncarnationId, NodeId};
 use std::net::SocketAddr;
 
-/// Milliseconds since 1970 stay below this; a forged generation above it could never be beaten, and is not believed.
+/// The highest generation accepted, far above any time in milliseconds since 1970. Without a limit,
+/// a forged generation could be too high to supersede.
 pub(super) const GENERATION_MAX: u64 = 1 << 62;
 
-/// One start of one node's process, and where it listens for gossip.
+/// One run of a node's process, and its gossip address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GossipIdentity {
-    /// Its `node.id`: at most one identity per node id is believed.
+    /// Its `node.id`. At most one identity per node id is current.
     pub node_id: NodeId,
-    /// Orders the identities of one node id: the starter passes a number that grows from start to start (milliseconds since
-    /// 1970 will do: a clock set back is noticed and corrected by one message); each rejoin after a false conviction adds one.
+    /// Orders the identities of one node id. The caller passes a number that grows with each start.
+    /// Milliseconds since 1970 will do: if the clock was set back, one message detects and corrects
+    /// it. Each rejoin after the node was wrongly declared down adds one.
     pub generation: u64,
-    /// This start of its process, the same through all rejoins.
+    /// Identifies this run of the process. It stays the same across rejoins.
     pub incarnation: IncarnationId,
-    /// Where it receives datagrams, as others reach it.
+    /// The address at which other nodes reach its gossip socket.
     pub address: SocketAddr,
 }
 
 impl GossipIdentity {
-    /// How to address a node of which only the seed list is known.
+    /// A placeholder identity for a node that is known only from the seed list.
     pub(super) fn unknown(node_id: NodeId, address: SocketAddr) -> Self {
         Self { node_id, generation: 0, incarnation: IncarnationId::NONE, address }
     }
 
-    /// Whether this one is believed when both are heard of. Total for one node id.
+    /// Whether this identity supersedes `other`. The order is total within one node id.
     pub(super) fn beats(&self, other: &Self) -> bool {
         (self.generation, self.incarnation, self.address) > (other.generation, other.incarnation, other.address)
     }
 }
 
 impl foca::Identity for GossipIdentity {
-    // One slot per node id: a node that restarts, also elsewhere, replaces itself.
+    // One slot per node id: a restarted node replaces its old entry, even from a new address.
     type Addr = NodeId;
 
     fn renew(&self) -> Option<Self> {

@@ -1,7 +1,9 @@
-//! Our broadcast "I am about to leave": the node still answers, and the controller can move its leaderships first.
+//! The broadcast that announces a node's shutdown. The node still responds, so the controller can
+//! move its partition leaderships first.
 //!
-//! A mark is remembered once per node id; a later generation replaces it. The book is shared by the library (which asks what is new) and the core
-//! (which asks who is leaving); both run in one task, so its lock is never contended.
+//! One mark is kept per node id, and a later generation replaces it. `foca` uses the marks to
+//! decide whether a broadcast is new, and the state machine to see which nodes are leaving. Both
+//! run in one task, so the lock is never contended.
 
 use super::{GossipIdentity, MEMBERS_MAX};
 use bytes::{Buf, BufMut};
@@ -47,12 +49,12 @@ pub(super) fn encode(identity: &GossipIdentity) -> Vec<u8> {
     bytes
 }
 
-/// A broadcast that is no mark.
+/// The error for a broadcast that is not a valid mark.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid leave announcement")]
 pub(super) struct NoMark;
 
-/// One node's mark on its way through the cluster.
+/// Identifies one node's mark in `foca`'s broadcast queue.
 pub(super) struct MarkKey {
     node_id: NodeId,
     generation: u64,

@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-/// What the gossip thinks of a node.
+/// A node's state according to gossip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Liveness {
-    /// It answers.
+    /// The node responds to probes.
     Alive,
-    /// Somebody's probes of it went unanswered; it has not refuted yet.
+    /// The node failed another node's probes and has not refuted the suspicion yet.
     Suspect,
-    /// It did not refute in time, or has left.
+    /// The node did not refute in time, or has left.
     Down,
-    /// It said that it is about to leave, and still answers.
+    /// The node announced that it is about to leave, and still responds.
     Leaving,
 }
 
 impl Liveness {
-    /// All of them.
+    /// All states.
     pub const ALL: [Liveness; 4] = [Liveness::Alive, Liveness::Suspect, Liveness::Down, Liveness::Leaving];
 
     /// Its name in logs, metrics and the admin API.
@@ -32,7 +32,7 @@ impl Liveness {
         }
     }
 
-    /// Bad news, which the guards may hold back.
+    /// Whether this is Suspect or Down, the states whose publication may be held back.
     pub fn is_accusation(self) -> bool {
         matches!(self, Liveness::Suspect | Liveness::Down)
     }
@@ -41,35 +41,38 @@ impl Liveness {
 /// One other node, as published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// What is thought of it.
+    /// The node's state.
     pub liveness: Liveness,
-    /// Of which start of its process.
+    /// The run of its process that the state refers to.
     pub incarnation: IncarnationId,
-    /// Where it gossips.
+    /// Its gossip address.
     pub address: SocketAddr,
-    /// Since when, on this node's monotonic clock.
+    /// When this state was published, on this node's monotonic clock.
     pub since: Instant,
 }
 
-/// What this node thinks of the others, at one moment. Itself is not in it.
+/// A snapshot of this node's view of the other nodes. It does not include this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MembershipView {
-    /// By node id, in order.
+    /// The other nodes, ordered by node id.
     pub members: BTreeMap<NodeId, MemberStatus>,
-    /// This node knows others and has heard nobody for more than two probe periods: what it thinks of them is worth nothing.
+    /// This node knows other nodes but has heard from none for more than two probe periods, so its
+    /// view is unreliable.
     pub lonely: bool,
-    /// How far this node distrusts itself: 0 = well; its accusations are held back while above.
+    /// This node's local health score; 0 is healthy. While it is above 0, Suspect and Down are held
+    /// back.
     pub distrust: u8,
 }
 
-/// A node's liveness has changed. Evidence, to be verified by who decides; held against the registration by its incarnation.
+/// A change of a node's liveness. It is only evidence: the receiver must verify it, and compare its
+/// incarnation with the node's registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GossipEvent {
-    /// Whose.
+    /// The node whose state changed.
     pub node_id: NodeId,
-    /// Of which start of its process.
+    /// The run of its process that the event refers to.
     pub incarnation: IncarnationId,
-    /// What it is now.
+    /// The new state.
     pub liveness: Liveness,
     /// When it was published, on this node's monotonic clock.
     pub at: Instant,

@@ -1,10 +1,14 @@
 //! The envelope of a datagram.
 //!
 //! ```text
-//! magic "RG" · version u8 (1) · flags u8 (0) · cluster id 16 · kind u8 · payload · crc32c of all that precedes u32
+//! magic "RG" · version u8 (1) · flags u8 (0) · cluster id 16 · kind u8 · payload ·
+//! crc32c of all preceding bytes u32
+//!
 //! kind 0    a SWIM message: header, members, broadcasts
-//! kind 1    superseded: node i32 · generation u64. To a node whose identity lost against a known one of its node id.
-//! kind 2    accused: node i32 · generation u64 · refutations u16 · accuser i32. To a suspect, so that it can refute at once.
+//! kind 1    superseded: node i32 · generation u64.
+//!           Sent to a node whose identity lost to a known one with the same node id.
+//! kind 2    accused: node i32 · generation u64 · refutations u16 · accuser i32.
+//!           Sent to a suspect, so that it can refute at once.
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -16,7 +20,7 @@ use uuid::Uuid;
 pub const PACKET_MAX: usize = 1400;
 const HEAD_LEN: usize = 21;
 const CRC_LEN: usize = 4;
-/// Room for a SWIM message.
+/// Maximum size of a SWIM message, in bytes.
 pub(super) const PAYLOAD_MAX: usize = PACKET_MAX - HEAD_LEN - CRC_LEN;
 
 const MAGIC: &[u8; 2] = b"RG";
@@ -30,22 +34,23 @@ pub(super) enum Packet<'a> {
     Accused { node_id: NodeId, generation: u64, refutations: u16, accuser: NodeId },
 }
 
-/// Why a datagram was dropped.
+/// The reason for dropping a datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dropped {
-    /// Above [`PACKET_MAX`].
+    /// Larger than [`PACKET_MAX`].
     TooLarge,
-    /// Not ours, or damaged.
+    /// Not a gossip datagram, or corrupt.
     Malformed,
-    /// Another version, or flags that this one does not know.
+    /// A different version, or flags that this version does not know.
     Version,
-    /// Another cluster's.
+    /// Sent by a node of another cluster.
     ForeignCluster,
-    /// A node id beyond [`super::MEMBERS_MAX`].
+    /// It would raise the number of tracked node ids above [`super::MEMBERS_MAX`].
     Members,
-    /// The sender, or what it says about our node id, lost against a later identity.
+    /// A later identity supersedes the sender's, or the datagram names an identity that supersedes
+    /// this node's.
     Superseded,
-    /// The library's own refusal.
+    /// The `foca` library rejected it.
     Protocol,
 }
 

@@ -5,19 +5,23 @@ use foca::{Config, PeriodicParams};
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
-/// From this many nodes on suspicion takes longer: news need more rounds to reach everybody.
+/// Above this many nodes the suspicion time grows, because updates need more rounds to reach every
+/// node.
 const SUSPICION_GROWS_ABOVE: usize = 30;
-/// How long a dead identity is remembered. A later one of the same node id replaces it at once, so this only bounds memory.
+/// How long a dead identity is remembered. A later one of the same node id replaces it at once, so
+/// this only bounds memory.
 const REMEMBER_DOWN: Duration = Duration::from_secs(3600);
 
-/// How often to ask, and how long to wait for answers.
+/// How often to probe, and how long to wait for acks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GossipProfile {
-    /// A node probes one other this often; a probe without any answer by its end makes a suspect.
+    /// A node probes one other node this often. A target that has not acknowledged by the end of
+    /// the period becomes a suspect.
     pub probe_period: Duration,
-    /// A probe unanswered this long is repeated through others. Well above the network's p99 round trip, below a third of the period.
+    /// A probe without an ack after this time is repeated through other nodes. Set it well above
+    /// the network's p99 round trip and below a third of the period.
     pub probe_rtt: Duration,
-    /// A suspect is down after this, up to 30 nodes.
+    /// How long a suspect has to refute before it is declared down, in clusters of up to 30 nodes.
     pub suspicion: Duration,
 }
 
@@ -35,13 +39,15 @@ impl GossipProfile {
         }
     }
 
-    /// How long a suspect has to refute in a cluster of `nodes`: grows by one base time with each factor of ten above 30 nodes.
+    /// How long a suspect has to refute in a cluster of `nodes`. Above 30 nodes, each factor of ten
+    /// adds the base time once more.
     pub fn suspicion_of(&self, nodes: usize) -> Duration {
         let factor = 1.0 + (nodes.max(SUSPICION_GROWS_ABOVE) as f64 / SUSPICION_GROWS_ABOVE as f64).log10();
         self.suspicion.mul_f64(factor)
     }
 
-    /// The library's settings for a cluster of `nodes`. Only what `foca` allows to change at run time depends on the number.
+    /// The `foca` settings for a cluster of `nodes`. Only settings that `foca` allows to change at
+    /// run time depend on the size.
     pub(super) fn config(&self, nodes: usize) -> Config {
         let periodic = |frequency, members| {
             let num_members = NonZeroUsize::new(members).expect("a constant above zero");
@@ -57,7 +63,8 @@ impl GossipProfile {
             max_packet_size: NonZeroUsize::new(PAYLOAD_MAX).expect("a constant above zero"),
             notify_down_members: true,
             periodic_announce: periodic(self.probe_period * 50, 1),
-            // Heals a partition: both sides have declared each other down, and one message makes the other side rejoin.
+            // Heals a network partition: after both sides have declared each other down, one
+            // message makes the other side rejoin.
             periodic_announce_to_down_members: periodic(self.probe_period * 5, 1),
             periodic_gossip: periodic(self.probe_period, 3),
         }
@@ -70,7 +77,8 @@ impl Default for GossipProfile {
     }
 }
 
-// Four per factor of ten, as in memberlist, and never below five.
+// How often an update is transmitted: four times per factor of ten in cluster size, as in
+// memberlist, and at least five times.
 fn transmissions(nodes: usize) -> NonZeroU8 {
     let digits = ((nodes + 1) as f64).log10().ceil() as u8;
     NonZeroU8::new(digits.saturating_mul(4).max(5)).expect("at least five")

@@ -1,8 +1,10 @@
-//! The guards between what SWIM thinks and what is published.
+//! The checks that a SWIM state change must pass before it is published.
 //!
-//! SWIM's opinion of every member comes in after each input; what differs from the published view goes out, good news at once. An accusation (Suspect,
-//! Down) is *held* until this node trusts itself and has a witness: somebody other than the accused, heard since the failed probe had to be repeated through
-//! others. A node that is cut off has no witness and so accuses nobody. A held accusation that SWIM withdraws was never made.
+//! After each input, SWIM's member states are compared with the published view. Alive and Leaving
+//! are published at once. An accusation (Suspect or Down) is *held* until this node is healthy and
+//! has a witness: a node other than the accused that it has heard from since the direct probe timed
+//! out. An isolated node has no witness, so it accuses no node. A held accusation that SWIM
+//! withdraws is never published.
 
 use super::health::LocalHealth;
 use super::{GossipEvent, GossipIdentity, GossipProfile, Liveness, MemberStatus, MembershipView};
@@ -10,7 +12,7 @@ use rookery_raft::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-/// See the module.
+/// Maintains the published view and its events.
 pub(super) struct Reporter {
     view: MembershipView,
     changed: bool,
@@ -46,13 +48,13 @@ impl Reporter {
         }
     }
 
-    /// A member sent a datagram that was understood.
+    /// Records that a valid datagram arrived from this member.
     pub fn hear(&mut self, node_id: NodeId, now: Instant) {
         self.heard.insert(node_id, now);
         self.last_heard = now;
     }
 
-    /// SWIM's state of this member may have changed.
+    /// Notes that SWIM's state of this member may have changed.
     pub fn mark_changed(&mut self, node_id: NodeId) {
         self.marked.insert(node_id);
     }
@@ -78,7 +80,7 @@ impl Reporter {
         }
     }
 
-    /// The view, if it is another one than the last time.
+    /// The view, if it has changed since the last call.
     pub fn take_view(&mut self) -> Option<MembershipView> {
         std::mem::take(&mut self.changed).then(|| self.view.clone())
     }
@@ -104,7 +106,8 @@ impl Reporter {
                 self.held.remove(&node_id);
                 return;
             }
-            // A later process of the same node is the proof that the earlier one is gone; it needs no witness.
+            // A later process of the same node proves that the earlier one is gone, so no witness
+            // is needed.
             Some(known) if known.incarnation != identity.incarnation && known.liveness != Liveness::Down => {
                 let earlier = GossipIdentity { incarnation: known.incarnation, address: known.address, ..*identity };
                 self.publish(&earlier, Liveness::Down, now);

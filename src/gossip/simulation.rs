@@ -1,4 +1,5 @@
-//! Many cores on virtual time, with a network that delays, loses and parts. Same seed, same run.
+//! Runs many SWIM state machines in virtual time, over a network with delays, loss and partitions.
+//! The same seed gives the same run.
 
 use super::codec::tests::identity;
 use super::*;
@@ -17,7 +18,7 @@ struct World {
     now: Instant,
     rng: SmallRng,
     nodes: BTreeMap<i32, Node>,
-    // Whose timer is next.
+    // Each node's next timer, earliest first.
     deadlines: BTreeSet<(Instant, i32)>,
     // By time of arrival, then of sending.
     flying: BTreeMap<(Instant, u64), (SocketAddr, bytes::Bytes)>,
@@ -30,7 +31,7 @@ struct World {
 
 struct Node {
     swim: Swim,
-    // As it is in the world's list.
+    // This node's entry in `World::deadlines`.
     deadline: Option<Instant>,
     // A paused process: datagrams wait in its socket, its timers do not fire.
     paused: bool,
@@ -63,13 +64,13 @@ impl World {
         let mut world = World::new(seed, size);
         let took = world.run_until(Duration::from_secs(30), World::everybody_is_alive);
         assert!(took.is_some(), "the cluster does not come together");
-        // Suspicions of the start are over.
+        // Let the suspicions from startup expire.
         world.run(Duration::from_secs(3));
         world.events.clear();
         world
     }
 
-    // Everybody knows everybody, and has for long.
+    // A cluster in which every node already knows every other.
     fn acquainted(seed: u64, size: i32) -> Self {
         let mut world = World::new(seed, size);
         world.flying.clear();
@@ -126,7 +127,7 @@ impl World {
         self.collect(node);
     }
 
-    // Takes what a core wants to send and tell.
+    // Collects a node's outgoing datagrams and events.
     fn collect(&mut self, node: i32) {
         self.forget_deadline(node);
         let running = self.nodes.get_mut(&node).expect("a running node");
@@ -150,7 +151,7 @@ impl World {
         }
     }
 
-    // The next thing that happens, if it happens before `end`.
+    // Runs the next timer or delivery, if it is due by `end`.
     fn step(&mut self, end: Instant) -> bool {
         let timer = self.deadlines.first().copied();
         let arrival = self.flying.first_key_value().map(|((at, _), _)| *at);
@@ -181,7 +182,8 @@ impl World {
         while self.step(end) {}
     }
 
-    // How long until it holds, looked at every few milliseconds; `None` if that is longer than `limit`.
+    // The time until the condition holds, checked every 5 ms; `None` if that is longer than
+    // `limit`.
     fn run_until(&mut self, limit: Duration, holds: impl Fn(&World) -> bool) -> Option<Duration> {
         let begin = self.now;
         while !holds(self) {
@@ -197,7 +199,7 @@ impl World {
         self.all_see(|liveness| liveness == Some(Liveness::Alive))
     }
 
-    // Every running node, about every other running node.
+    // Whether `check` holds for every running node's view of every other running node.
     fn all_see(&self, check: impl Fn(Option<Liveness>) -> bool) -> bool {
         self.nodes.iter().all(|(me, node)| {
             self.nodes
@@ -218,7 +220,7 @@ impl World {
     }
 }
 
-// Addresses are made of node ids.
+// An address encodes its node id.
 fn node_at(address: SocketAddr) -> i32 {
     i32::from(u16::from_be_bytes(match address {
         SocketAddr::V4(address) => [address.ip().octets()[2], address.ip().octets()[3]],
@@ -244,8 +246,9 @@ fn the_same_seed_gives_the_same_run() {
     assert_ne!(run(3), run(4));
 }
 
-// Each of the two others probes in rounds, shuffled anew: three periods at worst from the end of one probe of the dead node to the
-// start of the next, then the probe itself, the suspicion, and one period for the news and a witness.
+// Each of the two other nodes probes in reshuffled rounds. The bound is at most three periods from
+// the end of one probe of the dead node to the start of the next, plus the probe itself, the
+// suspicion time, and one period to spread the update and hear a witness.
 #[test]
 fn a_dead_node_among_three_is_down_everywhere_within_its_bound() {
     let GossipProfile { probe_period, suspicion, .. } = GossipProfile::LAN;
@@ -294,10 +297,10 @@ fn with_a_tenth_of_the_datagrams_lost_no_false_accusation_survives() {
         world.run(Duration::from_secs(60));
         suspected += world.accusations(Liveness::Suspect);
         convicted += world.accusations(Liveness::Down);
-        // Still at that loss, every accusation is taken back.
+        // Even at that loss rate, every accusation is withdrawn.
         let healed = world.run_until(LIMIT, World::everybody_is_alive);
         assert!(healed.is_some(), "seed {seed}");
-        // And the cluster has not forgotten how to detect.
+        // The cluster still detects a real failure.
         world.kill(4);
         let took = world.run_until(LIMIT, |world| world.others_see(4, Liveness::Down));
         assert!(took.is_some_and(|took| took < Duration::from_secs(5)), "seed {seed}: {took:?}");
@@ -340,7 +343,8 @@ fn two_halves_find_each_other_again() {
     assert!(world.run_until(LIMIT, World::everybody_is_alive).is_some());
 }
 
-// Paused right after it has sent something, often a ping; the answer waits in its socket, or was lost because the socket was full.
+// The node is paused right after it has sent a datagram, often a ping. The ack waits in its socket,
+// or is lost because the socket is full.
 #[test]
 fn a_paused_process_accuses_nobody_when_it_wakes() {
     for (seed, millis) in (0..30).zip([300, 1000, 5000].into_iter().cycle()) {
@@ -394,7 +398,8 @@ fn a_suspect_that_refutes_in_time_keeps_its_identity() {
 
 #[test]
 fn a_restarted_node_is_the_old_one_down_and_the_new_one_alive() {
-    // The clock went on; it was set back; the node came back before anybody had missed it.
+    // The cases: the clock advanced or was set back, and the node restarted after or before its
+    // failure was detected.
     for (generation, wait) in [(2, 5000), (0, 5000), (2, 0), (0, 0)] {
         let mut world = World::settled(10, 4);
         let before = *world.nodes[&2].swim.identity();
@@ -478,7 +483,7 @@ fn a_flood_of_made_up_nodes_stays_within_bounds() {
         let datagram = packet::encode(CLUSTER, &packet::Packet::Swim(&payload));
         let swim = &mut world.nodes.get_mut(&1).expect("running").swim;
         let handled = swim.handle_datagram(&datagram, world.now);
-        // Nothing tells made-up nodes from real ones, up to the bound.
+        // Below the limit, made-up nodes are indistinguishable from real ones.
         let expected = if swim.view().members.len() < MEMBERS_MAX { Ok(()) } else { handled };
         assert_eq!(handled, expected);
         while swim.pop_datagram().is_some() || swim.pop_event().is_some() {}
@@ -502,7 +507,7 @@ fn a_foreign_cluster_is_not_heard() {
     assert_eq!(world.nodes[&1].swim.view().members.len(), 2);
 }
 
-// What a node sends a second; how long until anybody, and until everybody, has heard of a death.
+// A node's traffic per second, and the time until the first node and all nodes know of a failure.
 struct Cost {
     bytes: u64,
     datagrams: u64,
@@ -535,7 +540,8 @@ fn the_load_of_a_node_stays_flat_with_a_hundred_nodes() {
     assert!(many <= few * 2, "{few} bytes per second of three nodes, {many} of a hundred");
 }
 
-// `make growth`: minutes, and nothing that the test above does not hold for fewer.
+// Run by `make growth`. It takes minutes, and checks nothing that the test above does not check
+// with fewer nodes.
 #[test]
 #[ignore = "a measurement"]
 fn growth() {

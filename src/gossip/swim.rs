@@ -1,8 +1,10 @@
-//! The core: datagrams, timers and time go in; datagrams, events and a view come out.
+//! The SWIM state machine: datagrams, timers and time go in; datagrams, events and a view come out.
 //!
-//! It owns no clock and no socket. The caller passes the time with every input, calls [`Swim::handle_timers`] when
-//! [`Swim::next_deadline`] has come, and after every input takes what is to be sent, told and published. Inputs that are due together are to be given datagrams first: an answer that
-//! has already arrived must not be counted as missing.
+//! It owns no clock and no socket. The caller passes the time with every input, and calls
+//! [`Swim::handle_timers`] when [`Swim::next_deadline`] is reached. After every input it collects
+//! the outgoing datagrams, the events and the view. When datagrams and timers are due together, the
+//! caller must pass the datagrams first, so that an ack that has already arrived does not count as
+//! missing.
 
 use super::codec::SwimCodec;
 use super::health::LocalHealth;
@@ -22,23 +24,24 @@ use std::time::{Duration, Instant};
 
 /// Node ids one node keeps track of. Datagrams that name more are dropped.
 pub const MEMBERS_MAX: usize = 4096;
-// A node whose identity lost takes a later one at most this often: two processes with one node id must not flood the cluster.
+// A node whose identity was superseded takes a later one at most this often, so that two processes
+// with the same node id cannot flood the cluster.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
 
-/// What a core starts from.
+/// The configuration of a [`Swim`] state machine.
 #[derive(Clone, Debug)]
 pub struct SwimConfig {
-    /// Who this node is.
+    /// This node's identity.
     pub identity: GossipIdentity,
-    /// Whose gossip it listens to.
+    /// The node's cluster. Datagrams from other clusters are dropped.
     pub cluster_id: ClusterId,
     /// Timings.
     pub profile: GossipProfile,
-    /// Of all its randomness.
+    /// The seed of the random number generator.
     pub seed: u64,
 }
 
-/// One node's SWIM, without a world around it.
+/// One node's SWIM state machine. It performs no I/O.
 pub struct Swim {
     cluster_id: ClusterId,
     profile: GossipProfile,
@@ -48,7 +51,7 @@ pub struct Swim {
     outgoing: VecDeque<(SocketAddr, Bytes)>,
     seeds: BTreeMap<NodeId, SocketAddr>,
     leaving: LeavingBook,
-    // SWIM's members as of the last input, with what we think of them.
+    // SWIM's members and their liveness as of the last input.
     seen: BTreeMap<NodeId, (GossipIdentity, Liveness)>,
     // The same members in the library's order, and whether each is leaving. The library does not
     // report all changes, and comparing two lists is much cheaper than a lookup per member.
@@ -57,9 +60,9 @@ pub struct Swim {
     accusations: u64,
     health: LocalHealth,
     reporter: Reporter,
-    // Late timers were moved, and none has fired since.
+    // Late timers were postponed, and none has fired since.
     excused: bool,
-    // Suspicions of us below this number are refuted already.
+    // Suspicions of this node with a lower refutation count have already been refuted.
     refuted_below: u16,
     renewed: Option<Instant>,
     cluster_size: usize,
@@ -70,16 +73,16 @@ pub struct Swim {
 
 enum SwimTimer {
     Foca(Timer<GossipIdentity>),
-    /// Greet seeds that are not among the members.
+    /// Announces this node to the seeds that are not live members.
     Join,
-    /// Tell a suspect again, if this round of telling is still on.
+    /// Notifies a suspect again, if this round of accusation is still current.
     Accuse {
         node_id: NodeId,
         round: u64,
     },
 }
 
-// A suspect that is being told so, and what it has to refute.
+// A suspect that this node keeps notifying, and the refutation count that it is suspected at.
 struct Accusation {
     suspect: GossipIdentity,
     refutations: u16,
@@ -87,7 +90,7 @@ struct Accusation {
 }
 
 impl Swim {
-    /// A node that knows nobody. It greets its seeds once they are set.
+    /// Creates a node that knows no members. It announces itself to its seeds once they are set.
     pub fn new(config: SwimConfig, now: Instant) -> Self {
         let SwimConfig { identity, cluster_id, profile, seed } = config;
         let leaving = LeavingBook::default();
@@ -124,17 +127,18 @@ impl Swim {
         }
     }
 
-    /// Nodes to greet, now and again while they are not among the living: voters, registered brokers. Replaces the earlier list.
+    /// Replaces the seeds: the voters and registered brokers. This node announces itself
+    /// periodically to each seed that is not a live member.
     pub fn set_seeds(&mut self, seeds: BTreeMap<NodeId, SocketAddr>, now: Instant) {
         self.seeds = seeds;
         self.greet_seeds();
         self.settle(now);
     }
 
-    /// A datagram has arrived.
+    /// Processes a received datagram.
     ///
     /// # Errors
-    /// It was dropped, and why.
+    /// Returns the reason if it drops the datagram.
     pub fn handle_datagram(&mut self, bytes: &[u8], now: Instant) -> Result<(), Dropped> {
         if self.left {
             return Ok(());
@@ -160,8 +164,9 @@ impl Swim {
         self.timers.next()
     }
 
-    /// Fires what is due. Timers that come late by more than a round trip are moved by as much, once: the process was not
-    /// running, answers may wait in the socket, and nobody is to blame for it.
+    /// Fires the timers that are due. If they are late by more than a round trip, they are first
+    /// postponed, once, by the lag plus a round trip. This process was paused, so acks may be
+    /// waiting in the socket and other nodes must not be suspected.
     pub fn handle_timers(&mut self, now: Instant) {
         let Some(due) = self.timers.next().filter(|due| *due <= now) else { return };
         let lag = now.saturating_duration_since(due);
@@ -181,7 +186,7 @@ impl Swim {
         self.settle(now);
     }
 
-    /// Tells the others that this node is about to leave; it goes on answering.
+    /// Announces that this node is about to leave. It keeps responding to probes.
     pub fn announce_leaving(&mut self, now: Instant) {
         let mark = leaving::encode(self.foca.identity());
         let told = self.foca.add_broadcast(&mark).and_then(|_| self.foca.gossip(&mut self.effects));
@@ -189,7 +194,8 @@ impl Swim {
         self.settle(now);
     }
 
-    /// Leaves: tells a few others that this node is down, and falls silent for good.
+    /// Notifies a few other nodes that this node is down, and then stops sending and responding
+    /// permanently.
     pub fn leave(&mut self, now: Instant) {
         if !self.left {
             expect_sound(self.foca.leave_cluster(&mut self.effects));
@@ -199,27 +205,27 @@ impl Swim {
         }
     }
 
-    /// The next datagram to send, and where.
+    /// The next datagram to send, and its destination.
     pub fn pop_datagram(&mut self) -> Option<(SocketAddr, Bytes)> {
         self.outgoing.pop_front()
     }
 
-    /// The next change to tell.
+    /// The next liveness change to report.
     pub fn pop_event(&mut self) -> Option<GossipEvent> {
         self.reporter.pop_event()
     }
 
-    /// The view, if it has changed since the last time.
+    /// The view, if it has changed since the last call.
     pub fn take_view(&mut self) -> Option<MembershipView> {
         self.reporter.take_view()
     }
 
-    /// The view as it is.
+    /// The current view.
     pub fn view(&self) -> &MembershipView {
         self.reporter.view()
     }
 
-    /// Who this node is now: its generation grows when it has to rejoin.
+    /// This node's current identity. Its generation grows when the node has to rejoin.
     pub fn identity(&self) -> &GossipIdentity {
         self.foca.identity()
     }
@@ -260,8 +266,8 @@ impl Swim {
         })
     }
 
-    // Looks through a message before the library does, for what the library leaves to us: how many nodes there may be, whose
-    // identity is outdated, and whether we are suspected.
+    // Checks a message before `foca` handles it, for what `foca` does not cover: the member limit,
+    // outdated identities, and suspicions of this node.
     fn inspect(
         &mut self,
         mut payload: &[u8],
@@ -288,12 +294,14 @@ impl Swim {
         if self.seen.len() + strangers > MEMBERS_MAX { Err(Dropped::Members) } else { Ok((src, message)) }
     }
 
-    // Whether a believable identity belongs to a node we have not met.
+    // Returns whether the identity belongs to an unknown node. Fails if it is outdated, or if it
+    // supersedes this node's own.
     fn judge(&mut self, identity: &GossipIdentity, now: Instant) -> Result<bool, Dropped> {
         let ours = *self.foca.identity();
         if identity.node_id == ours.node_id {
             if identity.incarnation != ours.incarnation && identity.beats(&ours) {
-                // An earlier process of ours under a clock that was ahead, or a second process with our node id.
+                // An earlier process of this node whose clock was ahead, or a second process with
+                // the same node id.
                 self.supersede(identity.generation, now);
                 return Err(Dropped::Superseded);
             }
@@ -343,7 +351,7 @@ impl Swim {
         self.note_suspicion(refutations);
         let suspicion = std::iter::once(Member::new(ours, refutations, State::Suspect));
         expect_sound(self.foca.apply_many(suspicion, false, &mut self.effects));
-        // Any message carries the refutation; this one can be addressed.
+        // Any message carries the refutation, but only an announce can be sent to a chosen node.
         if let Some((accuser, _)) = self.seen.get(&accuser) {
             expect_sound(self.foca.announce(*accuser, &mut self.effects));
         }
@@ -359,7 +367,8 @@ impl Swim {
                     self.health.on_time();
                 }
                 if let Err(error) = self.foca.handle_timer(timer, &mut self.effects) {
-                    // The library recovers by itself; it says so in case the timers were ours to blame.
+                    // `foca` recovers by itself. It returns the error in case the caller mishandled
+                    // the timers.
                     tracing::debug!(%error, "gossip timer error");
                 }
                 self.absorb(now);
@@ -403,7 +412,7 @@ impl Swim {
         self.timers.add(now + self.profile.suspicion / 3, SwimTimer::Accuse { node_id, round });
     }
 
-    // After every input: takes the library's effects, and publishes what has changed.
+    // Runs after every input: collects `foca`'s effects and publishes what has changed.
     fn settle(&mut self, now: Instant) {
         self.absorb(now);
         self.look_at_members(now);
@@ -480,7 +489,7 @@ impl Swim {
         }
     }
 
-    // The library has forgotten somebody.
+    // Drops the state of members that `foca` has removed.
     fn forget_strangers(&mut self) {
         let kept: BTreeSet<NodeId> = self.foca.iter_membership_state().map(|member| member.id().node_id).collect();
         let gone: Vec<NodeId> = self.seen.keys().filter(|node_id| !kept.contains(node_id)).copied().collect();
@@ -504,7 +513,8 @@ impl Swim {
     }
 }
 
-// The library's other errors are about foreign bytes; ours encode, fit, and follow its rules.
+// These calls cannot fail: `foca`'s errors concern received bytes, and this node's own messages
+// encode, fit and follow its rules.
 fn expect_sound<T>(result: Result<T, foca::Error>) {
     if let Err(error) = result {
         tracing::error!(%error, "the gossip library rejected a valid call");
@@ -512,7 +522,7 @@ fn expect_sound<T>(result: Result<T, foca::Error>) {
     }
 }
 
-/// Timers by deadline; of equal ones the library's own order, then the order in which they were set.
+/// Timers ordered by deadline. Ties follow `foca`'s own order, then insertion order.
 #[derive(Default)]
 struct Timers {
     queue: BTreeMap<(Instant, u8, u64), SwimTimer>,
