@@ -1,4 +1,4 @@
-//! What the wire costs, on one core: `make bench-micro`.
+//! Benchmarks of the wire protocol on one core: `make bench-micro`.
 //!
 //! A batch of 64 KiB is what a busy producer sends. The checksum and decompression pass over all of
 //! its bytes. Decoding and encoding do not touch them, so they cost the same for any size.
@@ -22,7 +22,7 @@ fn main() {
     divan::main();
 }
 
-/// Records of a size, as many as fill a batch.
+/// A batch filled with records of `record_bytes` each.
 fn batch(record_bytes: usize) -> Bytes {
     let (mut batch, value) = (RecordBatchBuilder::new(), vec![7; record_bytes]);
     for _ in 0..BATCH_BYTES / record_bytes {
@@ -31,7 +31,7 @@ fn batch(record_bytes: usize) -> Bytes {
     batch.build().expect("a batch").into_bytes()
 }
 
-/// Without its length.
+/// A request frame without its length prefix.
 fn frame<R: rookery_protocol::messages::Request>(request: &R, version: i16) -> Bytes {
     request_frame(request, version, 1, Some("bench")).expect("it has all fields").into_bytes().slice(4..)
 }
@@ -42,7 +42,7 @@ fn decode(frame: &Bytes) -> RequestKind {
     RequestKind::decode(key, header.api_version, &mut input).expect("a request")
 }
 
-/// Of one batch for each partition.
+/// Decodes a produce request with one batch per partition.
 #[divan::bench(args = [1, 12])]
 fn decode_produce(bencher: Bencher<'_, '_>, partitions: i32) {
     let records = batch(1024);
@@ -98,7 +98,7 @@ fn decode_fetch(bencher: Bencher<'_, '_>, partitions: i32) {
     bencher.bench(|| decode(black_box(&frame)));
 }
 
-/// A batch of each partition, sent as it lies in memory.
+/// Encodes a fetch response with one batch per partition, without copying the batches.
 #[divan::bench(args = [1, 12])]
 fn encode_fetched(bencher: Bencher<'_, '_>, partitions: i32) {
     let records = batch(1024);

@@ -1,4 +1,4 @@
-//! Kafka's error codes, their names, and whether a client may try again.
+//! Kafka's error codes, their names, and whether a client may retry.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ macro_rules! retriable {
 
 macro_rules! error_codes {
     ($($code:literal $variant:ident $name:ident $retry:ident: $message:literal,)*) => {
-        /// Why a request, or a part of it, failed: the number that answers carry.
+        /// Why a request, or a part of it, failed: the error code that responses carry.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -24,7 +24,7 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
-            /// All of them, by number.
+            /// All error codes, in numeric order.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
             /// Kafka's name, in capitals.
@@ -34,21 +34,21 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Whether the same request may succeed later; Kafka's clients retry by the same list.
+            /// Whether the same request may succeed later. This matches what Kafka's clients retry.
             pub const fn is_retriable(self) -> bool {
                 match self {
                     $(Self::$variant => retriable!($retry),)*
                 }
             }
 
-            /// What happened, for people.
+            /// A human-readable description.
             pub const fn message(self) -> &'static str {
                 match self {
                     $(Self::$variant => $message,)*
                 }
             }
 
-            /// The error of a number, None if Kafka 4.4 does not know it.
+            /// The error with this code, or `None` if Kafka 4.4 does not define it.
             pub const fn from_code(code: i16) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$variant),)*
@@ -230,7 +230,7 @@ impl ErrorCode {
         self as i16
     }
 
-    /// Whether this says that nothing failed.
+    /// Whether this is `NONE`, the code for success.
     pub const fn is_none(self) -> bool {
         matches!(self, Self::None)
     }

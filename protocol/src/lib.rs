@@ -1,8 +1,9 @@
 //! The Kafka 4.4 wire protocol: decodes bytes into typed messages and encodes them again.
 //!
 //! ```text
-//! frame (Bytes) ─ codec ─ messages ─ typed request        typed response ─ messages ─ codec ─ segments
+//! frame (Bytes) ─ codec ─ messages ─ typed request
 //!                            └ records ─ batch ─ compression
+//! typed response ─ messages ─ codec ─ segments
 //! ```
 //!
 //! | to find | look in |

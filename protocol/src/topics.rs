@@ -1,4 +1,4 @@
-//! Names of topics: which are legal, and which are the cluster's own.
+//! Topic names: which are legal, and which are internal.
 
 /// Holds committed offsets and group metadata.
 pub const GROUP_METADATA_TOPIC: &str = "__consumer_offsets";
@@ -6,10 +6,10 @@ pub const GROUP_METADATA_TOPIC: &str = "__consumer_offsets";
 /// Holds the state of transactional ids.
 pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 
-/// By this name clients ask about the metadata log. It is no topic.
+/// The name by which clients refer to the metadata log. It is not a real topic.
 pub const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Whether a topic is one of the cluster's own.
+/// Whether `topic` is an internal topic.
 pub fn is_internal(topic: &str) -> bool {
     matches!(topic, GROUP_METADATA_TOPIC | TRANSACTION_STATE_TOPIC | "__share_group_state")
 }

@@ -1,12 +1,13 @@
 //! Which APIs and versions this broker offers: the one table behind ApiVersions.
 //!
-//! A row appears here when its handler exists; a test of the handlers holds that. `offered` is what ApiVersions says,
-//! `accepted` what is then really decoded; they differ where Kafka's differ.
+//! An API has a row only if it has a handler; a test of the handlers checks that. `offered` is what
+//! ApiVersions advertises, and `accepted` is what the broker decodes. They differ only where they
+//! differ in Kafka.
 //!
 //! Each row goes up to the last version of Kafka 4.4, except:
 //!
-//! - **Produce** is offered from 0 and accepted from 3: librdkafka does not compress unless version 0 is in the range
-//!   (KAFKA-18659).
+//! - **Produce** is offered from 0 and accepted from 3: librdkafka does not compress unless version
+//!   0 is in the range (KAFKA-18659).
 //! - **InitProducerId** stops at 5: 6 (two-phase commit, KIP-939) is unstable in Kafka itself.
 //!
 //! **Fetch** 15 and up carry replica state, which only followers fill in.
@@ -20,9 +21,9 @@ use crate::messages::ApiKey;
 pub struct ApiRow {
     /// The API.
     pub key: ApiKey,
-    /// What ApiVersions says.
+    /// The versions that ApiVersions advertises.
     pub offered: RangeInclusive<i16>,
-    /// What is decoded and handled.
+    /// The versions that the broker decodes and handles.
     pub accepted: RangeInclusive<i16>,
 }
 
@@ -39,7 +40,8 @@ pub const APIS: &[ApiRow] = &[
     row(ApiKey::OffsetCommit, 2, 10),
     row(ApiKey::OffsetFetch, 1, 10),
     row(ApiKey::FindCoordinator, 0, 6),
-    // From 0, as Kafka again does: librdkafka before 2.11 with Kerberos needs it, kafka-go asks for 1 (KAFKA-19444).
+    // From version 0, which Kafka has restored: librdkafka before 2.11 needs it with Kerberos, and
+    // kafka-go uses version 1 (KAFKA-19444).
     row(ApiKey::JoinGroup, 0, 9),
     row(ApiKey::Heartbeat, 0, 4),
     row(ApiKey::LeaveGroup, 0, 5),

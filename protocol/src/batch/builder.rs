@@ -1,4 +1,4 @@
-//! [`RecordBatchBuilder`]: batches that this process makes itself.
+//! [`RecordBatchBuilder`]: builds record batches.
 
 use super::header::HEADER_BYTES;
 use super::record_batch::sealed;
@@ -8,7 +8,8 @@ use super::{
 };
 use crate::compression::Compression;
 
-/// Collects records and makes one batch of them: for internal topics, the console producer, compaction and tests.
+/// Collects records into one batch. Used for internal topics, the console producer, compaction and
+/// tests.
 #[derive(Clone, Debug)]
 pub struct RecordBatchBuilder {
     compression: Compression,
@@ -34,7 +35,7 @@ impl Default for RecordBatchBuilder {
 }
 
 impl RecordBatchBuilder {
-    /// Empty: uncompressed, offsets from 0, no producer.
+    /// An empty builder: uncompressed, with base offset 0 and no producer id.
     pub fn new() -> Self {
         Self {
             compression: Compression::None,
@@ -54,49 +55,49 @@ impl RecordBatchBuilder {
         }
     }
 
-    /// Pack the records.
+    /// Sets the compression codec.
     #[must_use]
     pub fn compression(mut self, compression: Compression) -> Self {
         self.compression = compression;
         self
     }
 
-    /// Say who set the timestamps.
+    /// Sets the timestamp type.
     #[must_use]
     pub fn timestamp_type(mut self, timestamp_type: TimestampType) -> Self {
         self.timestamp_type = timestamp_type;
         self
     }
 
-    /// Its place in the log.
+    /// Sets the base offset and the partition leader epoch.
     #[must_use]
     pub fn place(mut self, base_offset: i64, partition_leader_epoch: i32) -> Self {
         (self.base_offset, self.partition_leader_epoch) = (base_offset, partition_leader_epoch);
         self
     }
 
-    /// The idempotent producer it comes from.
+    /// Sets the idempotent producer's id, epoch and base sequence.
     #[must_use]
     pub fn producer(mut self, producer_id: i64, producer_epoch: i16, base_sequence: i32) -> Self {
         (self.producer_id, self.producer_epoch, self.base_sequence) = (producer_id, producer_epoch, base_sequence);
         self
     }
 
-    /// Make it part of a transaction.
+    /// Sets whether the batch is part of a transaction.
     #[must_use]
     pub fn transactional(mut self, transactional: bool) -> Self {
         self.transactional = transactional;
         self
     }
 
-    /// Make it a control batch.
+    /// Sets whether the batch is a control batch.
     #[must_use]
     pub fn control(mut self, control: bool) -> Self {
         self.control = control;
         self
     }
 
-    /// Add a record at the next offset. `timestamp` is in milliseconds since 1970.
+    /// Adds a record at the next offset. `timestamp` is in milliseconds since 1970.
     pub fn push(
         &mut self,
         timestamp: i64,
@@ -107,7 +108,8 @@ impl RecordBatchBuilder {
         self.push_at(self.last_offset_delta + 1, timestamp, key, value, headers)
     }
 
-    /// Add a record at an offset of its own, which must be above the last one: compaction keeps offsets.
+    /// Adds a record at `offset_delta`, which must be above the previous one. Compaction needs this
+    /// to preserve offsets.
     pub fn push_at(
         &mut self,
         offset_delta: i32,
@@ -137,15 +139,15 @@ impl RecordBatchBuilder {
         self
     }
 
-    /// Let the batch end at a later offset than its last record: compaction may remove the last record, but never moves
-    /// the end.
+    /// Extends the batch's last offset beyond its last record. Compaction may remove the last
+    /// record, but never changes the last offset.
     #[must_use]
     pub fn last_offset_delta(mut self, delta: i32) -> Self {
         self.last_offset_delta = self.last_offset_delta.max(delta);
         self
     }
 
-    /// Records so far.
+    /// The number of records added so far.
     pub fn len(&self) -> usize {
         self.count as usize
     }
@@ -160,7 +162,7 @@ impl RecordBatchBuilder {
         HEADER_BYTES + self.records.len()
     }
 
-    /// The batch. Without a record it is an error; so is one over 2 GiB.
+    /// Builds the batch. Fails if it has no records or exceeds 2 GiB.
     pub fn build(self) -> Result<RecordBatch, BatchError> {
         if self.is_empty() {
             return Err(BatchError::Count { count: 0, expected: 1 });

@@ -1,36 +1,36 @@
-//! What can be wrong with a record batch, and Kafka's code for it.
+//! Record batch errors, and their Kafka error codes.
 
 use thiserror::Error;
 
 use crate::compression::CompressionError;
 use crate::error::ErrorCode;
 
-/// A batch that is refused.
+/// Why a batch is rejected.
 #[derive(Debug, Error)]
 pub enum BatchError {
     /// The bytes end inside a batch.
     #[error("the batch is truncated: expected {needed} bytes, found {actual}")]
     Truncated {
-        /// Size of the batch, or of its header if not even that is there.
+        /// The size of the batch, or of its header if the header is incomplete.
         needed: usize,
-        /// How many there are.
+        /// The number of bytes available.
         actual: usize,
     },
     /// The length field is smaller than a header.
     #[error("invalid batch length {0}")]
     InvalidLength(i32),
-    /// Formats 0 and 1, or one of the future.
+    /// A format version other than 2: the legacy formats 0 and 1, or a newer one.
     #[error("format version {0} is not supported, only 2 is")]
     UnsupportedMagic(i8),
-    /// The checksum differs.
+    /// The checksum does not match.
     #[error("checksum mismatch: stored {stored:#010x}, computed {computed:#010x}")]
     Checksum {
-        /// In the header.
+        /// The checksum in the header.
         stored: u32,
-        /// Of the bytes.
+        /// The checksum computed from the bytes.
         computed: u32,
     },
-    /// A codec that there is not.
+    /// An unknown codec id.
     #[error("unknown compression type {0}")]
     UnknownCompression(u8),
     /// Offsets below zero or beyond 64 bits.
@@ -38,21 +38,21 @@ pub enum BatchError {
     InvalidOffsets {
         /// First offset.
         base_offset: i64,
-        /// Distance to the last.
+        /// The last offset minus the first.
         last_offset_delta: i32,
     },
     /// A produce request whose offsets do not start at 0.
     #[error("the base offset of a produced batch is {0}, not 0")]
     NonZeroBaseOffset(i64),
-    /// No record, or a number of records that does not fit the offsets.
+    /// The batch has no records, or its record count does not match its offsets.
     #[error("the batch declares {count} records, but its offsets imply {expected}")]
     Count {
-        /// What the header says.
+        /// The record count in the header.
         count: i32,
-        /// What its offsets, or its bytes, say.
+        /// The count that the batch's offsets or bytes imply.
         expected: i64,
     },
-    /// A produce request without, or with more than one batch for a partition.
+    /// A produce request has no batch, or more than one, for a partition.
     #[error("a produce request must contain exactly one batch per partition")]
     NotOneBatch,
     /// Larger than the topic allows.
@@ -69,7 +69,7 @@ pub enum BatchError {
     /// A producer id without a sequence.
     #[error("a batch with producer id {producer_id} has invalid base sequence {base_sequence}")]
     InvalidSequence {
-        /// Whose.
+        /// The producer id.
         producer_id: i64,
         /// The sequence.
         base_sequence: i32,
@@ -80,18 +80,18 @@ pub enum BatchError {
     /// A record without key where keys are required.
     #[error("record {index} has no key, which a compacted topic needs")]
     MissingKey {
-        /// Which, from 0.
+        /// The record's index in the batch, from 0.
         index: usize,
     },
-    /// A record whose bytes make no sense.
+    /// A record that cannot be parsed.
     #[error("record {index}: {what}")]
     MalformedRecord {
-        /// Which, from 0.
+        /// The record's index in the batch, from 0.
         index: usize,
-        /// Why.
+        /// What is wrong with it.
         what: &'static str,
     },
-    /// The records cannot be packed or unpacked.
+    /// The records cannot be compressed or decompressed.
     #[error(transparent)]
     Compression(#[from] CompressionError),
     /// More than 2 GiB.
@@ -100,12 +100,13 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// Whether nothing is known to be wrong but that the records unpack to more than was allowed.
+    /// Whether the only known problem is that decompressing the records exceeds a limit.
     pub fn is_beyond_limit(&self) -> bool {
         matches!(self, Self::Compression(CompressionError::TooLarge { .. }))
     }
 
-    /// What the client is told. Damage on the way is retriable, a batch that was made wrong is not.
+    /// The error code for the client. Corruption in transit is retriable; a batch that was built
+    /// incorrectly is not.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Truncated { .. } | Self::InvalidLength(_) | Self::Checksum { .. } => ErrorCode::CorruptMessage,

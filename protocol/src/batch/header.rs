@@ -6,19 +6,19 @@ use bytes::{Buf, BufMut};
 use super::BatchError;
 use crate::compression::Compression;
 
-/// A batch of no idempotent producer.
+/// The producer id of a batch without an idempotent producer.
 pub const NO_PRODUCER_ID: i64 = -1;
-/// The epoch that goes with it.
+/// The producer epoch of a batch without an idempotent producer.
 pub const NO_PRODUCER_EPOCH: i16 = -1;
-/// The sequence that goes with it.
+/// The base sequence of a batch that has no sequence numbers.
 pub const NO_SEQUENCE: i32 = -1;
 
 pub(super) const MAGIC: i8 = 2;
-/// Bytes in front of the records.
+/// The size of the header in bytes.
 pub const HEADER_BYTES: usize = 61;
-/// Base offset and length, which the length does not count.
+/// The size of the base offset and length fields, which the batch length excludes.
 pub(super) const LENGTH_OVERHEAD: usize = 12;
-/// Where the checksum's cover starts.
+/// The position of the attributes, the first bytes that the checksum covers.
 pub(super) const ATTRIBUTES_AT: usize = 21;
 pub(super) const LEADER_EPOCH_AT: usize = 12;
 pub(super) const MAGIC_AT: usize = 16;
@@ -44,15 +44,15 @@ pub enum TimestampType {
 /// The header of a batch, without the magic (which is 2). Times are milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordBatchHeader {
-    /// Offset of the first record: it stays when compaction removes that record.
+    /// Offset of the first record. It does not change when compaction removes that record.
     pub base_offset: i64,
-    /// Bytes behind this field.
+    /// The number of bytes after this field.
     pub batch_length: i32,
     /// Epoch of the leader that appended the batch.
     pub partition_leader_epoch: i32,
     /// CRC-32C of everything from the attributes on.
     pub crc: u32,
-    /// Bits: see the methods.
+    /// Flags for the codec, the timestamp type and the batch type. The methods decode them.
     pub attributes: i16,
     /// Offset of the last record minus the base offset.
     pub last_offset_delta: i32,
@@ -66,17 +66,17 @@ pub struct RecordBatchHeader {
     pub producer_epoch: i16,
     /// The sequence of the first record.
     pub base_sequence: i32,
-    /// How many records there are: fewer than offsets after compaction.
+    /// The number of records. After compaction it can be smaller than the offset range.
     pub records_count: i32,
 }
 
 impl RecordBatchHeader {
-    /// Read a header and check what every user relies on: the magic, a length that covers the header, offsets within
-    /// 0..=i64::MAX - 1.
+    /// Parses a header and checks what all callers rely on: the magic, a length that covers the
+    /// header, and offsets within `0..i64::MAX`.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         if bytes.len() < HEADER_BYTES {
-            // The magic decides what the other bytes mean: an old format is named as such, even if it is shorter than
-            // this header.
+            // Check the magic first, so that a legacy batch that is shorter than this header is
+            // still reported as a legacy format.
             return Err(match bytes.get(MAGIC_AT) {
                 Some(&magic) if magic as i8 != MAGIC => BatchError::UnsupportedMagic(magic as i8),
                 _ => BatchError::Truncated { needed: HEADER_BYTES, actual: bytes.len() },
@@ -112,8 +112,8 @@ impl RecordBatchHeader {
         Ok(header)
     }
 
-    /// Write this header into the first [`HEADER_BYTES`] of `batch`, in front of the records that lie there already. Length and
-    /// checksum become what those bytes need. More than 2 GiB is an error.
+    /// Writes this header into the first [`HEADER_BYTES`] of `batch`, which must already contain
+    /// the records after them. Computes the length and the checksum. Fails above 2 GiB.
     pub fn seal(&mut self, batch: &mut [u8]) -> Result<(), BatchError> {
         let size = batch.len();
         let too_many = || BatchError::TooManyBytes(size);
@@ -143,7 +143,7 @@ impl RecordBatchHeader {
         out.put_i32(self.records_count);
     }
 
-    /// The attributes that say this.
+    /// Encodes the attributes field.
     pub fn attributes_of(
         compression: Compression,
         timestamp_type: TimestampType,
@@ -193,7 +193,7 @@ impl RecordBatchHeader {
         self.base_offset + i64::from(self.last_offset_delta)
     }
 
-    /// Offset behind the batch.
+    /// The first offset after the batch.
     pub fn next_offset(&self) -> i64 {
         self.last_offset() + 1
     }
@@ -214,7 +214,7 @@ impl RecordBatchHeader {
         self.attributes & TRANSACTIONAL != 0
     }
 
-    /// Whether the batch holds a marker for the log instead of records for consumers.
+    /// Whether this is a control batch, which holds a marker instead of records for consumers.
     pub fn is_control(&self) -> bool {
         self.attributes & CONTROL != 0
     }
@@ -230,7 +230,8 @@ impl RecordBatchHeader {
         self.producer_id > NO_PRODUCER_ID
     }
 
-    /// The sequence of the last record. Sequences go from i32::MAX back to 0; -1 if there is none.
+    /// The sequence of the last record, or -1 if there is none. Sequences wrap from `i32::MAX`
+    /// to 0.
     pub fn last_sequence(&self) -> i32 {
         if self.base_sequence == NO_SEQUENCE {
             return NO_SEQUENCE;

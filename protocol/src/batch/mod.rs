@@ -1,7 +1,8 @@
 //! Record batches of format version 2 (KIP-98): the only format that is accepted, stored and sent.
 //!
-//! In: `records` of a message or of the disk. Out: [`RecordBatch`], a checked view over the same `Bytes`. Never here:
-//! offsets, epochs or sequences as such; whoever owns the log decides them.
+//! This module takes the `records` of a message or from disk, and returns a [`RecordBatch`], a
+//! checked view over the same `Bytes`. It never chooses offsets, epochs or sequences; the owner of
+//! the log does.
 //!
 //! ```text
 //!  0 base offset i64            21 attributes i16         51 producer epoch i16

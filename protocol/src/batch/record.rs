@@ -6,7 +6,7 @@ use smol_str::SmolStr;
 use super::record_format::{Cursor, Fields, RecordInput, TRAILING_BYTES};
 use super::{BatchError, RecordBatchHeader};
 
-/// A record as a view of unpacked bytes. Nothing is allocated for it.
+/// A view of one record in decompressed bytes. It allocates nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordRef<'a> {
     /// Relative to the batch's base timestamp.
@@ -17,17 +17,17 @@ pub struct RecordRef<'a> {
     pub key: Option<&'a [u8]>,
     /// The value; None is a tombstone in a compacted topic.
     pub value: Option<&'a [u8]>,
-    /// The headers, checked: an iterator.
+    /// An iterator over the headers, which have already been validated.
     pub headers: RecordHeaders<'a>,
 }
 
 impl RecordRef<'_> {
-    /// Its offset, in the batch that it is of.
+    /// The record's offset, given the header of its batch.
     pub fn offset(&self, batch: &RecordBatchHeader) -> i64 {
         batch.base_offset.wrapping_add(i64::from(self.offset_delta))
     }
 
-    /// Its time there, in milliseconds since 1970.
+    /// The record's timestamp in milliseconds since 1970, given the header of its batch.
     pub fn timestamp(&self, batch: &RecordBatchHeader) -> i64 {
         batch.record_timestamp(self.timestamp_delta)
     }
@@ -75,7 +75,7 @@ impl<'a> Iterator for RecordHeaders<'a> {
     }
 }
 
-/// A record taken out of its batch. Key, value and header values are slices of the unpacked records.
+/// An owned record. Its key, value and header values are slices of the decompressed records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     /// Its offset.
@@ -86,7 +86,7 @@ pub struct Record {
     pub key: Option<Bytes>,
     /// The value; None is a tombstone in a compacted topic.
     pub value: Option<Bytes>,
-    /// The headers, in order; a name may come twice.
+    /// The headers, in order. Names may repeat.
     pub headers: Vec<RecordHeader>,
 }
 
@@ -99,19 +99,19 @@ pub struct RecordHeader {
     pub value: Option<Bytes>,
 }
 
-/// What a control record says, in its key: an int16 version, then an int16 type.
+/// The type of a control record. Its key holds an int16 version, then the type as an int16.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlRecordType {
     /// The transaction was aborted.
     Abort,
     /// The transaction was committed.
     Commit,
-    /// Another marker, of no meaning to consumers.
+    /// Another type, which consumers ignore.
     Other(i16),
 }
 
 impl ControlRecordType {
-    /// Read the key of a control record, None if it is none.
+    /// Parses the key of a control record. Returns `None` if the key is too short.
     pub fn from_key(key: &[u8]) -> Option<Self> {
         let kind = key.get(2..4)?;
         Some(match i16::from_be_bytes([kind[0], kind[1]]) {
@@ -133,8 +133,8 @@ impl ControlRecordType {
     }
 }
 
-/// Walks over unpacked records and checks each; ends after the first error. It is also an error if there are more or
-/// fewer records than the batch says.
+/// Iterates over decompressed records and validates each. Stops after the first error. Finding more
+/// or fewer records than the batch declares is also an error.
 #[derive(Clone, Debug)]
 pub struct RecordRefs<'a> {
     bytes: Cursor<'a>,
@@ -173,10 +173,11 @@ impl<'a> Iterator for RecordRefs<'a> {
     }
 }
 
-/// A header of two bytes takes 56 when it is taken out.
+/// Maximum headers of an owned record, because a header of 2 bytes on the wire takes 56 in memory.
 const OWNED_HEADERS_MAX: usize = 1 << 14;
 
-/// The records of a batch, one by one. Ends after the first error, which more than 16,384 headers are, too.
+/// Iterates over the records of a batch. Stops after the first error. A record with more than
+/// 16,384 headers is an error.
 #[derive(Clone, Debug)]
 pub struct RecordIter {
     header: RecordBatchHeader,

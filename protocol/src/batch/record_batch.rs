@@ -7,10 +7,10 @@ use super::header::{ATTRIBUTES_AT, CRC_AT, HEADER_BYTES, LEADER_EPOCH_AT, MAX_TI
 use super::record::{RecordIter, RecordRefs};
 use super::{BatchError, RecordBatchHeader};
 
-/// One batch: its header, read once, and all its bytes, header included.
+/// One batch: its parsed header, and all its bytes including the header.
 ///
-/// Invariants: `bytes` is exactly as long as the header says; the header is what the bytes say;
-/// [`RecordBatchHeader::parse`] accepted it.
+/// Invariants: `bytes` is exactly as long as the header declares, the parsed header matches the
+/// bytes, and [`RecordBatchHeader::parse`] accepted it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordBatch {
     header: RecordBatchHeader,
@@ -18,8 +18,8 @@ pub struct RecordBatch {
 }
 
 impl RecordBatch {
-    /// A view of `bytes`, which must be one batch and nothing more. The checksum is not looked at: see
-    /// [`check`](Self::check).
+    /// Creates a view of `bytes`, which must be exactly one batch. Does not verify the checksum;
+    /// see [`check`](Self::check).
     pub fn parse(bytes: Bytes) -> Result<Self, BatchError> {
         let header = RecordBatchHeader::parse(&bytes)?;
         if bytes.len() < header.size() {
@@ -41,17 +41,17 @@ impl RecordBatch {
         &self.header
     }
 
-    /// All of it, as on the wire and on the disk.
+    /// The whole batch, as it is on the wire and on disk.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// All of it.
+    /// Returns the bytes of the whole batch.
     pub fn into_bytes(self) -> Bytes {
         self.bytes
     }
 
-    /// Bytes, header included.
+    /// The size in bytes, including the header.
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
@@ -66,12 +66,13 @@ impl RecordBatch {
         self.header.last_offset()
     }
 
-    /// Offset behind the batch.
+    /// The first offset after the batch.
     pub fn next_offset(&self) -> i64 {
         self.header.next_offset()
     }
 
-    /// The checksum of the bytes and the codec: what a batch from a leader or from the disk must hold.
+    /// Verifies the checksum and the codec id. A batch from a leader or from disk must pass this
+    /// check.
     pub fn check(&self) -> Result<(), BatchError> {
         let computed = crc32c(&self.bytes[ATTRIBUTES_AT..]);
         if computed != self.header.crc {
@@ -80,12 +81,13 @@ impl RecordBatch {
         self.header.compression().map(|_| ())
     }
 
-    /// The batch at its place in the log. Rewrites the two fields in place if nothing else holds the allocation that
-    /// the bytes are a slice of, else copies the batch once. So a produce request of one partition is patched in place
-    /// if its frame was read into an allocation of its own and decoder and request are gone; of several partitions all
-    /// but the last are copied, which also frees them from each other's frame.
+    /// Sets the base offset and the partition leader epoch. The two fields are rewritten in place
+    /// if nothing else shares the bytes' allocation; otherwise the batch is copied once. So a
+    /// produce request for one partition is patched in place, if its frame has its own allocation
+    /// and the decoder and the request have been dropped. With several partitions, all batches but
+    /// the last are copied, which also detaches them from the shared frame.
     ///
-    /// `base_offset` must be at least 0 and leave room for the batch below i64::MAX.
+    /// `base_offset` must be at least 0, and the batch's last offset must stay below `i64::MAX`.
     #[must_use]
     pub fn assign_offsets(mut self, base_offset: i64, partition_leader_epoch: i32) -> Self {
         debug_assert!(base_offset >= 0 && base_offset < i64::MAX - i64::from(self.header.last_offset_delta));
@@ -97,8 +99,8 @@ impl RecordBatch {
         Self { bytes: bytes.freeze(), ..self }
     }
 
-    /// The batch with the leader's time (milliseconds since 1970) instead of the producer's, and a new checksum. Copies
-    /// as [`assign_offsets`](Self::assign_offsets) does.
+    /// Marks the batch as LogAppendTime with the leader's `timestamp` (milliseconds since 1970),
+    /// and recomputes the checksum. Copies as [`assign_offsets`](Self::assign_offsets) does.
     #[must_use]
     pub fn assign_append_time(mut self, timestamp: i64) -> Self {
         self.header.set_append_time(timestamp);
@@ -124,24 +126,26 @@ impl RecordBatch {
         Self { bytes: bytes.freeze(), ..self }
     }
 
-    /// The records, unpacked to at most `limit` bytes, each borrowed from them.
+    /// Decompresses the records to at most `limit` bytes. [`walk`](Self::walk) iterates over the
+    /// result.
     pub fn plain_records(&self, limit: usize) -> Result<Bytes, BatchError> {
         Ok(self.header.compression()?.decompress(&self.bytes.slice(HEADER_BYTES..), limit)?)
     }
 
-    /// Walk over unpacked records without taking them out.
+    /// Iterates over decompressed records without copying them.
     pub fn walk<'a>(&self, plain_records: &'a [u8]) -> RecordRefs<'a> {
         RecordRefs::new(plain_records, self.header.records_count)
     }
 
-    /// The records one by one, unpacked to at most `limit` bytes. Keys and values are slices, of the batch itself if it
-    /// is not compressed.
+    /// Iterates over the records, which may decompress to at most `limit` bytes. Keys and values
+    /// are slices of the decompressed bytes, or of the batch itself if it is uncompressed.
     pub fn records(&self, limit: usize) -> Result<RecordIter, BatchError> {
         Ok(RecordIter::new(self.header, self.plain_records(limit)?))
     }
 }
 
-/// The bytes of a batch out of its header, which gets length and checksum, and its packed records.
+/// Joins `header` and the already compressed `records` into a batch, and sets the header's length
+/// and checksum.
 pub(super) fn sealed(header: &mut RecordBatchHeader, records: &[u8]) -> Result<Bytes, BatchError> {
     let mut bytes = BytesMut::with_capacity(HEADER_BYTES + records.len());
     bytes.resize(HEADER_BYTES, 0);
@@ -154,15 +158,15 @@ fn own(bytes: Bytes) -> BytesMut {
     bytes.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]))
 }
 
-/// The batches in a row of bytes, for instance of a fetch. Ends after the first error. A client whose fetch was cut
-/// short finds [`BatchError::Truncated`] at its end.
+/// Iterates over consecutive batches, such as those of a fetch response. Stops after the first
+/// error. If the last batch is incomplete, the last item is [`BatchError::Truncated`].
 #[derive(Clone, Debug)]
 pub struct RecordBatches {
     rest: Bytes,
 }
 
 impl RecordBatches {
-    /// Over all of `bytes`.
+    /// Iterates over the batches in `bytes`.
     pub fn new(bytes: Bytes) -> Self {
         Self { rest: bytes }
     }
@@ -181,7 +185,8 @@ impl Iterator for RecordBatches {
                 return Err(BatchError::Truncated { needed: header.size(), actual: rest.len() });
             }
             let bytes = rest.split_to(header.size());
-            // An empty rest would still hold the frame, and the last batch could not be patched in place.
+            // An empty rest would still hold the frame, and the last batch could not be patched in
+            // place.
             self.rest = if rest.is_empty() { Bytes::new() } else { rest };
             Ok(RecordBatch { header, bytes })
         }))

@@ -1,4 +1,4 @@
-//! Batches against another implementation, and against damage.
+//! Tests batches against another implementation, and with corrupted bytes.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::records as theirs;
@@ -23,7 +23,7 @@ fn build(builder: RecordBatchBuilder) -> RecordBatch {
     builder.build().expect("a batch")
 }
 
-/// The batch with some header bytes changed and the checksum right again.
+/// The batch with some header bytes changed and the checksum recomputed.
 fn forged(batch: &RecordBatch, at: usize, bytes: &[u8]) -> Bytes {
     let mut forged = BytesMut::from(&batch.bytes()[..]);
     forged[at..at + bytes.len()].copy_from_slice(bytes);
@@ -229,7 +229,7 @@ fn every_record_is_looked_at_only_when_asked() {
         let mut builder = batch_of(2).compression(codec);
         builder.push_at(5, 1_003, None, None, &[]);
         let batch = build(builder);
-        // Six offsets for three records: told apart by the header alone.
+        // Six offsets for three records: the header alone shows the mismatch.
         assert_eq!(produce(batch.bytes().clone(), &ProduceRules::default()), Err(InvalidRecord));
         let claims_three = forged(&batch, 23, &[0, 0, 0, 2]);
         assert!(produce(claims_three.clone(), &ProduceRules::default()).is_ok());
@@ -271,7 +271,8 @@ fn control_records_say_commit_or_abort() {
     assert_eq!(ControlRecordType::from_key(&[0]), None);
 }
 
-/// What Kafka's own producer makes of one record without key, value "hi", at time 0.
+/// The bytes that Kafka's producer writes for one record with no key, the value "hi" and
+/// timestamp 0.
 #[test]
 fn the_golden_batch() {
     let mut builder = RecordBatchBuilder::new();

@@ -1,4 +1,5 @@
-//! What a batch from a client must hold (Kafka's `LogValidator` and `ProduceRequest.validateRecords`).
+//! Validation of batches from clients (Kafka's `LogValidator` and
+//! `ProduceRequest.validateRecords`).
 
 use std::ops::{ControlFlow, RangeInclusive};
 
@@ -9,31 +10,33 @@ use super::rewrite::Rewrite;
 use super::{BatchError, HEADER_BYTES, NO_SEQUENCE, RecordBatch, RecordBatches, RecordInspector, TimestampType};
 use crate::compression::{Compression, DecompressionLimits};
 
-/// Timestamp of a record that has none: Kafka lets it pass every range.
+/// The timestamp of a record that has none. As in Kafka, it passes every range check.
 const NO_TIMESTAMP: i64 = -1;
 
 /// Validation stops at this many invalid records in one batch.
 pub const RECORD_ERRORS_MAX: usize = 1000;
 
-/// What the topic asks of a produced batch.
+/// The topic's requirements for a produced batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProduceRules {
     /// `max.message.bytes`: the batch with its header, compressed.
     pub batch_bytes_max: usize,
-    /// Which CreateTime timestamps (milliseconds since 1970) are accepted: now minus `message.timestamp.before.max.ms`
-    /// to now plus `message.timestamp.after.max.ms`. Asked of the batch's first and largest timestamp, or of each if
-    /// every record is looked at. A topic with LogAppendTime takes any: its leader overwrites them.
+    /// The accepted CreateTime timestamps, in milliseconds since 1970: from now minus
+    /// `message.timestamp.before.max.ms` to now plus `message.timestamp.after.max.ms`. The range
+    /// applies to the batch's base and largest timestamps, and to each record's if the records are
+    /// checked. A topic with LogAppendTime accepts any, because its leader overwrites them.
     pub timestamps: RangeInclusive<i64>,
-    /// Look at every record: sizes, offsets, counts, keys.
+    /// Whether to check every record: sizes, offsets, counts and keys.
     pub every_record: bool,
-    /// Refuse records without key, as compacted topics must; looks at every record.
+    /// Whether to reject records without a key, as compacted topics must. Implies checking every
+    /// record.
     pub keys_required: bool,
-    /// How many bytes the records may unpack to where they are looked at.
+    /// The maximum decompressed size of the records when they are checked, in bytes.
     pub plain_bytes_max: usize,
 }
 
 impl Default for ProduceRules {
-    /// Kafka's default size, any timestamp, no look inside.
+    /// Kafka's default size limit, any timestamp, and no per-record checks.
     fn default() -> Self {
         Self {
             batch_bytes_max: (1 << 20) + 12,
@@ -106,9 +109,9 @@ impl ValidatedBatch {
 }
 
 impl RecordBatch {
-    /// The one batch that a produce request carries for a partition, with its checksum and header
-    /// checked. If the rules ask for every record, the records must also be valid and numbered in
-    /// order.
+    /// Parses the one batch that a produce request carries for a partition, and checks its checksum
+    /// and header. If the rules require per-record checks, the records must also be valid and have
+    /// consecutive offsets.
     pub fn from_produce(records: Bytes, rules: &ProduceRules) -> Result<Self, BatchError> {
         let mut batches = RecordBatches::new(records);
         let batch = batches.next().ok_or(BatchError::NotOneBatch)??;
@@ -155,9 +158,9 @@ impl RecordBatch {
         Ok(())
     }
 
-    /// Checks every record of a produced batch, decompressing it as a stream within `limits`: the
-    /// framing is one that all clients read, each record parses, there are as many as the header
-    /// says, and keys and timestamps are as `rules` asks.
+    /// Checks every record of a produced batch, decompressing it as a stream within `limits`. All
+    /// clients must be able to read the framing, each record must parse, the count must match the
+    /// header, and keys and timestamps must satisfy `rules`.
     ///
     /// Clients cannot be trusted with the header's largest timestamp and timestamp type. The result
     /// is marked CreateTime and has the largest timestamp of its records.

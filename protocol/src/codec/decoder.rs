@@ -6,18 +6,18 @@ use uuid::Uuid;
 
 use super::DecodeError;
 
-/// How much memory the arrays of one frame may take: `floor` + `factor` × the frame's size.
+/// Limits the memory that the arrays of one frame may use: `floor` + `factor` × the frame's size.
 ///
-/// A frame is bounded anyway, by the least wire size of its elements: some forty times its size in the worst case, with
-/// nothing but empty names in it. Real requests need less than four. The default lets small frames be and keeps large
-/// ones within eight times.
+/// The minimum wire size of each element already bounds a decoded frame to about forty times its
+/// size; the worst case is a frame of empty names. Real requests need less than four times. The
+/// default does not restrict small frames, and keeps large ones within eight times their size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecodeLimits {
     /// Bytes that any frame may use.
     pub floor: usize,
     /// Further bytes for each byte of the frame.
     pub factor: usize,
-    /// Elements of all its arrays together.
+    /// Maximum total number of elements in the frame's arrays.
     pub elements: usize,
 }
 
@@ -30,7 +30,8 @@ impl Default for DecodeLimits {
 /// The longest string that every version of a message can carry.
 const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
-/// A cursor over one frame. Invariant: `position <= end <= frame.len()`; every read is checked against `end` first.
+/// A cursor over one frame. Invariant: `position <= end <= frame.len()`; every read is checked
+/// against `end` first.
 #[derive(Debug)]
 pub struct Decoder {
     frame: Bytes,
@@ -48,12 +49,12 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// Start at the first byte of `frame`, with the default limits.
+    /// Starts at the first byte of `frame`, with the default limits.
     pub fn new(frame: Bytes) -> Self {
         Self::with_limits(frame, DecodeLimits::default())
     }
 
-    /// Start at the first byte of `frame`.
+    /// Starts at the first byte of `frame`, with the given limits.
     pub fn with_limits(frame: Bytes, limits: DecodeLimits) -> Self {
         let end = frame.len();
         let array_bytes_left = limits.floor.saturating_add(limits.factor.saturating_mul(end));
@@ -101,7 +102,7 @@ impl Decoder {
         self.position
     }
 
-    /// How many elements the arrays that were read have together.
+    /// The total number of elements in the arrays read so far.
     pub fn elements(&self) -> usize {
         self.elements
     }
@@ -128,7 +129,7 @@ impl Decoder {
         Ok(self.frame[start..start + N].try_into().expect("the slice has N bytes"))
     }
 
-    /// One byte; anything but 0 is true, as in Kafka.
+    /// One byte. Any value except 0 is true, as in Kafka.
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         Ok(self.i8()? != 0)
     }
@@ -143,7 +144,7 @@ impl Decoder {
         self.array().map(i16::from_be_bytes)
     }
 
-    /// Two bytes, big endian, without sign.
+    /// Two bytes, big endian, unsigned.
     pub fn u16(&mut self) -> Result<u16, DecodeError> {
         self.array().map(u16::from_be_bytes)
     }
@@ -168,7 +169,7 @@ impl Decoder {
         self.array().map(Uuid::from_bytes)
     }
 
-    /// Seven bits a byte, least significant first, at most 32 bits.
+    /// An unsigned varint of at most 32 bits: seven bits per byte, least significant first.
     pub fn uvarint(&mut self) -> Result<u32, DecodeError> {
         let offset = self.position;
         let mut value = 0u64;
@@ -240,8 +241,9 @@ impl Decoder {
         }
     }
 
-    /// Check the claim of an array of `count` elements, each of at least `least_wire` bytes and `in_memory` bytes once
-    /// read.
+    /// Checks a declared array of `count` elements against the remaining bytes, and charges it to
+    /// the limits. Each element takes at least `least_wire` bytes on the wire and `in_memory` bytes
+    /// once decoded.
     pub(super) fn charge(&mut self, count: usize, least_wire: usize, in_memory: usize) -> Result<(), DecodeError> {
         if self.is_prefix {
             return Ok(());
@@ -261,9 +263,10 @@ impl Decoder {
         Ok(())
     }
 
-    /// The tagged fields at the end of a flexible struct (KIP-482). `known` reads the value of a tag and says true, or
-    /// reads nothing and says false: such a field of a later version is skipped. Brokers act on what they know and
-    /// forward nothing, so unknown fields are not kept.
+    /// Reads the tagged fields at the end of a flexible struct (KIP-482). `known` either reads a
+    /// tag's value and returns true, or reads nothing and returns false, in which case the field is
+    /// skipped. Unknown fields are not kept, because brokers act only on what they know and forward
+    /// nothing.
     pub fn tagged_fields(
         &mut self,
         mut known: impl FnMut(&mut Self, u32) -> Result<bool, DecodeError>,

@@ -1,20 +1,20 @@
-//! [`Encoder`]: one growing buffer for what is small, and large `Bytes` kept aside as they are.
+//! [`Encoder`]: writes small values into one buffer, and keeps large `Bytes` as separate segments.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
 use super::EncodeError;
 
-/// `Bytes` at least this long become a segment of their own. Below it, copying is cheaper than one more entry of a
-/// vectored write.
+/// `Bytes` at least this long become a segment of their own. Below it, copying is cheaper than one
+/// more entry of a vectored write.
 const SEGMENT_BYTES_MIN: usize = 1024;
 const FRAME_PREFIX_BYTES: usize = size_of::<i32>();
 /// Most responses fit; larger ones grow.
 const FRAME_CAPACITY_BYTES: usize = 256;
 
-/// Collects one frame. Large `Bytes` are not copied: `cuts` remembers where in the buffer they belong.
+/// Builds one frame. Large `Bytes` are not copied: `cuts` records where in the buffer they belong.
 ///
-/// Invariant: the positions in `cuts` never fall and never exceed the buffer's length.
+/// Invariant: the positions in `cuts` never decrease and never exceed the buffer's length.
 #[derive(Debug, Default)]
 pub struct Encoder {
     buffer: BytesMut,
@@ -24,17 +24,17 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// An empty one.
+    /// An empty encoder.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty one with room for `capacity` bytes of small values.
+    /// An empty encoder with space for `capacity` bytes of small values.
     pub fn with_capacity(capacity: usize) -> Self {
         Self { buffer: BytesMut::with_capacity(capacity), ..Self::default() }
     }
 
-    /// An empty one with room in front for the four-byte length with which every request and response travels.
+    /// An empty encoder that reserves the four-byte length prefix of a request or response.
     pub(crate) fn for_frame() -> Self {
         let mut out = Self::with_capacity(FRAME_CAPACITY_BYTES);
         out.i32(0);
@@ -66,7 +66,7 @@ impl Encoder {
         self.buffer.put_i16(value);
     }
 
-    /// Two bytes, big endian, without sign.
+    /// Two bytes, big endian, unsigned.
     pub fn u16(&mut self, value: u16) {
         self.buffer.put_u16(value);
     }
@@ -91,18 +91,19 @@ impl Encoder {
         self.buffer.put_slice(value.as_bytes());
     }
 
-    /// Seven bits a byte, least significant first.
+    /// An unsigned varint: seven bits per byte, least significant first.
     pub fn uvarint(&mut self, value: u32) {
         let (bytes, length) = uvarint_bytes(value);
         self.buffer.put_slice(&bytes[..length]);
     }
 
-    /// Bytes as they are, copied.
+    /// Copies raw bytes, without a length prefix.
     pub fn slice(&mut self, bytes: &[u8]) {
         self.buffer.put_slice(bytes);
     }
 
-    /// Bytes as they are; a large piece becomes a segment of its own and is not copied.
+    /// Writes raw bytes, without a length prefix. A large piece becomes its own segment and is not
+    /// copied.
     pub fn bytes(&mut self, bytes: &Bytes) {
         if bytes.len() < SEGMENT_BYTES_MIN {
             self.buffer.put_slice(bytes);
@@ -142,8 +143,9 @@ impl Encoder {
         Ok(())
     }
 
-    /// One tagged field: tag, size, value. The size is known only after the value, which then moves up by the one to
-    /// five bytes that the size takes; values of tagged fields are small.
+    /// Writes one tagged field: tag, size, value. The size is known only after the value is
+    /// written, so the value is then shifted by the one to five bytes that the size takes. That is
+    /// cheap because tagged values are small.
     pub fn tagged_field(
         &mut self,
         tag: u32,
@@ -165,7 +167,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// Fill in the length that [`for_frame`](Self::for_frame) left room for.
+    /// Fills in the length prefix that [`for_frame`](Self::for_frame) reserved.
     pub(crate) fn into_frame(mut self) -> Result<Segments, EncodeError> {
         let length = self.len() - FRAME_PREFIX_BYTES;
         let prefix = i32::try_from(length).map_err(|_| EncodeError::TooLong { length })?;
@@ -173,7 +175,7 @@ impl Encoder {
         Ok(self.into_segments())
     }
 
-    /// What was written, in order.
+    /// The output as segments, in order.
     pub fn into_segments(self) -> Segments {
         let length = self.len();
         let buffer = self.buffer.freeze();
@@ -196,7 +198,7 @@ impl Encoder {
         Segments { parts, length, error_codes }
     }
 
-    /// What was written, as one piece; copies if there were large `Bytes`.
+    /// The output as one buffer. Copies if it contains large `Bytes`.
     pub fn into_bytes(self) -> Bytes {
         self.into_segments().into_bytes()
     }
@@ -211,7 +213,7 @@ pub struct Segments {
 }
 
 impl Segments {
-    /// Bytes of all pieces.
+    /// The total size in bytes.
     pub fn len(&self) -> usize {
         self.length
     }
@@ -232,7 +234,7 @@ impl Segments {
         &self.error_codes
     }
 
-    /// One piece; copies if there are several.
+    /// Joins the pieces into one buffer. Copies if there are several.
     pub fn into_bytes(mut self) -> Bytes {
         if self.parts.len() == 1 {
             return self.parts.remove(0);

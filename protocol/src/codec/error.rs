@@ -1,8 +1,9 @@
-//! What can be wrong with bytes that came in, and with a value that is to go out.
+//! Errors of decoding and encoding.
 
 use thiserror::Error;
 
-/// Bytes that are no valid message. `offset` counts from the first byte that the decoder was given.
+/// The input is not a valid message. `offset` counts from the first byte that the decoder was
+/// given.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// The bytes end inside a value.
@@ -12,45 +13,47 @@ pub enum DecodeError {
         offset: usize,
         /// How many bytes it needs.
         needed: usize,
-        /// How many there are.
+        /// How many bytes remain.
         remaining: usize,
     },
     /// A length below -1.
     #[error("at byte {offset}: length {length} is negative")]
     NegativeLength {
-        /// Behind the length.
+        /// The position after the length.
         offset: usize,
-        /// What it says.
+        /// The declared length.
         length: i64,
     },
-    /// Null where this version has no null.
+    /// Null in a field that is not nullable in this version.
     #[error("at byte {offset}: null in a non-nullable field")]
     UnexpectedNull {
-        /// Behind the null.
+        /// The position after the null.
         offset: usize,
     },
-    /// More elements claimed than the remaining bytes can hold.
+    /// An array declares more elements than the remaining bytes can hold.
     #[error("at byte {offset}: an array claims {claimed} elements, but {remaining} bytes are left")]
     ArrayTooLong {
-        /// Behind the element count.
+        /// The position after the element count.
         offset: usize,
         /// The count.
         claimed: usize,
         /// Bytes left.
         remaining: usize,
     },
-    /// The arrays of this frame would take more memory than [`DecodeLimits`](super::DecodeLimits) allows.
+    /// The arrays of this frame would take more memory than [`DecodeLimits`](super::DecodeLimits)
+    /// allows.
     #[error("at byte {offset}: the arrays of this frame need more memory than its size allows")]
     TooMuchMemory {
-        /// Behind the count of the array that was one too many.
+        /// The position after the count of the array that exceeded the limit.
         offset: usize,
     },
-    /// The arrays of this frame have more elements than [`DecodeLimits`](super::DecodeLimits) allows.
+    /// The arrays of this frame have more elements than [`DecodeLimits`](super::DecodeLimits)
+    /// allows.
     #[error("at byte {offset}: the arrays of this frame have more than {limit} elements")]
     TooManyElements {
-        /// Behind the count of the array that was one too many.
+        /// The position after the count of the array that exceeded the limit.
         offset: usize,
-        /// How many they may have.
+        /// The maximum number of elements.
         limit: usize,
     },
     /// Text that is not UTF-8 and is too long for a string once its invalid bytes are replaced.
@@ -68,32 +71,33 @@ pub enum DecodeError {
     /// A known tagged field that did not use the bytes it declared.
     #[error("at byte {offset}: tagged field {tag} declares {declared} bytes and uses {used}")]
     TaggedFieldSize {
-        /// Behind the field.
+        /// The position after the value that was read.
         offset: usize,
-        /// Which.
+        /// The field's tag.
         tag: u32,
         /// Its declared size.
         declared: usize,
         /// The size of its value.
         used: usize,
     },
-    /// An API key that no declaration has.
+    /// An unknown API key.
     #[error("unknown API key {0}")]
     UnknownApiKey(i16),
-    /// A version outside the message's valid ones.
+    /// A version that the message does not have.
     #[error("{message} has no version {version}")]
     UnsupportedVersion {
         /// The message.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
 }
 
-/// A value that the chosen version cannot carry. Always a mistake of the sender, never of the peer.
+/// A value cannot be encoded in the chosen version. This is always the sender's mistake, never the
+/// peer's.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum EncodeError {
-    /// A field has a meaning that this version cannot say and that may not be dropped.
+    /// A field has a non-default value, but this version lacks the field and it is not ignorable.
     #[error("{message}.{field} is set, but version {version} does not have it")]
     FieldNotInVersion {
         /// The struct.
@@ -115,12 +119,12 @@ pub enum EncodeError {
         /// The length.
         length: usize,
     },
-    /// A version outside the message's valid ones.
+    /// A version that the message does not have.
     #[error("{message} has no version {version}")]
     UnsupportedVersion {
         /// The message.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
 }

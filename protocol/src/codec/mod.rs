@@ -1,21 +1,23 @@
 //! Reading and writing Kafka's primitive types.
 //!
-//! In: one frame as [`Bytes`](bytes::Bytes). Out: typed values, whose `bytes` and `records` are slices of that frame;
-//! or the other way round, [`Segments`] that a connection writes vectored. Never here: what a message means, sockets,
-//! compression.
+//! Decoding takes one frame as [`Bytes`](bytes::Bytes) and returns typed values, whose `bytes` and
+//! `records` fields are slices of that frame. Encoding returns [`Segments`] for a vectored write.
+//! This module does not interpret messages, use sockets or compress.
 //!
-//! What a peer sends is bounded three ways, so that arbitrary bytes can neither panic nor fill the memory:
+//! Three limits keep arbitrary input from causing a panic or exhausting memory:
 //!
-//! 1. No array may claim more elements than the bytes that remain could hold at the least size of one element.
-//! 2. An array's capacity starts small and grows with the elements that were really read.
-//! 3. All array elements of one frame together stay within [`DecodeLimits`]: a frame of the largest allowed size cannot
-//!    expand to many times itself.
+//! 1. An array may not declare more elements than the remaining bytes could hold at the minimum
+//!    element size.
+//! 2. An array's capacity starts small and grows with the elements actually read.
+//! 3. The array elements of one frame together stay within [`DecodeLimits`], so a frame of the
+//!    largest allowed size cannot expand to many times that size.
 //!
-//! Nesting is as deep as the declared messages and no deeper: no declaration contains itself.
+//! The nesting depth is fixed by the message declarations, none of which is recursive.
 //!
-//! Text is [`SmolStr`]: up to 23 bytes inline without allocation, longer text shared, a clone never more than a
-//! counter. It is not a slice of the frame on purpose: a kept topic name must not pin a megabyte of records, and a
-//! frame whose only slice is the record batch can be patched in place (`RecordBatch::assign_offsets`).
+//! Strings are [`SmolStr`]: up to 23 bytes are stored inline, and longer ones are
+//! reference-counted, so a clone is cheap. They are deliberately not slices of the frame. A
+//! retained topic name must not pin a megabyte of records, and a record batch can be patched in
+//! place only if it is the frame's only slice (`RecordBatch::assign_offsets`).
 
 mod decoder;
 mod encoder;

@@ -1,12 +1,12 @@
-//! [`Records`]: the `records` type of the wire, as pieces.
+//! [`Records`]: the protocol's `records` type, held as a list of buffers.
 
 use std::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Record batches, one behind the other, in as many pieces as they come in: a fetch answers with batches that lie apart
-/// in memory, and joining them would copy. A decoded field is always one piece, a slice of the frame. Equality is that
-/// of the bytes.
+/// Consecutive record batches in one or more pieces. A fetch response contains batches that are not
+/// adjacent in memory, and joining them would copy. A decoded field is always one piece, a slice of
+/// the frame. Equality compares the bytes, regardless of how they are split.
 #[derive(Clone, Default)]
 pub struct Records(Pieces);
 
@@ -23,12 +23,12 @@ impl Default for Pieces {
 }
 
 impl Records {
-    /// None at all.
+    /// An empty value.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Add a piece at the end.
+    /// Appends a piece.
     pub fn push(&mut self, piece: Bytes) {
         if piece.is_empty() {
             return;
@@ -48,17 +48,17 @@ impl Records {
         }
     }
 
-    /// Bytes of all pieces.
+    /// The total size in bytes.
     pub fn len(&self) -> usize {
         self.pieces().iter().map(Bytes::len).sum()
     }
 
-    /// Whether there is not a single byte.
+    /// Whether there are no bytes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// One piece; copies if there are several.
+    /// Joins the pieces into one buffer. Copies if there are several.
     pub fn into_bytes(self) -> Bytes {
         match self.0 {
             Pieces::One(piece) => piece,

@@ -1,4 +1,4 @@
-//! [`Value`]: how each type of the schemas is read and written, in the classic and in the compact form.
+//! [`Value`]: how each schema type is read and written, in the classic and the compact form.
 
 use bytes::Bytes;
 use smol_str::SmolStr;
@@ -8,42 +8,42 @@ use super::{DecodeError, Decoder, EncodeError, Encoder, Records};
 #[cfg(any(test, feature = "testing"))]
 use crate::messages::sample::Dice;
 
-/// The form in which one field travels.
+/// How one field is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
     /// Version of the message.
     pub version: i16,
     /// Compact lengths and tagged fields (KIP-482).
     pub flexible: bool,
-    /// Whether null is allowed for this field in this version; says something only for an `Option`.
+    /// Whether this field may be null in this version. Only an `Option` uses it.
     pub nullable: bool,
 }
 
-/// A type that a field can have. The `_option` functions are the nullable form; what has no length prefix to say null
-/// with has a byte in front instead (1 present, -1 null).
+/// A type that a field can have. The `_option` functions handle the nullable form. A type without a
+/// length prefix marks null with a leading byte instead (1 present, -1 null).
 pub trait Value: Sized {
-    /// The fewest bytes that a value takes.
+    /// The minimum encoded size of a value, in bytes.
     fn least_bytes(layout: Layout) -> usize;
-    /// Read one.
+    /// Reads a value.
     fn read(input: &mut Decoder, layout: Layout) -> Result<Self, DecodeError>;
-    /// Write it.
+    /// Writes the value.
     fn write(&self, out: &mut Encoder, layout: Layout) -> Result<(), EncodeError>;
 
-    /// The fewest bytes of the nullable form.
+    /// The minimum encoded size of the nullable form, in bytes.
     fn least_bytes_option(_: Layout) -> usize {
         1
     }
-    /// Read one that may be null.
+    /// Reads a value that may be null.
     fn read_option(input: &mut Decoder, layout: Layout) -> Result<Option<Self>, DecodeError> {
         if input.i8()? < 0 { Ok(None) } else { Self::read(input, layout).map(Some) }
     }
-    /// Write one that may be null.
+    /// Writes a value that may be null.
     fn write_option(this: Option<&Self>, out: &mut Encoder, layout: Layout) -> Result<(), EncodeError> {
         out.i8(if this.is_some() { 1 } else { -1 });
         this.map_or(Ok(()), |value| value.write(out, layout))
     }
 
-    /// A random value for tests: only what `layout` can carry.
+    /// A random value for tests that `layout` can encode.
     #[cfg(any(test, feature = "testing"))]
     fn sample(dice: &mut Dice, layout: Layout) -> Self;
 }
@@ -112,7 +112,7 @@ impl Prefix {
     }
 }
 
-/// The three functions of the plain form, for types whose nullable form is the primary one.
+/// Implements the three non-nullable functions in terms of the nullable ones.
 macro_rules! plain_form_of_nullable {
     () => {
         fn least_bytes(layout: Layout) -> usize {
@@ -196,7 +196,8 @@ impl<T: Value> Value for Vec<T> {
         Prefix::Four.least_bytes(layout)
     }
     fn read_option(input: &mut Decoder, layout: Layout) -> Result<Option<Self>, DecodeError> {
-        /// Up to here the claim is believed; beyond it, the array grows as elements arrive.
+        /// Maximum bytes preallocated for the declared count. Beyond that, the array grows as
+        /// elements are read.
         const BELIEVED_BYTES: usize = 4096;
         let Some(count) = Prefix::Four.read(input, layout)? else { return Ok(None) };
         input.charge(count, T::least_bytes(layout), size_of::<T>())?;

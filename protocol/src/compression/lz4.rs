@@ -13,7 +13,8 @@ use std::io::{Error, ErrorKind};
 use twox_hash::XxHash32;
 
 const MAGIC: u32 = 0x184D_2204;
-/// Of the flags byte: the version, block independence, a reserved bit and the dictionary.
+/// Selects these bits of the flags byte: the version, block independence, a reserved bit and the
+/// dictionary.
 const FIXED_FLAGS_MASK: u8 = 0b1110_0011;
 const FIXED_FLAGS: u8 = 0b0110_0000;
 const BLOCK_CHECKSUMS: u8 = 0b1_0000;

@@ -30,11 +30,11 @@ pub(crate) use decompressor::Decompressor;
 /// A window of 2 MiB, as at zstd's default level. It bounds the encoder's memory at high levels.
 const ZSTD_WINDOW_LOG: u32 = 21;
 
-/// How the records of a batch are packed: the lowest three bits of its attributes.
+/// The codec of a batch's records: the lowest three bits of its attributes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Compression {
-    /// As they are.
+    /// Uncompressed.
     #[default]
     None = 0,
     /// RFC 1952.
@@ -47,32 +47,32 @@ pub enum Compression {
     Zstd = 4,
 }
 
-/// Records that cannot be packed or unpacked.
+/// Records cannot be compressed or decompressed.
 #[derive(Debug, Error)]
 pub enum CompressionError {
-    /// The codec refuses.
+    /// The codec returned an error.
     #[error("{compression}: {source}")]
     Codec {
-        /// Which.
+        /// The codec.
         compression: Compression,
-        /// What it said.
+        /// The codec's error.
         source: std::io::Error,
     },
-    /// More comes out than is allowed.
+    /// Decompression would exceed a limit.
     #[error("{compression}: the decompressed data exceeds {limit} bytes")]
     TooLarge {
-        /// Which codec.
+        /// The codec.
         compression: Compression,
-        /// How many bytes were allowed.
+        /// The limit in bytes.
         limit: usize,
     },
 }
 
 impl Compression {
-    /// All of them, by number.
+    /// All codecs, in the order of their ids.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// The codec of a number, None if there is no such.
+    /// The codec with this id, if there is one.
     pub fn from_id(id: u8) -> Option<Self> {
         Self::ALL.get(usize::from(id)).copied()
     }
@@ -88,12 +88,13 @@ impl Compression {
         }
     }
 
-    /// Pack, at the codec's own default level.
+    /// Compresses at the codec's default level.
     pub fn compress(self, plain: &[u8]) -> Result<Vec<u8>, CompressionError> {
         self.compress_at(plain, None)
     }
 
-    /// Pack at a level, which only gzip (0 to 9) and zstd have; beyond their ranges the nearest counts.
+    /// Compresses at `level`. Only gzip (0 to 9) and zstd have levels. A level outside the codec's
+    /// range is clamped.
     pub fn compress_at(self, plain: &[u8], level: Option<i32>) -> Result<Vec<u8>, CompressionError> {
         let mut compressed = Vec::new();
         self.compress_into(&mut compressed, level, 0, plain.len(), |encoder| encoder.write_all(plain))
@@ -140,7 +141,7 @@ impl Compression {
                     257..=1024 => BlockSize::Max1MB,
                     _ => BlockSize::Max4MB,
                 };
-                // Kafka's own reader takes independent blocks only.
+                // Kafka's Java client reads only independent blocks.
                 let frame = FrameInfo::new().block_mode(BlockMode::Independent).block_size(block_size);
                 let mut encoder = FrameEncoder::with_frame_info(frame, out);
                 write(&mut encoder)?;

@@ -1,8 +1,8 @@
-//! The framing that snappy-java puts around snappy blocks, and with it every Kafka client on the JVM.
+//! The framing that snappy-java, and so every JVM Kafka client, puts around snappy blocks.
 //!
-//! Sixteen bytes (a magic of eight, its version, the oldest version that can read it), then blocks: a big-endian length
-//! of four bytes and one raw snappy block of at most 32 KiB. Some clients send one raw block without framing; that is
-//! read as well.
+//! A 16-byte header (an 8-byte magic, the version, and the oldest compatible version) is followed
+//! by blocks. Each has a 4-byte big-endian length and one raw snappy block of at most 32 KiB. Some
+//! clients send one raw block without framing, which is also accepted.
 
 use std::io::{BufWriter, Error, ErrorKind, Write};
 
@@ -11,7 +11,8 @@ use snap::raw::{Encoder, decompress_len};
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const HEADER_BYTES: usize = 16;
 const BLOCK_BYTES: usize = 32 << 10;
-/// An element of a snappy block makes at most 64 bytes out of three: a block that claims more lies.
+/// A snappy element expands three bytes to at most 64, so a block that declares a higher ratio is
+/// invalid.
 const EXPANSION_MAX: usize = 32;
 
 /// Writes the header to `out`, and returns a writer that turns its input into framed blocks.

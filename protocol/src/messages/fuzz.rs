@@ -1,5 +1,5 @@
-//! Arbitrary and damaged bytes against the decoder of every request in every version: no panic, and memory within a
-//! small multiple of the frame.
+//! Fuzzes the decoder of every request in every version with arbitrary and corrupted bytes. It must
+//! not panic, and its memory must stay within a small multiple of the frame size.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -19,7 +19,7 @@ thread_local! {
 struct Counting;
 
 fn count(bytes: isize) {
-    // A thread that is ending has no counters any more.
+    // A thread that is exiting no longer has its counters.
     let _ = IN_USE.try_with(|in_use| {
         in_use.set(in_use.get() + bytes);
         let _ = PEAK.try_with(|peak| peak.set(peak.get().max(in_use.get())));
@@ -40,7 +40,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // While it moves, both may exist.
+        // During a reallocation both blocks may exist.
         count(size as isize);
         count(-(layout.size() as isize));
         unsafe { System.realloc(pointer, layout, size) }
@@ -50,7 +50,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// The most that `work` held at once beyond what was there before.
+/// The peak memory that `work` allocated, in bytes.
 fn peak_bytes(work: impl FnOnce()) -> usize {
     let before = IN_USE.get();
     PEAK.set(before);
@@ -58,9 +58,9 @@ fn peak_bytes(work: impl FnOnce()) -> usize {
     (PEAK.get() - before) as usize
 }
 
-/// What one frame may make the decoder hold. A struct of nothing but empty names is some thirty times its wire size,
-/// and a growing array is there one and a half times for a moment. The constant is what arrays are believed in advance,
-/// at each level of nesting.
+/// The decoder may use `MULTIPLE` × the frame size + `CONSTANT`. A struct of empty names takes
+/// about thirty times its wire size, and a growing array briefly takes one and a half times its
+/// size. `CONSTANT` covers the arrays' preallocation at each level of nesting.
 const MULTIPLE: usize = 50;
 const CONSTANT: usize = 32 << 10;
 

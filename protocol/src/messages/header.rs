@@ -1,9 +1,10 @@
-//! What stands in front of every message.
+//! Request and response headers.
 //!
-//! A request header is of version 2 if the request is flexible, else 1: version 2 has tagged fields at its end, but
-//! keeps the client id in the classic form. A response header is of version 1 if the response is flexible, else 0;
-//! ApiVersions always answers with version 0, so that a client can read the answer to a version that the broker does
-//! not have (KIP-511).
+//! A request header has version 2 if the request is flexible, and otherwise version 1. Version 2
+//! ends with tagged fields, but keeps the client id in the classic form. A response header has
+//! version 1 if the response is flexible, and otherwise version 0. An ApiVersions response always
+//! has header version 0, so that a client can read the response to a version that the broker does
+//! not support (KIP-511).
 
 use bytes::{Buf, Bytes};
 use smol_str::SmolStr;
@@ -16,19 +17,20 @@ const CLASSIC: Layout = Layout { version: 1, flexible: false, nullable: true };
 /// The header of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// Which API: a number that may not be known to [`ApiKey`].
+    /// The API key, which may be unknown to [`ApiKey`].
     pub api_key: i16,
-    /// In which version.
+    /// The API version.
     pub api_version: i16,
     /// Chosen by the client, repeated in the response.
     pub correlation_id: i32,
-    /// The client's name for itself.
+    /// The client's `client.id`.
     pub client_id: Option<SmolStr>,
 }
 
 impl RequestHeader {
-    /// Key, version and correlation id of a frame: the part that is the same in every header version, also for keys and
-    /// versions that are not known. Enough to answer ApiVersions of the future. `client_id` stays None.
+    /// Reads the API key, version and correlation id. This part is the same in every header
+    /// version, so it works for unknown keys and versions, and is enough to respond to a newer
+    /// ApiVersions request. `client_id` is left `None`.
     pub fn peek(mut frame: &[u8]) -> Result<Self, DecodeError> {
         if frame.len() < 8 {
             return Err(DecodeError::Truncated { offset: 0, needed: 8, remaining: frame.len() });
@@ -37,8 +39,8 @@ impl RequestHeader {
         Ok(Self { api_key, api_version, correlation_id: frame.get_i32(), client_id: None })
     }
 
-    /// Read the header; the body follows in `input`. A key that is not known is an error: its header version is not
-    /// known either.
+    /// Reads the header, leaving `input` at the body. An unknown API key is an error, because its
+    /// header version is unknown too.
     pub fn decode(input: &mut Decoder) -> Result<(ApiKey, Self), DecodeError> {
         let (api_key, api_version, correlation_id) = (input.i16()?, input.i16()?, input.i32()?);
         let key = ApiKey::try_from(api_key)?;
@@ -49,7 +51,7 @@ impl RequestHeader {
         Ok((key, Self { api_key, api_version, correlation_id, client_id }))
     }
 
-    /// Write the header in the version that its API and version ask for.
+    /// Writes the header in the header version that its API key and version require.
     pub fn encode(&self, out: &mut Encoder) -> Result<(), EncodeError> {
         out.i16(self.api_key);
         out.i16(self.api_version);
@@ -65,7 +67,7 @@ impl RequestHeader {
 /// The header of a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResponseHeader {
-    /// That of the request.
+    /// The correlation id of the request.
     pub correlation_id: i32,
 }
 
@@ -74,7 +76,7 @@ impl ResponseHeader {
         key != ApiKey::ApiVersions && key.is_flexible(version)
     }
 
-    /// Read the header of a response to `key` in `version`; the body follows in `input`.
+    /// Reads the header of a response to `key` in `version`, leaving `input` at the body.
     pub fn decode(key: ApiKey, version: i16, input: &mut Decoder) -> Result<Self, DecodeError> {
         let correlation_id = input.i32()?;
         if Self::is_flexible(key, version) {
@@ -83,7 +85,7 @@ impl ResponseHeader {
         Ok(Self { correlation_id })
     }
 
-    /// Write the header of a response to `key` in `version`.
+    /// Writes the header of a response to `key` in `version`.
     pub fn encode(self, key: ApiKey, version: i16, out: &mut Encoder) {
         out.i32(self.correlation_id);
         if Self::is_flexible(key, version) {
@@ -92,7 +94,7 @@ impl ResponseHeader {
     }
 }
 
-/// A whole request as it travels: length, header, body.
+/// Encodes a complete request frame: length, header and body.
 pub fn request_frame<R: Request>(
     request: &R,
     version: i16,
@@ -106,7 +108,7 @@ pub fn request_frame<R: Request>(
     out.into_frame()
 }
 
-/// A whole response as it travels: length, header, body, in the version of the request.
+/// Encodes a complete response frame: length, header and body. `version` is the request's version.
 pub fn response_frame(response: &ResponseKind, version: i16, correlation_id: i32) -> Result<Segments, EncodeError> {
     let mut out = Encoder::for_frame();
     ResponseHeader { correlation_id }.encode(response.key(), version, &mut out);
@@ -114,7 +116,7 @@ pub fn response_frame(response: &ResponseKind, version: i16, correlation_id: i32
     out.into_frame()
 }
 
-/// Read the response to a request of type `R`: `frame` is what follows the length.
+/// Decodes the response to a request of type `R`. `frame` excludes the length prefix.
 pub fn read_response<R: Request>(frame: Bytes, version: i16) -> Result<(ResponseHeader, R::Response), DecodeError> {
     let mut input = Decoder::new(frame);
     let header = ResponseHeader::decode(R::Response::KEY, version, &mut input)?;

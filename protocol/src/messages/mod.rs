@@ -1,21 +1,23 @@
-//! Every request and response that clients send and get, in every version, and the records of `__consumer_offsets`.
+//! Every client request and response in every version, and the records of `__consumer_offsets`.
 //!
-//! In: a [`Decoder`] or a typed message. Out: the other. Never here: what a broker does about it, or which versions it
-//! offers ([`versions`](crate::versions)).
+//! This module decodes typed messages from a [`Decoder`] and encodes them. It does not decide how a
+//! broker handles them, or which versions it offers ([`versions`](crate::versions)).
 //!
-//! - `api/`: one file per API with request and response together, written by `scripts/messages` from the schemas inside
-//!   Kafka's published jar in the notation of `notation.rs`. Field names and struct names are Kafka's; a struct name
-//!   that request and response use for different things gets `Request` or `Response` in front. Messages are re-exported
-//!   here, the structs inside them live in the module of their API: `messages::FetchRequest`,
-//!   `messages::fetch::FetchTopic`.
-//! - [`header`]: what stands in front of every message. [`data`]: versioned values inside messages and records.
-//! - [`RequestKind`] and [`ResponseKind`] hold a message of any API, so that a connection decodes without knowing them.
+//! - `api/` has one file per API, with its request and response. `scripts/messages` generates them
+//!   from the schemas in Kafka's published jar, in the notation of `notation.rs`. Field and struct
+//!   names are Kafka's. If a request and its response use one struct name for different things, it
+//!   gets the prefix `Request` or `Response`. Messages are re-exported here, and their nested
+//!   structs are in the API's module: `messages::FetchRequest`, `messages::fetch::FetchTopic`.
+//! - [`header`] has the request and response headers. [`data`] has the versioned values inside
+//!   messages and records.
+//! - [`RequestKind`] and [`ResponseKind`] hold a message of any API, so that a connection can
+//!   decode without knowing the individual APIs.
 //!
-//! Defaults are the schemas' own. Mind one of Kafka's habits: text that may be null starts out as `Some("")` unless the
-//! schema says null.
+//! Defaults come from the schemas. As in Kafka, a nullable string defaults to `Some("")` unless the
+//! schema's default is null.
 //!
-//! Reading does not insist that a message fills its frame (Kafka does not either); [`Decoder::remaining`] says what is
-//! left.
+//! As in Kafka, decoding does not require a message to fill its frame. [`Decoder::remaining`]
+//! returns the number of bytes left.
 
 #[macro_use]
 mod notation;
@@ -41,12 +43,12 @@ use crate::codec::{DecodeError, Decoder, EncodeError, Encoder, Layout, Value};
 pub trait Message: Value + Default {
     /// Kafka's name.
     const NAME: &'static str;
-    /// The versions that its declaration knows.
+    /// The versions that its declaration covers.
     const VERSIONS: RangeInclusive<i16>;
     /// The first version with compact lengths and tagged fields (KIP-482), if any.
     const FLEXIBLE_FROM: Option<i16>;
 
-    /// Read one in `version`.
+    /// Decodes a message in `version`.
     fn decode(version: i16, input: &mut Decoder) -> Result<Self, DecodeError> {
         match layout::<Self>(version) {
             Some(layout) => Self::read(input, layout),
@@ -54,7 +56,8 @@ pub trait Message: Value + Default {
         }
     }
 
-    /// Write it in `version`. A value that this version cannot say is an error, unless the schema lets it be dropped.
+    /// Encodes the message in `version`. A non-default value in a field that this version lacks is
+    /// an error, unless the schema marks the field as ignorable.
     fn encode(&self, version: i16, out: &mut Encoder) -> Result<(), EncodeError> {
         match layout::<Self>(version) {
             Some(layout) => self.write(out, layout),
@@ -62,7 +65,7 @@ pub trait Message: Value + Default {
         }
     }
 
-    /// A random one for tests that `version` can carry.
+    /// A random message for tests that `version` can encode.
     #[cfg(any(test, feature = "testing"))]
     fn sample(dice: &mut sample::Dice, version: i16) -> Self {
         <Self as Value>::sample(dice, layout::<Self>(version).expect("a valid version"))
@@ -78,11 +81,11 @@ fn layout<M: Message>(version: i16) -> Option<Layout> {
 pub trait Request: Message + Into<RequestKind> {
     /// Its API.
     const KEY: ApiKey;
-    /// What answers it, in the same version.
+    /// The response type, which uses the same version.
     type Response: Response;
 }
 
-/// A message that a broker answers with.
+/// A message that a broker sends in response to a request.
 pub trait Response: Message + Into<ResponseKind> {
     /// Its API.
     const KEY: ApiKey;

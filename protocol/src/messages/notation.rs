@@ -1,13 +1,13 @@
-//! The notation in which messages are declared, and what a declaration turns into.
+//! The macros in which messages are declared, and the code that they generate.
 //!
 //! ```text
 //! api! {
-//!     Fetch: versions 4..=18, flexible 12;          // flexible from version 12 on, or `never`
+//!     Fetch: versions 4..=18, flexible 12;         // flexible from version 12 on, or `never`
 //!
-//!     request FetchRequest {                        // then the structs it uses
-//!         replica_id: i32 [to(14)] = -1,            // in which versions; default if not that of the type
-//!         max_wait_ms: i32,                         // in all versions
-//!         rack_id: SmolStr [from(11).ignorable()],  // dropped, not refused, where a version cannot say it
+//!     request FetchRequest {                       // followed by the structs it uses
+//!         replica_id: i32 [to(14)] = -1,           // its versions, and an explicit default
+//!         max_wait_ms: i32,                        // in all versions
+//!         rack_id: SmolStr [from(11).ignorable()], // dropped silently in other versions
 //!     } tagged {
 //!         0 => cluster_id: Option<SmolStr> [from(12).ignorable()],
 //!     }
@@ -15,9 +15,10 @@
 //! }
 //! ```
 //!
-//! A struct becomes a Rust struct with `Default` (the declared defaults) and [`Value`](crate::codec::Value). On
-//! reading, a field that the version lacks keeps its default; on writing, such a field with another value is an error
-//! unless it is `ignorable`. Ranges are relative to the versions in which the struct is on the wire at all.
+//! Each struct becomes a Rust struct that implements `Default` (with the declared defaults) and
+//! [`Value`](crate::codec::Value). When decoding, a field that the version lacks keeps its default.
+//! When encoding, a non-default value in such a field is an error unless the field is `ignorable`.
+//! A field's range applies only within the versions that contain its struct.
 
 /// The versions that have a field.
 #[derive(Clone, Copy, Debug)]
@@ -25,7 +26,7 @@ pub(crate) struct Presence {
     first: i16,
     last: i16,
     nullable_from: i16,
-    /// Whether a value that the version cannot say is dropped.
+    /// Whether a value is dropped silently in a version that lacks the field.
     pub(crate) ignorable: bool,
 }
 
@@ -86,7 +87,7 @@ macro_rules! presence {
     }};
 }
 
-/// A field of all versions costs nothing; one of some versions asks first.
+/// Runs `$do` if the version has the field. A field of all versions needs no run-time check.
 macro_rules! if_present {
     ($layout:ident [] $do:expr) => {
         $do
@@ -291,7 +292,7 @@ macro_rules! api {
     };
 }
 
-/// A value that travels inside a message or a record, behind an int16 with its version.
+/// A value embedded in a message or a record, prefixed with its version as an int16.
 macro_rules! data {
     (
         versions $versions:expr, flexible $flexible:tt;
@@ -309,7 +310,7 @@ macro_rules! apis {
     ($($key:literal $api:ident = $module:ident: $request:ident, $response:ident;)*) => {
         $(pub use $module::{$request, $response};)*
 
-        /// Which API a request speaks: the number in front of every request.
+        /// The API of a request: the first field of every request header.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ApiKey {
@@ -320,7 +321,7 @@ macro_rules! apis {
         }
 
         impl ApiKey {
-            /// All of them, by number.
+            /// All API keys, in numeric order.
             pub const ALL: &[Self] = &[$(Self::$api,)*];
 
             /// Kafka's name.
@@ -330,7 +331,8 @@ macro_rules! apis {
                 }
             }
 
-            /// The versions that the declarations know; what a broker offers is [`versions`](crate::versions).
+            /// The versions that the declarations cover. See [`versions`](crate::versions) for
+            /// those that a broker offers.
             pub const fn versions(self) -> std::ops::RangeInclusive<i16> {
                 match self {
                     $(Self::$api => <$request as $crate::messages::Message>::VERSIONS,)*
@@ -370,7 +372,8 @@ macro_rules! apis {
 macro_rules! kinds {
     ($(#[$doc:meta])* $kind:ident: $($api:ident $message:ident,)*) => {
         $(#[$doc])*
-        // Lives once per request in flight, on the stack of its task: a box would only add an allocation.
+        // Lives once per request in flight, on the stack of its task: a box would only add an
+        // allocation.
         #[allow(clippy::large_enum_variant)]
         #[derive(Clone, Debug, PartialEq)]
         pub enum $kind {
@@ -381,7 +384,7 @@ macro_rules! kinds {
         }
 
         impl $kind {
-            /// Read the body of `key` in `version`; what follows the body stays in `input`.
+            /// Decodes the body of `key` in `version`. Any bytes after the body stay in `input`.
             pub fn decode(
                 key: ApiKey,
                 version: i16,
@@ -392,7 +395,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// Write the body in `version`.
+            /// Encodes the body in `version`.
             pub fn encode(
                 &self,
                 version: i16,
@@ -418,7 +421,8 @@ macro_rules! kinds {
             }
 
             #[cfg(any(test, feature = "testing"))]
-            /// A random one of `key` for tests that `version`, which it must have, can carry.
+            /// A random message of `key` for tests that `version` can encode. `version` must be
+            /// valid for `key`.
             pub fn sample(key: ApiKey, dice: &mut $crate::messages::sample::Dice, version: i16) -> Self {
                 match key {
                     $(ApiKey::$api => Self::$api($crate::messages::Message::sample(dice, version)),)*

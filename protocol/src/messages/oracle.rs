@@ -1,8 +1,8 @@
-//! Every message in every version against another implementation of the protocol.
+//! Tests every message in every version against another implementation of the protocol, the oracle.
 //!
-//! A random message is written by ours, read by theirs with nothing left over, written again by theirs: the bytes must
-//! be the same, and ours must read them back as the same message. So both agree in both directions on order, types,
-//! nulls, compact forms, defaults and tags.
+//! This crate encodes a random message. The oracle must decode all of its bytes and encode the same
+//! bytes again, and this crate must decode them to the same message. So the two agree in both
+//! directions on order, types, nulls, compact forms, defaults and tags.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages as theirs;
@@ -16,7 +16,7 @@ use crate::compression::Compression;
 
 const ROUNDS: u64 = 150;
 
-/// Where the oracle's table of versions is ahead of its requests.
+/// Versions that the oracle's version table lists but its request types do not support.
 const NOT_KNOWN: &[(ApiKey, i16)] =
     &[(ApiKey::OffsetCommit, 10), (ApiKey::OffsetFetch, 10), (ApiKey::InitProducerId, 6)];
 
@@ -92,8 +92,8 @@ fn headers_agree_with_the_oracle() {
     }
 }
 
-/// Samples of every message, one a line: class, version, bytes. `scripts/messages-check` hands them to Kafka's own
-/// classes.
+/// Writes samples of every message, one per line: class, version, bytes. `scripts/messages-check`
+/// passes them to Kafka's own classes.
 #[test]
 #[ignore = "writes the file that scripts/messages-check asks for"]
 fn write_samples() {

@@ -1,4 +1,5 @@
-//! One file per API, written by `scripts/messages` from Kafka's schemas: change the script, not these files.
+//! One file per API, written by `scripts/messages` from Kafka's schemas: change the script, not
+//! these files.
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;

@@ -1,8 +1,8 @@
-//! Versioned values that travel inside messages and records, each behind an int16.
+//! Versioned values that are embedded in messages and records, each prefixed with an int16.
 //!
-//! The files beside this one are written by `scripts/messages`, like those of `api/`; this one holds what the schemas
-//! do not say. In `__consumer_offsets` the number in front of a **key** is the type of the record, in front of a
-//! **value** its version.
+//! `scripts/messages` generates the other files in this folder, like those in `api/`. This file
+//! adds what the schemas do not specify. In `__consumer_offsets`, the prefix of a **key** is the
+//! record type, and the prefix of a **value** is its version.
 
 mod consumer_group_current_member_assignment_key;
 pub mod consumer_group_current_member_assignment_value;
@@ -49,11 +49,12 @@ pub mod transaction_log_value;
 
 use bytes::Bytes;
 
-/// What the leader of a classic group hands out (KIP-429), and its `TopicPartition`.
+/// The assignment that the leader of a classic group distributes (KIP-429), and its
+/// `TopicPartition`.
 pub mod assignment {
     pub use super::consumer_protocol_assignment::*;
 }
-/// What a member of a classic group wants, and its `TopicPartition`.
+/// The subscription of a classic group's member, and its `TopicPartition`.
 pub mod subscription {
     pub use super::consumer_protocol_subscription::*;
 }
@@ -103,9 +104,9 @@ pub use transaction_log_value::TransactionLogValue;
 use super::Message;
 use crate::codec::{DecodeError, Decoder, EncodeError, Encoder};
 
-/// A value behind its version.
+/// A value that is prefixed with its version.
 pub trait Versioned: Message {
-    /// The version, then the value in it.
+    /// Encodes the version, then the value in that version.
     fn to_versioned_bytes(&self, version: i16) -> Result<Bytes, EncodeError> {
         let mut out = Encoder::new();
         out.i16(version);
@@ -113,7 +114,7 @@ pub trait Versioned: Message {
         Ok(out.into_bytes())
     }
 
-    /// The version and the value in it. A version of the future is an error: what it means is not known.
+    /// Decodes the version and the value. An unknown version is an error.
     fn from_versioned_bytes(bytes: Bytes) -> Result<(i16, Self), DecodeError> {
         let mut input = Decoder::new(bytes);
         let version = input.i16()?;
@@ -145,15 +146,15 @@ impl Versioned for TransactionLogValue {}
 macro_rules! consumer_protocol {
     ($($name:ident),*) => {$(
         impl $name {
-            /// Read one as clients write it. A version of the future is read as the highest known one: each version of
-            /// this protocol only adds fields at the end.
+            /// Decodes a value as clients write it. A newer version is read as the highest known
+            /// one, because each version of this protocol only appends fields.
             pub fn from_bytes(bytes: Bytes) -> Result<Self, DecodeError> {
                 let mut input = Decoder::new(bytes);
                 let version = input.i16()?.min(*Self::VERSIONS.end());
                 Self::decode(version, &mut input)
             }
 
-            /// The version, then the value in it.
+            /// Encodes the version, then the value in that version.
             pub fn to_bytes(&self, version: i16) -> Result<Bytes, EncodeError> {
                 let mut out = Encoder::new();
                 out.i16(version);
@@ -172,7 +173,7 @@ pub enum CoordinatorKey {
     OffsetCommit(OffsetCommitKey),
     /// Type 2: a classic group.
     GroupMetadata(GroupMetadataKey),
-    /// A type that this version does not know: the record is passed over, as Kafka does.
+    /// A type that this version does not know. The record is skipped, as in Kafka.
     Unknown(i16),
 }
 
@@ -180,18 +181,18 @@ impl CoordinatorKey {
     const OFFSET_COMMIT: i16 = 1;
     const GROUP_METADATA: i16 = 2;
 
-    /// Read the key of a record.
+    /// Decodes the key of a record.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut input = Decoder::new(bytes);
         match input.i16()? {
-            // Type 0 is that of Kafka before 0.8.2, with the same key.
+            // Kafka before 0.8.2 used type 0, with the same key.
             0 | Self::OFFSET_COMMIT => OffsetCommitKey::decode(0, &mut input).map(Self::OffsetCommit),
             Self::GROUP_METADATA => GroupMetadataKey::decode(0, &mut input).map(Self::GroupMetadata),
             other => Ok(Self::Unknown(other)),
         }
     }
 
-    /// Write the key of a record.
+    /// Encodes the key of a record.
     pub fn encode(&self) -> Result<Bytes, EncodeError> {
         let mut out = Encoder::new();
         match self {
