@@ -19,7 +19,7 @@ pub(super) struct PeerBudget {
     lanes: [Requests; Lane::ALL.len()],
     /// Responses that [can be recomputed](super::PeerService::may_repeat). Each is charged until it
     /// has been written.
-    pub answers: Pool,
+    pub responses: Pool,
 }
 
 struct Requests {
@@ -40,7 +40,7 @@ impl PeerBudget {
             });
             Requests { tiny: Pool::new("peers", bytes / 8), large: Pool::new("peers", bytes - bytes / 8) }
         });
-        Self { lanes, answers: Pool::above(TINY_BYTES, "peers", part(8)) }
+        Self { lanes, responses: Pool::above(TINY_BYTES, "peers", part(8)) }
     }
 
     /// Reserves memory for a request of `bytes` bytes, waiting until it is available.

@@ -80,7 +80,7 @@ async fn dial_at(
         .await
         .map_err(|_| failed("the request timed out".to_owned()))?
         .map_err(|error| failed(error.to_string()))?;
-    Ok((stream, hello::accepted(&reply, local, node)?))
+    Ok((stream, hello::check_reply(&reply, local, node)?))
 }
 
 /// An open connection to one node on one lane. Dropping the last handle sends a goodbye frame and
@@ -99,7 +99,7 @@ pub(super) struct Connection {
 }
 
 /// What a connection needs from its pool.
-pub(super) struct Surroundings<'a> {
+pub(super) struct ConnectionContext<'a> {
     pub config: &'a PeerConfig,
     pub security: Option<&'a PeerSecurity>,
     pub events: &'a PeerEvents,
@@ -114,10 +114,10 @@ impl Connection {
         lane: Lane,
         entry: Arc<PeerAddress>,
         local: Arc<PeerIdentity>,
-        around: Surroundings<'_>,
+        context: ConnectionContext<'_>,
     ) -> Result<Arc<Self>, PeerError> {
-        let (stream, peer) = dial(node, lane, &entry, &local, around.config, around.security).await?;
-        let limits = around.config.lane(lane);
+        let (stream, peer) = dial(node, lane, &entry, &local, context.config, context.security).await?;
+        let limits = context.config.lane(lane);
         let metrics = ConnectionMetrics::new(lane, Direction::Outbound);
         let (queue, outbound) = mpsc::channel(limits.in_flight_max);
         let calls = Arc::new(Calls::default());
@@ -128,10 +128,10 @@ impl Connection {
             limits,
             calls: calls.clone(),
             metrics: metrics.clone(),
-            events: around.events.clone(),
-            abort: around.abort.clone(),
+            events: context.events.clone(),
+            abort: context.abort.clone(),
         };
-        around.tracker.spawn(task.run(stream, outbound));
+        context.tracker.spawn(task.run(stream, outbound));
         let opened = Instant::now();
         Ok(Arc::new(Self { node, lane, limits, local, entry, opened, queue, calls, metrics }))
     }

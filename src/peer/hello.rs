@@ -88,7 +88,7 @@ impl Hello {
 
     /// Validates the hello on the server. Returns the version and lane to use, or the reason to
     /// refuse.
-    pub fn judge(&self, local: &PeerIdentity) -> Result<(u16, Lane), Refusal> {
+    pub fn validate(&self, local: &PeerIdentity) -> Result<(u16, Lane), Refusal> {
         let version = self.version_max.min(VERSION_MAX);
         if version < self.version_min.max(VERSION_MIN) {
             return Err(Refusal::Version);
@@ -196,7 +196,7 @@ pub(super) async fn read_hello<S: AsyncRead + Unpin>(stream: &mut S) -> Result<(
 }
 
 /// Sends the server's reply.
-pub(super) async fn answer<S: AsyncWrite + Unpin>(stream: &mut S, reply: &HelloReply) -> io::Result<()> {
+pub(super) async fn write_reply<S: AsyncWrite + Unpin>(stream: &mut S, reply: &HelloReply) -> io::Result<()> {
     stream.write_all(&message(&reply.encode())).await?;
     stream.flush().await
 }
@@ -207,7 +207,7 @@ pub(super) async fn refuse_unauthenticated<S: AsyncWrite + Unpin>(stream: &mut S
 }
 
 /// Validates the reply on the client, and returns the server's identity.
-pub(super) fn accepted(reply: &HelloReply, local: &PeerIdentity, target: NodeId) -> Result<PeerIdentity, PeerError> {
+pub(super) fn check_reply(reply: &HelloReply, local: &PeerIdentity, target: NodeId) -> Result<PeerIdentity, PeerError> {
     let answered = reply.identity;
     let refused = |refusal| PeerError::Refused { node: target, refusal, answered };
     reply.outcome.map_err(refused)?;
@@ -304,11 +304,11 @@ mod tests {
         let cluster = ClusterId::random();
         let local = identity(1, Some(cluster));
         let good = Hello::new(identity(2, Some(cluster)), Lane::Control, NodeId(1), Some(local.directory_id));
-        assert_eq!(good.judge(&local), Ok((1, Lane::Control)));
+        assert_eq!(good.validate(&local), Ok((1, Lane::Control)));
         let with = |edit: fn(&mut Hello)| {
             let mut hello = good;
             edit(&mut hello);
-            hello.judge(&local)
+            hello.validate(&local)
         };
         assert_eq!(with(|h| (h.version_min, h.version_max) = (2, 9)), Err(Refusal::Version));
         assert_eq!(with(|h| (h.version_min, h.version_max) = (0, 0)), Err(Refusal::Version));

@@ -15,7 +15,7 @@
 //! connecting task moves a slot out of `Connecting`. Callers wait for it, limited by the slot's
 //! in-flight permits and by their timeouts.
 
-use super::connection::{Connection, Surroundings};
+use super::connection::{Connection, ConnectionContext};
 use super::metrics;
 use super::probe::{self, ProbeOutcome};
 use super::service::KIND_PING;
@@ -347,9 +347,9 @@ impl PeerPool {
         let pool = self.clone();
         let slot = slot.clone();
         let runtime = self.2.clone().unwrap_or_else(|| inner.config.runtime(lane));
-        let _there = runtime.enter();
+        let _entered = runtime.enter();
         inner.tracker.spawn(async move {
-            let around = Surroundings {
+            let context = ConnectionContext {
                 config: &pool.0.config,
                 security: pool.0.security.as_ref(),
                 events: &pool.0.events,
@@ -357,7 +357,7 @@ impl PeerPool {
                 abort: &pool.0.abort,
             };
             let opened = tokio::select! {
-                opened = Connection::open(node, lane, entry.clone(), local, around) => opened,
+                opened = Connection::open(node, lane, entry.clone(), local, context) => opened,
                 () = pool.0.closing.cancelled() => Err(PeerError::ShuttingDown),
             };
             pool.finish(&slot, opened, entry);

@@ -73,9 +73,9 @@ async fn ping(stream: &mut PeerStream, limit: usize) -> Result<(), frame::FrameE
     let (mut read, mut write) = stream.split();
     write.write_all(&header).await?;
     write.flush().await?;
-    let answer = frame::read_header(&mut read, limit).await?.ok_or(frame::FrameError::Truncated)?;
-    frame::read_body(&mut read, &answer).await?;
-    if (answer.kind, answer.role, answer.correlation) != (KIND_PING, Role::Response, 1) {
+    let response = frame::read_header(&mut read, limit).await?.ok_or(frame::FrameError::Truncated)?;
+    frame::read_body(&mut read, &response).await?;
+    if (response.kind, response.role, response.correlation) != (KIND_PING, Role::Response, 1) {
         return Err(frame::FrameError::Role);
     }
     // Best effort: the response has already arrived.

@@ -95,7 +95,7 @@ impl PeerServer {
         security: Option<PeerSecurity>,
     ) -> io::Result<Self> {
         let runtime = config.runtime(Lane::Control);
-        let _there = runtime.enter();
+        let _entered = runtime.enter();
         let listener = socket::listen(address)?;
         let address = listener.local_addr()?;
         let shared = Arc::new(ServerShared {
@@ -253,7 +253,7 @@ impl Handshake {
 
     async fn reply(&self, stream: &mut (impl AsyncWrite + Unpin), hello: &Hello) -> Option<Admitted> {
         let local = *self.shared.identity.current();
-        let judged = hello.judge(&local).and_then(|(version, lane)| {
+        let validated = hello.validate(&local).and_then(|(version, lane)| {
             if self.shared.stopping.is_cancelled() {
                 return Err(Refusal::ShuttingDown);
             }
@@ -263,21 +263,21 @@ impl Handshake {
             })?;
             Ok((version, Admitted { peer: hello.identity, lane, _permit: permit }))
         });
-        let outcome = judged.as_ref().map(|(version, _)| *version).map_err(|refusal| *refusal);
-        self.step(async { Ok(hello::answer(stream, &HelloReply { outcome, identity: local }).await?) }).await?;
+        let outcome = validated.as_ref().map(|(version, _)| *version).map_err(|refusal| *refusal);
+        self.step(async { Ok(hello::write_reply(stream, &HelloReply { outcome, identity: local }).await?) }).await?;
         if let Err(reason) = outcome
             && hello.target_node != hello::ANY_NODE
         {
             metrics::handshake_failed("server");
             tracing::warn!(remote = %self.remote, node = hello.identity.node_id.0, %reason, "peer connection refused");
         }
-        judged.ok().map(|(_, admitted)| admitted)
+        validated.ok().map(|(_, admitted)| admitted)
     }
 
     /// Re-registers the socket with `runtime`, because the runtime that a socket is registered with
     /// delivers its wake-ups.
     fn move_to(&self, runtime: &Handle, tcp: TcpStream) -> Option<TcpStream> {
-        let _there = runtime.enter();
+        let _entered = runtime.enter();
         let moved = tcp.into_std().and_then(TcpStream::from_std);
         moved.inspect_err(|error| tracing::warn!(remote = %self.remote, %error, "peer connection closed")).ok()
     }

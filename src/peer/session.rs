@@ -195,7 +195,7 @@ impl Session {
         let shared = self.shared.clone();
         async move {
             let bytes = service.keeps_requests().then_some(bytes);
-            let result = answer(&*service, (peer, header.kind, body), &shared.budget.answers).await;
+            let result = call_service(&*service, (peer, header.kind, body), &shared.budget.responses).await;
             drop(bytes);
             // If the peer has disconnected, the response is dropped. That is not an error.
             respond(&queue, response(&header, result, lane, limits)).await;
@@ -233,15 +233,15 @@ impl Drop for ReservedBytes {
 
 // Calls the service. A repeatable request's response is charged to the pool; if it does not fit,
 // the request runs again once it does.
-async fn answer(
+async fn call_service(
     service: &dyn PeerService,
     (peer, kind, body): (PeerIdentity, u16, Bytes),
-    answers: &Pool,
+    responses: &Pool,
 ) -> Result<Vec<Bytes>, PeerError> {
     if !service.may_repeat() {
         return service.call(peer, kind, body).await;
     }
-    let mut held = answers.nothing();
+    let mut held = responses.nothing();
     loop {
         let mut segments = service.call(peer, kind, body.clone()).await?;
         let size = segments.iter().map(Bytes::len).sum();

@@ -576,7 +576,7 @@ async fn votes_and_probes_do_not_wait_behind_clients() {
     let data = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let runtimes = Some(Runtimes { control: Handle::current(), data: data.handle().clone() });
     let pair = {
-        let _there = data.enter();
+        let _entered = data.enter();
         pair(PeerConfig { runtimes, ..PeerConfig::default() })
     };
     let (done, until_done) = tokio::sync::oneshot::channel::<()>();

@@ -11,19 +11,19 @@ use tokio::sync::mpsc;
 // (1024).
 const SLICES_MAX: usize = 64;
 
-/// Runs until the queue's senders are gone, then writes `farewell` and closes the sending half.
+/// Runs until the queue's senders are gone, then writes `goodbye` and closes the sending half.
 pub(super) async fn write_frames<W: AsyncWrite + Unpin>(
     mut half: W,
     mut queue: mpsc::Receiver<Outbound>,
-    farewell: Outbound,
+    goodbye: Outbound,
     bytes_sent: ::metrics::Counter,
 ) -> io::Result<()> {
     let mut pending = VecDeque::with_capacity(SLICES_MAX);
-    let mut farewell = Some(farewell);
+    let mut goodbye = Some(goodbye);
     loop {
         if pending.is_empty() {
             half.flush().await?;
-            match queue.recv().await.or_else(|| farewell.take()) {
+            match queue.recv().await.or_else(|| goodbye.take()) {
                 Some(frame) => push(&mut pending, frame),
                 None => return half.shutdown().await,
             }
@@ -121,11 +121,11 @@ mod tests {
             assert!(tx.send(outbound).await.is_ok());
         }
         drop(tx);
-        let farewell = frame(9);
-        expected.extend_from_slice(&farewell.header);
-        farewell.segments.iter().for_each(|segment| expected.extend_from_slice(segment));
+        let goodbye = frame(9);
+        expected.extend_from_slice(&goodbye.header);
+        goodbye.segments.iter().for_each(|segment| expected.extend_from_slice(segment));
         let mut written = Trickle(Vec::new());
-        write_frames(&mut written, rx, farewell, ::metrics::Counter::noop()).await.expect("writes");
+        write_frames(&mut written, rx, goodbye, ::metrics::Counter::noop()).await.expect("writes");
         assert!(written.0 == expected);
     }
 }
