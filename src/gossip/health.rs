@@ -22,19 +22,19 @@ impl LocalHealth {
         self.score
     }
 
-    pub fn is_well(self) -> bool {
+    pub fn is_healthy(self) -> bool {
         self.score == 0
     }
 
     /// Raises the score after a late timer: by one, plus one for each full `period` of `lag`.
     pub fn late(&mut self, lag: Duration, period: Duration) {
         let periods = (lag.as_millis() / period.as_millis().max(1)).min(u128::from(SCORE_MAX));
-        self.worsen(1 + periods as u8);
+        self.raise(1 + periods as u8);
     }
 
     /// Raises the score after this node had to refute a suspicion.
     pub fn suspected(&mut self) {
-        self.worsen(1);
+        self.raise(1);
     }
 
     /// Lowers the score after a probe period began on time.
@@ -47,7 +47,7 @@ impl LocalHealth {
         base * (1 + u32::from(self.score))
     }
 
-    fn worsen(&mut self, by: u8) {
+    fn raise(&mut self, by: u8) {
         self.score = self.score.saturating_add(by).min(SCORE_MAX);
     }
 }

@@ -18,7 +18,7 @@ const MARK_LEN: usize = 28;
 
 /// Which nodes are leaving.
 #[derive(Clone, Default)]
-pub(super) struct LeavingBook(Arc<Mutex<BTreeMap<NodeId, Mark>>>);
+pub(super) struct LeavingNodes(Arc<Mutex<BTreeMap<NodeId, Mark>>>);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Mark {
@@ -26,7 +26,7 @@ struct Mark {
     incarnation: IncarnationId,
 }
 
-impl LeavingBook {
+impl LeavingNodes {
     pub fn contains(&self, identity: &GossipIdentity) -> bool {
         self.0.lock().get(&identity.node_id).is_some_and(|mark| mark.incarnation == identity.incarnation)
     }
@@ -52,7 +52,7 @@ pub(super) fn encode(identity: &GossipIdentity) -> Vec<u8> {
 /// The error for a broadcast that is not a valid mark.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid leave announcement")]
-pub(super) struct NoMark;
+pub(super) struct InvalidMark;
 
 /// Identifies one node's mark in `foca`'s broadcast queue.
 pub(super) struct MarkKey {
@@ -66,25 +66,25 @@ impl Invalidates for MarkKey {
     }
 }
 
-impl BroadcastHandler<GossipIdentity> for LeavingBook {
+impl BroadcastHandler<GossipIdentity> for LeavingNodes {
     type Key = MarkKey;
-    type Error = NoMark;
+    type Error = InvalidMark;
 
-    fn receive_item(&mut self, mut data: &[u8], _: Option<&GossipIdentity>) -> Result<Option<MarkKey>, NoMark> {
+    fn receive_item(&mut self, mut data: &[u8], _: Option<&GossipIdentity>) -> Result<Option<MarkKey>, InvalidMark> {
         if data.len() != MARK_LEN {
-            return Err(NoMark);
+            return Err(InvalidMark);
         }
         let node_id = NodeId(data.get_i32());
         let mark = Mark { generation: data.get_u64(), incarnation: IncarnationId(Uuid::from_u128(data.get_u128())) };
-        let mut book = self.0.lock();
-        let is_news = match book.get(&node_id) {
+        let mut marks = self.0.lock();
+        let is_newer = match marks.get(&node_id) {
             Some(known) => mark.generation > known.generation,
-            None => book.len() < MEMBERS_MAX,
+            None => marks.len() < MEMBERS_MAX,
         };
-        if !is_news {
+        if !is_newer {
             return Ok(None);
         }
-        book.insert(node_id, mark);
+        marks.insert(node_id, mark);
         Ok(Some(MarkKey { node_id, generation: mark.generation }))
     }
 }

@@ -49,7 +49,7 @@ impl Reporter {
     }
 
     /// Records that a valid datagram arrived from this member.
-    pub fn hear(&mut self, node_id: NodeId, now: Instant) {
+    pub fn record_contact(&mut self, node_id: NodeId, now: Instant) {
         self.heard.insert(node_id, now);
         self.last_heard = now;
     }
@@ -131,7 +131,7 @@ impl Reporter {
         };
         let has_witness =
             || self.heard.iter().any(|(witness, heard)| *witness != node_id && *heard + self.witness_window >= noticed);
-        health.is_well() && has_witness()
+        health.is_healthy() && has_witness()
     }
 
     fn publish(&mut self, identity: &GossipIdentity, liveness: Liveness, at: Instant) {
@@ -166,7 +166,7 @@ mod tests {
             };
             for node in [1, 2] {
                 bench.seen.insert(NodeId(node), (identity(node, 1), Liveness::Alive));
-                bench.reporter.hear(NodeId(node), now);
+                bench.reporter.record_contact(NodeId(node), now);
                 bench.reporter.mark_changed(NodeId(node));
             }
             assert_eq!(bench.observe(), [(1, Liveness::Alive), (2, Liveness::Alive)]);
@@ -191,9 +191,9 @@ mod tests {
         let mut bench = Bench::new();
         bench.later(1000);
         assert_eq!(bench.think(1, Liveness::Suspect), []);
-        bench.reporter.hear(NodeId(1), bench.now);
+        bench.reporter.record_contact(NodeId(1), bench.now);
         assert_eq!(bench.observe(), [], "the accused is no witness");
-        bench.reporter.hear(NodeId(2), bench.now);
+        bench.reporter.record_contact(NodeId(2), bench.now);
         assert_eq!(bench.observe(), [(1, Liveness::Suspect)]);
         assert_eq!(bench.think(1, Liveness::Alive), [(1, Liveness::Alive)]);
     }
@@ -206,7 +206,7 @@ mod tests {
         assert_eq!(bench.think(2, Liveness::Down), []);
         assert!(bench.reporter.view().lonely);
         assert_eq!(bench.think(1, Liveness::Alive), [], "what was never published needs no correction");
-        bench.reporter.hear(NodeId(1), bench.now);
+        bench.reporter.record_contact(NodeId(1), bench.now);
         assert_eq!(bench.observe(), [(2, Liveness::Down)], "node 1 is a witness against node 2");
         assert!(!bench.reporter.view().lonely);
     }

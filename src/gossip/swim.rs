@@ -9,7 +9,7 @@
 use super::codec::SwimCodec;
 use super::health::LocalHealth;
 use super::identity::GENERATION_MAX;
-use super::leaving::{self, LeavingBook};
+use super::leaving::{self, LeavingNodes};
 use super::packet::{self, Dropped, Packet};
 use super::report::Reporter;
 use super::{GossipEvent, GossipIdentity, GossipProfile, Liveness, MembershipView};
@@ -45,12 +45,12 @@ pub struct SwimConfig {
 pub struct Swim {
     cluster_id: ClusterId,
     profile: GossipProfile,
-    foca: Foca<GossipIdentity, SwimCodec, SmallRng, LeavingBook>,
+    foca: Foca<GossipIdentity, SwimCodec, SmallRng, LeavingNodes>,
     effects: AccumulatingRuntime<GossipIdentity>,
     timers: Timers,
     outgoing: VecDeque<(SocketAddr, Bytes)>,
     seeds: BTreeMap<NodeId, SocketAddr>,
-    leaving: LeavingBook,
+    leaving: LeavingNodes,
     // SWIM's members and their liveness as of the last input.
     seen: BTreeMap<NodeId, (GossipIdentity, Liveness)>,
     // The same members in the library's order, and whether each is leaving. The library does not
@@ -61,7 +61,7 @@ pub struct Swim {
     health: LocalHealth,
     reporter: Reporter,
     // Late timers were postponed, and none has fired since.
-    excused: bool,
+    timers_postponed: bool,
     // Suspicions of this node with a lower refutation count have already been refuted.
     refuted_below: u16,
     renewed: Option<Instant>,
@@ -93,7 +93,7 @@ impl Swim {
     /// Creates a node that knows no members. It announces itself to its seeds once they are set.
     pub fn new(config: SwimConfig, now: Instant) -> Self {
         let SwimConfig { identity, cluster_id, profile, seed } = config;
-        let leaving = LeavingBook::default();
+        let leaving = LeavingNodes::default();
         let foca = Foca::with_custom_broadcast(
             identity,
             profile.config(1),
@@ -118,7 +118,7 @@ impl Swim {
             accusations: 0,
             health: LocalHealth::default(),
             reporter: Reporter::new(&profile, now),
-            excused: false,
+            timers_postponed: false,
             refuted_below: 0,
             renewed: None,
             cluster_size: 1,
@@ -131,8 +131,8 @@ impl Swim {
     /// periodically to each seed that is not a live member.
     pub fn set_seeds(&mut self, seeds: BTreeMap<NodeId, SocketAddr>, now: Instant) {
         self.seeds = seeds;
-        self.greet_seeds();
-        self.settle(now);
+        self.announce_to_seeds();
+        self.finish_input(now);
     }
 
     /// Processes a received datagram.
@@ -150,12 +150,12 @@ impl Swim {
                 Ok(())
             }
             Packet::Accused { node_id, generation, refutations, accuser } => {
-                self.answer_accuser(node_id, generation, refutations, accuser);
+                self.refute_accusation(node_id, generation, refutations, accuser);
                 Ok(())
             }
             Packet::Superseded { .. } => Err(Dropped::Malformed),
         };
-        self.settle(now);
+        self.finish_input(now);
         handled
     }
 
@@ -173,33 +173,33 @@ impl Swim {
         let late = lag > self.profile.probe_rtt;
         if late {
             self.health.late(lag, self.profile.probe_period);
-            if !self.excused {
-                self.excused = true;
+            if !self.timers_postponed {
+                self.timers_postponed = true;
                 self.timers.postpone(lag + self.profile.probe_rtt);
-                return self.settle(now);
+                return self.finish_input(now);
             }
         }
-        self.excused = false;
+        self.timers_postponed = false;
         while let Some(timer) = self.timers.pop_due(now) {
             self.fire(timer, late, now);
         }
-        self.settle(now);
+        self.finish_input(now);
     }
 
     /// Announces that this node is about to leave. It keeps responding to probes.
     pub fn announce_leaving(&mut self, now: Instant) {
         let mark = leaving::encode(self.foca.identity());
         let told = self.foca.add_broadcast(&mark).and_then(|_| self.foca.gossip(&mut self.effects));
-        expect_sound(told);
-        self.settle(now);
+        expect_ok(told);
+        self.finish_input(now);
     }
 
     /// Notifies a few other nodes that this node is down, and then stops sending and responding
     /// permanently.
     pub fn leave(&mut self, now: Instant) {
         if !self.left {
-            expect_sound(self.foca.leave_cluster(&mut self.effects));
-            self.settle(now);
+            expect_ok(self.foca.leave_cluster(&mut self.effects));
+            self.finish_input(now);
             self.left = true;
             self.timers = Timers::default();
         }
@@ -234,8 +234,8 @@ impl Swim {
     #[doc(hidden)]
     pub fn introduce(&mut self, others: impl Iterator<Item = GossipIdentity>, now: Instant) {
         let members = others.map(|identity| Member::new(identity, 0, State::Alive));
-        expect_sound(self.foca.apply_many(members, false, &mut self.effects));
-        self.settle(now);
+        expect_ok(self.foca.apply_many(members, false, &mut self.effects));
+        self.finish_input(now);
     }
 
     #[cfg(test)]
@@ -251,7 +251,7 @@ impl Swim {
         let (sender, message) = self.inspect(payload, now)?;
         let handled = self.foca.handle_data(payload, &mut self.effects);
         if self.foca.iter_members().any(|member| *member.id() == sender) {
-            self.reporter.hear(sender.node_id, now);
+            self.reporter.record_contact(sender.node_id, now);
         }
         // After an ack this timer only does bookkeeping, which needs no wake-up of its own. If the
         // ack belongs to an earlier probe, the indirect probes start early, which is harmless.
@@ -276,7 +276,7 @@ impl Swim {
         let malformed = |_| Dropped::Malformed;
         let buf = &mut payload;
         let Header { src, message, .. } = SwimCodec.decode_header(&mut *buf).map_err(malformed)?;
-        let mut strangers = usize::from(self.judge(&src, now)?);
+        let mut new_members = usize::from(self.check_identity(&src, now)?);
         if message != Message::Broadcast && buf.remaining() >= 2 {
             for _ in 0..buf.get_u16() {
                 let member = SwimCodec.decode_member(&mut *buf).map_err(malformed)?;
@@ -285,18 +285,18 @@ impl Swim {
                         self.note_suspicion(member.incarnation());
                     }
                 } else if member.id().node_id == self.node_id() {
-                    self.judge(member.id(), now)?;
+                    self.check_identity(member.id(), now)?;
                 } else {
-                    strangers += usize::from(!self.seen.contains_key(&member.id().node_id));
+                    new_members += usize::from(!self.seen.contains_key(&member.id().node_id));
                 }
             }
         }
-        if self.seen.len() + strangers > MEMBERS_MAX { Err(Dropped::Members) } else { Ok((src, message)) }
+        if self.seen.len() + new_members > MEMBERS_MAX { Err(Dropped::Members) } else { Ok((src, message)) }
     }
 
     // Returns whether the identity belongs to an unknown node. Fails if it is outdated, or if it
     // supersedes this node's own.
-    fn judge(&mut self, identity: &GossipIdentity, now: Instant) -> Result<bool, Dropped> {
+    fn check_identity(&mut self, identity: &GossipIdentity, now: Instant) -> Result<bool, Dropped> {
         let ours = *self.foca.identity();
         if identity.node_id == ours.node_id {
             if identity.incarnation != ours.incarnation && identity.beats(&ours) {
@@ -332,8 +332,8 @@ impl Swim {
         self.renewed = Some(now);
         self.refuted_below = 0;
         let next = GossipIdentity { generation: generation + 1, ..ours };
-        expect_sound(self.foca.change_identity(next, &mut self.effects));
-        self.greet_seeds();
+        expect_ok(self.foca.change_identity(next, &mut self.effects));
+        self.announce_to_seeds();
     }
 
     fn note_suspicion(&mut self, refutations: u16) {
@@ -343,17 +343,17 @@ impl Swim {
         }
     }
 
-    fn answer_accuser(&mut self, node_id: NodeId, generation: u64, refutations: u16, accuser: NodeId) {
+    fn refute_accusation(&mut self, node_id: NodeId, generation: u64, refutations: u16, accuser: NodeId) {
         let ours = *self.foca.identity();
         if (node_id, generation) != (ours.node_id, ours.generation) {
             return;
         }
         self.note_suspicion(refutations);
         let suspicion = std::iter::once(Member::new(ours, refutations, State::Suspect));
-        expect_sound(self.foca.apply_many(suspicion, false, &mut self.effects));
+        expect_ok(self.foca.apply_many(suspicion, false, &mut self.effects));
         // Any message carries the refutation, but only an announce can be sent to a chosen node.
         if let Some((accuser, _)) = self.seen.get(&accuser) {
-            expect_sound(self.foca.announce(*accuser, &mut self.effects));
+            expect_ok(self.foca.announce(*accuser, &mut self.effects));
         }
     }
 
@@ -371,10 +371,10 @@ impl Swim {
                     // the timers.
                     tracing::debug!(%error, "gossip timer error");
                 }
-                self.absorb(now);
+                self.drain_effects(now);
             }
             SwimTimer::Join => {
-                self.greet_seeds();
+                self.announce_to_seeds();
                 self.timers.add(now + (self.align)(self.profile.probe_period * 5), SwimTimer::Join);
             }
             SwimTimer::Accuse { node_id, round } => self.accuse(node_id, round, now),
@@ -386,14 +386,14 @@ impl Swim {
         !self.foca.iter_membership_state().any(|member| member.id() == suspect && member.incarnation() == incarnation)
     }
 
-    fn greet_seeds(&mut self) {
+    fn announce_to_seeds(&mut self) {
         let absent = self.seeds.iter().filter(|(node_id, _)| {
             !matches!(self.seen.get(node_id), Some((_, Liveness::Alive | Liveness::Suspect | Liveness::Leaving)))
         });
         for (node_id, address) in absent {
             if *node_id != self.foca.identity().node_id {
                 let seed = GossipIdentity::unknown(*node_id, *address);
-                expect_sound(self.foca.announce(seed, &mut self.effects));
+                expect_ok(self.foca.announce(seed, &mut self.effects));
             }
         }
     }
@@ -413,24 +413,24 @@ impl Swim {
     }
 
     // Runs after every input: collects `foca`'s effects and publishes what has changed.
-    fn settle(&mut self, now: Instant) {
-        self.absorb(now);
-        self.look_at_members(now);
+    fn finish_input(&mut self, now: Instant) {
+        self.drain_effects(now);
+        self.scan_members(now);
         let size = self.foca.num_members() + 1;
         if size != self.cluster_size {
             self.cluster_size = size;
-            expect_sound(self.foca.set_config(self.profile.config(size)));
+            expect_ok(self.foca.set_config(self.profile.config(size)));
         }
         self.reporter.observe(&self.seen, self.health, now);
     }
 
-    fn absorb(&mut self, now: Instant) {
+    fn drain_effects(&mut self, now: Instant) {
         while let Some((to, payload)) = self.effects.to_send() {
             self.outgoing.push_back((to.address, packet::encode(self.cluster_id, &Packet::Swim(&payload))));
         }
         while let Some((delay, timer)) = self.effects.to_schedule() {
             let delay = match timer {
-                Timer::ProbeRandomMember(_) if self.health.is_well() => (self.align)(delay),
+                Timer::ProbeRandomMember(_) if self.health.is_healthy() => (self.align)(delay),
                 Timer::PeriodicGossip(_) | Timer::PeriodicAnnounce(_) | Timer::PeriodicAnnounceDown(_) => {
                     (self.align)(delay)
                 }
@@ -452,7 +452,7 @@ impl Swim {
         }
     }
 
-    fn look_at_members(&mut self, now: Instant) {
+    fn scan_members(&mut self, now: Instant) {
         let ours = self.node_id();
         let mut suspects = Vec::new();
         let mut count = 0;
@@ -482,7 +482,7 @@ impl Swim {
         }
         self.examined.truncate(count);
         if count < self.seen.len() {
-            self.forget_strangers();
+            self.drop_removed_members();
         }
         for (suspect, refutations) in suspects {
             self.suspect(suspect, refutations, now);
@@ -490,7 +490,7 @@ impl Swim {
     }
 
     // Drops the state of members that `foca` has removed.
-    fn forget_strangers(&mut self) {
+    fn drop_removed_members(&mut self) {
         let kept: BTreeSet<NodeId> = self.foca.iter_membership_state().map(|member| member.id().node_id).collect();
         let gone: Vec<NodeId> = self.seen.keys().filter(|node_id| !kept.contains(node_id)).copied().collect();
         for node_id in gone {
@@ -515,7 +515,7 @@ impl Swim {
 
 // These calls cannot fail: `foca`'s errors concern received bytes, and this node's own messages
 // encode, fit and follow its rules.
-fn expect_sound<T>(result: Result<T, foca::Error>) {
+fn expect_ok<T>(result: Result<T, foca::Error>) {
     if let Err(error) = result {
         tracing::error!(%error, "the gossip library rejected a valid call");
         debug_assert!(false, "the gossip library refused a sound call: {error}");
