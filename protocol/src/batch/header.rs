@@ -118,10 +118,10 @@ impl RecordBatchHeader {
         let size = batch.len();
         let too_many = || BatchError::TooManyBytes(size);
         self.batch_length = i32::try_from(size.saturating_sub(LENGTH_OVERHEAD)).map_err(|_| too_many())?;
-        let Some((mut room, _)) = batch.split_at_mut_checked(HEADER_BYTES) else {
+        let Some((mut header_bytes, _)) = batch.split_at_mut_checked(HEADER_BYTES) else {
             return Err(BatchError::Truncated { needed: HEADER_BYTES, actual: size });
         };
-        self.write(&mut room);
+        self.write(&mut header_bytes);
         self.crc = crc32c(&batch[ATTRIBUTES_AT..]);
         batch[CRC_AT..][..4].copy_from_slice(&self.crc.to_be_bytes());
         Ok(())

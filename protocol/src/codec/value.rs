@@ -198,10 +198,10 @@ impl<T: Value> Value for Vec<T> {
     fn read_option(input: &mut Decoder, layout: Layout) -> Result<Option<Self>, DecodeError> {
         /// Maximum bytes preallocated for the declared count. Beyond that, the array grows as
         /// elements are read.
-        const BELIEVED_BYTES: usize = 4096;
+        const PREALLOCATED_BYTES_MAX: usize = 4096;
         let Some(count) = Prefix::Four.read(input, layout)? else { return Ok(None) };
         input.charge(count, T::least_bytes(layout), size_of::<T>())?;
-        let mut elements = Vec::with_capacity(count.min(BELIEVED_BYTES / size_of::<T>().max(1)));
+        let mut elements = Vec::with_capacity(count.min(PREALLOCATED_BYTES_MAX / size_of::<T>().max(1)));
         for _ in 0..count {
             if elements.len() == elements.capacity() {
                 // Doubles, but never beyond the count.
