@@ -8,10 +8,10 @@ use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The default of `follower.replication.throttled.rate`: none.
+/// No limit. Kafka's rate configs have this default.
 pub const UNLIMITED: u64 = i64::MAX as u64;
 /// The pause at a rate of 0. A change of rate ends every pause.
-const FOR_EVER: Duration = Duration::from_secs(3600);
+const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 /// One rate limit, shared by all partitions that it applies to.
 #[derive(Debug)]
@@ -58,10 +58,17 @@ impl Throttle {
         if rate == UNLIMITED || bytes == 0 {
             return Duration::ZERO;
         }
-        let price = Duration::try_from_secs_f64(bytes as f64 / rate as f64).unwrap_or(FOR_EVER);
+        let price = Duration::try_from_secs_f64(bytes as f64 / rate as f64).unwrap_or(PAUSE_MAX);
         let mut paid_until = self.paid_until.lock();
-        *paid_until = (*paid_until).max(now.saturating_sub(self.credit)).saturating_add(price.min(FOR_EVER));
+        *paid_until = (*paid_until).max(now.saturating_sub(self.credit)).saturating_add(price.min(PAUSE_MAX));
         paid_until.saturating_sub(now)
+    }
+
+    /// The next part of the pauses so far, for a caller that must notice a change of rate. `None`
+    /// once the rest is shorter than a timer's resolution.
+    pub fn next_sleep(&self, now: Duration) -> Option<Duration> {
+        let rest = self.paid_until.lock().saturating_sub(now);
+        (rest > Duration::from_millis(1)).then(|| rest.min(Duration::from_secs(1)))
     }
 }
 
@@ -79,7 +86,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_copied_is_paid_for_with_time_by_all_together() {
+    fn a_pause_ends_with_time_or_with_a_change_of_rate() {
+        let throttle = Throttle::default();
+        throttle.set_rate(1000);
+        throttle.pause_after(3000, Duration::ZERO);
+        throttle.set_rate(1000);
+        let sleeps = [0, 2500, 3000].map(|ms| throttle.next_sleep(Duration::from_millis(ms)));
+        assert_eq!(sleeps, [Some(Duration::from_secs(1)), Some(Duration::from_millis(500)), None]);
+        throttle.set_rate(2000);
+        assert_eq!(throttle.next_sleep(Duration::ZERO), None);
+    }
+
+    #[test]
+    fn all_callers_share_the_rate() {
         let (throttle, now) = (Throttle::default(), Duration::from_secs(100));
         assert_eq!(throttle.pause_after(1 << 30, now), Duration::ZERO, "no rate");
         throttle.set_rate(1000);
@@ -91,7 +110,7 @@ mod tests {
             "nothing is saved up"
         );
         throttle.set_rate(0);
-        assert_eq!(throttle.pause_after(1, now), FOR_EVER);
+        assert_eq!(throttle.pause_after(1, now), PAUSE_MAX);
         throttle.set_rate(UNLIMITED);
         assert!(!throttle.is_on());
     }

@@ -14,6 +14,7 @@ use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
 use indicatif::{BinaryBytes, ProgressBar};
 use rookery_api::{parse_rfc3339, rfc3339};
+use rookery_base::throttle::{Throttle, UNLIMITED};
 use rookery_client::now_ms;
 use rookery_raft::ids::ClusterId;
 use rookery_raft::image::config_def::units;
@@ -26,6 +27,8 @@ use std::time::{Duration, Instant};
 
 /// Between two lines of progress, where standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
+/// The time of a copy counts towards its pause, up to this limit.
+const THROTTLE_CREDIT: Duration = Duration::from_secs(1);
 
 /// Write a verified copy of a running or stopped node
 #[derive(Args)]
@@ -247,28 +250,32 @@ struct Meter {
     step: &'static str,
     bar: ProgressBar,
     next_line: Instant,
+    /// The bytes of this step that the throttle has counted.
+    counted: u64,
 }
 
 impl Meter {
     /// Returns a callback that shows progress and applies the throttle.
     fn reporter(argument: &ThrottleArgument) -> impl FnMut(BackupProgress) {
         let mut current: Option<Self> = None;
+        let began = Instant::now();
+        let throttle = Throttle::with_credit(THROTTLE_CREDIT);
+        throttle.set_rate(argument.throttle.map_or(UNLIMITED, |rate| rate.max(1)));
         move |BackupProgress { step, done, total }| {
             current.take_if(|meter| meter.step != step);
             let meter = current.get_or_insert_with(|| Self {
                 step,
                 bar: output::progress(total >> 20, format!("MiB, {step}")),
                 next_line: Instant::now(),
+                counted: 0,
             });
             meter.bar.set_position(done >> 20);
             if meter.bar.is_hidden() && meter.next_line <= Instant::now() {
                 output::say(format!("{step}: {} of {}", BinaryBytes(done), BinaryBytes(total)));
                 meter.next_line = Instant::now() + LINE_INTERVAL;
             }
-            if let Some(rate) = argument.throttle {
-                let due = Duration::from_secs_f64(done as f64 / rate.max(1) as f64);
-                std::thread::sleep(due.saturating_sub(meter.bar.elapsed()));
-            }
+            let bytes = done.saturating_sub(std::mem::replace(&mut meter.counted, done));
+            std::thread::sleep(throttle.pause_after(bytes as usize, began.elapsed()));
         }
     }
 }

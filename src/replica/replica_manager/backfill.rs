@@ -19,6 +19,7 @@ use crate::table::PartitionTable;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use rookery_base::stalls::{Kind, StallGuard, Work};
+use rookery_base::throttle::Throttle;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{DirectoryId, TopicIdPartition};
 use rookery_raft::tiering::TieringConfig;
@@ -48,7 +49,7 @@ pub(super) struct Backfill {
     table: Arc<PartitionTable>,
     logs: Arc<Logs>,
     /// The holder waits for the rate limit.
-    throttle: tokio::sync::Mutex<()>,
+    download_turn: tokio::sync::Mutex<()>,
     failures: Mutex<BTreeMap<TopicIdPartition, Failure>>,
 }
 
@@ -72,7 +73,7 @@ struct DiskUse {
 
 impl Backfill {
     pub fn new(context: Arc<ReplicaContext>, table: Arc<PartitionTable>, logs: Arc<Logs>) -> Self {
-        Self { context, table, logs, throttle: Default::default(), failures: Mutex::default() }
+        Self { context, table, logs, download_turn: Default::default(), failures: Mutex::default() }
     }
 
     /// Runs for ever.
@@ -228,17 +229,16 @@ impl Backfill {
     }
 
     /// Follows changes of the rate. Returns false as soon as the download is no longer needed.
-    async fn wait_for_rate(&self, mut bytes: u64, is_needed: impl Fn() -> bool) -> bool {
-        let _turn = self.throttle.lock().await;
+    async fn wait_for_rate(&self, bytes: u64, is_needed: impl Fn() -> bool) -> bool {
+        let _turn = self.download_turn.lock().await;
+        let throttle = Throttle::default();
+        let began = Instant::now();
+        throttle.set_rate(self.rate());
+        throttle.pause_after(bytes as usize, Duration::ZERO);
         while is_needed() {
-            let rate = self.rate();
-            let paid = bytes.min(rate);
-            let pause = Duration::from_secs_f64(paid as f64 / rate as f64);
-            if pause.is_zero() {
-                return true;
-            }
+            throttle.set_rate(self.rate());
+            let Some(pause) = throttle.next_sleep(began.elapsed()) else { return true };
             sleep(pause).await;
-            bytes -= paid;
         }
         false
     }

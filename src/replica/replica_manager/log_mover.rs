@@ -16,6 +16,7 @@ use crate::context::ReplicaContext;
 use crate::table::PartitionTable;
 use parking_lot::Mutex;
 use rookery_base::stalls::{Kind, Work};
+use rookery_base::throttle::Throttle;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{DirectoryId, TopicIdPartition};
 use rookery_raft::image::broker_configs::BrokerConfigs;
@@ -159,17 +160,16 @@ impl LogMover {
         let store = target.logs().store().clone();
         let budgets = [source.io_budget(), store.io_budget()];
         let mut copy = LogCopy::begin(source.clone(), store)?;
-        // Copied bytes that the throttle has not waited for yet.
-        let mut owed = 0_u64;
+        let throttle = Throttle::default();
+        let began = Instant::now();
         let mut least_lag = i64::MAX;
         let mut is_outpaced = false;
         let mut stall = self.context.stalls.guard(Work::new(Kind::Storage, "finish moving the log of").on(id));
         while self.is_requested(id, target.id) && self.has_space(target) {
             let rate = self.configs.number(&self.context.image.load(), RATE).max(1).unsigned_abs();
-            if owed > rate / 1000 {
-                let paid = owed.min(rate);
-                sleep(Duration::from_secs_f64(paid as f64 / rate as f64)).await;
-                owed -= paid;
+            throttle.set_rate(rate);
+            if let Some(pause) = throttle.next_sleep(began.elapsed()) {
+                sleep(pause).await;
                 continue;
             }
             // The target's budget does not know how fast the log grows.
@@ -183,7 +183,7 @@ impl LogMover {
             let before = copy.bytes();
             let result;
             (copy, result) = step(copy, max_bytes, Instant::now() + WRITE_MAX).await?;
-            owed += copy.bytes() - before;
+            throttle.pause_after((copy.bytes() - before) as usize, began.elapsed());
             let lag = source.offsets().log_end - copy.next_offset();
             is_outpaced = lag > least_lag;
             if is_outpaced {

@@ -18,6 +18,7 @@
 use super::logs::Logs;
 use crate::context::ReplicaContext;
 use parking_lot::Mutex;
+use rookery_base::throttle::Throttle;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use rookery_storage::{self as storage, IoClass, Scrubbed};
@@ -26,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// The settings of the scrub.
 #[derive(Debug, Clone, Default)]
@@ -176,6 +177,11 @@ impl Scrub {
         let from = self.status.lock().at;
         let from = from.map(|at| (TopicIdPartition { topic_id: at.topic_id, partition: at.partition }, at.offset));
         let mut unwritten = 0;
+        let throttle = Throttle::default();
+        let began = Instant::now();
+        if self.config.bytes_per_second > 0 {
+            throttle.set_rate(self.config.bytes_per_second);
+        }
         // Use the directory, not the partition table: after a restart, a pass resumes before the
         // broker has caught up with the metadata.
         let logs: Vec<TopicIdPartition> = self.logs.all().iter().map(|log| log.topic_id_partition()).collect();
@@ -202,8 +208,8 @@ impl Scrub {
                     unwritten = 0;
                     self.write_down().await;
                 }
-                if let Some(micros) = (step.bytes * 1_000_000).checked_div(self.config.bytes_per_second) {
-                    sleep(Duration::from_micros(micros)).await;
+                if throttle.is_on() {
+                    sleep(throttle.pause_after(step.bytes as usize, began.elapsed())).await;
                 }
             }
         }

@@ -5,15 +5,14 @@
 
 use super::{on_disk, stopping};
 use crate::error::TieringError;
-use parking_lot::Mutex;
 use rookery_base::memory::{Held, Pool};
+use rookery_base::throttle::Throttle;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_remote::segment::{self, SegmentEntry};
 use rookery_remote::{Bucket, RemoteError};
 use rookery_storage::{ExportedRange, IoClass, LogCheckpoint, PartitionLog};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -32,13 +31,9 @@ pub struct Transfer {
     /// The part of `memory` that large uploads may hold. It is taken first.
     large: Pool,
     readers: Semaphore,
-    rate: Mutex<Rate>,
-}
-
-struct Rate {
-    bytes_per_second: f64,
-    debt_bytes: f64,
-    updated: Instant,
+    throttle: Throttle,
+    /// The origin of the throttle's clock.
+    created: Instant,
 }
 
 pub type Reservation = Vec<Held>;
@@ -61,7 +56,8 @@ impl Transfer {
         Self {
             large: Pool::above(SMALL_BYTES, "remote_uploads", memory.total() / 4 * 3),
             readers: Semaphore::new(READERS),
-            rate: Mutex::new(Rate { bytes_per_second: i64::MAX as f64, debt_bytes: 0.0, updated: Instant::now() }),
+            throttle: Throttle::default(),
+            created: Instant::now(),
             bucket,
             segment_bytes,
             memory,
@@ -70,16 +66,12 @@ impl Transfer {
 
     /// Also applies to the uploads that already wait.
     pub fn set_rate(&self, bytes_per_second: i64) {
-        self.rate.lock().bytes_per_second = bytes_per_second.max(1) as f64;
+        self.throttle.set_rate(bytes_per_second.max(1).unsigned_abs());
     }
 
-    /// Counts `bytes` against the rate, and returns the seconds until the debt is paid.
-    fn charge(&self, bytes: usize) -> f64 {
-        let mut rate = self.rate.lock();
-        let paid = rate.updated.elapsed().as_secs_f64() * rate.bytes_per_second;
-        rate.debt_bytes = (rate.debt_bytes - paid).max(0.0) + bytes as f64;
-        rate.updated = Instant::now();
-        rate.debt_bytes / rate.bytes_per_second
+    /// Counts `bytes` against the rate. The next read waits for them.
+    fn charge(&self, bytes: usize) {
+        self.throttle.pause_after(bytes, self.created.elapsed());
     }
 
     pub async fn reserve(&self, bytes: usize) -> Reservation {
@@ -102,8 +94,8 @@ impl Transfer {
         let mut left = max_bytes;
         while from < end && left > 0 {
             let _reader = self.readers.acquire().await;
-            while self.charge(0) > 0.001 {
-                sleep(Duration::from_secs_f64(self.charge(0).min(1.0))).await;
+            while let Some(pause) = self.throttle.next_sleep(self.created.elapsed()) {
+                sleep(pause).await;
             }
             budget.turn(IoClass::Copy).await;
             let step_bytes = budget.step_bytes(IoClass::Copy, STEP_BYTES).min(left);
