@@ -6,7 +6,7 @@
 //! | [`memory`], [`state_budget`] | memory limits for buffers, and for groups and producers |
 //! | [`quota`] | client quotas: byte rates, request time, mutations, connections |
 //! | [`fairness`] | each client's share of threads, connections and memory |
-//! | [`throttle`] | the byte rate of background work |
+//! | [`backoff`], [`throttle`] | the delays between retries; the byte rate of background work |
 //! | [`principal`] | the identity on whose behalf a request runs |
 //! | [`scheduling`] | keeps a small request on the worker thread that received it |
 //! | [`outgoing`] | frames that wait for a vectored write |
@@ -19,6 +19,7 @@
 //! | [`varint`] | variable-length integers of stored formats |
 //! | [`mod@planted`] | mutations that the tests must catch |
 
+pub mod backoff;
 pub mod clock;
 pub mod clock_guard;
 pub mod config;

@@ -10,6 +10,7 @@ use super::Metadata;
 use super::service::{Answer, KIND_COMMAND, KIND_CONTROLLER};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use rookery_base::backoff::Backoff;
 use rookery_base::stalls::Stalls;
 use rookery_peer::{Lane, PeerError, PeerPool, message};
 use rookery_raft::controller::{
@@ -48,8 +49,7 @@ pub struct ControllerChannel {
 }
 
 /// Short compared with an election, which takes a few hundred milliseconds.
-const RETRY_MIN: Duration = Duration::from_millis(20);
-const RETRY_MAX: Duration = Duration::from_millis(200);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
 /// The limit of one attempt of an idempotent request, so that a hung controller leaves time to
 /// retry.
 const TRY_MAX: Duration = Duration::from_secs(2);
@@ -130,7 +130,7 @@ impl ControllerChannel {
     ) -> Result<(MetadataOffset, C::Response), ChannelError> {
         let deadline = Instant::now() + timeout;
         let repeatable = request.is_repeatable();
-        let mut pause = RETRY_MIN;
+        let mut backoff = BACKOFF;
         let mut last = "no controller is known".to_owned();
         loop {
             let tried = match self.metadata.controller() {
@@ -156,11 +156,11 @@ impl ControllerChannel {
                 Tried::Unknown(why) if !repeatable => return Err(ChannelError::TimedOut(why)),
                 Tried::Again(why) | Tried::Unknown(why) => why,
             };
+            let pause = backoff.next_delay();
             if Instant::now() + pause >= deadline {
                 return Err(ChannelError::TimedOut(last));
             }
             sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
         }
     }
 

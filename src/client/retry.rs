@@ -6,13 +6,13 @@
 
 use super::ClientError;
 use futures_util::future::BoxFuture;
+use rookery_base::backoff::Backoff;
 use rookery_protocol::error::ErrorCode;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const BACKOFF_MIN: Duration = Duration::from_millis(20);
-/// Kafka's default `retry.backoff.ms`.
-const BACKOFF_MAX: Duration = Duration::from_millis(100);
+/// Up to Kafka's default `retry.backoff.ms`.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(100));
 /// The retry timeout of a view that can report a partition as unknown instead.
 pub const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -54,13 +54,13 @@ impl Repeat {
 pub struct Retries {
     began: Instant,
     timeout: Duration,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Retries {
     /// The timeout starts now. Zero allows one attempt.
     pub fn new(timeout: Duration) -> Self {
-        Self { began: Instant::now(), timeout, backoff: BACKOFF_MIN }
+        Self { began: Instant::now(), timeout, backoff: BACKOFF }
     }
 
     pub fn remaining(&self) -> Duration {
@@ -69,8 +69,7 @@ impl Retries {
 
     /// The time to wait before the next attempt; `None` after the timeout.
     pub fn next_backoff(&mut self) -> Option<Duration> {
-        let backoff = self.backoff.min(self.remaining());
-        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+        let backoff = self.backoff.next_delay().min(self.remaining());
         (!backoff.is_zero()).then_some(backoff)
     }
 

@@ -25,6 +25,7 @@ use bytes::Bytes;
 #[cfg(any(test, feature = "testing"))]
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_base::backoff::Backoff;
 use rookery_base::stalls::Stalls;
 use rookery_raft::ids::NodeId;
 use std::collections::BTreeMap;
@@ -383,7 +384,7 @@ impl PeerPool {
     // nodes of a cluster do not reconnect in lockstep.
     fn delay(&self, failures: u32) -> Duration {
         let PeerConfig { backoff_initial, backoff_max, .. } = self.0.config;
-        let doubled = backoff_initial.saturating_mul(1u32 << failures.saturating_sub(1).min(16)).min(backoff_max);
+        let doubled = Backoff::new(backoff_initial, backoff_max).delay_after(failures.saturating_sub(1));
         doubled.mul_f64(0.5 + 0.5 * (self.0.jitter)().clamp(0.0, 1.0))
     }
 }

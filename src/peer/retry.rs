@@ -1,22 +1,22 @@
 //! Retries of calls to a node that the metadata selects: a partition leader or a coordinator.
 
+use rookery_base::backoff::Backoff;
 use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(200);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
 
 /// Paces attempts to reach a leader. New metadata ends a pause at once.
 pub struct Retry {
     images: watch::Receiver<Arc<MetadataImage>>,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Retry {
     pub fn new(images: watch::Receiver<Arc<MetadataImage>>) -> Self {
-        Self { images, pause: PAUSE_MIN }
+        Self { images, backoff: BACKOFF }
     }
 
     /// The image for the next attempt.
@@ -40,11 +40,11 @@ impl Retry {
     }
 
     pub async fn pause(&mut self) {
-        self.pause = tokio::select! {
+        tokio::select! {
             biased;
             // A new leader may apply this image a moment later, so the backoff restarts.
-            Ok(()) = self.images.changed() => PAUSE_MIN,
-            () = tokio::time::sleep(self.pause) => (self.pause * 2).min(PAUSE_MAX),
-        };
+            Ok(()) = self.images.changed() => self.backoff.reset(),
+            () = tokio::time::sleep(self.backoff.next_delay()) => {}
+        }
     }
 }

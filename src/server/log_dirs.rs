@@ -1,6 +1,7 @@
 //! The tasks that only a broker with several log directories runs.
 
 use super::room::Room;
+use rookery_base::backoff::Backoff;
 use rookery_base::stalls::{Kind, Stalls, Work};
 use rookery_broker::ControllerChannel;
 use rookery_raft::controller::ControllerCommand;
@@ -18,20 +19,20 @@ use tokio::time::{sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// An assignment usually takes two commands, with one sync of its target between them.
-const BACKOFF_MIN: Duration = Duration::from_millis(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), INTERVAL);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends the replicas' directory assignments to the controller until the metadata decides them.
 pub async fn send_assignments(broker: NodeId, replicas: Arc<ReplicaManager>, channel: ControllerChannel) {
     let mut stall = channel.stalls().guard(Work::new(Kind::Metadata, "assign replicas to log directories"));
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = BACKOFF;
     loop {
         let manager = replicas.clone();
         let Some((epoch, pending)) = rookery_storage::blocking(move || manager.directory_assignments()).await else {
             return;
         };
         if pending.is_empty() {
-            backoff = BACKOFF_MIN;
+            backoff.reset();
             stall.succeeded();
             replicas.directory_assignment_added().await;
             continue;
@@ -43,8 +44,7 @@ pub async fn send_assignments(broker: NodeId, replicas: Arc<ReplicaManager>, cha
                 Err(error) => stall.failed(error),
             }
         }
-        let _timed_out = timeout(backoff, replicas.directory_assignment_added()).await;
-        backoff = INTERVAL.min(backoff * 2);
+        let _timed_out = timeout(backoff.next_delay(), replicas.directory_assignment_added()).await;
     }
 }
 

@@ -1,6 +1,7 @@
 //! The free disk space as seen by the code that opens stores, and the backoff between attempts.
 
 use futures_util::future::BoxFuture;
+use rookery_base::backoff::Backoff;
 use rookery_raft::controller::DiskSpace;
 use rookery_storage::disk_space::SpaceReading;
 use std::sync::Arc;
@@ -35,17 +36,18 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 /// leaderships back and forth every few seconds.
 #[derive(Default)]
 pub struct ReopenBackoff {
-    last: Option<(Duration, Instant)>,
+    failures: u32,
+    /// When the last delay ends.
+    retry_at: Option<Instant>,
 }
 
 impl ReopenBackoff {
     pub fn next(&mut self) -> Duration {
         let now = Instant::now();
-        let wait = match self.last {
-            Some((wait, at)) if now.duration_since(at) < wait + RETRY_MAX => (wait * 2).min(RETRY_MAX),
-            _ => RETRY,
-        };
-        self.last = Some((wait, now));
+        let has_failed_again = self.retry_at.is_some_and(|retry_at| now < retry_at + RETRY_MAX);
+        self.failures = if has_failed_again { self.failures.saturating_add(1) } else { 0 };
+        let wait = Backoff::new(RETRY, RETRY_MAX).delay_after(self.failures);
+        self.retry_at = Some(now + wait);
         wait
     }
 }

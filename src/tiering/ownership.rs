@@ -18,6 +18,7 @@ use crate::service::Tiering;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use rookery_api::{BucketAccess, BucketState};
+use rookery_base::backoff::Backoff;
 use rookery_raft::ids::{ClusterId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::tiering::{ObjectId, TieringCommand};
@@ -121,13 +122,17 @@ pub(crate) fn allows(owner: &Owner, image: &MetadataImage) -> bool {
 pub(crate) async fn run(tiering: &Tiering) {
     let interval = tiering.settings.upload_interval.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
     let inputs = || (Claimant::of(&tiering.image()), tiering.is_controller());
-    let mut backoff = POLL;
+    let mut backoff = Backoff::new(POLL, interval);
     loop {
         let checked = inputs();
         check(tiering).await;
-        let is_writable = access(tiering).state == BucketState::Writable;
-        let next = Instant::now() + if is_writable { interval } else { backoff };
-        backoff = if is_writable { POLL } else { interval.min(backoff * 2) };
+        let pause = if access(tiering).state == BucketState::Writable {
+            backoff.reset();
+            interval
+        } else {
+            backoff.next_delay()
+        };
+        let next = Instant::now() + pause;
         while Instant::now() < next && inputs() == checked {
             sleep(POLL).await;
         }

@@ -20,6 +20,7 @@ use crate::{groups, ownership};
 use futures_util::future::join;
 use parking_lot::Mutex;
 use rookery_api::{BucketState, RestorePointInfo, RestorePointStatus};
+use rookery_base::backoff::Backoff;
 use rookery_coordinator::group::saved::pending_point;
 use rookery_raft::image::MetadataImage;
 use rookery_remote::owner;
@@ -88,20 +89,22 @@ pub async fn run(tiering: &Arc<Tiering>) {
 }
 
 async fn schedule(tiering: &Arc<Tiering>) {
-    let mut pause = POLL;
+    let mut backoff = Backoff::new(2 * POLL, RETRY_MAX.min(tiering.settings.upload_interval));
     loop {
         match step(tiering).await {
-            Ok(()) => pause = POLL,
+            Ok(()) => {
+                backoff.reset();
+                sleep(POLL).await;
+            }
             Err(error) => {
                 let cause = error.to_string();
                 let previous = tiering.points.state.lock().status.error.replace(cause.clone());
                 if previous != Some(cause) {
                     tracing::warn!(%error, "no restore point was published; retrying");
                 }
-                pause = (pause * 2).min(RETRY_MAX).min(tiering.settings.upload_interval);
+                backoff.wait().await;
             }
         }
-        sleep(pause).await;
     }
 }
 

@@ -10,6 +10,7 @@ use crate::service::Tiering;
 use futures_util::stream::{self, StreamExt};
 use parking_lot::Mutex;
 use rookery_api::{self as api, RestoreTopic, TopicRestoreState, TopicRestoreStatus};
+use rookery_base::backoff::Backoff;
 use rookery_protocol::topics::{is_internal, is_legal_topic_name, is_reserved};
 use rookery_raft::controller::CommandResponse;
 use rookery_raft::ids::{MetadataOffset, TopicId, TopicIdPartition};
@@ -25,12 +26,11 @@ use rookery_remote::{Bucket, RemoteError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::sleep;
 
 const PARALLEL_PARTITIONS: usize = 8;
-const RETRY_MIN: Duration = Duration::from_millis(500);
-/// A step fails once its pause would exceed this.
-const RETRY_MAX: Duration = Duration::from_secs(40);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(32));
+/// A step fails after this number of retries, which take about a minute.
+const RETRIES_MAX: u32 = 7;
 /// How long one request of a copy is repeated.
 const COPY_PATIENCE: Duration = Duration::from_secs(600);
 /// The same for the plan, for which a client waits.
@@ -287,17 +287,17 @@ async fn retry<T, F>(tiering: &Tiering, attempt: impl Fn() -> F) -> Result<T, Ti
 where
     F: Future<Output = Result<T, TieringError>>,
 {
-    let mut pause = RETRY_MIN;
-    loop {
+    let mut backoff = BACKOFF;
+    for _ in 0..RETRIES_MAX {
         match attempt().await {
-            Err(TieringError::Unavailable(cause)) if pause <= RETRY_MAX => {
+            Err(TieringError::Unavailable(cause)) => {
                 tiering.points.topic_restores.update(|status| status.error = Some(cause));
             }
             result => return result,
         }
-        sleep(pause).await;
-        pause *= 2;
+        backoff.wait().await;
     }
+    attempt().await
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use crate::{
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
+use rookery_base::backoff::Backoff;
 use rookery_base::clock;
 use rookery_base::stalls::{Kind, StallGuard, Stalls, Work};
 use rookery_protocol::batch::BatchError;
@@ -32,8 +33,7 @@ const REWRITE_RETRY: Duration = Duration::from_millis(200);
 /// The delay from a load to its first rewrite. It is short, so that frequent failovers do not let
 /// the log grow.
 const FIRST_REWRITE: Duration = Duration::from_secs(3);
-/// First and longest pause before a load is tried again.
-const RELOAD_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+const RELOAD_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 /// How often an unconfirmed or read-only coordinator checks whether it can resume.
 const RESUME_CHECK: Duration = Duration::from_millis(100);
 /// The most requests that the loop handles before it polls its other events again.
@@ -131,13 +131,13 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
 
     pub async fn run(mut self, mut queue: mpsc::Receiver<Command<S>>, mut stop: impl Future<Output = ()> + Unpin) {
         let (topic, partition, epoch) = (self.config.topic, self.partition, self.epoch);
-        let mut pause = RELOAD_PAUSE.0;
+        let mut backoff = RELOAD_BACKOFF;
         loop {
             let end = tokio::select! {
                 biased;
                 () = &mut stop => break,
                 // Unwind safe: the whole shard is discarded, and waiting requests fail below.
-                end = AssertUnwindSafe(self.load_and_serve(&mut queue, &mut pause)).catch_unwind() => {
+                end = AssertUnwindSafe(self.load_and_serve(&mut queue, &mut backoff)).catch_unwind() => {
                     end.unwrap_or(End::Panicked)
                 }
             };
@@ -157,8 +157,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                     metrics::counter!("rookery_coordinator_reloads_total", "topic" => topic).increment(1);
                     // Not cleared by a load: the same failure may follow each one.
                     self.stalls.failed(self.work("run the coordinator of"), &end);
-                    let mut slept = pin!(tokio::time::sleep(pause));
-                    pause = (pause * 2).min(RELOAD_PAUSE.1);
+                    let mut slept = pin!(tokio::time::sleep(backoff.next_delay()));
                     refuse_until(&mut queue, CoordinatorError::CoordinatorLoadInProgress, &mut slept).await;
                 }
             }
@@ -167,7 +166,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         tracing::debug!(topic, partition, epoch = epoch.0, "coordinator unloaded");
     }
 
-    async fn load_and_serve(&mut self, queue: &mut mpsc::Receiver<Command<S>>, pause: &mut Duration) -> End {
+    async fn load_and_serve(&mut self, queue: &mut mpsc::Receiver<Command<S>>, backoff: &mut Backoff) -> End {
         let loaded = {
             let mut load = pin!(self.load());
             loop {
@@ -181,7 +180,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         match loaded {
             Err(end) => end,
             Ok(event_loop) => {
-                *pause = RELOAD_PAUSE.0;
+                backoff.reset();
                 match self.serve(event_loop, queue).await {
                     Ok(never) => match never {},
                     Err(end) => end,

@@ -3,7 +3,7 @@
 use super::LedPartition;
 use super::batches::Prefix;
 use super::cursor::{Cursor, Fetched, LocalLog, Phase, Rules, Setback, Step};
-use super::pacing::{Append, Backoff, Window, committed};
+use super::pacing::{Append, BACKOFF, Window, committed};
 use super::router::{Link, Route};
 use super::session::Wanted;
 use crate::context::MirrorContext;
@@ -12,6 +12,7 @@ use crate::sync::configs::DELETE_RETENTION;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use rookery_base::backoff::Backoff;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::fetch::PartitionData;
@@ -69,7 +70,7 @@ impl Copier {
             expects_append: false,
             source_start: 0,
             uncommitted: Window::default(),
-            backoff: Backoff::default(),
+            backoff: BACKOFF,
         }
     }
 
@@ -152,7 +153,7 @@ impl Copier {
         }
         if outcome.append.is_some() || self.cursor.is_caught_up() {
             self.error = None;
-            self.backoff = Backoff::default();
+            self.backoff.reset();
         }
         Ok(outcome)
     }

@@ -1,5 +1,6 @@
 //! How much a worker fetches, and how long it waits for the local disk and the followers.
 
+use rookery_base::backoff::Backoff;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_replica::Partition;
 use std::collections::VecDeque;
@@ -22,17 +23,8 @@ const SYNC_WAIT: Duration = Duration::from_secs(1);
 const COMMIT_WAIT: Duration = Duration::from_secs(5);
 /// Charged for each append in a [`Window`], which bounds the number of its entries.
 const APPEND_BYTES_MIN: usize = 1 << 10;
-
-/// Doubles from 10 ms to about 2.5 s.
-#[derive(Default)]
-pub struct Backoff(u32);
-
-impl Backoff {
-    pub fn next_delay(&mut self) -> Duration {
-        self.0 = (self.0 + 1).min(9);
-        Duration::from_millis(5 << self.0)
-    }
-}
+/// The delays after failures.
+pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(2560));
 
 /// The size of a fetch, from the worker's share of the memory. A distant source needs larger ones
 /// to reach the throttle's rate.

@@ -3,7 +3,7 @@
 //! A missing or recreated source topic only loses its route here. The mirror's coordinator decides
 //! whether it stops.
 
-use super::pacing::{Backoff, THROTTLE_STEP};
+use super::pacing::{BACKOFF, THROTTLE_STEP};
 use super::reporter::Reporter;
 use super::{LedPartition, ListTask, worker};
 use crate::context::MirrorContext;
@@ -86,13 +86,13 @@ pub(super) async fn run(
     mirror: Mirror,
     led: watch::Receiver<Vec<LedPartition>>,
 ) {
-    let mut backoff = Backoff::default();
+    let mut backoff = BACKOFF;
     let source = loop {
         match ctx.source(&mirror.spec, Some(&mirror.source_cluster_id)) {
             Ok(source) => break source,
             Err(error) => led.borrow().iter().for_each(|led| led.tracker.lock().error = Some(error.to_string())),
         }
-        sleep(backoff.next_delay()).await;
+        backoff.wait().await;
     };
     let throttle = Throttle::with_credit(THROTTLE_STEP * 10);
     if let Some(rate) = mirror.spec.throttle {
@@ -112,14 +112,14 @@ pub(super) async fn run(
 }
 
 async fn refresh(link: &Link, led: watch::Receiver<Vec<LedPartition>>, routes: watch::Sender<SourceRoutes>) {
-    let mut backoff = Backoff::default();
+    let mut backoff = BACKOFF;
     loop {
         let _ = timeout(REFRESH_INTERVAL_MAX, link.refresh.notified()).await;
         let names = topic_names(&led.borrow());
         let mut pause = REFRESH_INTERVAL_MIN + REFRESH_INTERVAL_PER_PARTITION * led.borrow().len() as u32;
         match link.source.metadata(Some(&names[..])).await {
             Ok(response) => {
-                backoff = Backoff::default();
+                backoff.reset();
                 routes.send_replace(SourceRoutes::of(response));
             }
             Err(error) => {

@@ -2,33 +2,32 @@
 //! and report again. It needs no source, and a new leader can start over at any point.
 
 use super::LedPartition;
-use super::pacing::{Backoff, committed};
+use super::pacing::{BACKOFF, committed};
 use super::reporter::Reporter;
 use rookery_raft::mirror::{LeaderEvent, WriteMode};
-use tokio::time::sleep;
 
 pub(super) async fn run(led: LedPartition, reporter: Reporter) {
     led.tracker.lock().error = None;
-    let mut backoff = Backoff::default();
+    let mut backoff = BACKOFF;
     while let Err(why) = seal(&led, &reporter).await {
         led.tracker.lock().error = Some(why);
-        sleep(backoff.next_delay()).await;
+        backoff.wait().await;
     }
 }
 
 async fn seal(led: &LedPartition, reporter: &Reporter) -> Result<(), String> {
-    let mut backoff = Backoff::default();
+    let mut backoff = BACKOFF;
     loop {
         // The log end is final only once the replica has applied the write mode.
         let position = led.replica.mirror_position().filter(|position| position.leader_epoch == led.leader_epoch);
         let Some(position) = position.filter(|position| position.write_mode == WriteMode::Switching) else {
-            sleep(backoff.next_delay()).await;
+            backoff.wait().await;
             continue;
         };
         if position.high_watermark < position.log_end {
             // A log that has restarted empty is replicated without a change of the watched offset.
             if position.log_start == position.log_end {
-                sleep(backoff.next_delay()).await;
+                backoff.wait().await;
             }
             committed(led.replica.clone(), led.leader_epoch, position.log_end).await?;
             continue;

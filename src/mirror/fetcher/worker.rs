@@ -10,7 +10,7 @@ use super::LedPartition;
 use super::batches::whole_batch;
 use super::copier::{Copier, Outcome, Wait, follow_log_starts, local_log};
 use super::cursor::Setback;
-use super::pacing::{Backoff, FetchLimit, Window, fetch_bytes};
+use super::pacing::{BACKOFF, FetchLimit, Window, fetch_bytes};
 use super::probe::{Probe, send, source_logs};
 use super::router::{Link, Route};
 use super::session::{FetchSession, SourceTopic};
@@ -18,6 +18,7 @@ use crate::error::MirrorError;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use rookery_base::backoff::Backoff;
 use rookery_client::{Connection, NAMED_TOPICS_VERSION_MAX, Stream};
 use rookery_protocol::SmolStr;
 use rookery_protocol::messages::fetch::PartitionData;
@@ -81,7 +82,7 @@ pub(super) async fn run(link: Arc<Link>, broker: i32, assigned: Assigned) {
         unserved: Vec::new(),
         waits: FuturesUnordered::new(),
         uncommitted: Window::default(),
-        backoff: Backoff::default(),
+        backoff: BACKOFF,
         limit: FetchLimit::default(),
         round_trip: Duration::ZERO,
         has_backlog: false,
@@ -99,7 +100,7 @@ pub(super) async fn run(link: Arc<Link>, broker: i32, assigned: Assigned) {
             copier.publish(None);
         }
         link.refresh.notify_one();
-        sleep(worker.backoff.next_delay()).await;
+        worker.backoff.wait().await;
     }
 }
 
@@ -264,7 +265,7 @@ impl Worker {
         if alone.is_none() {
             self.session.responded(response.session_id);
         }
-        self.backoff = Backoff::default();
+        self.backoff.reset();
         let quota_pause = Duration::from_millis(response.throttle_time_ms.clamp(0, QUOTA_PAUSE_MAX_MS) as u64);
         let had_backlog = std::mem::take(&mut self.has_backlog);
         // A throttled response may be empty although the source has records.

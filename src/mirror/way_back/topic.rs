@@ -14,6 +14,7 @@ use crate::reader::{BatchReader, Readers};
 use crate::selection::OWN_GROUP_PREFIX;
 use crate::sync::configs::DELETE_RETENTION;
 use rookery_api::MirrorLag;
+use rookery_base::backoff::Backoff;
 use rookery_client::IsolationLevel;
 use rookery_raft::ids::{TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
@@ -25,8 +26,7 @@ use tokio::time::Instant;
 
 /// An unchanged checkpoint is committed again, so that it does not expire or stay deleted.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
-const FIRST_BACKOFF: Duration = Duration::from_millis(250);
-const BACKOFF_DOUBLINGS_MAX: u32 = 7;
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(32));
 const REMARKS_MAX: usize = 10;
 
 /// This cluster's state at the start of a round. The groups are read last.
@@ -61,8 +61,8 @@ impl TopicReturn {
     /// Counts one failure for a round. The topic is set up again after a backoff.
     pub fn fail(&mut self, error: String) {
         if self.destination.take().is_some() || self.is_due() {
-            self.retry_at = Some(Instant::now() + FIRST_BACKOFF * 2_u32.pow(self.failures));
-            self.failures = (self.failures + 1).min(BACKOFF_DOUBLINGS_MAX);
+            self.retry_at = Some(Instant::now() + BACKOFF.delay_after(self.failures));
+            self.failures = self.failures.saturating_add(1);
         }
         self.note.error = Some(error);
     }

@@ -20,6 +20,7 @@ use object_store::{CopyOptions, GetOptions, ObjectStore, PutMode, PutPayload};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rookery_base::backoff::Backoff;
 use rookery_base::config::remote::RemoteSettings;
 use std::fmt;
 use std::ops::Range;
@@ -34,9 +35,8 @@ const SLOWEST_BYTES_PER_SECOND: u64 = 128 << 10;
 /// The size whose timeout applies to work inside the store: copies, bulk deletes, folder lists.
 const BULK_BYTES: u64 = 8 << 20;
 const RETRY_DELAYS_MS: [u64; 3] = [25, 100, 400];
-/// The first and the longest further delay of a patient handle. Jitter adds as much again.
-const PATIENT_DELAY_MIN_MS: u64 = 500;
-const PATIENT_DELAY_MAX_MS: u64 = 4000;
+/// The further delays of a patient handle. Jitter adds as much again.
+const PATIENT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
 /// S3's limit for a page of a list, and for a bulk delete.
 const KEYS_PER_REQUEST: usize = 1000;
 const COPY_POLLS: usize = 60;
@@ -297,7 +297,7 @@ impl Bucket {
     ) -> BoxFuture<'a, Result<T, RemoteError>> {
         Box::pin(async move {
             let deadline = Instant::now() + self.patience.as_ref().map_or(TIMEOUT, |patience| patience.limit);
-            let mut patient_delay = PATIENT_DELAY_MIN_MS;
+            let mut patient_backoff = PATIENT_BACKOFF;
             let writes = matches!(operation, "put" | "copy");
             let mut delays = RETRY_DELAYS_MS.into_iter();
             loop {
@@ -315,9 +315,7 @@ impl Bucket {
                     (Some(delay), _, _) if is_retriable => delay,
                     (None, Some(patience), Err(error)) if is_retriable => {
                         (patience.report)(&error);
-                        let delay = patient_delay;
-                        patient_delay = (delay * 2).min(PATIENT_DELAY_MAX_MS);
-                        delay
+                        patient_backoff.next_delay().as_millis() as u64
                     }
                     (_, _, result) => return result,
                 };

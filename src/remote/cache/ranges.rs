@@ -19,6 +19,7 @@ use super::chunk::Chunk;
 use super::{BACKOFF_MIN, IDLE};
 use crate::RemoteError;
 use crate::reader::Download;
+use rookery_base::backoff::Backoff;
 use rookery_base::memory::Held;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use rookery_raft::tiering::ObjectId;
@@ -39,7 +40,7 @@ const WINDOW_RANGES: usize = 8;
 const AHEAD_MAX: usize = 32;
 /// Limits the downloads that run or wait for memory.
 const DOWNLOADS_MAX: usize = 2048;
-const BACKOFF_MAX: Duration = Duration::from_secs(4);
+const BACKOFF: Backoff = Backoff::new(BACKOFF_MIN, Duration::from_secs(4));
 /// A fetch that waits for more bytes may repeat a read within this time.
 const REREAD: Duration = Duration::from_millis(500);
 /// After this long without use, a range's reader is presumed to be gone.
@@ -85,7 +86,7 @@ struct Slot {
     bytes: usize,
     progress: Progress,
     used: Instant,
-    backoff: Duration,
+    failures: u32,
     /// `None` while it is only prefetched.
     needed_since: Option<Instant>,
 }
@@ -216,12 +217,12 @@ impl Ranges {
         let range_bytes = range_bytes.min(self.range_limit());
         let is_prefetch = progress == Progress::Prefetched;
         let slots = &mut self.logs.entry(key).or_default().slots;
-        let backoff = slots.get(&start).map_or(BACKOFF_MIN, |failed| (failed.backoff * 2).min(BACKOFF_MAX));
+        let failures = slots.get(&start).map_or(0, |failed| failed.failures.saturating_add(1));
         let used = Instant::now();
         let needed_since = slots.get(&start).map_or((!is_prefetch).then_some(used), |failed| failed.needed_since);
         let claim = Claim { key, start, range_bytes, is_prefetch, needed_since, done: watch::Sender::new(()) };
         let content = Content::Locating(claim.download());
-        let slot = Slot { end: start + 1, content, range_bytes, bytes: 0, progress, used, backoff, needed_since };
+        let slot = Slot { end: start + 1, content, range_bytes, bytes: 0, progress, used, failures, needed_since };
         slots.insert(start, slot);
         Some(claim)
     }
@@ -247,7 +248,9 @@ impl Ranges {
         let (end, content) = match outcome {
             Ok(Some((chunk, memory))) => (chunk.offsets.end, Content::Ready(Arc::new(chunk), memory)),
             Ok(None) => return,
-            Err(error) => (claim.start + 1, Content::Failed { error, retry_at: used + slot.backoff }),
+            Err(error) => {
+                (claim.start + 1, Content::Failed { error, retry_at: used + BACKOFF.delay_after(slot.failures) })
+            }
         };
         slots.insert(claim.start, Slot { end, content, used, ..slot });
     }

@@ -42,6 +42,7 @@ use crate::message::{
 use bytes::Bytes;
 use copies::Copies;
 use log_starts::LogStarts;
+use rookery_base::backoff::Backoff;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_storage::OffsetAndEpoch;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +71,12 @@ pub struct FetcherConfig {
     pub backoff: Duration,
     /// The longest pause.
     pub backoff_max: Duration,
+}
+
+impl FetcherConfig {
+    fn new_backoff(&self) -> Backoff {
+        Backoff::new(self.backoff, self.backoff_max)
+    }
 }
 
 impl Default for FetcherConfig {
@@ -188,8 +195,7 @@ impl FetchState {
 #[derive(Debug, Clone, Copy)]
 struct Stuck {
     since: Duration,
-    /// The latest backoff.
-    pause: Duration,
+    backoff: Backoff,
 }
 
 /// The follower's side of one replication stream.
@@ -212,7 +218,7 @@ pub struct Fetcher {
     in_flight: Option<SessionTurn>,
     /// The fetch for which a call-back was sent.
     called_back: Option<SessionTurn>,
-    pause: Duration,
+    backoff: Backoff,
     paused_until: Option<Duration>,
     log_starts: LogStarts,
     copies: Copies,
@@ -225,7 +231,7 @@ impl Fetcher {
             cluster,
             broker,
             broker_epoch,
-            pause: config.backoff,
+            backoff: config.new_backoff(),
             config,
             session: SessionTurn::default(),
             partitions: BTreeMap::new(),
@@ -342,15 +348,12 @@ impl Fetcher {
         if let Some(position) = position {
             self.stands_at(id, leader_epoch, position);
         }
-        let (first, longest) = (self.config.backoff, self.config.backoff_max);
-        let state = self.state(id, leader_epoch)?;
-        let stuck = match state.stuck {
-            None => Stuck { since: now, pause: first },
-            Some(Stuck { since, pause }) => Stuck { since, pause: (pause * 2).min(longest) },
-        };
-        state.stuck = Some(stuck);
-        self.rest_for(id, leader_epoch, now + stuck.pause);
-        Some(now.saturating_sub(stuck.since))
+        let backoff = self.config.new_backoff();
+        let stuck = self.state(id, leader_epoch)?.stuck.get_or_insert(Stuck { since: now, backoff });
+        let since = stuck.since;
+        let pause = stuck.backoff.next_delay();
+        self.rest_for(id, leader_epoch, now + pause);
+        Some(now.saturating_sub(since))
     }
 
     /// Pauses a partition until `until`.
@@ -520,7 +523,7 @@ impl Fetcher {
             }
             return Vec::new();
         }
-        self.pause = self.config.backoff;
+        self.backoff.reset();
         self.session = SessionTurn { id: response.session_id, epoch: turn.epoch.wrapping_add(1).max(1) };
         // The next request carries the synced offsets that no progress message has reported.
         let unsaid = std::mem::take(&mut self.unsaid);
@@ -597,8 +600,7 @@ impl Fetcher {
     }
 
     fn pause(&mut self, now: Duration) {
-        self.paused_until = Some(now + self.pause);
-        self.pause = (self.pause * 2).min(self.config.backoff_max);
+        self.paused_until = Some(now + self.backoff.next_delay());
     }
 
     fn lose_session(&mut self) {

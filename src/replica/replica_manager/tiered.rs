@@ -16,6 +16,7 @@ use crate::partition::Partition;
 use crate::partition::tiered::{TieredLeader, TieredStep};
 use crate::table::PartitionTable;
 use parking_lot::Mutex;
+use rookery_base::backoff::Backoff;
 use rookery_base::stalls::{Kind, Work};
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
@@ -33,8 +34,7 @@ const CHECKPOINTS_MAX: usize = 64;
 const DOWNLOADS_MAX: usize = 16;
 const DOWNLOAD_LIMIT: ReadLimit = ReadLimit { max_bytes: 1 << 20, at_least_one: true };
 const THREADS_MAX: usize = 4;
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 
 #[derive(Debug, thiserror::Error)]
 enum StepError {
@@ -83,7 +83,7 @@ impl TieredLogs {
 
     async fn take_steps(&self, id: TopicIdPartition) {
         let mut stall = self.context.stalls.guard(Work::new(Kind::Replication, "load the remote log of").on(id));
-        let mut pause = PAUSE_MIN;
+        let mut backoff = BACKOFF;
         // The rebuild for which the log was replaced, so that a retry continues its download.
         let mut begun = None;
         self.running.lock().insert(id, None);
@@ -107,9 +107,10 @@ impl TieredLogs {
             }
             self.running.lock().insert(id, error);
             if is_repeated {
-                tokio::time::sleep(pause).await;
+                backoff.wait().await;
+            } else {
+                backoff.reset();
             }
-            pause = if is_repeated { (pause * 2).min(PAUSE_MAX) } else { PAUSE_MIN };
         }
         self.running.lock().remove(&id);
     }

@@ -7,6 +7,7 @@ use super::discovery::ProviderMetadata;
 use super::jwk::{self, SigningKey};
 use super::{JWKS_URL, http};
 use crate::sasl::jaas::LoginModule;
+use rookery_base::backoff::Backoff;
 use rookery_base::config::{ConfigError, Scope};
 use std::fs::File;
 use std::path::PathBuf;
@@ -75,8 +76,7 @@ pub(crate) struct KeySet {
     /// The name of the URL's setting. The URL itself may contain a password.
     setting: String,
     refresh_interval: Duration,
-    backoff_min: Duration,
-    backoff_max: Duration,
+    backoff: Backoff,
     loaded: watch::Sender<Loaded>,
     key_missed: Notify,
 }
@@ -97,8 +97,7 @@ impl KeySet {
             endpoint,
             setting: scope.key(setting),
             refresh_interval: duration("refresh.ms")?,
-            backoff_min: duration("retry.backoff.ms")?,
-            backoff_max: duration("retry.backoff.max.ms")?,
+            backoff: Backoff::new(duration("retry.backoff.ms")?, duration("retry.backoff.max.ms")?),
             loaded: watch::Sender::new(loaded),
             key_missed: Notify::new(),
         })
@@ -128,15 +127,13 @@ impl KeySet {
 
     /// Never returns.
     pub async fn refresh(&self) {
-        let mut backoff = self.backoff_min;
+        let mut backoff = self.backoff;
         loop {
             let pause = if self.reload().await {
-                backoff = self.backoff_min;
+                backoff.reset();
                 self.refresh_interval
             } else {
-                let pause = backoff.min(self.backoff_max);
-                backoff = pause.saturating_mul(2);
-                pause
+                backoff.next_delay()
             };
             let requested = async {
                 sleep(LOAD_INTERVAL_MIN).await;

@@ -8,6 +8,7 @@ use super::table::Table;
 use crate::dead_letter::{DeadLetter, DeadLetters};
 use crate::partition::{self, StateWrite};
 use crate::rpc::RpcError;
+use rookery_base::backoff::Backoff;
 use rookery_base::planted::planted;
 use rookery_coordinator::group::share::{DeadLetterCause, FencingToken, StateMemory, WriteState};
 use rookery_protocol::error::ErrorCode;
@@ -20,7 +21,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// How long a slot stays loaded without requests or work.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(60);
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-const DEAD_LETTER_BACKOFF_MAX: Duration = Duration::from_secs(2);
+const DEAD_LETTER_BACKOFF: Backoff = Backoff::new(RETRY_BACKOFF, Duration::from_secs(2));
 const DEAD_LETTERS_PER_WRITE: usize = 500;
 
 type Ended = Result<Infallible, RpcError>;
@@ -190,7 +191,7 @@ fn tick(table: &Table, slot: &Slot) -> Result<(), RpcError> {
 
 /// Writes the Archiving records to the dead-letter topic, and keeps them for as long as that fails.
 async fn write_dead_letters(slot: &Slot) -> Ended {
-    let mut backoff = RETRY_BACKOFF;
+    let mut backoff = DEAD_LETTER_BACKOFF;
     loop {
         let Some(letters) = slot.with(|active| next_dead_letters(slot, active))? else {
             slot.with(|active| active.dead_letter_error = None)?;
@@ -210,7 +211,7 @@ async fn write_dead_letters(slot: &Slot) -> Ended {
         match slot.context.parts.backend.dead_letter(letters).await {
             Ok(written) => {
                 archive(written)?;
-                backoff = RETRY_BACKOFF;
+                backoff.reset();
             }
             Err(error) => {
                 metrics::counter!("rookery_share_dead_letter_failures_total").increment(1);
@@ -220,8 +221,7 @@ async fn write_dead_letters(slot: &Slot) -> Ended {
                         "cannot write to the dead-letter topic; keeping the records and retrying"
                     );
                 }
-                sleep(backoff).await;
-                backoff = DEAD_LETTER_BACKOFF_MAX.min(backoff * 2);
+                backoff.wait().await;
             }
         }
     }

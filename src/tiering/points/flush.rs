@@ -3,6 +3,7 @@
 use crate::rpc::{Flush, FlushTarget};
 use crate::service::Tiering;
 use futures_util::future::join_all;
+use rookery_base::backoff::Backoff;
 use rookery_base::planted::planted;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, TopicImage};
@@ -11,8 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-const POLL_MIN: Duration = Duration::from_millis(20);
-const POLL_MAX: Duration = Duration::from_millis(500);
+const POLLS: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 const PARTITIONS_PER_REQUEST: usize = 10_000;
 
 /// Each partition with its target, and the leader epoch in which that was requested.
@@ -104,11 +104,10 @@ fn is_awaited(tiering: &Tiering, image: &MetadataImage, id: TopicId, is_requeste
 }
 
 async fn finish(tiering: &Arc<Tiering>, pending: &mut Pending, deadline: Instant, is_requested: bool) {
-    let mut pause = POLL_MIN;
+    let mut polls = POLLS;
     while !pending.is_empty() && Instant::now() < deadline {
         request_targets(tiering, &tiering.image(), pending, is_requested).await;
-        sleep_until(deadline.min(Instant::now() + pause)).await;
-        pause = (pause * 2).min(POLL_MAX);
+        sleep_until(deadline.min(Instant::now() + polls.next_delay())).await;
         drop_covered(&tiering.image(), pending);
     }
 }

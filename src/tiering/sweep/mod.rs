@@ -29,6 +29,7 @@ use futures_util::{StreamExt, stream};
 use inventory::Inventory;
 use parking_lot::Mutex;
 use rookery_api::{BucketState, SweepStatus, TopicRestoreState};
+use rookery_base::backoff::Backoff;
 use rookery_base::planted::planted;
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
@@ -82,7 +83,7 @@ pub(crate) async fn run(tiering: &Arc<Tiering>) {
 async fn run_passes(tiering: &Arc<Tiering>, inventory: &Inventory) {
     let interval = pass_interval(tiering);
     let mut swept = SweptFolders::new();
-    let mut backoff = FIRST_RETRY;
+    let mut backoff = Backoff::new(FIRST_RETRY, interval);
     loop {
         while !may_delete(tiering) || trusted_time(tiering).is_none() {
             sleep(INTERVAL_MIN).await;
@@ -94,11 +95,10 @@ async fn run_passes(tiering: &Arc<Tiering>, inventory: &Inventory) {
         tiering.sweep.0.lock().error = result.as_ref().err().map(RemoteError::to_string);
         if let Err(error) = result {
             tracing::warn!(%error, "cannot delete all expired objects from the bucket; retrying");
-            sleep(interval.min(backoff)).await;
-            backoff = interval.min(backoff * 2);
+            backoff.wait().await;
         } else {
             tiering.sweep.0.lock().finished_ms = Some(tiering.clock.wall_ms());
-            backoff = FIRST_RETRY;
+            backoff.reset();
             sleep(interval).await;
         }
     }

@@ -6,6 +6,7 @@
 use super::Uploader;
 use super::survey::Survey;
 use futures_util::{StreamExt, stream};
+use rookery_base::backoff::Backoff;
 use rookery_base::planted::planted;
 use rookery_base::stalls::{Kind, Work};
 use rookery_raft::ids::TopicIdPartition;
@@ -80,11 +81,19 @@ pub struct Checks {
     pub has_failed_repair: bool,
     last: Instant,
     pause: Duration,
+    /// Paces the checks while they find losses.
+    backoff: Backoff,
 }
 
 impl Checks {
     pub fn new() -> Self {
-        Self { findings: Findings::default(), has_failed_repair: false, last: Instant::now(), pause: Duration::ZERO }
+        Self {
+            findings: Findings::default(),
+            has_failed_repair: false,
+            last: Instant::now(),
+            pause: Duration::ZERO,
+            backoff: Backoff::new(RECHECK_MIN, RECHECK_MAX),
+        }
     }
 
     fn due(&self, is_suspected: bool) -> Instant {
@@ -99,12 +108,11 @@ impl Checks {
     }
 
     fn record(&mut self, findings: Findings, interval: Duration) {
-        let pause = match (self.findings.has_losses(), findings.has_losses()) {
-            (_, false) => interval,
-            (false, true) => RECHECK_MIN,
-            (true, true) => (self.pause * 2).clamp(RECHECK_MIN, RECHECK_MAX),
-        };
-        *self = Self { findings, pause, ..Self::new() };
+        if !self.findings.has_losses() {
+            self.backoff.reset();
+        }
+        let pause = if findings.has_losses() { self.backoff.next_delay() } else { interval };
+        *self = Self { findings, pause, backoff: self.backoff, ..Self::new() };
     }
 
     /// Records the start of a repair, which counts as failed until it has been committed.
@@ -153,6 +161,7 @@ impl Uploader {
             // The folder stays due, but behind the others.
             led.checks.last = Instant::now();
             led.checks.pause = Duration::ZERO;
+            led.checks.backoff.reset();
         })?;
         if !led.checks.findings.has_losses()
             && let Some((_, cause)) = findings.losses(id, &led.survey).first()

@@ -9,21 +9,20 @@ use super::attempt::intact;
 use super::survey::Survey;
 use crate::error::TieringError;
 use futures_util::future::join_all;
+use rookery_base::backoff::Backoff;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::tiering::PointerCommit;
 use rookery_remote::manifest::Manifest;
 use std::time::Duration;
-use tokio::time::sleep;
 
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 const CONCURRENT_PARTITIONS: usize = 32;
 
 /// Never returns.
 pub async fn run(uploader: &Uploader) {
-    let mut pause = PAUSE_MIN;
+    let mut backoff = BACKOFF;
     loop {
-        sleep(pause).await;
+        backoff.wait().await;
         let mut failing = uploader.replicas.rebuilding();
         failing.retain(|(_, error)| error.is_some() && uploader.may_write());
         for chunk in failing.chunks(CONCURRENT_PARTITIONS) {
@@ -34,7 +33,9 @@ pub async fn run(uploader: &Uploader) {
                 }
             }
         }
-        pause = if failing.is_empty() { PAUSE_MIN } else { PAUSE_MAX.min(pause * 2) };
+        if failing.is_empty() {
+            backoff.reset();
+        }
     }
 }
 

@@ -10,14 +10,15 @@
 use super::attempt::Written;
 use super::survey::{SIZE_ERROR, Survey};
 use crate::rpc::FlushTarget;
+use rookery_base::backoff::Backoff;
 use rookery_raft::tiering::ObjectId;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The most segments of one attempt, so that partitions take turns.
 pub const SEGMENTS_MAX: u64 = 8;
-const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), BACKOFF_MAX);
 const ARRIVALS_MAX: u64 = 16;
 
 pub struct Limits {
@@ -159,7 +160,7 @@ impl Schedule {
 
     /// A long attempt may have read much, so its pause is as long, up to one interval.
     pub fn failed(&mut self, began: Instant, limits: &Limits, now: Instant) {
-        let backoff = (BACKOFF_MIN * (1u32 << self.failures.min(10))).min(BACKOFF_MAX);
+        let backoff = BACKOFF.delay_after(self.failures);
         self.retry_at = now + backoff.max(now - began).min(limits.interval);
         self.failures = self.failures.saturating_add(1);
     }

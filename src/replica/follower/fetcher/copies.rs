@@ -41,8 +41,8 @@ pub(super) struct Copies {
     /// When the request in flight was built.
     in_flight: Option<Duration>,
     max_bytes: u32,
-    /// The pause after the last request; zero unless it failed.
-    backoff: Duration,
+    /// The requests in a row that have failed.
+    failures: u32,
 }
 
 impl Default for Copies {
@@ -52,7 +52,7 @@ impl Default for Copies {
             sent: BTreeSet::new(),
             in_flight: None,
             max_bytes: BYTES_MAX / 4,
-            backoff: Duration::ZERO,
+            failures: 0,
         }
     }
 }
@@ -112,16 +112,17 @@ impl Fetcher {
             copies.max_bytes = (copies.max_bytes * 2).min(BYTES_MAX);
         }
         let Some(response) = response else {
-            copies.backoff = (copies.backoff * 2).max(self.config.backoff).min(self.config.backoff_max);
+            let pause = self.config.new_backoff().delay_after(copies.failures);
+            copies.failures = copies.failures.saturating_add(1);
             for id in sent {
                 copies.cancel(id);
                 if !planted!(ForgetFailedCopy) {
-                    self.resting.insert(id, now + copies.backoff);
+                    self.resting.insert(id, now + pause);
                 }
             }
             return Vec::new();
         };
-        copies.backoff = Duration::ZERO;
+        copies.failures = 0;
         let partitions = response.partitions.into_iter().filter(|partition| sent.remove(&partition.id));
         partitions.filter_map(|partition| self.on_copied(partition, now)).collect()
     }

@@ -8,6 +8,7 @@
 
 use super::Cleaner;
 use crate::partition::{Partition, Role};
+use rookery_base::backoff::Backoff;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_storage::{CleanerBacklog, CleanerPolicy};
 use std::fmt::Display;
@@ -22,8 +23,8 @@ const CATCH_UP_DELAY_MAX: Duration = Duration::from_secs(60);
 /// less. A running one gets their sum, because it may be copying or cleaning a large log.
 const HELD_BACK_GRACE: Duration = Duration::from_secs(600);
 /// The pause after a failed pass doubles between these bounds.
-const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), RETRY_PAUSE_MAX);
 
 /// A smaller backlog is cleaned within seconds at any rate.
 const BEHIND_BYTES_MIN: u64 = 16 << 20;
@@ -66,7 +67,8 @@ pub(super) struct TrackedLog {
     pub is_behind: bool,
     /// No pass starts before this time.
     paused_until: Duration,
-    retry_pause: Duration,
+    /// The passes in a row that have failed.
+    failures: u32,
     failure: Option<String>,
     /// The clean offset that a repairing replica waits for.
     requested_offset: i64,
@@ -155,7 +157,7 @@ impl Cleaner {
             log.is_cleaning = false;
             log.failure = None;
             log.requested_offset = 0;
-            log.retry_pause = Duration::ZERO;
+            log.failures = 0;
             log.paused_until = self.context.clock.now() + pause;
         });
     }
@@ -165,8 +167,8 @@ impl Cleaner {
         self.track(id, |log| {
             log.is_cleaning = false;
             log.failure = Some(error.to_string());
-            log.retry_pause = (log.retry_pause * 2).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
-            log.paused_until = self.context.clock.now() + log.retry_pause;
+            log.paused_until = self.context.clock.now() + BACKOFF.delay_after(log.failures);
+            log.failures = log.failures.saturating_add(1);
         });
     }
 

@@ -5,15 +5,16 @@ use super::super::reused_epochs::ComparisonError;
 use super::super::uploaded::{confirm_uploaded, uploaded_offsets};
 use super::{DivergedLogs, PAUSE, retry_pause};
 use crate::partition::hold::{awaits_election, is_loss_accepted, tail_header};
+use rookery_base::backoff::Backoff;
 use rookery_base::stalls::StallGuard;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_storage::{self as storage, PartitionLog, StorageError};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// The first request often reaches the leader before the metadata does.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), PAUSE);
 const BUCKET_PAUSE: Duration = Duration::from_secs(5);
 /// The lowest `log.saved.tail.retention.ms`. Such a file would expire before it could be read.
 const WAIVING_RETENTION_MS: i64 = 1000;
@@ -21,12 +22,12 @@ const WAIVING_RETENTION_MS: i64 = 1000;
 /// The state of the attempts for one partition.
 pub(super) struct Retirement {
     stall: StallGuard,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Retirement {
     pub fn new(stall: StallGuard) -> Self {
-        Self { stall, pause: FIRST_PAUSE }
+        Self { stall, backoff: BACKOFF }
     }
 }
 
@@ -72,8 +73,7 @@ impl DivergedLogs {
             unsaved.succeeded();
         }
         if has_retired {
-            sleep(state.pause).await;
-            state.pause = PAUSE.min(state.pause * 2);
+            state.backoff.wait().await;
         }
         has_retired
     }
