@@ -242,7 +242,7 @@ fn led(topic: MetadataResponseTopic) -> Result<MetadataResponseTopic> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tries::is_hopeless;
+    use super::super::tries::is_permanent;
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -271,12 +271,12 @@ mod tests {
             name: Some("t".into()),
             ..Default::default()
         };
-        assert!(!is_hopeless(&led(unknown).unwrap_err()), "another try helps");
+        assert!(!is_permanent(&led(unknown).unwrap_err()), "another try helps");
         let illegal = MetadataResponseTopic {
             error_code: ErrorCode::InvalidTopicException.code(),
             name: Some("t/".into()),
             ..Default::default()
         };
-        assert!(is_hopeless(&led(illegal).unwrap_err()), "the broker's lasting errors are known behind their context");
+        assert!(is_permanent(&led(illegal).unwrap_err()), "the broker's lasting errors are known behind their context");
     }
 }

@@ -11,7 +11,7 @@ use super::group_offsets::Place;
 use super::member::{Assignment, Member};
 use super::output::say;
 use super::record_output::{Printer, Unwritten};
-use super::tries::{Hopeless, Tries, is_hopeless};
+use super::tries::{NotRetriable, Tries, is_permanent};
 use anyhow::{Context, Result, bail};
 use rookery_client::{ClientError, EARLIEST, IsolationLevel, LATEST, NAMED_TOPICS_VERSION_MAX, unpack_fetched};
 use rookery_protocol::batch::RecordBatches;
@@ -264,7 +264,7 @@ impl Consumer {
                 if data.error_code == ErrorCode::None.code() && data.diverging_epoch.end_offset >= 0 {
                     if self.selection.start == Start::Committed {
                         let cause = format!("{id} was recreated or truncated below offset {}", cursor.offset);
-                        let error = Hopeless(format!("{cause}, and auto.offset.reset is none"));
+                        let error = NotRetriable(format!("{cause}, and auto.offset.reset is none"));
                         record_failure(&mut failure, error.into());
                         continue;
                     }
@@ -360,7 +360,7 @@ impl Consumer {
 
 /// Keeps the latest error, unless it would hide one that ends the command.
 fn record_failure(failure: &mut Option<anyhow::Error>, error: anyhow::Error) {
-    if !failure.as_ref().is_some_and(is_hopeless) {
+    if !failure.as_ref().is_some_and(is_permanent) {
         *failure = Some(error);
     }
 }

@@ -8,7 +8,7 @@ use super::ClusterAddress;
 use super::client::{CLIENT_ID, KafkaClient, check};
 use super::exit::WrongUsage;
 use super::output::say;
-use super::tries::{Hopeless, Tries};
+use super::tries::{NotRetriable, Tries};
 use anyhow::{Context, Result, bail, ensure};
 use rookery_client::{Assignor, ClientConfig, ClientError, Connections, address, groups};
 use rookery_protocol::codec::SmolStr;
@@ -130,7 +130,7 @@ impl Member {
             Some(ErrorCode::None | ErrorCode::MemberIdRequired) => self.join.member_id = joined.member_id.clone(),
             Some(ErrorCode::InconsistentGroupProtocol) => {
                 let offered: Vec<&str> = self.join.protocols.iter().map(|protocol| protocol.name.as_str()).collect();
-                bail!(Hopeless(format!("its members do not support the {} assignor", offered.join(" or "))));
+                bail!(NotRetriable(format!("its members do not support the {} assignor", offered.join(" or "))));
             }
             _ => {}
         }

@@ -18,23 +18,23 @@ const TELL_INTERVAL: Duration = Duration::from_secs(1);
 #[error("{0}")]
 pub struct NotThere(pub String);
 
-/// Another try comes to the same.
+/// An error that a retry would repeat.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Hopeless(pub String);
+pub struct NotRetriable(pub String);
 
 /// The context of the last error after retries have timed out, with the timeout in seconds.
 #[derive(Debug, thiserror::Error)]
 #[error("timed out after {0} s")]
 pub struct GaveUp(u64);
 
-/// Whether another try does not change an error.
-pub fn is_hopeless(error: &anyhow::Error) -> bool {
-    let is_final = error.is::<Hopeless>() || error.is::<NotThere>();
+/// Whether a retry would repeat the error.
+pub fn is_permanent(error: &anyhow::Error) -> bool {
+    let is_final = error.is::<NotRetriable>() || error.is::<NotThere>();
     is_final || error.downcast_ref::<ClientError>().is_some_and(|error| !error.is_retriable())
 }
 
-/// Tries of one thing that fails.
+/// The attempts of one operation that keeps failing.
 pub struct Tries {
     patience: Duration,
     retries: Retries,
@@ -50,7 +50,7 @@ impl Tries {
     /// Handles a failed attempt: waits for the backoff, or returns the error if it is not retriable
     /// or the time is up.
     pub async fn failed(&mut self, error: anyhow::Error) -> Result<()> {
-        if is_hopeless(&error) {
+        if is_permanent(&error) {
             return Err(error);
         }
         let Some(backoff) = self.retries.next_backoff() else {

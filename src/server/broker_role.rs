@@ -7,11 +7,11 @@ use super::connection_bounds::FollowedBounds;
 use super::context::NodeContext;
 use super::envelopes::EnvelopeDispatcher;
 use super::error::StartError;
+use super::free_space::FreeSpace;
 use super::hooks::{BrokerDirectories, Hooks};
 use super::log_dirs::{DirectoryMonitor, resume_moves, send_assignments};
 use super::mirrors::MirrorStarter;
 use super::pulse::run_while_responsive;
-use super::room::Room;
 use super::settings;
 use super::state_limits::StateLimits;
 use super::store_keeper::StoreKeeper;
@@ -52,7 +52,7 @@ pub struct BrokerParts {
     pub logs: LogDirectory,
     /// Used again when the store is reopened after a failure.
     pub log_config: LogConfig,
-    pub space: Arc<dyn Room>,
+    pub space: Arc<dyn FreeSpace>,
     /// The rest of `log.dirs`.
     pub others: Vec<Result<OtherDirectory, UnavailableDirectory>>,
     /// The file in which the scrub records its progress.
@@ -66,7 +66,7 @@ pub struct BrokerParts {
 
 pub struct OtherDirectory {
     pub logs: LogDirectory,
-    pub space: Arc<dyn Room>,
+    pub space: Arc<dyn FreeSpace>,
 }
 
 pub struct BrokerRole {
@@ -279,7 +279,7 @@ struct Wiring<'a> {
     node: &'a NodeContext,
     replicas: Arc<ReplicaManager>,
     /// One for each directory that has opened.
-    spaces: Vec<Arc<dyn Room>>,
+    spaces: Vec<Arc<dyn FreeSpace>>,
     directories: Arc<BrokerDirectories>,
     channel: ControllerChannel,
     registration: watch::Sender<Option<Registration>>,
@@ -288,7 +288,7 @@ struct Wiring<'a> {
 }
 
 impl<'a> Wiring<'a> {
-    fn new(node: &'a NodeContext, replicas: Arc<ReplicaManager>, spaces: Vec<Arc<dyn Room>>) -> Self {
+    fn new(node: &'a NodeContext, replicas: Arc<ReplicaManager>, spaces: Vec<Arc<dyn FreeSpace>>) -> Self {
         Self {
             directories: Arc::new(BrokerDirectories::new(&replicas)),
             channel: node.controller_channel(),

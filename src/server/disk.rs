@@ -7,9 +7,9 @@
 use super::broker_role::{BrokerParts, OtherDirectory};
 use super::context::NodeContext;
 use super::error::StartError;
+use super::free_space::{FreeSpace, ReopenBackoff, wait_until_openable};
 use super::log_dirs::watch_mount;
 use super::quorum_membership::rebuild_advice;
-use super::room::{ReopenBackoff, Room, wait_until_openable};
 use super::settings;
 use super::space_watch::SpaceWatch;
 use super::tasks::CLOSE_MAX;
@@ -179,7 +179,7 @@ impl Disk {
             let store = self.closed_store(node, directory, &space)?;
             let mut logs = load_logs(node, &store, config).await?;
             if let Err(StorageError::DiskFull(_)) = logs {
-                space.clone().met_the_end().await;
+                space.clone().on_disk_full().await;
                 logs = load_logs(node, &store, config).await?;
             }
             let logs = logs.map_err(|error| StartError::Directory(error.to_string()))?;
@@ -221,7 +221,7 @@ impl Disk {
         let waits = format!("{} cannot be opened until space is freed on its disk: {why}", store.display());
         tracing::error!("{waits}");
         self.obstacle.send_replace(Some(waits));
-        self.space.clone().met_the_end().await;
+        self.space.clone().on_disk_full().await;
         wait_until_openable(&*self.space, backoff).await;
     }
 }

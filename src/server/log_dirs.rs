@@ -1,6 +1,6 @@
 //! The tasks that only a broker with several log directories runs.
 
-use super::room::Room;
+use super::free_space::FreeSpace;
 use rookery_base::backoff::Backoff;
 use rookery_base::stalls::{Kind, Stalls, Work};
 use rookery_broker::ControllerChannel;
@@ -90,7 +90,7 @@ pub struct DirectoryMonitor {
     /// All of `log.dirs`.
     pub paths: Vec<PathBuf>,
     /// The free space of the directories that have opened.
-    pub spaces: Vec<Arc<dyn Room>>,
+    pub spaces: Vec<Arc<dyn FreeSpace>>,
     /// Has the best directory's level, because the controller applies it to all local replicas.
     pub total: watch::Sender<SpaceReading>,
 }

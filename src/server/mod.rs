@@ -74,6 +74,7 @@ mod context;
 mod drain;
 mod envelopes;
 mod error;
+mod free_space;
 mod hooks;
 mod log_dirs;
 mod metadata_role;
@@ -82,7 +83,6 @@ mod peer_services;
 mod publishers;
 mod pulse;
 mod recovery_guard;
-mod room;
 pub(crate) mod settings;
 mod state_limits;
 mod store_keeper;
@@ -129,7 +129,7 @@ pub(crate) mod simulated {
     pub(crate) use super::broker_role::{BrokerParts, BrokerRole};
     pub(crate) use super::context::NodeContext;
     pub(crate) use super::drain::drain;
+    pub(crate) use super::free_space::FreeSpace;
     pub(crate) use super::metadata_role::{MetadataRole, VoterParts};
     pub(crate) use super::peer_services::peer_services;
-    pub(crate) use super::room::Room;
 }

@@ -15,8 +15,8 @@
 //!
 //! Each node has one such task. Nothing else stops or reopens the quorum while the node runs.
 
+use super::free_space::{FreeSpace, ReopenBackoff, wait_until_openable};
 use super::quorum_membership::rebuild_advice;
-use super::room::{ReopenBackoff, Room, wait_until_openable};
 use rookery_broker::MetadataQuorum;
 use rookery_raft::controller::{Controller, ControllerConfig};
 use rookery_raft::quorum::{QuorumError, QuorumStorageError};
@@ -42,7 +42,7 @@ pub struct QuorumKeeper {
     pub synced: SyncedCommit,
     pub controller: ControllerConfig,
     pub bucket: Option<BucketSettings>,
-    pub space: Arc<dyn Room>,
+    pub space: Arc<dyn FreeSpace>,
 }
 
 impl QuorumKeeper {
@@ -89,7 +89,7 @@ impl QuorumKeeper {
             // This waits for as long as the disk hangs.
             self.quorum.stop().await;
             if let QuorumStorageError::DiskFull(_) = error {
-                self.space.clone().met_the_end().await;
+                self.space.clone().on_disk_full().await;
                 wait_until_openable(&*self.space, backoff).await;
             } else {
                 sleep(backoff.next()).await;

@@ -2,13 +2,13 @@
 //!
 //! One task measures, and the others use its last reading. Near the watermarks it measures every
 //! [`INTERVAL`], in which a broker can write only a fraction of a watermark. When a writer reports
-//! a full disk ([`Room::met_the_end`]), the reserve is released and the space is measured at once.
+//! a full disk ([`FreeSpace::on_disk_full`]), the reserve is released and the space is measured at once.
 //!
 //! Any task may release the reserve. Only this task creates it, once there is enough free space
 //! (see [`disk_reserve`](rookery_storage::disk_reserve)). The `gauge` lock is held during a
 //! measurement and its publication, so that an older reading never replaces a newer one.
 
-use super::room::Room;
+use super::free_space::FreeSpace;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -274,7 +274,7 @@ impl SpaceWatch {
     }
 }
 
-impl Room for SpaceWatch {
+impl FreeSpace for SpaceWatch {
     fn reading(&self) -> watch::Receiver<SpaceReading> {
         self.reading.subscribe()
     }
@@ -287,7 +287,7 @@ impl Room for SpaceWatch {
         self.device
     }
 
-    fn met_the_end(self: Arc<Self>) -> BoxFuture<'static, DiskSpace> {
+    fn on_disk_full(self: Arc<Self>) -> BoxFuture<'static, DiskSpace> {
         async move {
             let this = self.clone();
             let released = tokio::task::spawn_blocking(move || this.release_reserve());

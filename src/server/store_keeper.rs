@@ -34,8 +34,8 @@
 //!
 //! Each directory has one such task, so this module needs no lock.
 
+use super::free_space::{FreeSpace, RETRY, ReopenBackoff, wait_until_openable};
 use super::hooks::{BrokerDirectories, DirectoryReports};
-use super::room::{RETRY, ReopenBackoff, Room, wait_until_openable};
 use rookery_base::planted::planted;
 use rookery_base::stalls::{Kind, Work};
 use rookery_broker::{ControllerChannel, Registration};
@@ -60,7 +60,7 @@ pub struct StoreKeeper {
     pub channel: ControllerChannel,
     pub registration: watch::Receiver<Option<Registration>>,
     pub images: watch::Receiver<Arc<MetadataImage>>,
-    pub space: Arc<dyn Room>,
+    pub space: Arc<dyn FreeSpace>,
 }
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -166,7 +166,7 @@ impl StoreKeeper {
             let _ = storage::blocking(move || store.close()).await;
             if let StorageError::DiskFull(_) = error {
                 // A new leader must know before its first append that the disk is full.
-                self.set_space(self.space.clone().met_the_end().await);
+                self.set_space(self.space.clone().on_disk_full().await);
                 wait_until_openable(&*self.space, backoff).await;
             } else {
                 sleep(backoff.next()).await;

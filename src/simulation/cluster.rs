@@ -430,7 +430,7 @@ impl World {
             seed,
             gossip: self.gossip,
             settings: self.settings.clone(),
-            room: machine.room.clone(),
+            space: machine.space.clone(),
             bucket: match &self.tiered {
                 Some(tiered) => Some(tiered.faults.connect(machine.id)),
                 None => self.unaudited_bucket.as_ref().map(FaultyBucket::bucket),

@@ -7,7 +7,7 @@ use super::network::{Arrived, Dialed, Outbox, Sent, SimulatedCarrier, SimulatedS
 use crate::handlers::Handlers;
 use crate::server::settings;
 use crate::server::simulated::{
-    BrokerParts, BrokerRole, MetadataRole, NodeContext, Room, VoterParts, drain, peer_services,
+    BrokerParts, BrokerRole, FreeSpace, MetadataRole, NodeContext, VoterParts, drain, peer_services,
 };
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -65,7 +65,7 @@ pub(super) struct Start {
     pub seed: u64,
     pub gossip: bool,
     pub settings: Vec<(&'static str, &'static str)>,
-    pub room: Arc<DiskRoom>,
+    pub space: Arc<SimulatedSpace>,
     pub bucket: Option<Bucket>,
 }
 
@@ -324,7 +324,7 @@ impl SimulatedNode {
             logs: LogDirectory::open(start.store.clone(), log_config.clone(), rookery_base::clock::unix_ms())
                 .expect("the store opens"),
             log_config,
-            space: start.room.clone(),
+            space: start.space.clone(),
             others: Vec::new(),
             scrub_progress: None,
             moves_file: None,
@@ -400,9 +400,9 @@ fn config(start: &Start) -> ServerConfig {
 
 /// The free space on a disk. It survives process restarts.
 #[derive(Default)]
-pub(super) struct DiskRoom(watch::Sender<SpaceReading>);
+pub(super) struct SimulatedSpace(watch::Sender<SpaceReading>);
 
-impl DiskRoom {
+impl SimulatedSpace {
     /// There is less of it.
     pub fn fill(&self, level: DiskSpace, is_too_full_to_open: bool) {
         self.0.send_replace(SpaceReading { level, is_too_full_to_open, ..SpaceReading::default() });
@@ -419,12 +419,12 @@ impl DiskRoom {
     }
 }
 
-impl Room for DiskRoom {
+impl FreeSpace for SimulatedSpace {
     fn reading(&self) -> watch::Receiver<SpaceReading> {
         self.0.subscribe()
     }
 
-    fn met_the_end(self: Arc<Self>) -> BoxFuture<'static, DiskSpace> {
+    fn on_disk_full(self: Arc<Self>) -> BoxFuture<'static, DiskSpace> {
         self.0.send_modify(|reading| (reading.level, reading.reserve_is_out) = (DiskSpace::Reserve, true));
         std::future::ready(DiskSpace::Reserve).boxed()
     }

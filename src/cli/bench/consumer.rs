@@ -18,7 +18,7 @@ use super::pace::{Clock, Nanos};
 use super::recorder::Recorder;
 use crate::client::check;
 use crate::client_properties::ClientProperties;
-use crate::tries::{Hopeless, is_hopeless};
+use crate::tries::{NotRetriable, is_permanent};
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -175,7 +175,7 @@ impl Consumer {
             if let Some(error) = trouble {
                 *consumed.errors.entry(format!("{error:#}")).or_default() += 1;
                 let failing = failing_since.get_or_insert_with(Instant::now).elapsed();
-                if is_hopeless(&error) || failing > self.settings.patience {
+                if is_permanent(&error) || failing > self.settings.patience {
                     consumed.failure = Some(format!("{error:#}"));
                     break;
                 }
@@ -378,7 +378,9 @@ fn take_batches(
             Err(BatchError::Truncated { .. }) => break,
             Err(error) => {
                 let (partition, offset) = (position.partition, position.check.next_offset());
-                return Err(Hopeless(format!("partition {partition}, reading from offset {offset}: {error}")).into());
+                return Err(
+                    NotRetriable(format!("partition {partition}, reading from offset {offset}: {error}")).into()
+                );
             }
         };
         let before = position.check.pass(&batch, tally);

@@ -338,7 +338,7 @@ impl Producer {
                 () = beat.due.notified(), if plan.schedule.is_some() => {}
                 // A batch that has lingered and still cannot be sent waits for a response.
                 () = sleep_until(self.clock.instant(lingers.unwrap_or(0))), if lingers.is_some_and(|at| at > now) => {}
-                _ = housekeeping.tick() => self.keep_house()?,
+                _ = housekeeping.tick() => self.run_periodic_checks()?,
                 () = stop.cancelled(), if !stopped => {
                     stopped = true;
                     self.leave_unsent(&plan);
@@ -628,7 +628,7 @@ impl Producer {
         self.look_up.notify_one();
     }
 
-    fn keep_house(&mut self) -> Result<()> {
+    fn run_periodic_checks(&mut self) -> Result<()> {
         let (now, timeout) = (self.clock.now(), nanos(self.settings.request_timeout));
         for at in 0..self.links.len() {
             // The leader may use the whole timeout, and its response needs time to arrive.

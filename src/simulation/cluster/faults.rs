@@ -297,7 +297,7 @@ impl World {
         }
         self.seen.add("full_disks");
         self.machines[at].full_until = until;
-        self.machines[at].room.fill(level, to_its_end && no_reserve);
+        self.machines[at].space.fill(level, to_its_end && no_reserve);
     }
 
     /// Corrupts a committed batch that the other two machines also hold. Two copies of the same
@@ -368,7 +368,7 @@ impl World {
 
     pub(super) fn make_room(&mut self) {
         for machine in self.machines.iter().filter(|machine| self.now >= machine.full_until) {
-            machine.room.empty();
+            machine.space.empty();
         }
     }
 

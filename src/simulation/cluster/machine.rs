@@ -1,7 +1,7 @@
 //! One machine: a process, or none, and the disks that outlive it.
 
 use super::tiering::committed::{is_other_topic, offloaded};
-use crate::simulation::process::{DiskRoom, Process};
+use crate::simulation::process::{Process, SimulatedSpace};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::{MemoryDisk, MemorySnapshots, SnapshotStore};
@@ -30,7 +30,7 @@ pub(super) struct Machine {
     /// No commit before this.
     pub disk_hangs_until: u64,
     pub slow_disk: bool,
-    pub room: Arc<DiskRoom>,
+    pub space: Arc<SimulatedSpace>,
     /// The time at which the disk has free space again.
     pub full_until: u64,
     /// Its records are gone, and the metadata log does not know yet.
@@ -107,7 +107,7 @@ impl Machine {
             starts,
             disk_hangs_until: 0,
             slow_disk: false,
-            room: Arc::default(),
+            space: Arc::default(),
             full_until: 0,
             lost: false,
             lost_under: None,

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 /// The free space of one log directory's disk.
-pub trait Room: Send + Sync {
+pub trait FreeSpace: Send + Sync {
     /// The last reading.
     fn reading(&self) -> watch::Receiver<SpaceReading>;
     /// The bytes that can be written while 125% of the soft watermark stays free.
@@ -24,7 +24,7 @@ pub trait Room: Send + Sync {
     }
 
     /// Reports that a store found the disk full. Releases the reserve, and returns the new level.
-    fn met_the_end(self: Arc<Self>) -> BoxFuture<'static, DiskSpace>;
+    fn on_disk_full(self: Arc<Self>) -> BoxFuture<'static, DiskSpace>;
 }
 
 /// The first delay between two attempts to reopen a store. It doubles up to [`RETRY_MAX`].
@@ -53,7 +53,7 @@ impl ReopenBackoff {
 }
 
 /// After a full disk, waits for the next backoff delay and then for enough space to open a store.
-pub async fn wait_until_openable(space: &dyn Room, backoff: &mut ReopenBackoff) {
+pub async fn wait_until_openable(space: &dyn FreeSpace, backoff: &mut ReopenBackoff) {
     sleep(backoff.next()).await;
     while space.reading().borrow().is_too_full_to_open {
         sleep(RETRY).await;
