@@ -140,6 +140,15 @@ groups:
         annotations:
           summary: "{{ $value }} tasks or requests of kind {{ $labels.kind }} keep failing on {{ $labels.instance }}"
           what_to_do: "`rookery health --cluster` shows what fails, since when and why"
+      # The findings that no other rule covers.
+      - alert: RookeryFinding
+        expr: >-
+          rookery_findings{code=~"batches_damaged|logs_damaged|index_damaged|voters_outdated|peer_port_open|peer_security_incomplete|revocation_list_invalid|jwks_unavailable|fixed_passwords_remain|audit_log_failing|acls_not_enforced|authorizers_differ|allow_everyone_ineffective"} > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} reports the finding {{ $labels.code }}"
+          what_to_do: "`rookery health --cluster` shows the cause; see docs/operate/troubleshooting.md#{{ $labels.code }}"
       - alert: RookeryBrokerFenced
         expr: sum by (job) (rookery_cluster_brokers{state="fenced"}) > 0
         for: 5m

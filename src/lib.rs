@@ -56,7 +56,8 @@
 //! | add a disk or node-to-node format | `raft/src/record/feature_level.rs`, the upgrade gate |
 //! | add a node setting | `base/config/definitions.rs` |
 //! | add a topic config | `raft/src/image/config_def/topic.rs` |
-//! | retry something without a limit | `base/stalls.rs`, which makes the failures visible |
+//! | retry something without a limit | `base/backoff.rs`; `base/stalls.rs` shows the failures |
+//! | report a problem to the operator | `base/findings/catalogue.rs`; `server/findings.rs` |
 //! | add a metric | `base/telemetry/catalogue.rs` |
 //!
 //! # The path of a Produce request

@@ -123,6 +123,8 @@ threshold("PartitionsOffline", CLUSTER, "cluster_partitions_offline", good=BLIP)
 threshold("WritesRefused", CLUSTER, "replica_under_min_isr", good=BLIP)
 threshold("UnderReplicated", CLUSTER, "replica_under_replicated", good="1x9 0x30")
 threshold("Stalled", f"{NODE},kind=peer", "stalls{kind=peer}", good=BLIP)
+threshold("Finding", f"{NODE},code=audit_log_failing", "findings{code=audit_log_failing}", good=BLIP)
+quiet("Finding", "findings{code=sorting_behind} 1x40", "findings{code=peer_stalled} 1x40")
 brokers = ["cluster_brokers{state=in service} 3x40", "cluster_brokers{state=retired} 1x40"]
 threshold("BrokerFenced", CLUSTER, "cluster_brokers{state=fenced}", good=BLIP, beside=brokers)
 offsets = ["quorum_applied_offset{instance=2} 200x40", "quorum_applied_offset{job=b} 9000x40"]

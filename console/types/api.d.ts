@@ -1894,6 +1894,7 @@ interface Schemas {
   };
   ClusterHealth: {
     checks: Array<Schemas["HealthCheck"]>;
+    findings?: Array<Schemas["NodeFinding"]>;
     node_id: number;
     status: Schemas["HealthStatus"];
   };
@@ -2621,6 +2622,14 @@ interface Schemas {
     version?: number;
   };
   NewPassword: { iterations?: number | null; password: string };
+  NodeFinding: {
+    cause: string;
+    code: string;
+    node_id: number;
+    remedy: string;
+    severity: string;
+    subject?: string | null;
+  };
   NodeSecurity: {
     anonymous_clients: Array<string>;
     authorizer: string;

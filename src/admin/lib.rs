@@ -99,8 +99,8 @@ mod voters;
 pub mod why;
 
 pub use guard::HostNames;
-pub use health::compaction::warnings as compaction_warnings;
-pub use health::queues::warning as queue_warning;
+pub use health::compaction::findings as compaction_findings;
+pub use health::queues::finding as queue_finding;
 pub use problem::Problem;
 pub use rookery_api::{
     BrokerSummary, ClusterStatus, ClusterView, ControllerSummary, GossipSummary, PartitionSummary, PartitionTrouble,

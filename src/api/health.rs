@@ -43,7 +43,7 @@ pub enum HealthStatus {
 pub struct HealthCheck {
     /// `node`, `voters`, `brokers`, `partitions`, `quorum size`, `internal topics`, `replication`,
     /// `min ISR`, `transactions`, `stalls`, `divergence`, `queues`, `recovery`, `balancer`,
-    /// `retention`, `mirrors`, `tiering` or `schemas`.
+    /// `retention`, `mirrors`, `tiering`, `schemas`, `memory` or `other nodes`.
     pub name: String,
     /// The result.
     pub status: HealthStatus,
@@ -69,6 +69,23 @@ impl HealthCheck {
     }
 }
 
+/// Something on one node that needs an operator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NodeFinding {
+    /// The node that reports it.
+    pub node_id: i32,
+    /// Its name in the troubleshooting page and in the metric of findings.
+    pub code: String,
+    /// `notice`, `at_risk` or `degraded`.
+    pub severity: String,
+    /// The partition, listener, directory or other part concerned; null for the whole node.
+    pub subject: Option<String>,
+    /// What is wrong.
+    pub cause: String,
+    /// What to do.
+    pub remedy: String,
+}
+
 /// The health of the cluster as one node sees it.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ClusterHealth {
@@ -78,6 +95,9 @@ pub struct ClusterHealth {
     pub node_id: i32,
     /// All checks, including those that passed.
     pub checks: Vec<HealthCheck>,
+    /// The findings of all nodes that respond, at most 1000. The checks summarize them.
+    #[serde(default)]
+    pub findings: Vec<NodeFinding>,
 }
 
 impl ClusterHealth {

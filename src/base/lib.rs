@@ -10,7 +10,7 @@
 //! | [`principal`] | the identity on whose behalf a request runs |
 //! | [`scheduling`] | keeps a small request on the worker thread that received it |
 //! | [`outgoing`] | frames that wait for a vectored write |
-//! | [`stalls`] | work that keeps failing, and its cause, for health and `why` |
+//! | [`findings`], [`stalls`] | what needs an operator: states, and work that keeps failing |
 //! | [`secret`] | passwords and keys, which never print |
 //! | [`clock`] | the wall clock, which simulations can set |
 //! | [`clock_guard`] | whether a node may delete data by its wall clock |
@@ -25,6 +25,7 @@ pub mod clock_guard;
 pub mod config;
 pub mod encoding;
 pub mod fairness;
+pub mod findings;
 pub mod memory;
 pub mod outgoing;
 pub mod planted;

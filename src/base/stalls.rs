@@ -1,8 +1,8 @@
 //! [`Stalls`]: the work that keeps failing on one node, since when and why.
 //!
-//! A component that retries without a limit reports each failure here. Health, `why` and the
-//! `rookery_stalls` metric show the failures that have lasted for [`SHOWN_AFTER`]. Nothing else
-//! reads them: a stall never changes readiness or a decision.
+//! A component that retries without a limit reports each failure here. One that has lasted for
+//! [`SHOWN_AFTER`] is a [finding](crate::findings). The table also leads to the node's [`Source`],
+//! so one handle returns all findings of the node.
 //!
 //! | the work | report with | ends |
 //! |---|---|---|
@@ -15,7 +15,7 @@
 //! each text. Its lock is taken last, and never held during a call.
 
 use crate::clock_guard::ClockGuard;
-use crate::state_budget::StateBudget;
+use crate::findings::{Code, Finding, Source};
 use parking_lot::{Mutex, MutexGuard};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use serde::{Deserialize, Serialize};
@@ -23,8 +23,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -84,6 +84,19 @@ impl Kind {
             Kind::Coordinator => "coordinator",
             Kind::Client => "client",
             Kind::CatchUp => "catch_up",
+        }
+    }
+
+    pub fn code(self) -> Code {
+        match self {
+            Kind::Metadata => Code::MetadataStalled,
+            Kind::Peer => Code::PeerStalled,
+            Kind::Storage => Code::StorageStalled,
+            Kind::Diverged => Code::ReplicaDiverged,
+            Kind::Replication => Code::ReplicationStalled,
+            Kind::Coordinator => Code::CoordinatorStalled,
+            Kind::Client => Code::ClientStalled,
+            Kind::CatchUp => Code::CatchUpStalled,
         }
     }
 }
@@ -163,7 +176,8 @@ struct Table {
     entries: [BTreeMap<(Work, u64), Entry>; Kind::ALL.len()],
     swept: Option<Instant>,
     saved_tails: Vec<SavedTailNote>,
-    budgets: Vec<StateBudget>,
+    /// Weak, because the source owns a handle to this table.
+    source: Option<Weak<dyn Source>>,
 }
 
 #[derive(Debug)]
@@ -237,15 +251,15 @@ impl Stalls {
         self.table().saved_tails.clone()
     }
 
-    /// Sets the budgets whose warnings this node reports together with its stalls.
-    pub fn watch_budgets(&self, budgets: &[StateBudget]) {
-        self.table().budgets = budgets.to_vec();
+    /// Sets what [`Self::states`] checks.
+    pub fn set_source(&self, source: Weak<dyn Source>) {
+        self.table().source = Some(source);
     }
 
-    /// One sentence for each watched budget that is near its limit.
-    pub fn memory_warnings(&self) -> Vec<String> {
-        let budgets = self.table().budgets.clone();
-        budgets.iter().filter_map(StateBudget::warning).collect()
+    /// The findings of this node that are not stalls.
+    pub fn states(&self) -> Vec<Finding> {
+        let source = self.table().source.as_ref().and_then(Weak::upgrade);
+        source.map(|source| source.findings()).unwrap_or_default()
     }
 
     /// The node's clock guard, kept here because every component that needs it has this handle.
@@ -253,12 +267,18 @@ impl Stalls {
         &self.0.clock
     }
 
-    /// Brings the gauge up to date.
+    /// Brings the gauges up to date.
     pub fn export_metrics(&self) {
         let stalls = self.list();
         for kind in Kind::ALL {
             let count = stalls.iter().filter(|stall| stall.work.kind == kind).count();
             metrics::gauge!("rookery_stalls", "kind" => kind.as_str()).set(count as f64);
+        }
+        let states = self.states().into_iter().map(|finding| finding.code);
+        let found: Vec<Code> = stalls.iter().map(|stall| stall.work.kind.code()).chain(states).collect();
+        for code in Code::ALL {
+            let count = found.iter().filter(|found| *found == code).count();
+            metrics::gauge!("rookery_findings", "code" => code.entry().name).set(count as f64);
         }
     }
 

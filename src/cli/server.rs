@@ -177,8 +177,8 @@ pub fn run(arguments: ServerArguments, node: &dyn NodeRunner) -> anyhow::Result<
     }
     let prometheus = telemetry::init_server_metrics()?;
     let security = Security::new(&config)?;
-    for warning in security.warnings() {
-        tracing::warn!("{warning}");
+    for finding in security.findings() {
+        tracing::warn!("{finding}");
     }
     runtime.spawn(security.clone().keep_reloading(reload));
     for variable in strange {

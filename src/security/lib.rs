@@ -38,6 +38,7 @@ pub mod tunnel;
 pub use rookery_base::config::PeerMode;
 
 use rookery_base::config::{ConfigError, ServerConfig};
+use rookery_base::findings::{Code, Finding};
 use rookery_base::quota::Quotas;
 use rustls::pki_types::UnixTime;
 use secret::ClusterSecret;
@@ -106,21 +107,21 @@ impl Security {
         }
     }
 
-    /// What needs the operator's attention, for health checks.
-    pub fn warnings(&self) -> Vec<String> {
-        let remedy = match self.peer_mode {
-            PeerMode::Off => self.secures_clients.then_some("set cluster.secret.file"),
-            PeerMode::Accept | PeerMode::Send => Some("complete the move to peer.security=require"),
+    /// What needs the operator's attention, except for the findings of `cluster_authorizer`.
+    pub fn findings(&self) -> Vec<Finding> {
+        let open = match self.peer_mode {
+            PeerMode::Off => self.secures_clients.then_some(Code::PeerPortOpen),
+            PeerMode::Accept | PeerMode::Send => Some(Code::PeerSecurityIncomplete),
             PeerMode::Require => None,
         };
-        let open = remedy.map(|remedy| format!("the peer port gives full access without authentication: {remedy}"));
-        let mut warnings = Vec::from_iter(open);
-        warnings.extend(self.secret.as_ref().and_then(|secret| secret.status.warning()));
-        warnings.extend(self.tls.iter().flat_map(|acceptor| acceptor.warnings(UnixTime::now())));
-        warnings.extend(self.sasl.warnings());
-        warnings.extend(self.oidc.as_ref().and_then(|oidc| oidc.warning()));
-        warnings.extend(self.audit.warning());
-        warnings.extend(self.authorizer.iter().flat_map(|authorizer| authorizer.warnings()));
-        warnings
+        let open = open.map(|code| Finding::new(code, "the peer port gives full access without authentication"));
+        let mut findings = Vec::from_iter(open);
+        findings.extend(self.secret.as_ref().and_then(|secret| secret.status.finding()));
+        findings.extend(self.tls.iter().flat_map(|acceptor| acceptor.findings(UnixTime::now())));
+        findings.extend(self.sasl.findings());
+        findings.extend(self.oidc.as_ref().and_then(|oidc| oidc.finding()));
+        findings.extend(self.audit.finding());
+        findings.extend(self.authorizer.as_ref().and_then(|authorizer| authorizer.finding()));
+        findings
     }
 }

@@ -4,6 +4,7 @@
 //! timestamp. A failed reload changes nothing. It is logged once, shown in health, and retried.
 
 use parking_lot::Mutex;
+use rookery_base::findings::{Code, Finding};
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -47,8 +48,9 @@ impl ReloadStatus {
         }
     }
 
-    pub fn warning(&self) -> Option<String> {
+    pub fn finding(&self) -> Option<Finding> {
         let failure = self.failure.lock().clone()?;
-        Some(format!("cannot reload the {}, so the previous version stays in use: {failure}", self.item))
+        let cause = format!("cannot reload the {}, so the previous version stays in use: {failure}", self.item);
+        Some(Finding::new(Code::ReloadFailed, cause).about(&self.item))
     }
 }

@@ -223,10 +223,10 @@ mod tests {
         };
         for broken in ["", "hunter22", &format!("next {}", key(2)), &format!("{}\nnext hunter2", key(2))] {
             assert!(verifies_with(broken));
-            assert!(!secret.status.warning().unwrap().contains("hunter"));
+            assert!(!secret.status.finding().unwrap().cause.contains("hunter"));
         }
         assert!(verifies_with(&format!("\u{feff}{}\r\nprevious {}", key(2), key(1))));
-        assert_eq!(secret.status.warning(), None);
+        assert_eq!(secret.status.finding(), None);
         assert!(!verifies_with(&key(2)));
     }
 }

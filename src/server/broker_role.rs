@@ -177,7 +177,6 @@ impl BrokerRole {
         }
         node.replica_lane.open(replicas.clone());
         let state_budgets = [group_budget, producer_budget, transaction_budget, share_budget];
-        node.pool.stalls().watch_budgets(&state_budgets);
         let limits = Arc::new(StateLimits { configs: config.broker_configs.clone(), budgets: state_budgets.clone() });
         let mirrors = MirrorStarter::new(broker.clone());
         node.publishers.begin(vec![

@@ -21,7 +21,7 @@
 //! | `log_dirs` | reports on several log directories | no |
 //! | `sockets`, `endpoints` | binds the ports; serves them | no |
 //! | `first_admin`, `security_tasks` | the first admin; audit anchors and token expiry | no |
-//! | `view`, `isr_rejoin` | the node's state for the HTTP API | no |
+//! | `view`, `isr_rejoin`, `findings` | the node's state for the HTTP API | no |
 //! | `cluster_status`, `actions` | the cluster's state for the HTTP API; its changes | no |
 //!
 //! Start a new broker component in `broker_role`, so that the simulation runs it too.
@@ -101,6 +101,7 @@ mod dedicated_controller;
 mod discovery;
 mod disk;
 mod endpoints;
+mod findings;
 mod first_admin;
 mod identity_check;
 mod isr_rejoin;

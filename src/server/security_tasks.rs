@@ -53,8 +53,8 @@ pub fn start_audit(node: &NodeContext) -> Result<(), StartError> {
 /// Call this once the cluster has accepted the node: a second process with its id must not anchor.
 pub fn spawn(node: &NodeContext) -> Result<(), StartError> {
     let authorizer = &node.security.cluster_authorizer;
-    for warning in authorizer.warnings(&node.metadata.image()) {
-        tracing::warn!("{warning}");
+    for finding in authorizer.findings(&node.metadata.image()) {
+        tracing::warn!("{finding}");
     }
     let settings = NodePolicy::new(authorizer.own_settings().cloned(), node.security.sasl.http().own_demands());
     node.tasks.spawn(publish_policy(SecurityChannel::new(node), node.config.node_id, settings));

@@ -14,7 +14,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 use rookery_admin::why::Scene;
-use rookery_admin::{ClusterStatus, ClusterView, NodeView, compaction_warnings, queue_warning};
+use rookery_admin::{ClusterStatus, ClusterView, NodeView};
+use rookery_base::findings::{Severity, Source};
 use rookery_base::stalls::Stalls;
 use rookery_base::state_budget::StateBudget;
 use rookery_broker::{BrokerState, ControllerChannel, Lifecycle, LocalMetadata, Metadata, MetadataCell, QuorumAdmin};
@@ -34,7 +35,7 @@ use rookery_storage::DataDirectory;
 use rookery_storage::disk_space::SpaceReading;
 use rookery_storage::open_files::ListenerShares;
 use rookery_tiering::Tiering;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -50,8 +51,8 @@ pub struct View {
     pub is_broker: bool,
     /// Whether `rookery quorum rebuild` has replaced its metadata log.
     pub was_rebuilt: bool,
-    security: Arc<Security>,
-    log_dirs: Vec<PathBuf>,
+    pub(super) security: Arc<Security>,
+    pub(super) log_dirs: Vec<PathBuf>,
     pub metadata: MetadataCell,
     pub admin: QuorumAdmin,
     channel: ControllerChannel,
@@ -244,50 +245,12 @@ impl NodeView for View {
     }
 
     fn warnings(&self) -> Vec<String> {
-        let mut warnings: Vec<String> = self.admin.outdated_settings().into_iter().collect();
-        warnings.extend(self.security.warnings());
-        warnings.extend(self.security.cluster_authorizer.warnings(&self.metadata.image()));
-        warnings.extend(self.state_budgets.get().into_iter().flatten().filter_map(StateBudget::warning));
-        let problems = self.replicas.get().map(|replicas| replicas.compaction_problems()).unwrap_or_default();
-        warnings.extend(compaction_warnings(&problems, &self.metadata.image()));
-        warnings.extend(self.shares.get().and_then(|shares| queue_warning(&shares.stalled(), &self.metadata.image())));
-        let Some(damage) = self.replicas.get().map(|replicas| replicas.damage()) else { return warnings };
-        let repairing = damage.batches - damage.nowhere_sound;
-        if repairing > 0 {
-            warnings.push(format!("{repairing} stored batches are damaged and being repaired from other replicas"));
-        }
-        if let Some(example) = damage.example {
-            warnings.push(format!(
-                "{} stored batches are damaged and NO REPLICA HAS AN INTACT COPY; the first is in {example}",
-                damage.nowhere_sound
-            ));
-        }
-        let directories = self.replicas.get().map(|replicas| replicas.directories()).unwrap_or_default();
-        for tables in directories.iter().filter_map(|logs| logs.store().table_damage()) {
-            warnings.push(format!(
-                "the index has a damaged table in {}: that table and {} MiB of segments that it may point to cannot \
-                 be freed, whichever topics they hold; other deleted records are freed. To repair it, if other \
-                 replicas have everything: stop this node, move `log` out of its data directory and start it",
-                tables.families.join(", "),
-                tables.pinned_bytes.div_ceil(1 << 20)
-            ));
-        }
-        if damage.given_up > 0 {
-            warnings.push(format!(
-                "{} logs are damaged and offline; they will be replicated again once another broker is the leader",
-                damage.given_up
-            ));
-        }
-        warnings
+        let findings = self.findings().into_iter().filter(|finding| finding.severity() > Severity::Notice);
+        findings.map(|finding| finding.to_string()).collect()
     }
 
     fn performance_warnings(&self) -> Vec<String> {
-        let Some(replicas) = self.replicas.get() else { return Vec::new() };
-        let warnings = self.log_dirs.iter().zip(replicas.stores()).filter_map(|(path, store)| {
-            let logs = store.as_ref().ok()?.logs();
-            Some(sorting_warning(path, &logs.store().sorting_problem()?, logs.store().damaged_tables() > 0))
-        });
-        warnings.collect()
+        self.sorting_findings().iter().map(ToString::to_string).collect()
     }
 
     fn scrub(&self) -> Option<serde_json::Value> {
@@ -369,29 +332,5 @@ impl NodeView for View {
             scene
         }
         .boxed()
-    }
-}
-
-fn sorting_warning(path: &Path, problem: &str, is_damaged: bool) -> String {
-    let remedy = match is_damaged {
-        true => "if other replicas have everything, stop this node, move `log` out of that directory and start it",
-        false => {
-            "after an upgrade, wait while it falls; otherwise use a faster disk or larger producer batches, \
-             remove hard-linked backups, and keep over twice log.dirs.free.bytes.soft free"
-        }
-    };
-    format!("in {}, {problem}, so replays and moves are slower: {remedy}", path.display())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_sorting_warning_names_the_directory_the_cause_and_its_remedy() {
-        for (is_damaged, remedy) in [(false, "a faster disk"), (true, "move `log` out")] {
-            let warning = sorting_warning(Path::new("/disk2"), "the cause", is_damaged);
-            assert!(warning.starts_with("in /disk2, the cause") && warning.contains(remedy), "{warning}");
-        }
     }
 }

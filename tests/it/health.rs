@@ -114,3 +114,45 @@ fn a_single_node_reports_its_risks_and_a_partition_that_a_group_never_read() {
         assert!(finding["found"].as_str().unwrap().contains(command), "{finding}");
     }
 }
+
+#[test]
+fn every_node_reports_the_expiring_certificate_of_one_node() {
+    const STRICT: [&str; 4] = ["health", "--cluster", "--fail-on", "at-risk"];
+    const CAUSE: &str = "the certificate of listener SASL_SSL expires within 2 days";
+    let mut cluster = Cluster::planned(&[Role::Both; 3]);
+    cluster.secure();
+    cluster.security(&["certificate"], "", &["short", "--host=localhost", "--host=127.0.0.1", "--days=2"]);
+    cluster.launch(0);
+    cluster.launch_with(1, &[&format!("--set=ssl.keystore.location={}", cluster.security_file("short.pem").display())]);
+    cluster.launch(2);
+    (0..3).for_each(|node| cluster.wait_ready(node));
+    let config = cluster.security_file("client.properties");
+    let on = |node: usize, args: &[&str]| {
+        let output = rookery(
+            &[args, &["--http", &cluster.url(node, ""), "--command-config", config.to_str().unwrap()]].concat(),
+            "",
+        );
+        (output.status.code(), String::from_utf8(output.stdout).unwrap())
+    };
+    let checks = |node: usize| cluster.get(node, "/admin/v1/health").filter(|health| health["status"] == "at_risk");
+    for node in 0..3 {
+        let health =
+            cluster.until("the finding arrives", || checks(node).filter(|it| it["checks"].to_string().contains(CAUSE)));
+        let finding = health["findings"].as_array().unwrap().iter().find(|finding| finding["cause"] == CAUSE).unwrap();
+        assert_eq!(
+            json!([finding["node_id"], finding["code"], finding["severity"], finding["subject"]]),
+            json!([2, "certificate_expires", "at_risk", "listener SASL_SSL"])
+        );
+        assert_eq!(on(node, &STRICT).0, Some(1));
+        cluster.until("`why` has the remedy", || {
+            on(node, &["why", "broker", "2"]).1.contains("replace its keystore").then_some(())
+        });
+        assert!(!on(node, &["why", "broker", "3"]).1.contains("certificate"));
+        let is_clear = cluster.metrics(node).contains("rookery_findings{code=\"certificate_expires\"} 0");
+        assert_eq!(is_clear, node != 1);
+    }
+
+    cluster.security(&["certificate"], "", &["short", "--host=localhost", "--host=127.0.0.1", "--replace"]);
+    cluster.signal(1, "HUP");
+    cluster.until("the finding ends", || (on(0, &STRICT).0 == Some(0)).then_some(()));
+}

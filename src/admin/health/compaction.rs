@@ -1,13 +1,13 @@
-//! Describes what keeps a broker's compacted logs from shrinking. The texts are warnings of that
-//! node, so both its own health and the cluster's `node` check show them.
+//! Describes what keeps a broker's compacted logs from shrinking.
 
 use super::list;
+use rookery_base::findings::{Code, Finding};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_replica::CompactionProblem;
 use std::collections::BTreeMap;
 
-pub fn warnings(problems: &[(TopicIdPartition, CompactionProblem)], image: &MetadataImage) -> Vec<String> {
+pub fn findings(problems: &[(TopicIdPartition, CompactionProblem)], image: &MetadataImage) -> Vec<Finding> {
     let mut held_back: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     let mut uncleanable = Vec::new();
     let mut first_error = None;
@@ -23,14 +23,16 @@ pub fn warnings(problems: &[(TopicIdPartition, CompactionProblem)], image: &Meta
         }
     }
     let uncleanable = first_error.map(|error| {
-        format!("cannot compact {} (docs/develop/compaction.md); the first error is: {error}", list(&uncleanable))
+        let names = list(&uncleanable);
+        Finding::new(Code::CompactionFailed, format!("cannot compact {names}; the first error is: {error}"))
+            .about(names)
     });
     let held_back = held_back.iter().map(|(broker, partitions)| {
-        format!(
-            "tombstones and transaction markers stay in {} until broker {broker} has compacted its \
-             replicas: start that broker, check its cleaner, or reassign the replicas",
-            list(partitions)
-        )
+        let names = list(partitions);
+        let cause = format!(
+            "tombstones and transaction markers stay in {names} until broker {broker} has compacted its replicas"
+        );
+        Finding::new(Code::CompactionHeldBack, cause).about(names)
     });
     uncleanable.into_iter().chain(held_back).collect()
 }
@@ -41,7 +43,7 @@ mod tests {
     use rookery_replica::testing::{Log, ME, OTHER, P, Q, TOPIC, topic};
 
     #[test]
-    fn warnings_name_the_partition_and_the_cause_and_skip_deleted_topics() {
+    fn findings_name_the_partition_and_the_cause_and_skip_deleted_topics() {
         let mut log = Log::new();
         log.entry(&topic("prices", TOPIC, ME));
         let problems = [
@@ -49,8 +51,8 @@ mod tests {
             (P, CompactionProblem::Uncleanable("the disk is full".into())),
             (P, CompactionProblem::HeldBackBy(OTHER)),
         ];
-        let [uncleanable, held_back] = &warnings(&problems, &log.0)[..] else { panic!("expected two warnings") };
-        assert!(uncleanable.contains("compact prices-0 (") && uncleanable.ends_with("the disk is full"));
-        assert!(held_back.contains("prices-0 until broker 2 "), "{held_back}");
+        let [failed, held_back] = &findings(&problems, &log.0)[..] else { panic!("expected two findings") };
+        assert_eq!(failed.cause, "cannot compact prices-0; the first error is: the disk is full");
+        assert!(held_back.cause.contains("prices-0 until broker 2 "), "{held_back}");
     }
 }

@@ -3,13 +3,13 @@
 //! From a [`Scene`], [`availability`] reports what has failed, and [`tolerance`] what would not
 //! survive the loss of one node. [`transactions`] reports what holds back `read_committed`
 //! consumers, [`queues`] stalled share groups, and [`stalls`] work that keeps failing on any node.
-//! Only [`balancer`] needs a controller.
+//! [`other_nodes`] reports the other findings of all nodes. Only [`balancer`] needs a controller.
 
 mod availability;
 mod balancer;
 pub(super) mod compaction;
 mod divergence;
-mod memory;
+pub(super) mod other_nodes;
 pub(super) mod queues;
 mod recovery;
 mod retention;
@@ -63,7 +63,7 @@ fn assess(scene: &Scene, node: HealthCheck, partitions: HealthCheck, lagging_vot
         checks.extend(risks.map(|check| needing_controller(check, scene)));
     }
     let status = checks.iter().map(|check| check.status).fold(HealthStatus::Healthy, Ord::max);
-    ClusterHealth { status, node_id: scene.node.0, checks }
+    ClusterHealth { status, node_id: scene.node.0, checks, findings: Vec::new() }
 }
 
 /// Get the health of the cluster: what has failed, and what would not survive a failure
@@ -85,14 +85,15 @@ async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
         false => HealthCheck::new("partitions", HealthStatus::Degraded, "state unknown until this node has caught up"),
     };
     let divergence = divergence::check(&stalled);
-    let memory = memory::check(&stalled, scene.node);
-    let health = assess(&scene, node, partitions, &caller.view().lagging_voters())
+    let other_nodes = other_nodes::checks(&stalled, scene.node);
+    let health = assess(&scene, node, partitions, &caller.view().lagging_voters());
+    let health = ClusterHealth { findings: stalled.findings(), ..health }
         .with(transactions::check(&blocking))
         .with(stalls::check(&stalled.without_held()));
     Json(
         divergence
             .into_iter()
-            .chain(memory)
+            .chain(other_nodes)
             .chain(queues)
             .chain(retention)
             .chain(balancer)

@@ -4,6 +4,7 @@ use super::{HealthCheck, HealthStatus};
 use crate::Caller;
 use crate::queues::{RETENTION_REMEDY, describe_risk, topic_name};
 use futures_util::future::join_all;
+use rookery_base::findings::{Code, Finding};
 use rookery_base::text::escape;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::FeatureLevel;
@@ -25,22 +26,23 @@ pub async fn check(caller: &Caller) -> Option<HealthCheck> {
         count => format!("; brokers not checked: {count}"),
     };
     let stalled: Vec<Stalled> = results.into_iter().flatten().flatten().collect();
-    let Some((found, first)) = warning(&stalled, &image).zip(stalled.first()) else {
+    let Some((found, first)) = finding(&stalled, &image).zip(stalled.first()) else {
         return Some(HealthCheck::new(NAME, HealthStatus::Healthy, format!("none is stalled{unchecked}")));
     };
     let topics: BTreeSet<&str> = stalled.iter().map(|stalled| topic_name(&image, stalled.partition.topic_id)).collect();
-    let check = HealthCheck::new(NAME, HealthStatus::AtRisk, found + &unchecked);
+    let check = HealthCheck::new(NAME, HealthStatus::AtRisk, found.cause + &unchecked);
     let why = shell::command("rookery why queue {}", &[&first.group]);
     Some(check.with_repair(format!("`{why}`")).with_topics(&Vec::from_iter(topics)))
 }
 
 /// Names the first stalled share-partition, and counts the others.
-pub fn warning(stalled: &[Stalled], image: &MetadataImage) -> Option<String> {
+pub fn finding(stalled: &[Stalled], image: &MetadataImage) -> Option<Finding> {
     let (first, others) = stalled.split_first()?;
     let others =
         if others.is_empty() { String::new() } else { format!("; other stalled partitions: {}", others.len()) };
     let partition = format!("{}-{}", topic_name(image, first.partition.topic_id), first.partition.partition);
-    Some(format!("queue {} is stalled in {partition}: {}{others}", escape(&first.group), escape(&first.reason)))
+    let cause = format!("queue {} is stalled in {partition}: {}{others}", escape(&first.group), escape(&first.reason));
+    Some(Finding::new(Code::QueueStalled, cause).about(format_args!("queue {}", escape(&first.group))))
 }
 
 /// `None` unless retention is about to delete unfinished records, or has done so.

@@ -1,9 +1,10 @@
-//! Gathers the [stalls](rookery_base::stalls) of several nodes, and puts them into words for
-//! health, `why` and the list of reassignments.
+//! Gathers the [findings](rookery_base::findings) of several nodes, which are stalls and states,
+//! and puts them into words for health, `why` and the list of reassignments.
 //!
 //! Nodes are queried directly, so this works without a quorum.
 
 mod divergence;
+mod findings;
 pub mod rpc;
 #[cfg(test)]
 mod tests;
@@ -11,6 +12,7 @@ mod tests;
 use super::Caller;
 use super::why::{Reason, Why};
 use futures_util::future::join_all;
+use rookery_api::NodeFinding;
 use rookery_base::stalls::{Kind, SavedTailNote};
 use rookery_base::text::escape;
 use rookery_coordinator::group::partition_of;
@@ -25,7 +27,7 @@ use std::sync::Arc;
 /// The most stalls that an explanation or a node's warnings list.
 const LISTED_MAX: usize = 10;
 
-/// The stalls that some nodes have reported.
+/// The findings that some nodes have reported.
 #[derive(Default)]
 pub(super) struct ClusterStalls {
     image: Arc<MetadataImage>,
@@ -34,8 +36,10 @@ pub(super) struct ClusterStalls {
     /// The number of stalls that did not fit into the responses.
     omitted: usize,
     saved_tails: Vec<(NodeId, SavedTailNote)>,
-    /// The state limits that nodes are near, and who holds the memory.
-    pub memory_warnings: Vec<(NodeId, String)>,
+    /// The findings that are not stalls.
+    pub states: Vec<NodeFinding>,
+    /// The nodes that report no states but those of their memory limits.
+    pub without_states: Vec<NodeId>,
     /// The nodes that did not respond, or run an older version.
     pub unchecked: Vec<NodeId>,
 }
@@ -49,7 +53,7 @@ impl ClusterStalls {
         Self::gather(caller, brokers.chain(voters).chain([caller.node_id()]).collect(), Request::default()).await
     }
 
-    /// Queries the unfenced ones among `brokers`, optionally about one partition.
+    /// Reads the stalls of the unfenced ones among `brokers`, optionally for one partition.
     pub async fn on_brokers(
         caller: &Caller,
         mut brokers: BTreeSet<NodeId>,
@@ -57,7 +61,7 @@ impl ClusterStalls {
     ) -> Self {
         let image = caller.image();
         brokers.retain(|id| is_unfenced(&image, *id));
-        Self::gather(caller, brokers, Request { partition }).await
+        Self::gather(caller, brokers, Request { partition, skips_states: true }).await
     }
 
     /// The stalls that concern one partition.
@@ -84,18 +88,20 @@ impl ClusterStalls {
         stalls
     }
 
-    /// The stalls of one node, and those of other nodes that involve it.
+    /// The findings of one node, and the stalls of other nodes that involve it.
     pub async fn of_node(caller: &Caller, id: NodeId) -> Self {
         let mut stalls = Self::in_cluster(caller).await;
         stalls.reports.retain(|(node, report)| *node == id || report.peer == Some(id));
         stalls.saved_tails.retain(|(node, _)| *node == id);
+        stalls.states.retain(|state| state.node_id == id.0);
         stalls.omitted = 0;
         stalls
     }
 
     /// The stalls of the responding node.
     pub fn local(caller: &Caller) -> Self {
-        let response = caller.peers().ok().map(|peers| rpc::serve(peers.stalls(), Request::default()));
+        let request = Request { partition: None, skips_states: true };
+        let response = caller.peers().ok().map(|peers| rpc::serve(peers.stalls(), request));
         Self::new(caller.image(), vec![(caller.node_id(), response)])
     }
 
@@ -119,7 +125,7 @@ impl ClusterStalls {
                 continue;
             };
             stalls.saved_tails.extend(response.saved_tails.into_iter().map(|tail| (node, tail)));
-            stalls.memory_warnings.extend(response.memory_warnings.into_iter().map(|text| (node, text)));
+            stalls.add_states(node, response.states, response.memory_warnings);
             stalls.omitted += usize::from(response.omitted);
             stalls.reports.extend(response.reports.into_iter().map(|report| (node, report)));
         }
@@ -141,10 +147,7 @@ impl ClusterStalls {
     }
 
     fn sentence(&self, node: NodeId, report: &Report) -> String {
-        let partition = report.partition.map(|id| match self.topic_name(id) {
-            Some(topic) => format!(" {topic}-{}", id.partition),
-            None => format!(" {id}"),
-        });
+        let partition = report.partition.map(|id| format!(" {}", self.partition_name(id)));
         format!(
             "node {node} has failed to {}{} for {}: {}",
             escape(&report.action),
@@ -152,6 +155,10 @@ impl ClusterStalls {
             age(report.seconds),
             escape(&report.cause)
         )
+    }
+
+    fn partition_name(&self, id: TopicIdPartition) -> String {
+        self.topic_name(id).map_or_else(|| id.to_string(), |topic| format!("{topic}-{}", id.partition))
     }
 
     fn topic_name(&self, id: TopicIdPartition) -> Option<&str> {

@@ -1,5 +1,6 @@
-//! Reads the stalls of another node.
+//! Reads the findings of another node.
 
+use rookery_base::findings::{Code, Finding};
 use rookery_base::stalls::{SavedTailNote, Stall, Stalls};
 use rookery_peer::rpc::Rpc;
 use rookery_peer::{Lane, PeerPool, PeerServices, kind, message};
@@ -11,12 +12,15 @@ const STALLS: Rpc<Request, Response> = Rpc::repeatable(Lane::Replication, kind::
 const TIMEOUT: Duration = Duration::from_secs(2);
 const REPORTS_MAX: usize = 200;
 const SAVED_TAILS_MAX: usize = 10;
-const MEMORY_WARNINGS_MAX: usize = 10;
+const STATES_MAX: usize = 50;
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Request {
     /// Leaves out the stalls of other partitions.
     pub partition: Option<TopicIdPartition>,
+    /// Checking the states visits every replica, which a caller that polls need not cause.
+    #[serde(default)]
+    pub skips_states: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -28,9 +32,30 @@ pub(super) struct Response {
     /// At most [`SAVED_TAILS_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub saved_tails: Vec<SavedTailNote>,
-    /// At most [`MEMORY_WARNINGS_MAX`].
+    /// Repeats the states with [`Code::StateNearLimit`] for 0.3.0, which knows no others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub memory_warnings: Vec<String>,
+    /// The other findings, at most [`STATES_MAX`]. `None` from 0.3.0, and if skipped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub states: Option<Vec<State>>,
+}
+
+/// A [`Finding`] between nodes. It carries its catalogue entry, so that a newer node can add codes.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct State {
+    pub code: String,
+    pub severity: String,
+    pub subject: Option<String>,
+    pub cause: String,
+    pub remedy: String,
+}
+
+impl From<Finding> for State {
+    fn from(Finding { code, subject, cause }: Finding) -> Self {
+        let entry = code.entry();
+        let severity = entry.severity.as_str().to_owned();
+        Self { code: entry.name.to_owned(), severity, subject, cause, remedy: entry.remedy.to_owned() }
+    }
 }
 
 /// A [`Stall`] between nodes.
@@ -65,8 +90,12 @@ pub(super) fn serve(stalls: &Stalls, request: Request) -> Response {
     let mut saved_tails = stalls.saved_tails();
     saved_tails.retain(|tail| request.partition.is_none_or(|wanted| wanted == tail.partition));
     saved_tails.truncate(SAVED_TAILS_MAX);
-    let memory_warnings = stalls.memory_warnings();
-    Response { reports, saved_tails, memory_warnings, omitted: u16::try_from(wanted.count()).unwrap_or(u16::MAX) }
+    let states = (!request.skips_states).then(|| stalls.states());
+    let near_limit = states.iter().flatten().filter(|finding| finding.code == Code::StateNearLimit);
+    let memory_warnings = near_limit.map(|finding| finding.cause.clone()).collect();
+    let states = states.map(|states| states.into_iter().take(STATES_MAX).map(State::from).collect());
+    let omitted = u16::try_from(wanted.count()).unwrap_or(u16::MAX);
+    Response { reports, omitted, saved_tails, memory_warnings, states }
 }
 
 /// `None` if the node does not respond, or runs a version without this request.
@@ -74,11 +103,14 @@ pub(super) async fn read(peers: &PeerPool, node: NodeId, request: Request) -> Op
     let mut response = STALLS.call(peers, node, &request, TIMEOUT).await.ok()?;
     response.reports.truncate(REPORTS_MAX);
     response.saved_tails.truncate(SAVED_TAILS_MAX);
-    response.memory_warnings.truncate(MEMORY_WARNINGS_MAX);
+    response.memory_warnings.truncate(STATES_MAX);
+    if let Some(states) = &mut response.states {
+        states.truncate(STATES_MAX);
+    }
     Some(response)
 }
 
-/// Serves this node's stalls to the other nodes.
+/// Serves this node's findings to the other nodes.
 pub fn service(stalls: Stalls) -> PeerServices {
     STALLS.serve(stalls, |stalls, _, request| async move {
         Ok(serve(&stalls, request.map_err(|_| message::refusal("malformed request"))?))

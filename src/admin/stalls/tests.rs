@@ -1,7 +1,10 @@
 use super::*;
+use crate::health::other_nodes;
 use crate::tests::AsScene;
 use crate::why;
+use rookery_base::findings::{Code, Finding, Source};
 use rookery_base::stalls::{SHOWN_AFTER, Stalls, Work};
+use rookery_peer::message;
 use rookery_testing::scenario::Scenario;
 
 /// The responses of nodes that have each failed at some work for the shortest time that is shown.
@@ -52,4 +55,70 @@ async fn a_failing_stream_stalls_only_the_replicas_that_it_carries() {
         stalls.stalled_replicas(id, scenario.image.partition(id).unwrap())
     };
     assert_eq!((stalled("t"), stalled("u")), (vec![NodeId(3)], vec![]));
+}
+
+struct Fixed(Vec<Finding>);
+
+impl Source for Fixed {
+    fn findings(&self) -> Vec<Finding> {
+        self.0.clone()
+    }
+}
+
+fn response_with(findings: Vec<Finding>) -> Response {
+    let stalls = Stalls::default();
+    let source: Arc<dyn Source> = Arc::new(Fixed(findings));
+    stalls.set_source(Arc::downgrade(&source));
+    rpc::serve(&stalls, Request::default())
+}
+
+/// The name, the status and the text of each check that `node` adds for the other nodes.
+fn checks_on(node: i32, stalls: &ClusterStalls) -> Vec<String> {
+    let checks = other_nodes::checks(stalls, NodeId(node));
+    checks.iter().map(|check| format!("{}: {:?}: {}", check.name, check.status, check.found)).collect()
+}
+
+#[tokio::test]
+async fn a_state_puts_the_cluster_at_risk_on_the_other_nodes_and_a_notice_does_not() {
+    let scenario = Scenario::with_brokers(3);
+    let expiry = Finding::new(Code::CertificateExpires, "it\nexpires").about("listener SSL");
+    let sorting = Finding::new(Code::SortingBehind, "behind");
+    let responses = [(2, vec![expiry]), (3, vec![sorting])].map(|(id, it)| (NodeId(id), Some(response_with(it))));
+    let stalls = ClusterStalls::new(scenario.image.clone(), responses.into());
+    assert_eq!(checks_on(1, &stalls), [r"other nodes: AtRisk: on node 2, it\nexpires"]);
+    assert_eq!(checks_on(2, &stalls), [""; 0]);
+    let listed = Vec::from_iter(stalls.findings().into_iter().map(|it| (it.node_id, it.severity)));
+    assert_eq!(listed, [(2, "at_risk".to_owned()), (3, "notice".to_owned())]);
+
+    let why = stalls.explain_states(why::broker(&scenario.scene(&[]), NodeId(2)).unwrap());
+    assert!(why.healthy && why.summary.ends_with(r"needs attention: it\nexpires"), "{}", why.summary);
+    assert_eq!(why.what_to_do.as_deref(), Some(Code::CertificateExpires.entry().remedy));
+}
+
+#[tokio::test]
+async fn nodes_of_0_3_0_exchange_memory_warnings_and_are_named_as_not_checked() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Released {
+        reports: Vec<Report>,
+        omitted: u16,
+        memory_warnings: Vec<String>,
+    }
+    let findings = vec![Finding::new(Code::StateNearLimit, "full"), Finding::new(Code::AuditLogFailing, "no space")];
+    let released: Released = message::decode(&message::to_bytes(&response_with(findings))).unwrap();
+    assert_eq!(released.memory_warnings, ["full"]);
+
+    let response = message::decode(&message::to_bytes(&released)).unwrap();
+    let stalls = ClusterStalls::new(Arc::default(), vec![(NodeId(2), Some(response))]);
+    let unchecked = "other nodes: Healthy: not checked, because they run an older version: 2";
+    assert_eq!(checks_on(1, &stalls), ["memory: AtRisk: on node 2, full", unchecked]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_is_a_finding_about_its_partition() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("t", &[1, 2, 3]);
+    let work = Work::new(Kind::Replication, "replicate").on(partition(&scenario, "t"));
+    let found = reported(&scenario, vec![(3, work, "refused")]).await.findings().remove(0);
+    assert_eq!((found.node_id, &*found.code, found.subject.as_deref()), (3, "replication_stalled", Some("t-0")));
+    assert_eq!(found.cause, "node 3 has failed to replicate t-0 for 10 s: refused");
 }

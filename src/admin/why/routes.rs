@@ -85,7 +85,7 @@ async fn why_partition(caller: Caller, Path((topic, partition)): Path<(String, S
 async fn why_broker(caller: Caller, Path(id): Path<String>) -> Result<Json<Why>, Problem> {
     let id = NodeId(number("broker", &id)?);
     let (scene, stalls) = tokio::join!(visible_scene(&caller), ClusterStalls::of_node(&caller, id));
-    Ok(dated(&caller, stalls.explain(why::broker(&scene, id)?)))
+    Ok(dated(&caller, stalls.explain_states(stalls.explain(why::broker(&scene, id)?))))
 }
 
 /// Explain the state of tiered storage

@@ -121,6 +121,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_fetch_read_seconds", Histogram, "", "time that a fetch spent reading records from cache or disk, including waiting for memory"),
     metric("rookery_fetch_referrals_total", Counter, "", "times that this leader referred a consumer of a partition to a follower in its rack"),
     metric("rookery_fetch_wait_seconds", Histogram, "", "time that a fetch waited for new records (fetch.max.wait.ms)"),
+    metric("rookery_findings", Gauge, "code", "current findings of this node, by their code in the troubleshooting page"),
     metric("rookery_gossip_changes_total", Counter, "liveness", "changes of a node's gossip state, by new state: alive, suspect, down or leaving"),
     metric("rookery_gossip_distrust", Gauge, "", "local health penalty of gossip: rises when this node is slow itself, so that it trusts its own suspicions less"),
     metric("rookery_gossip_dropped_datagrams_total", Counter, "reason", "gossip datagrams received and discarded"),

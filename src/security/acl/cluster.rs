@@ -20,6 +20,7 @@ use super::schemas::SchemasOwner;
 use super::{Authorizer, cache_memory};
 use crate::audit::Audit;
 use arc_swap::ArcSwapOption;
+use rookery_base::findings::{Code, Finding};
 use rookery_base::memory::Pool;
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
@@ -110,23 +111,21 @@ impl ClusterAuthorizer {
         if running.is_empty() && own.is_none() { fenced } else { running }
     }
 
-    /// The settings of this node that do not have their effect, for the health report.
-    pub fn warnings(&self, image: &MetadataImage) -> Vec<String> {
-        let mut warnings = Vec::new();
+    /// The settings of this node that do not have their effect.
+    pub fn findings(&self, image: &MetadataImage) -> Vec<Finding> {
+        let mut findings = Vec::new();
         if let Some((node, _)) = self.stricter_nodes(image).first() {
-            warnings.push(format!(
-                "node {node} enforces ACLs more strictly than this node: give all nodes the same \
-                 authorizer.class.name, authorizer.mode, super.users and allow.everyone.if.no.acl.found"
-            ));
+            let cause = format!("node {node} enforces ACLs more strictly than this node");
+            findings.push(Finding::new(Code::AuthorizersDiffer, cause).about(format_args!("node {node}")));
         }
         // Only a wildcard matches this name.
         if self.own.as_ref().is_some_and(|own| own.policy.settings.allows_without_acl)
             && image.acls.covers(ResourceType::Topic, "\0")
         {
-            let warning = "allow.everyone.if.no.acl.found opens no topic, because an ACL such as that of \
-                bootstrap.admin.user matches `*`: replace those ACLs with super.users, or remove the setting";
-            warnings.push(warning.to_owned());
+            let cause = "allow.everyone.if.no.acl.found opens no topic, because an ACL such as that of \
+                bootstrap.admin.user matches `*`";
+            findings.push(Finding::new(Code::AllowEveryoneIneffective, cause));
         }
-        warnings
+        findings
     }
 }

@@ -37,6 +37,7 @@ use super::audit::Audit;
 use denials::Denials;
 use policy::Policy;
 use rookery_base::config::{ConfigError, Settings};
+use rookery_base::findings::{Code, Finding};
 use rookery_base::memory::Pool;
 use rookery_base::principal::Principal;
 use rookery_raft::image::AclsImage;
@@ -113,11 +114,10 @@ impl Authorizer {
         self.denials.recent()
     }
 
-    /// Warnings for the health report.
-    pub fn warnings(&self) -> Vec<String> {
-        if self.is_enforcing {
-            return Vec::new();
-        }
-        vec![format!("ACLs are not enforced (authorizer.mode=log); operations they would deny: {}", self.denials())]
+    /// `None` if ACLs are enforced.
+    pub fn finding(&self) -> Option<Finding> {
+        let cause =
+            || format!("ACLs are not enforced (authorizer.mode=log); operations they would deny: {}", self.denials());
+        (!self.is_enforcing).then(|| Finding::new(Code::AclsNotEnforced, cause()))
     }
 }

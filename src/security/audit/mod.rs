@@ -49,6 +49,7 @@ use pacing::Pacing;
 use parking_lot::{Condvar, Mutex};
 use queue::Queue;
 use rookery_base::config::{ConfigError, ServerConfig};
+use rookery_base::findings::{Code, Finding};
 use rookery_raft::controller::security_control::AuditAnchor;
 use rookery_raft::ids::NodeId;
 use series::SeriesCounts;
@@ -167,10 +168,11 @@ impl Audit {
         log.update(|queue| queue.push(event.on(resource, "")));
     }
 
-    /// For health checks.
-    pub fn warning(&self) -> Option<String> {
+    /// `None` unless the last write has failed.
+    pub fn finding(&self) -> Option<Finding> {
         let error = self.0.as_ref()?.write_error.lock().clone()?;
-        Some(format!("cannot write the audit log: {error}; administrative changes are refused once its queue is full"))
+        let effect = "administrative changes are refused once its queue is full";
+        Some(Finding::new(Code::AuditLogFailing, format!("cannot write the audit log: {error}; {effect}")))
     }
 }
 

@@ -9,6 +9,7 @@ use super::{JWKS_URL, http};
 use crate::sasl::jaas::LoginModule;
 use rookery_base::backoff::Backoff;
 use rookery_base::config::{ConfigError, Scope};
+use rookery_base::findings::{Code, Finding};
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -147,23 +148,24 @@ impl KeySet {
     async fn reload(&self) -> bool {
         let endpoint = self.endpoint.clone();
         let result = http::in_background(move || endpoint.load()).await;
-        let before = self.warning();
+        let before = self.finding();
         self.loaded.send_modify(|loaded| match result {
             Ok(new) => *loaded = new,
             Err(error) => loaded.error = Some(error),
         });
-        let after = self.warning();
+        let after = self.finding();
         match (before, &after) {
-            (None, Some(warning)) => tracing::warn!("{warning}"),
+            (None, Some(finding)) => tracing::warn!("{finding}"),
             (Some(_), None) => tracing::info!(setting = self.setting, "loaded the JWKS"),
             _ => {}
         }
         after.is_none()
     }
 
-    pub fn warning(&self) -> Option<String> {
+    pub fn finding(&self) -> Option<Finding> {
         let loaded = self.loaded.borrow();
         let effect = if loaded.keys.is_empty() { "all its tokens are refused" } else { "the last keys stay in use" };
-        loaded.error.as_ref().map(|error| format!("cannot load the JWKS of {}: {error}; {effect}", self.setting))
+        let cause = format!("cannot load the JWKS of {}: {}; {effect}", self.setting, loaded.error.as_ref()?);
+        Some(Finding::new(Code::JwksUnavailable, cause).about(&self.setting))
     }
 }

@@ -239,9 +239,9 @@ async fn keys_are_refreshed_and_outlast_an_outage_of_the_provider() {
         serve(&socket, id).await;
     }
     assert!(began.elapsed() >= Duration::from_millis(300));
-    assert!(has_key(&verifier, 1).await && verifier.keys.warning().unwrap().contains("503"));
+    assert!(has_key(&verifier, 1).await && verifier.keys.finding().unwrap().cause.contains("503"));
     serve(&socket, Some(2)).await;
-    assert!(has_key(&verifier, 2).await && verifier.keys.warning().is_none());
+    assert!(has_key(&verifier, 2).await && verifier.keys.finding().is_none());
     assert!(!tokio::join!(has_key(&verifier, 1), serve(&socket, Some(2))).0, "a withdrawn key still works");
 }
 

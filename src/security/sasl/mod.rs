@@ -44,6 +44,7 @@ use credentials::Credentials;
 use futures_util::future::join_all;
 use http::HttpLogins;
 use rookery_base::config::{ConfigError, ServerConfig};
+use rookery_base::findings::{Code, Finding};
 use rookery_base::principal::Principal;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::image::MetadataImage;
@@ -165,20 +166,21 @@ impl Sasl {
         stop.run_until_cancelled(join_all(refreshing)).await;
     }
 
-    /// Problems for the health report.
-    pub fn warnings(&self) -> Vec<String> {
-        let mut warnings: Vec<_> = self.verifiers().iter().filter_map(|verifier| verifier.keys.warning()).collect();
-        warnings.dedup();
+    /// Keys that cannot be loaded, and fixed passwords that outlive a change of the user.
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut findings: Vec<_> = self.verifiers().iter().filter_map(|verifier| verifier.keys.finding()).collect();
+        findings.dedup();
         for (name, server) in &self.listeners {
             let count = server.fixed_users.keys().filter(|user| self.credentials.for_password(user).is_some()).count();
             if count > 0 {
-                warnings.push(format!(
+                let cause = format!(
                     "{count} of the fixed PLAIN users of listener {name} also exist as SCRAM users; `rookery user` \
-                     does not end their fixed passwords: remove them from the JAAS config or KAFKA_CLIENT_USERS"
-                ));
+                     does not end their fixed passwords"
+                );
+                findings.push(Finding::new(Code::FixedPasswordsRemain, cause).about(format_args!("listener {name}")));
             }
         }
-        warnings
+        findings
     }
 
     fn verifiers(&self) -> Vec<&JwtVerifier> {

@@ -15,6 +15,7 @@ use arc_swap::ArcSwap;
 use futures_util::future::poll_immediate;
 use parking_lot::Mutex;
 use rookery_base::config::{ConfigError, RenewableSettings, Scope, Secret, SecurityProtocol, ServerConfig};
+use rookery_base::findings::{Code, Finding};
 use rookery_base::principal::Principal;
 use rustls::pki_types::UnixTime;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -288,7 +289,7 @@ impl Acceptor {
         let is_changed = contents != current.contents;
         // An unchanged store may hold the successor, or a certificate that has become valid.
         let has_expired = current.identity.expires < UnixTime::now().as_secs().cast_signed();
-        if !is_changed && !has_expired && self.status.warning().is_none() {
+        if !is_changed && !has_expired && self.status.finding().is_none() {
             return Ok(false);
         }
         let renewed = contents.identity(&options);
@@ -301,7 +302,7 @@ impl Acceptor {
     }
 
     /// A failed reload, a certificate that expires soon, and outdated revocation lists.
-    pub fn warnings(&self, now: UnixTime) -> Vec<String> {
+    pub fn findings(&self, now: UnixTime) -> Vec<Finding> {
         let left = self.loaded.load().identity.expires.saturating_sub_unsigned(now.as_secs());
         let expiry = match left {
             ..0 => Some("has expired, so clients cannot connect".to_owned()),
@@ -309,10 +310,12 @@ impl Acceptor {
             0..DAY_SECONDS => Some("expires within a day".to_owned()),
             _ => Some(format!("expires within {} days", (left + DAY_SECONDS - 1) / DAY_SECONDS)),
         };
-        let expiry =
-            expiry.map(|when| format!("the certificate of listener {} {when}; replace its keystore", self.listener));
-        let lists = self.revocations.iter().flat_map(|revocations| revocations.warnings(now));
-        self.status.warning().into_iter().chain(expiry).chain(lists).collect()
+        let expiry = expiry.map(|when| {
+            let listener = format!("listener {}", self.listener);
+            Finding::new(Code::CertificateExpires, format!("the certificate of {listener} {when}")).about(listener)
+        });
+        let lists = self.revocations.iter().flat_map(|revocations| revocations.findings(now));
+        self.status.finding().into_iter().chain(expiry).chain(lists).collect()
     }
 }
 

@@ -15,6 +15,7 @@ use super::trust::{Refusal, describe};
 use super::x509::{Certificate, Crl};
 use crate::reload::{Content, ReloadStatus};
 use arc_swap::ArcSwap;
+use rookery_base::findings::{Code, Finding};
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::sync::Arc;
@@ -104,19 +105,18 @@ impl Revocations {
     }
 
     /// A failed reload, and outdated or wrongly signed lists.
-    pub fn warnings(&self, now: UnixTime) -> Vec<String> {
-        let mut warnings = Vec::from_iter(self.status.warning());
+    pub fn findings(&self, now: UnixTime) -> Vec<Finding> {
+        let mut findings = Vec::from_iter(self.status.finding());
         for list in &self.loaded.load().lists {
             let List { issuer, next_update, .. } = &**list;
+            let invalid = |why: &str| Finding::new(Code::RevocationListInvalid, self.file.error(why)).about(issuer);
             if list.has_wrong_signature {
-                warnings.push(
-                    self.file.error(&format!("a list of {issuer:?} is not signed by the trusted CA of that name")),
-                );
+                findings.push(invalid(&format!("a list of {issuer:?} is not signed by the trusted CA of that name")));
             }
             if let Some(due) = next_update.filter(|due| due.timestamp() < now.as_secs().cast_signed()) {
-                warnings.push(self.file.error(&format!("the list of {issuer:?} is outdated since {due}; replace it")));
+                findings.push(invalid(&format!("the list of {issuer:?} is outdated since {due}")));
             }
         }
-        warnings
+        findings
     }
 }

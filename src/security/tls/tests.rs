@@ -211,13 +211,13 @@ async fn a_reload_waits_for_a_valid_truststore_and_keeps_connections() {
     let acceptor = listener(&[(KEYSTORE, &keys), (TRUSTSTORE, &trust), REQUIRED]).unwrap();
     write(&new.server, "");
     acceptor.reload();
-    assert!(acceptor.warnings(UnixTime::now())[0].contains("previous version stays in use"));
+    assert!(acceptor.findings(UnixTime::now())[0].cause.contains("previous version stays in use"));
     let (mut client, mut server) =
         connect(&acceptor, "localhost", &[(TRUSTED, &old.ca), (KEY, &old.alice)]).await.unwrap();
 
     write(&new.server, &new.ca);
     acceptor.reload();
-    assert!(acceptor.warnings(UnixTime::now()).is_empty());
+    assert!(acceptor.findings(UnixTime::now()).is_empty());
     assert_eq!(user(&acceptor, &[(TRUSTED, &new.ca), (KEY, &new.alice)]).await, "CN=alice");
     assert_eq!(user(&acceptor, &[(TRUSTED, &new.ca), (KEY, &old.alice)]).await, "refused");
     client.write_all(b"still open").await.unwrap();
@@ -228,7 +228,7 @@ async fn a_reload_waits_for_a_valid_truststore_and_keeps_connections() {
 
     for (days, warning) in [(20, "expires within 10 days"), (31, "has expired")] {
         let later = UnixTime::since_unix_epoch(clock::unix_time() + days * DAY);
-        assert!(acceptor.warnings(later)[0].contains(warning));
+        assert!(acceptor.findings(later)[0].cause.contains(warning));
     }
 }
 
@@ -333,7 +333,7 @@ async fn separate_key_and_certificate_files_renew_once_both_match() {
             std::fs::write(file, content).unwrap();
             acceptor.reload();
             assert_eq!(user(&acceptor, &[(TRUSTED, &served.ca)]).await, "anonymous");
-            assert_eq!(acceptor.warnings(UnixTime::now()).len(), warnings);
+            assert_eq!(acceptor.findings(UnixTime::now()).len(), warnings);
         }
     }
 }

@@ -25,6 +25,7 @@ use crate::sasl::{AuthError, Identity};
 use aws_lc_rs::{digest, hmac};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use rookery_base::config::{ConfigError, Scope, Secret};
+use rookery_base::findings::Finding;
 use serde_json::Value;
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -123,8 +124,8 @@ impl OidcClient {
         stop.run_until_cancelled(self.verifier.keys.refresh()).await;
     }
 
-    pub fn warning(&self) -> Option<String> {
-        self.verifier.keys.warning()
+    pub fn finding(&self) -> Option<Finding> {
+        self.verifier.keys.finding()
     }
 
     /// Returns the attempt and the URL of the provider's login page.
@@ -172,7 +173,9 @@ impl OidcClient {
 
     async fn provider(&self) -> Result<Arc<ProviderMetadata>, OidcError> {
         let provider = self.verifier.keys.provider().await;
-        provider.ok_or_else(|| OidcError::Unavailable(self.warning().unwrap_or_else(|| "no response yet".to_owned())))
+        provider.ok_or_else(|| {
+            OidcError::Unavailable(self.finding().map_or_else(|| "no response yet".to_owned(), |it| it.cause))
+        })
     }
 
     /// Exchanges the code for the ID token.

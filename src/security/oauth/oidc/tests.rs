@@ -129,7 +129,7 @@ async fn metadata_with_another_issuer_or_an_unsafe_endpoint_is_not_used() {
         ("authorization_endpoint", "http://login.invalid/"),
     ] {
         let client = client("sub", &json!({name: value})).await;
-        assert!(client.start("").await.is_err() && client.warning().unwrap().contains(name), "{value}");
+        assert!(client.start("").await.is_err() && client.finding().unwrap().cause.contains(name), "{value}");
     }
 }
 

@@ -51,7 +51,7 @@ async fn a_listed_certificate_anywhere_in_the_path_is_refused() {
         let acceptor = listener(&[(KEY, &own.server), (TRUSTED, &trusted), (CRL, &lists), REQUIRED]).unwrap();
         assert_eq!(user(&acceptor, &[(TRUSTED, &own.ca), (KEY, &keystore)]).await == "refused", is_refused, "{case}");
         assert_eq!(user(&server, &[(TRUSTED, &trusted), (CRL, &lists)]).await == "refused", is_refused, "{case}");
-        assert!(acceptor.warnings(UnixTime::now())[0].contains("is outdated since"));
+        assert!(acceptor.findings(UnixTime::now())[0].cause.contains("is outdated since"));
     }
 }
 
@@ -85,7 +85,7 @@ async fn a_new_list_closes_connections_despite_a_bad_keystore_and_a_bad_list_res
     for (content, cause) in [("", "no revocation list"), (&empty[..99], "incomplete"), (&foreign, "not signed by")] {
         fs::write(&crl, content).unwrap();
         acceptor.reload();
-        assert!(acceptor.warnings(UnixTime::now()).concat().contains(cause), "{cause}");
+        assert!(acceptor.findings(UnixTime::now()).iter().any(|finding| finding.cause.contains(cause)), "{cause}");
         assert_eq!([user(&acceptor, &as_alice).await, user(&acceptor, &as_bob).await], ["refused", "CN=bob"]);
     }
     fs::write(&crl, &empty).unwrap();

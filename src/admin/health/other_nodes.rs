@@ -1,0 +1,43 @@
+//! Reports the states that need attention on other nodes. The `node` check covers the responding
+//! one, so every node arrives at the same status.
+
+use super::{HealthCheck, HealthStatus, list};
+use crate::stalls::ClusterStalls;
+use rookery_api::NodeFinding;
+use rookery_base::findings::{Code, Severity};
+use rookery_raft::ids::NodeId;
+
+const NAME: &str = "other nodes";
+const QUOTED_MAX: usize = 4;
+
+/// Only the checks that have something to report.
+pub fn checks(stalls: &ClusterStalls, own_id: NodeId) -> Vec<HealthCheck> {
+    let has_code = |finding: &NodeFinding, code: Code| finding.code == code.entry().name;
+    // The `queues` check lists the stalled queues of all brokers.
+    let shown = stalls.states.iter().filter(|finding| {
+        let is_notice = finding.severity == Severity::Notice.as_str();
+        finding.node_id != own_id.0 && !is_notice && !has_code(finding, Code::QueueStalled)
+    });
+    let (memory, others): (Vec<_>, Vec<_>) = shown.partition(|finding| has_code(finding, Code::StateNearLimit));
+    let mut others = summarize(NAME, &others);
+    if !stalls.without_states.is_empty() {
+        let unchecked = format!("not checked, because they run an older version: {}", list(&stalls.without_states));
+        others = Some(match others {
+            Some(check) => HealthCheck { found: format!("{}; {unchecked}", check.found), ..check },
+            None => HealthCheck::new(NAME, HealthStatus::Healthy, unchecked),
+        });
+    }
+    summarize("memory", &memory).into_iter().chain(others).collect()
+}
+
+/// Always `at risk`, so that no state holds up a rolling restart.
+fn summarize(name: &str, findings: &[&NodeFinding]) -> Option<HealthCheck> {
+    let quoted = &findings[..findings.len().min(QUOTED_MAX)];
+    let mut found: Vec<_> = quoted.iter().map(|it| format!("on node {}, {}", it.node_id, it.cause)).collect();
+    let others = findings.len() - quoted.len();
+    found.extend((others > 0).then(|| format!("other warnings: {others}")));
+    let mut remedies: Vec<&str> = quoted.iter().map(|finding| finding.remedy.as_str()).collect();
+    remedies.dedup();
+    let check = || HealthCheck::new(name, HealthStatus::AtRisk, found.join("; ")).with_repair(remedies.join("; "));
+    (!findings.is_empty()).then(check)
+}
