@@ -16,17 +16,22 @@ fn login_setting(source: &Cluster, config: &Path) -> String {
     format!("--set=mirror.client.configs={}", config.display())
 }
 
+/// Starts a secured source with the topic `orders`, and a target that logs in to it as `copier`.
+/// That user does not exist yet.
+fn start_with_login(source: &mut Cluster, target: &mut Cluster, more: &[&str]) {
+    source.secure();
+    let setting = login_setting(source, &source.client_config("copier", PASSWORD));
+    launch(target, 0, &source.bootstrap(), &[&[setting.as_str()], more].concat());
+    start(source, target);
+    target.wait_ready(0);
+    create_topic(source, "orders");
+}
+
 #[test]
 fn a_secured_source_is_copied_with_its_acls_and_quotas_and_its_password_stays_in_its_file() {
     let [mut source, mut target] = planned_pair();
-    source.secure();
     target.secure();
-    let config = source.client_config("copier", PASSWORD);
-    let setting = login_setting(&source, &config);
-    launch(&mut target, 0, &source.bootstrap(), &[&setting, "--set=log.level=info,rookery=debug"]);
-    start(&mut source, &target);
-    target.wait_ready(0);
-    create_topic(&source, "orders");
+    start_with_login(&mut source, &mut target, &["--set=log.level=info,rookery=debug"]);
 
     let create = format!("mirror create old --source {} --acls --quotas", source.bootstrap());
     let refused_login = attempt(&target, &create);
@@ -61,14 +66,8 @@ fn a_secured_source_is_copied_with_its_acls_and_quotas_and_its_password_stays_in
 #[test]
 fn unreadable_schemas_are_reported_and_hold_the_promotion() {
     let [mut source, mut target] = planned_pair();
-    source.secure();
     target.secure();
-    let config = source.client_config("copier", PASSWORD);
-    let setting = login_setting(&source, &config);
-    launch(&mut target, 0, &source.bootstrap(), &[&setting]);
-    start(&mut source, &target);
-    target.wait_ready(0);
-    create_topic(&source, "orders");
+    start_with_login(&mut source, &mut target, &[]);
     Client::admin(&source, 0).ok("POST", "/subjects/orders-value/versions", r#"{"schema": "\"long\""}"#);
     source.rookery(&["user", "create", "copier"], PASSWORD);
     run(&source, "acl allow copier describe,describe-configs --cluster --group *");
@@ -108,6 +107,29 @@ fn unreadable_schemas_are_reported_and_hold_the_promotion() {
 }
 
 #[test]
+fn a_promotion_waits_until_the_schemas_topic_is_created() {
+    let [mut source, mut target] = planned_pair();
+    start_with_login(&mut source, &mut target, &[]);
+    Client::admin(&source, 0).ok("POST", "/subjects/orders-value/versions", r#"{"schema": "\"long\""}"#);
+    source.rookery(&["user", "create", "copier"], PASSWORD);
+    run(&source, "acl allow copier describe,describe-configs --cluster --group *");
+    run(&source, "acl allow copier read,describe-configs,alter-configs --topic orders");
+    // The mirror cannot create a topic whose configs it may not read.
+    run(&source, "acl allow copier read --topic _schemas");
+    run(&target, &format!("mirror create old --source {}", source.bootstrap()));
+    await_end(&target, "orders", 3);
+    run(&target, "mirror promote old orders --no-wait");
+    let wait = "the creation of topic _schemas";
+    await_topic(&target, "orders", |topic| topic["waiting_for"].as_str().is_some_and(|text| text.contains(wait)));
+
+    run(&source, "acl allow copier describe-configs --topic _schemas");
+    await_topic(&target, "orders", |topic| topic["state"] == "promoted");
+    target.until("the schema is served", || {
+        target.get(0, "/subjects/orders-value/versions/1").filter(|it| it["id"] == 1)
+    });
+}
+
+#[test]
 fn reverse_logs_in_to_the_other_cluster_only_with_its_own_file() {
     let [mut old, mut new] = planned_pair();
     new.secure();
@@ -130,13 +152,7 @@ fn reverse_logs_in_to_the_other_cluster_only_with_its_own_file() {
 #[test]
 fn a_user_who_sees_only_one_topic_and_one_group_can_promote() {
     let [mut source, mut target] = planned_pair();
-    source.secure();
-    let config = source.client_config("copier", PASSWORD);
-    let setting = login_setting(&source, &config);
-    launch(&mut target, 0, &source.bootstrap(), &[&setting]);
-    start(&mut source, &target);
-    target.wait_ready(0);
-    create_topic(&source, "orders");
+    start_with_login(&mut source, &mut target, &[]);
     source.rookery(&["user", "create", "copier"], PASSWORD);
     run(&source, "acl allow copier read,describe-configs,alter-configs --topic orders");
     run(&source, "acl allow copier describe,describe-configs --group billing");
