@@ -194,7 +194,7 @@ const DEFAULTS: &str = "
 | `log.retention.check.interval.ms` | `300000` | expired records are deleted sooner |
 | `group.consumer.min.heartbeat.interval.ms`, `group.streams.min.heartbeat.interval.ms` | `5000` \
 | a group can choose to notice changes sooner |
-| `max.connections`, `queued.max.request.bytes` | no limit | the node stays within `memory.budget` |
+| `max.connections`, `queued.max.request.bytes` | no limit | connections and requests stay within `memory.budget` |
 ";
 
 const COMMANDS: &str = "

@@ -292,9 +292,9 @@ pub const OWN: &[ConfigDef] = &[
         "memory.budget",
         Long(0, 1 << 45),
         "0",
-        "memory limit of this node, in bytes or with a unit (512MiB). 64 MiB are fixed overhead; the rest is divided \
-         among buffers and caches, and requests wait or are rejected when their share is exhausted. 0 means 1,280 MiB \
-         or half of the available memory, whichever is less (docs/operate/memory.md)",
+        "memory for requests and caches, in bytes or with a unit (512MiB). 64 MiB are fixed overhead; the rest is \
+         divided among buffers and caches, and requests wait or are rejected when their share is exhausted. \
+         0 means 1,280 MiB or half of the available memory, whichever is less. State comes on top (docs/operate/memory.md)",
     ),
     ConfigDef::setting(
         "queued.max.response.bytes",
