@@ -76,6 +76,7 @@
 //!
 //! One task owns each shard. Every append carries the leader epoch, so a deposed leader cannot
 //! append, and the end of an old epoch does not affect the shard of a newer one.
+#![cfg_attr(test, allow(deprecated, reason = "the tests keep the functions of `released` working"))]
 
 mod batch;
 mod effects;
@@ -91,6 +92,7 @@ mod memory_log;
 mod mutations;
 mod packed_map;
 mod pending_writes;
+mod released;
 mod replica_log;
 mod runtime;
 mod shard;

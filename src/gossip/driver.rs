@@ -95,15 +95,6 @@ impl Gossip {
     ///
     /// # Errors
     /// Fails if the socket cannot be used.
-    pub fn start(
-        config: GossipConfig,
-        seeds: watch::Receiver<BTreeMap<NodeId, String>>,
-        events: mpsc::Sender<GossipEvent>,
-    ) -> io::Result<Self> {
-        Self::start_signed(config, Signatures::OFF, seeds, events)
-    }
-
-    /// [`start`](Self::start) with authenticated datagrams.
     #[doc(hidden)]
     pub fn start_signed(
         config: GossipConfig,
@@ -117,7 +108,7 @@ impl Gossip {
         Self::start_on(GossipConfig { socket, identity, cluster_id, profile, seed }, signatures, seeds, events)
     }
 
-    /// [`start`](Self::start) on any socket.
+    /// [`Self::start_signed`] on any socket.
     #[doc(hidden)]
     pub fn start_on<S: DatagramSocket>(
         mut config: GossipConfig<S>,

@@ -74,17 +74,6 @@ impl PeerServer {
     ///
     /// # Errors
     /// Fails if the address cannot be bound. A port in use gives [`io::ErrorKind::AddrInUse`].
-    pub fn bind(
-        address: SocketAddr,
-        identity: LocalIdentity,
-        services: PeerServices,
-        config: PeerConfig,
-        events: PeerEvents,
-    ) -> io::Result<Self> {
-        Self::bind_secured(address, identity, services, config, events, None)
-    }
-
-    /// [`bind`](Self::bind) with the cluster secret, if there is one.
     #[doc(hidden)]
     pub fn bind_secured(
         address: SocketAddr,

@@ -119,7 +119,7 @@ pub struct ReplicaContext {
     /// By log directory. [`DirectoryId::NONE`] stands for all of them.
     disk_space: Mutex<BTreeMap<DirectoryId, DiskSpace>>,
     /// The bytes of deleted records whose disk space has not been reclaimed yet.
-    deleted_bytes: AtomicU64,
+    pub(crate) deleted_bytes: AtomicU64,
 }
 
 /// Partitions that wait for one background task.
@@ -244,11 +244,6 @@ impl ReplicaContext {
     /// The bytes deleted since disk space was last reclaimed.
     pub fn deleted_bytes(&self) -> u64 {
         self.deleted_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Resets the count of deleted bytes, before their space is reclaimed.
-    pub fn forget_deleted_bytes(&self) {
-        self.deleted_bytes.store(0, Ordering::Relaxed);
     }
 
     pub(super) fn take_deleted_bytes(&self) -> u64 {

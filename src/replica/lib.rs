@@ -30,6 +30,7 @@
 //! | change the rules for the ISR or the high watermark | [`leader/state.rs`](leader::state) |
 //! | react to a metadata change | `replica_manager/reconcile.rs` |
 //! | add periodic work | `replica_manager/maintenance.rs` |
+#![cfg_attr(test, allow(deprecated, reason = "the tests keep the functions of `released` working"))]
 
 mod activity;
 pub mod consumer;
@@ -45,6 +46,7 @@ mod mutations;
 pub mod named_topic;
 pub mod partition;
 mod producer_admission;
+mod released;
 mod replica_lane;
 pub mod replica_manager;
 mod replicas;

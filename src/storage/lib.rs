@@ -96,6 +96,7 @@ pub mod privacy;
 #[doc(hidden)]
 pub mod process;
 pub mod producer_state;
+mod released;
 pub mod restore_marker;
 #[cfg(feature = "rocksdb")]
 pub mod rocksdb;

@@ -68,8 +68,8 @@ impl TimeIndexEntry {
 pub struct OpenChunk {
     bytes: u64,
     max_timestamp: i64,
-    running_max_timestamp: i64,
-    running_max_offset: i64,
+    pub(crate) running_max_timestamp: i64,
+    pub(crate) running_max_offset: i64,
     position: u64,
 }
 
@@ -155,12 +155,6 @@ impl OpenChunk {
     /// Bytes of all batches since the log was created.
     pub fn position(&self) -> u64 {
         self.position
-    }
-    /// Replaces the running maximum: the batch that had it is gone.
-    #[deprecated(note = "the log treats the running maximum as an upper bound")]
-    pub fn set_running_max(&mut self, timestamp: i64, offset: i64) {
-        self.running_max_timestamp = timestamp;
-        self.running_max_offset = offset;
     }
 }
 

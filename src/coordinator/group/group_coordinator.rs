@@ -33,7 +33,7 @@ pub fn partition_of(group_id: &str, partitions: i32) -> i32 {
 
 /// All groups that this broker coordinates. Cheap to share behind an `Arc`.
 pub struct GroupCoordinator<L> {
-    pub(super) runtime: CoordinatorRuntime<GroupShard, L>,
+    pub(crate) runtime: CoordinatorRuntime<GroupShard, L>,
     record_limit: RecordLimit,
     protocol_configs: Arc<ProtocolConfigs>,
 }
@@ -102,12 +102,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         self.record_limit.set_max_message_bytes(bytes);
     }
 
-    /// Sets the partition count of `__consumer_offsets` from the metadata; `None` while the topic
-    /// does not exist.
-    pub fn set_partitions(&self, partitions: Option<i32>) {
-        self.runtime.set_partition_count(partitions);
-    }
-
     /// The partition whose leader coordinates `group_id`.
     pub(super) fn partition_for(&self, group_id: &str) -> Result<i32, CoordinatorError> {
         let partitions = self.runtime.partition_count().ok_or(CoordinatorError::NotCoordinator)?;
@@ -123,12 +117,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Unloads a partition that this broker no longer leads.
     pub fn resigned(&self, partition: i32) {
         self.runtime.resigned(partition);
-    }
-
-    /// The partitions that were elected and have not resigned.
-    #[deprecated(note = "the broker does not use this")]
-    pub fn coordinated(&self) -> Vec<i32> {
-        self.runtime.partitions()
     }
 
     /// Unloads all partitions.

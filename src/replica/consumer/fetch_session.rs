@@ -326,11 +326,6 @@ impl FetchContext {
     }
 
     /// Returns whether the response must include a partition's read, and records it as sent.
-    pub fn must_mention(&self, slot: usize, news: FetchNews) -> bool {
-        self.must_mention_isolated(slot, news, news.high_watermark)
-    }
-
-    /// The same for a partition that may have open transactions.
     #[doc(hidden)]
     pub fn must_mention_isolated(&self, slot: usize, news: FetchNews, last_stable_offset: i64) -> bool {
         if !self.is_kept() {
@@ -385,23 +380,8 @@ impl FetchSessionCache {
         self.len() == 0
     }
 
-    /// Opens, resumes or closes a request's session. Calls `fresh_id` until an id is unused.
-    pub fn begin(
-        &mut self,
-        turn: (i32, i32),
-        fetches: Vec<(NamedPartition, ConsumerFetch)>,
-        forgotten: &[NamedPartition],
-        now: Duration,
-        fresh_id: impl FnMut() -> i32,
-    ) -> Result<FetchContext, ReplicaError> {
-        let client = SessionClient { principal: &Principal::anonymous(), client_id: "", uses_topic_ids: false };
-        self.begin_as(client, turn, fetches, forgotten, now, fresh_id).map_err(|error| match error {
-            ErrorCode::InvalidFetchSessionEpoch => ReplicaError::InvalidFetchSessionEpoch,
-            _ => ReplicaError::FetchSessionNotFound,
-        })
-    }
-
-    /// The same for a given client. Each error makes it open a new session.
+    /// Opens, resumes or closes a request's session. Calls `fresh_id` until an id is unused. Each
+    /// error makes the client open a new session.
     #[doc(hidden)]
     pub fn begin_as(
         &mut self,

@@ -61,11 +61,7 @@ pub struct ReplicaSession {
 
 impl ReplicaSession {
     /// Opens a session with its first fetch. `id` must not be 0.
-    pub fn open(id: u64, request: &ReplicaFetchRequest) -> Self {
-        Self::open_with(id, request, &CompactionStates::default())
-    }
-
-    pub(super) fn open_with(id: u64, request: &ReplicaFetchRequest, states: &CompactionStates) -> Self {
+    pub(crate) fn open_with(id: u64, request: &ReplicaFetchRequest, states: &CompactionStates) -> Self {
         let mut session = Self {
             id,
             broker_epoch: request.broker_epoch,
@@ -86,11 +82,7 @@ impl ReplicaSession {
     }
 
     /// Applies the session's next fetch. Fails if its id, broker epoch or session epoch is wrong.
-    pub fn resume(&mut self, request: &ReplicaFetchRequest) -> Result<(), ReplicaError> {
-        self.resume_with(request, &CompactionStates::default())
-    }
-
-    pub(super) fn resume_with(
+    pub(crate) fn resume_with(
         &mut self,
         request: &ReplicaFetchRequest,
         states: &CompactionStates,

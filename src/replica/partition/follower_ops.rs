@@ -16,7 +16,7 @@
 //!   that replaced a tail may end at the same offset.
 //! * [`Partition::restart`] relies on the same pair to show that the log is empty, or ends below
 //!   the leader's log start, which only increases.
-//! * [`Partition::follow_log_start`] does not change the log end. It deletes only records that the
+//! * `follow_log_start_with` does not change the log end. It deletes only records that the
 //!   leader has permanently deleted and that are below this replica's high watermark. A late call
 //!   does what the next response would do anyway.
 
@@ -83,12 +83,8 @@ impl Partition {
         Ok(position)
     }
 
-    /// Advances the log start to the leader's, at most to the high watermark. **Blocks** (reads).
-    pub fn follow_log_start(&self, leader_epoch: LeaderEpoch, leader_log_start: i64) -> Result<(), ReplicaError> {
-        self.follow_log_start_with(leader_epoch, leader_log_start, LogStartReads::default()).map(drop)
-    }
-
-    /// The result completes when the log start is on disk.
+    /// Advances the log start to the leader's, at most to the high watermark. The result completes
+    /// when the log start is on disk. **Blocks** (reads).
     pub(crate) fn follow_log_start_with(
         &self,
         leader_epoch: LeaderEpoch,

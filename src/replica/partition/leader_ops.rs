@@ -263,10 +263,6 @@ impl Partition {
 
     /// DeleteRecords: moves the leader's log start up to `offset` (-1: the high watermark). The
     /// result tracks the followers. **Blocks** (reads).
-    pub fn delete_records_as_leader(&self, offset: i64) -> Result<Deletion, ReplicaError> {
-        self.begin_deletion(offset, LogStartReads::default())
-    }
-
     pub(crate) fn begin_deletion(&self, offset: i64, reads: LogStartReads) -> Result<Deletion, ReplicaError> {
         let role = self.role.read();
         self.check_leads(&role, LeaderEpoch::NONE, self.context.clock.now())?;

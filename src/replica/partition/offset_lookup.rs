@@ -2,7 +2,6 @@
 
 use super::consumer_read::IsolationLevel;
 use super::offset_spec::{FoundOffset, OffsetSpec, TierBoundary};
-use super::remote_read::bucket_error;
 use super::{Partition, Role, time_search};
 use crate::error::ReplicaError;
 use rookery_protocol::compression::DecompressionLimits;
@@ -77,24 +76,7 @@ impl Partition {
         })
     }
 
-    /// ListOffsets for a timestamp, or the largest; a batch may decompress to `limit` bytes. Fails
-    /// if some records are only in the bucket. **Blocks.**
-    pub fn search_by_time(
-        &self,
-        current_leader_epoch: LeaderEpoch,
-        spec: OffsetSpec,
-        limit: usize,
-    ) -> Result<FoundOffset, ReplicaError> {
-        let found = self.search_by_time_within(
-            current_leader_epoch,
-            spec,
-            IsolationLevel::ReadUncommitted,
-            DecompressionLimits::of(limit),
-        )?;
-        if self.remote_offsets().is_empty() { Ok(found) } else { Err(bucket_error("use ReplicaManager::find_offset")) }
-    }
-
-    /// The same on the local log, with limits on decompressed bytes and on memory. **Blocks.**
+    /// ListOffsets for a timestamp, or the largest, in the local log. **Blocks.**
     pub(crate) fn search_by_time_within(
         &self,
         current_leader_epoch: LeaderEpoch,

@@ -487,12 +487,8 @@ impl ReplicaManager {
         self.service.get().cloned()
     }
 
-    /// Serves a `read_uncommitted` fetch, waiting for records within `bounds`.
-    pub async fn consumer_fetch(self: &Arc<Self>, fetch: &FetchContext, bounds: FetchBounds) -> ConsumerFetchAnswer {
-        self.fetch_isolated(fetch, bounds, IsolationLevel::ReadUncommitted, None).await.into()
-    }
-
-    /// The same at either isolation level. Followers serve only a consumer with a `location`.
+    /// Serves a fetch, waiting for records within `bounds`. Followers serve only a consumer with a
+    /// `location`.
     #[doc(hidden)]
     pub async fn fetch_isolated(
         &self,
@@ -504,17 +500,7 @@ impl ReplicaManager {
         self.fetches.serve(fetch, bounds, isolation, location).await
     }
 
-    /// ListOffsets for one partition, at `read_uncommitted`.
-    pub async fn find_offset(
-        &self,
-        id: TopicIdPartition,
-        current_leader_epoch: LeaderEpoch,
-        spec: OffsetSpec,
-    ) -> Result<FoundOffset, ReplicaError> {
-        self.find_offset_isolated(id, current_leader_epoch, spec, IsolationLevel::ReadUncommitted).await
-    }
-
-    /// The same at either isolation level.
+    /// ListOffsets for one partition.
     #[doc(hidden)]
     pub async fn find_offset_isolated(
         &self,
