@@ -68,7 +68,7 @@ class Setup(unittest.TestCase):
         with contextlib.redirect_stdout(io.StringIO()):
             bench.write(datetime.datetime.now().astimezone())
         table = Path(self.folder, "comparison.md").read_text()
-        self.assertIn("| 10 (5–20) | 2 (1–6) | **0.3 (0.1–0.4)** |", table)
+        self.assertIn("| 10 (5–20) | 2 (1–6) | 0.3 (0.1–0.4) † |", table)
         self.assertIn("smoke", table)
 
 

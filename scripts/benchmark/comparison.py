@@ -54,7 +54,7 @@ def warmth(figures: report.Figures, peer: str) -> Iterator[str]:
 def table(
     figures: report.Figures, own: str, kinds: dict[str, str], goals: list[Goal], labelled: list[tuple[str, str]]
 ) -> list[str]:
-    """Has the rows that were measured. A figure or ratio that misses a goal is bold."""
+    """Has the rows that were measured. A figure or ratio that misses a goal has a dagger."""
     peer = kinds.get("peer") if kinds.get("peer") != own else None
     head = ["figure", *([peer, own, f"÷ {peer}"] if peer else [own]), "goal"]
     lines = ["| " + " | ".join(head) + " |", "|" + "---|" * len(head)]
@@ -62,7 +62,7 @@ def table(
     def cell(figure: str, kind: str | None, values: list[float]) -> str:
         relevant = [goal for goal in goals if goal[:2] == (figure, kind)]
         is_missed = any(report.is_reached(goal, own, kinds, figures) is False for goal in relevant)
-        return f"**{report.cell(values)}**" if is_missed else str(report.cell(values))
+        return f"{report.cell(values)} †" if is_missed else str(report.cell(values))
 
     def row(label: str, figure: str, kind: str, other: str | None) -> str:
         cells = [cell(figure, None, figures.of(figure, own))]
@@ -90,7 +90,7 @@ def markdown(command: str, notes: list[str], table_lines: list[str], chart: tupl
 
     legend = (
         "The loads use franz-go and uncompressed records of 1 KiB. Cells show the median (lowest–highest) of the runs,"
-        " and each ratio is from one run. **Bold figures miss the goal.**"
+        " and each ratio is from one run. † marks a missed goal."
     )
     parts = [f"```sh\n{command}\n```", wrap(" ".join(notes))]
     if table_lines:
