@@ -2,7 +2,8 @@
 //!
 //! One task measures, and the others use its last reading. Near the watermarks it measures every
 //! [`INTERVAL`], in which a broker can write only a fraction of a watermark. When a writer reports
-//! a full disk ([`FreeSpace::on_disk_full`]), the reserve is released and the space is measured at once.
+//! a full disk ([`FreeSpace::on_disk_full`]), the reserve is released and the space is measured at
+//! once.
 //!
 //! Any task may release the reserve. Only this task creates it, once there is enough free space
 //! (see [`disk_reserve`](rookery_storage::disk_reserve)). The `gauge` lock is held during a
