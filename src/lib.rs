@@ -11,6 +11,9 @@
 //! with a `Cargo.toml` is an internal crate, `rookery-FOLDER`, which can change in any release.
 //! This crate re-exports their public names. A crate depends only on those below it in the table.
 //!
+//! The modules `replica`, `storage`, `coordinator`, `broker`, `peer` and `gossip` are not
+//! documented. Their names of 0.3.0 keep working, but later additions can change in any release.
+//!
 //! | folder | job |
 //! |---|---|
 //! | [`server`] (this crate) | assembles a node from its roles; startup and shutdown order |
@@ -22,15 +25,15 @@
 //! | `registry` | the schema registry: a catalog on every node, and one writer |
 //! | `tiering` | decides what a cluster uploads to its bucket, and what it deletes |
 //! | `share` | share groups on the partition leader: locks, retries, dead letters |
-//! | [`coordinator`] | the group and transaction coordinators, and their runtime |
+//! | `coordinator` | the group and transaction coordinators, and their runtime |
 //! | `balancer` | rebuilds the replicas of failed brokers, and evens out load |
-//! | [`broker`] | registration, heartbeats, requests to the controller, failure reports |
-//! | [`replica`] | partitions: leaders, followers, the ISR, high watermarks, consumer reads |
+//! | `broker` | registration, heartbeats, requests to the controller, failure reports |
+//! | `replica` | partitions: leaders, followers, the ISR, high watermarks, consumer reads |
 //! | `remote` | the bucket of tiered storage, and the formats of its objects |
-//! | [`storage`] | partition logs, stored in a journal with a RocksDB index |
+//! | `storage` | partition logs, stored in a journal with a RocksDB index |
 //! | [`client`] | a small Kafka client for the commands and the HTTP API |
-//! | [`gossip`] | failure detection with SWIM |
-//! | [`peer`] | connections between nodes |
+//! | `gossip` | failure detection with SWIM |
+//! | `peer` | connections between nodes |
 //! | `security` | TLS, SASL, ACLs, the audit log and the cluster secret |
 //! | `schema` | Avro, Protobuf and JSON Schema: parsing, compatibility and payloads |
 //! | `api` | the types of the HTTP API, which the server and the commands share |

@@ -3,6 +3,9 @@
 //! Each name is listed, because the crates also export items that only other crates may use. Inside
 //! a module or type that is listed here, such an item is `#[doc(hidden)]` where it is defined:
 //! across crates, rustdoc ignores the attribute on a `use`.
+//!
+//! The hidden modules are the engine. Their names of 0.3.0 keep working, and everything added
+//! since is internal, so it needs no attribute. Do not extend their lists.
 
 pub use rookery_base::{config, memory, principal, state_budget, telemetry, text};
 
@@ -16,6 +19,7 @@ pub mod admin {
 }
 
 /// Broker registration, heartbeats and requests to the controller.
+#[doc(hidden)]
 pub mod broker {
     pub use rookery_broker::{
         Broker, BrokerHooks, BrokerState, Changed, ChannelError, ControllerCandidates, ControllerChannel,
@@ -36,6 +40,7 @@ pub mod client {
 }
 
 /// The group and transaction coordinators, and their runtime.
+#[doc(hidden)]
 pub mod coordinator {
     pub use rookery_coordinator::{
         Answer, AppendError, Appended, Coordinator, CoordinatorError, CoordinatorLog, CoordinatorRecord,
@@ -46,6 +51,7 @@ pub mod coordinator {
 }
 
 /// Failure detection with SWIM.
+#[doc(hidden)]
 pub mod gossip {
     pub use rookery_gossip::{
         DatagramSocket, Dropped, Gossip, GossipConfig, GossipEvent, GossipIdentity, GossipProfile, Liveness,
@@ -54,6 +60,7 @@ pub mod gossip {
 }
 
 /// Connections between nodes.
+#[doc(hidden)]
 pub mod peer {
     pub use rookery_peer::{
         AddressBook, ClosedReason, Direction, Jitter, KIND_PING, KIND_RESERVED_MIN, Lane, LaneLimits, LocalIdentity,
@@ -63,6 +70,7 @@ pub mod peer {
 }
 
 /// Partitions: leaders, followers, the ISR and high watermarks.
+#[doc(hidden)]
 pub mod replica {
     pub use rookery_replica::{
         AnswerBudget, AppendOutcome, AppendRequest, Clock, ConsumerFetch, ConsumerFetchAnswer, ConsumerRead,
@@ -77,6 +85,7 @@ pub mod replica {
 }
 
 /// Partition logs, stored in a journal with a RocksDB index.
+#[doc(hidden)]
 pub mod storage {
     pub use rookery_storage::{
         AbortedTransaction, AppendError, AppendInfo, AppendOrigin, Damage, Durability, EpochEndOffset, EpochEntry,

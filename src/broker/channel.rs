@@ -61,7 +61,6 @@ impl ControllerChannel {
     }
 
     /// Where callers report requests that keep failing.
-    #[doc(hidden)]
     pub fn stalls(&self) -> &Stalls {
         self.pool.stalls()
     }
@@ -114,7 +113,6 @@ impl ControllerChannel {
 
     /// Waits until this node has applied everything that is committed now. Returns false after
     /// `timeout`, or if the controller refuses.
-    #[doc(hidden)]
     pub async fn catch_up(&self, timeout: Duration) -> bool {
         let deadline = Instant::now() + timeout;
         let response = self.ask(ControllerRequest::DescribeQuorum, timeout).await;

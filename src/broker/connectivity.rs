@@ -60,7 +60,6 @@ impl Advertising {
 }
 
 impl Broker {
-    #[doc(hidden)]
     pub fn advertising(&self) -> Advertising {
         Advertising { me: self.config.node_id, connectivity: *self.connectivity.lock() }
     }

@@ -14,7 +14,6 @@ const RETRY: Duration = Duration::from_secs(5);
 
 impl Broker {
     /// Runs for as long as the node receives metadata.
-    #[doc(hidden)]
     pub async fn grow_internal_topic(self: Arc<Self>, topic: InternalTopic) {
         let mut images = self.metadata.images();
         while images.wait_for(|image| self.leads_partition_to_grow(image, &topic)).await.is_ok() {

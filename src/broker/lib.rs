@@ -29,7 +29,6 @@ mod producer_ids;
 mod quorum_admin;
 mod quorum_lane;
 mod service;
-#[doc(hidden)]
 pub mod slow_disk;
 pub mod topics;
 
@@ -135,7 +134,6 @@ impl Broker {
     }
 
     /// Every new image; intermediate ones may be skipped.
-    #[doc(hidden)]
     pub fn images(&self) -> watch::Receiver<Arc<MetadataImage>> {
         self.metadata.images()
     }
@@ -211,7 +209,6 @@ impl Broker {
     }
 
     /// Begins to create an internal topic, or to add its missing replicas. Does not wait.
-    #[doc(hidden)]
     pub fn ensure_internal_topic(&self, topic: &topics::InternalTopic) {
         self.asked_topics.ensure_internal(topic);
     }

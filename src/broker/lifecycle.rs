@@ -131,7 +131,6 @@ pub trait BrokerHooks: Send + Sync + 'static {
     /// here.
     fn confirmed(&self, sent: Instant);
     /// The stamp that each of the `directories` has synced.
-    #[doc(hidden)]
     fn stamps(&self) -> Vec<Option<Stamp>> {
         Vec::new()
     }
@@ -230,7 +229,6 @@ impl Lifecycle {
     }
 
     /// The stall that says why this broker is not registered.
-    #[doc(hidden)]
     pub fn registration_work() -> Work {
         Work::new(Kind::Metadata, "register with the controller")
     }

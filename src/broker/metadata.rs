@@ -64,7 +64,6 @@ impl LocalMetadata {
     }
 
     /// Passes on the stamp with which the broker opened its store, as evidence of a rollback.
-    #[doc(hidden)]
     pub fn note_store(&self, incarnation: IncarnationId, directory: DirectoryId, stamp: Stamp) {
         match self {
             LocalMetadata::Voter { quorum, .. } => quorum.note_store(incarnation, directory, stamp),
@@ -105,7 +104,6 @@ impl ControllerCandidates {
     }
 
     /// Sets whether this voter is registered under another address, where the leader dials it.
-    #[doc(hidden)]
     pub fn set_moved(&self, has_moved: bool) {
         self.has_moved.store(has_moved, Ordering::Relaxed);
     }

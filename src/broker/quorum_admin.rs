@@ -175,7 +175,6 @@ impl QuorumAdmin {
     }
 
     /// Probes `nodes` concurrently and returns those that do not respond.
-    #[doc(hidden)]
     pub async fn unreachable(&self, nodes: Vec<NodeId>) -> Vec<NodeId> {
         let probes = nodes.into_iter().map(|node| async move {
             let responded = matches!(self.pool.probe(node, ANSWER_MAX).await, ProbeOutcome::Answered { .. });

@@ -23,7 +23,6 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// A topic that holds a coordinator's state. A broker creates it when a client first needs it.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct InternalTopic {
     pub name: &'static str,
     pub partitions: i32,

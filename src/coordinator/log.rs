@@ -61,7 +61,6 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     fn stands(&self, partition: i32, leader_epoch: LeaderEpoch) -> bool;
 
     /// Whether the partition has too few in-sync replicas to accept an append.
-    #[doc(hidden)]
     fn is_below_min_isr(&self, _partition: i32) -> bool {
         false
     }

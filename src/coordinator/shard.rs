@@ -260,13 +260,11 @@ pub trait CoordinatorShard: Send + 'static {
 
     /// Whether the state still has to be imported from a restore point. Until then, requests get
     /// COORDINATOR_LOAD_IN_PROGRESS.
-    #[doc(hidden)]
     fn awaits_import(_image: &MetadataImage) -> bool {
         false
     }
 
     /// Passes the node's clock guard, before the load.
-    #[doc(hidden)]
     fn set_clock_guard(&mut self, _guard: &ClockGuard) {}
 
     /// The shard's queue of effects, if it has one. The event loop empties it after every event.

@@ -95,7 +95,6 @@ impl Gossip {
     ///
     /// # Errors
     /// Fails if the socket cannot be used.
-    #[doc(hidden)]
     pub fn start_signed(
         config: GossipConfig,
         signatures: Signatures,
@@ -109,7 +108,6 @@ impl Gossip {
     }
 
     /// [`Self::start_signed`] on any socket.
-    #[doc(hidden)]
     pub fn start_on<S: DatagramSocket>(
         mut config: GossipConfig<S>,
         signatures: Signatures,

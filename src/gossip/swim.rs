@@ -231,7 +231,6 @@ impl Swim {
     }
 
     /// Adds members without gossiping about them. For simulations; not a supported API.
-    #[doc(hidden)]
     pub fn introduce(&mut self, others: impl Iterator<Item = GossipIdentity>, now: Instant) {
         let members = others.map(|identity| Member::new(identity, 0, State::Alive));
         expect_ok(self.foca.apply_many(members, false, &mut self.effects));

@@ -43,7 +43,6 @@ impl AddressBook {
     }
 
     /// Adds an address from stored state, unless the node has one or [`Self::restrict`] forbids it.
-    #[doc(hidden)]
     pub fn set_if_unknown(&self, node: NodeId, address: &str) {
         if self.get(node).is_none() && self.allowed.load().as_deref().is_none_or(|allowed| allowed.contains(address)) {
             self.set(node, address, None);
@@ -51,18 +50,15 @@ impl AddressBook {
     }
 
     /// Limits [`Self::set_if_unknown`] to these addresses. `None` allows all.
-    #[doc(hidden)]
     pub fn restrict(&self, allowed: Option<BTreeSet<String>>) {
         self.allowed.store(allowed.map(Arc::new));
     }
 
-    #[doc(hidden)]
     pub fn is_restricted(&self) -> bool {
         self.allowed.load().is_some()
     }
 
     /// A node's addresses, in the order in which they are dialled.
-    #[doc(hidden)]
     pub fn addresses(&self, node: NodeId) -> Vec<String> {
         let Some(entry) = self.get(node) else { return Vec::new() };
         std::iter::once(&entry.address).chain(&entry.other).map(ToString::to_string).collect()

@@ -81,7 +81,6 @@ impl PeerEvents {
         self.0.subscribe()
     }
 
-    #[doc(hidden)]
     pub fn send(&self, event: PeerEvent) {
         // Having no subscriber is normal on a node that is not a controller.
         let _ = self.0.send(event);

@@ -110,7 +110,6 @@ impl PeerPool {
     }
 
     /// A pool that uses the cluster secret, if there is one.
-    #[doc(hidden)]
     pub fn secured(
         identity: LocalIdentity,
         book: AddressBook,
@@ -141,21 +140,18 @@ impl PeerPool {
     }
 
     /// Where this node's components report work that keeps failing.
-    #[doc(hidden)]
     pub fn stalls(&self) -> &Stalls {
         self.0.events.stalls()
     }
 
     /// A handle with its own connections and in-flight limits, so that its calls never wait behind
     /// the lane's other traffic. It shuts down with this pool.
-    #[doc(hidden)]
     pub fn dedicated(&self, purpose: &'static str) -> Self {
         Self(self.0.clone(), Some(purpose), None)
     }
 
     /// A [dedicated](Self::dedicated) handle whose connections run on the thread for `node`, and
     /// that thread's runtime. `None` without [`PeerConfig::runtimes`], or if no thread can start.
-    #[doc(hidden)]
     pub fn on_thread_for(&self, node: NodeId, purpose: &'static str) -> Option<(Self, Handle)> {
         self.0.config.runtimes.as_ref()?;
         match self.0.threads.runtime(node) {
@@ -169,7 +165,6 @@ impl PeerPool {
 
     /// A pool that sends its calls through `carrier` instead of sockets.
     #[cfg(any(test, feature = "testing"))]
-    #[doc(hidden)]
     pub fn carried_by(
         identity: LocalIdentity,
         book: AddressBook,

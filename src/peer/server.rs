@@ -74,7 +74,6 @@ impl PeerServer {
     ///
     /// # Errors
     /// Fails if the address cannot be bound. A port in use gives [`io::ErrorKind::AddrInUse`].
-    #[doc(hidden)]
     pub fn bind_secured(
         address: SocketAddr,
         identity: LocalIdentity,
@@ -115,7 +114,6 @@ impl PeerServer {
         self.address
     }
 
-    #[doc(hidden)]
     pub fn overload(&self) -> PeerOverload {
         self.shared.overload.clone()
     }

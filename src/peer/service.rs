@@ -79,7 +79,6 @@ impl PeerServices {
     }
 
     /// Adds the services of `other`. Panics as [`Self::with`] does.
-    #[doc(hidden)]
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         other
@@ -89,7 +88,6 @@ impl PeerServices {
     }
 
     /// Replaces each service with the result of `wrap`.
-    #[doc(hidden)]
     pub fn wrapped(mut self, wrap: impl Fn(Lane, Arc<dyn PeerService>) -> Arc<dyn PeerService>) -> Self {
         for ((lane, _), (_, service)) in &mut self.ranges {
             *service = wrap(*lane, service.clone());
@@ -97,7 +95,6 @@ impl PeerServices {
         self
     }
 
-    #[doc(hidden)]
     pub fn find(&self, lane: Lane, kind: u16) -> Option<&Arc<dyn PeerService>> {
         let ((found_lane, _), (last, service)) = self.ranges.range(..=(lane, kind)).next_back()?;
         (*found_lane == lane && kind <= *last).then_some(service)

@@ -46,7 +46,6 @@ pub trait PartitionEvents: Send + Sync {
     fn follower_synced(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64);
     /// Like `follower_synced`, but the receiver calls `synced` once it holds the state that it
     /// updates, so that a delay cannot outdate the offset. `None` cancels the report.
-    #[doc(hidden)]
     fn follower_synced_with(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: &dyn Fn() -> Option<i64>) {
         if let Some(synced) = synced() {
             self.follower_synced(id, leader_epoch, synced);

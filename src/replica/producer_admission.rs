@@ -138,7 +138,6 @@ impl ProducerAdmission {
     }
 
     /// Like [`admit`](Self::admit), for a marker from a transaction coordinator.
-    #[doc(hidden)]
     pub fn admit_marker(&self, partition: &Partition, producer_id: i64) -> bool {
         partition.log().knows_producer(producer_id)
             || !partition.stands_in(LeaderEpoch::NONE)

@@ -19,7 +19,6 @@ pub struct ReplicaLane {
 
 impl ReplicaLane {
     /// The replicas, once the broker has started.
-    #[doc(hidden)]
     pub fn manager(&self) -> Option<&Arc<ReplicaManager>> {
         self.manager.get()
     }

@@ -73,7 +73,6 @@ impl Unpackers {
     /// Like [`run`](Self::run), for `work` that decompresses as a stream. The second attempt may
     /// decompress [`PLAIN_BYTES_MAX`], with all seats but one. `first_attempt` is released before
     /// that, so that large work does not delay the others who wait for the caller's semaphore.
-    #[doc(hidden)]
     pub async fn stream<T: Send + 'static, E: Send + 'static>(
         &self,
         first_attempt: Option<SemaphorePermit<'_>>,

@@ -21,7 +21,6 @@ const KEPT_BYTES_MAX: u64 = 32 << 20;
 const ARENAS_PER_CORE: usize = 2;
 
 /// Limits the number of arenas, unless the environment does. Call it before starting threads.
-#[doc(hidden)]
 pub fn limit_arenas() {
     let is_tuned = std::env::var("GLIBC_TUNABLES").is_ok_and(|tunables| tunables.contains("glibc.malloc.arena_max"));
     if !is_tuned && std::env::var_os("MALLOC_ARENA_MAX").is_none() {

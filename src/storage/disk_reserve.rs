@@ -130,7 +130,6 @@ impl DiskReserve {
     }
 
     /// Sizes the reserve for a file system of `total` bytes, but not below what it holds. Blocks.
-    #[doc(hidden)]
     pub fn fit_into(&self, total: u64) {
         let _working = self.working.lock();
         let size = self.size_max.min(total / 8).max(self.held.load(Ordering::Acquire));

@@ -81,7 +81,6 @@ impl StorageError {
 
 /// A log directory that did not open when the node started. It is offline until the next start.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct UnavailableDirectory {
     pub id: DirectoryId,
     pub cause: String,

@@ -93,7 +93,6 @@ pub mod open_files;
 pub mod partition_log;
 mod partition_meta;
 pub mod privacy;
-#[doc(hidden)]
 pub mod process;
 pub mod producer_state;
 mod released;
@@ -105,7 +104,6 @@ mod shared_gauge;
 mod stamp;
 mod store_config;
 pub mod tail_cache;
-#[doc(hidden)]
 pub mod tiered;
 pub mod time_index;
 mod verification;
@@ -124,10 +122,8 @@ pub use blocking::inline;
 pub use blocking::{blocking, start_blocking};
 pub use cleaner_meta::CompactionState;
 pub use error::{AppendError, StorageError, UnavailableDirectory};
-#[doc(hidden)]
 pub use fs::write_durably;
 pub use io_budget::{IoBudget, IoClass};
-#[doc(hidden)]
 pub use journal::extent;
 pub use leader_epoch_cache::{EpochEndOffset, EpochEntry, LeaderEpochCache, OffsetAndEpoch};
 pub use log_class::LogClass;
@@ -145,6 +141,5 @@ pub use partition_log::{
 };
 pub use shared_gauge::SharedGauge;
 pub use store_config::RocksDbConfig;
-#[doc(hidden)]
 pub use tiered::{ExportedRange, LogCheckpoint};
 pub use verification::{CheckedAppendError, MarkerRules, TransactionCheck, Verification, VerificationGuard};

@@ -59,7 +59,6 @@ impl LogDirectory {
         self.generation
     }
 
-    #[doc(hidden)]
     pub fn stamp(&self) -> &StoreStamp {
         &self.stamp
     }
@@ -92,7 +91,6 @@ impl LogDirectory {
 
     /// Adds a sealed copy. The caller ensures that the partition gets no other log here from before
     /// the seal until this returns. **Blocks.**
-    #[doc(hidden)]
     pub fn adopt(&self, copy: &mut LogCopy, now_ms: i64) -> Result<Arc<PartitionLog>, StorageError> {
         let log = copy.load(self.generation, now_ms)?;
         log.count_producers_in(Some(self.producers.clone()));
@@ -100,7 +98,6 @@ impl LogDirectory {
         Ok(log)
     }
 
-    #[doc(hidden)]
     pub fn log_count(&self) -> usize {
         self.logs.lock().len()
     }
@@ -128,13 +125,11 @@ impl LogDirectory {
     }
 
     /// The sum of [`PartitionLog::producer_usage`] over all logs, in constant time.
-    #[doc(hidden)]
     pub fn producer_usage(&self) -> StateUsage {
         self.producers.lock().usage
     }
 
     /// Each topic's bytes in [`producer_usage`](Self::producer_usage).
-    #[doc(hidden)]
     pub fn producer_bytes_by_topic(&self) -> BTreeMap<TopicId, usize> {
         self.producers.lock().bytes_by_topic.clone()
     }

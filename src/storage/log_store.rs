@@ -152,10 +152,8 @@ pub enum ExtendedOp {
     /// takes a format that older releases refuse to open.
     RaiseFormat,
     /// Replaces the store's [`stamp`](LogStore::stamp), whatever partition the write names.
-    #[doc(hidden)]
     PutStamp(Stamp),
     /// Changes nothing. A full queue takes the write, which must be small and rare.
-    #[doc(hidden)]
     IgnoreQueueLimit,
     /// Stores an entry of the aborted-transaction index.
     PutAborted(AbortedTransaction),
@@ -266,7 +264,6 @@ pub struct TableDamage {
 
 /// The last offset of the last batch in a range.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct LastOffset {
     pub(crate) offset: Option<i64>,
     /// Set if the lookup read a damaged index block. The offset can then be too high or too low.
@@ -352,7 +349,6 @@ pub trait LogStore: Send + Sync + 'static {
     /// Whether the store keeps consecutive batches under one key, as one with a stamp may. It then
     /// prefers to replace whole ranges. A write that replaces a batch must delete it first, and
     /// reads below a log's start may return deleted batches. May block.
-    #[doc(hidden)]
     fn has_extents(&self) -> bool {
         false
     }
@@ -364,7 +360,6 @@ pub trait LogStore: Send + Sync + 'static {
     fn partitions(&self) -> Result<Vec<StoredPartition>, StorageError>;
 
     /// The newest metadata that the broker has acted on. Blocks.
-    #[doc(hidden)]
     fn stamp(&self) -> Result<Option<Stamp>, StorageError> {
         Ok(None)
     }
@@ -393,7 +388,6 @@ pub trait LogStore: Send + Sync + 'static {
     ) -> Result<Option<i64>, StorageError>;
 
     /// [`Self::last_offset_in`], which also says whether the result is verified.
-    #[doc(hidden)]
     fn find_last_offset(
         &self,
         partition: LocalPartitionId,
@@ -437,7 +431,6 @@ pub trait LogStore: Send + Sync + 'static {
     fn health(&self) -> StoreHealth;
 
     /// Fails, and takes an open store offline, if its directory is no longer at its path. Blocks.
-    #[doc(hidden)]
     fn check_mounted(&self) -> Result<(), StorageError> {
         Ok(())
     }
@@ -447,7 +440,6 @@ pub trait LogStore: Send + Sync + 'static {
     fn oldest_unfinished_commit_age(&self) -> Option<Duration>;
 
     /// The budget that paces background work on this store's disk.
-    #[doc(hidden)]
     fn io_budget(&self) -> IoBudget {
         IoBudget::default()
     }
@@ -460,19 +452,16 @@ pub trait LogStore: Send + Sync + 'static {
     fn reclaim(&self) -> Result<(), StorageError>;
 
     /// The failure that the last [`reclaim`](Self::reclaim) left for a later one to retry. Blocks.
-    #[doc(hidden)]
     fn reclaim_failure(&self) -> Option<String> {
         None
     }
 
     /// A clause that says why small batches stay unsorted, if that needs attention. Never blocks.
-    #[doc(hidden)]
     fn sorting_problem(&self) -> Option<String> {
         None
     }
 
     /// Where followers save what they truncate. Without it, those outside the ISR cannot truncate.
-    #[doc(hidden)]
     fn saved_tails(&self) -> Option<SavedTails> {
         None
     }
@@ -484,7 +473,6 @@ pub trait LogStore: Send + Sync + 'static {
     }
 
     /// Reports that writes already submitted turn about `bytes` into garbage. Returns at once.
-    #[doc(hidden)]
     fn note_deleted(&self, _bytes: u64) {}
 
     /// Notifies the next [`reclaim`](Self::reclaim) that more logs will probably be deleted soon.

@@ -121,7 +121,6 @@ impl MemoryStore {
     }
 
     /// Gives the store a budget, which it reports but does not charge.
-    #[doc(hidden)]
     pub fn set_io_budget(&self, budget: crate::IoBudget) {
         *self.budget.lock() = budget;
     }
@@ -224,7 +223,6 @@ impl MemoryStore {
 
     /// Runs `hook` once, before the next read. The hook may use the store.
     #[cfg(any(test, feature = "testing"))]
-    #[doc(hidden)]
     pub fn before_next_read(&self, hook: impl FnOnce() + Send + 'static) {
         let hook = Mutex::new(Some(hook));
         self.before_each_read(move || {
@@ -247,7 +245,6 @@ impl MemoryStore {
 
     /// A separate store with what a snapshot of the volume would hold: the synced writes.
     #[cfg(any(test, feature = "testing"))]
-    #[doc(hidden)]
     pub fn durable_copy(&self) -> Arc<Self> {
         let store = Self::new(self.identity.directory_id, self.identity.cluster_id, self.clock.clone());
         let inner = self.inner.lock();

@@ -9,7 +9,6 @@ pub fn most() -> Option<u64> {
 }
 
 /// The soft limit on open files, or `None` if it is unlimited.
-#[doc(hidden)]
 pub fn soft_limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
@@ -29,7 +28,6 @@ pub fn allow_most() -> io::Result<()> {
 /// The store and the process keep 64 descriptors and a quarter of the limit, at most 2,048. An
 /// eighth of the rest is left for outgoing connections. The listeners have the shares below.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct ListenerShares {
     /// The limit that was divided.
     pub limit: usize,

@@ -16,14 +16,12 @@ pub fn user_processes_max() -> Option<u64> {
 }
 
 /// The CPU time that the calling thread has used.
-#[doc(hidden)]
 pub fn thread_cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 /// A limit on this thread's CPU time, which a stalled machine does not use up. Nor does a
 /// simulation, whose clock stands still while it computes.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct CpuDeadline {
     /// Spares the system call until the limit can have been reached.

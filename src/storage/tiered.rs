@@ -76,13 +76,11 @@ impl LogCheckpoint {
     }
 
     /// The producers whose open transaction commits after the end.
-    #[doc(hidden)]
     pub fn committing(&self) -> &BTreeSet<i64> {
         &self.committed
     }
 
     /// The marker that ends a producer's open transaction.
-    #[doc(hidden)]
     pub fn marker_of(&self, id: i64) -> TransactionMarker {
         // A mirrored producer has no last offset. Its epoch would fence a local producer.
         let local = self.producers.producers().get(&id).filter(|_| self.producers.last_offset_of(id).is_some());
@@ -91,7 +89,6 @@ impl LogCheckpoint {
     }
 
     /// Stands in for a lost checkpoint of the same log, at the end of `lost`. It has no producers.
-    #[doc(hidden)]
     pub fn after_loss(&self, lost: &Range<i64>, last_epoch: LeaderEpoch) -> Self {
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(lost.end);

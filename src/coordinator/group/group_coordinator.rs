@@ -64,7 +64,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     }
 
     /// Like [`with_budget`](Self::with_budget), with the broker's settings for modern groups.
-    #[doc(hidden)]
     pub fn with_protocol_configs(
         config: GroupConfig,
         protocol_configs: ProtocolConfigs,
@@ -86,13 +85,11 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         Self { runtime: CoordinatorRuntime::new(factory, runtime), record_limit, protocol_configs }
     }
 
-    #[doc(hidden)]
     pub fn protocol_configs(&self) -> &ProtocolConfigs {
         &self.protocol_configs
     }
 
     /// UNSUPPORTED_VERSION unless the protocol is finalized in the cluster and enabled here.
-    #[doc(hidden)]
     pub fn check_enabled(&self, image: &MetadataImage, group_type: GroupType) -> Result<(), GroupError> {
         self.protocol_configs.check_enabled(image, group_type)
     }

@@ -57,7 +57,6 @@ impl RejoinBudget {
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Whether a member that has committed to the `missing` partitions should rejoin. False if the
     /// coordinator is unavailable.
-    #[doc(hidden)]
     pub async fn should_rejoin(&self, group_id: GroupId, member_id: MemberId, missing: MissingPartitions) -> bool {
         let key = group_id.clone();
         let decision = self.call(&key, Access::Write { bytes: 0 }, move |shard, now, out| {

@@ -88,7 +88,6 @@ mod deleted_topics;
 mod group_coordinator;
 mod group_table;
 mod memory_ledger;
-#[doc(hidden)]
 pub mod mirrored;
 mod missing_partitions;
 mod modern;
@@ -100,13 +99,10 @@ mod re2;
 mod record_limit;
 mod records;
 mod retention;
-#[doc(hidden)]
 pub mod saved;
 mod shard;
-#[doc(hidden)]
 pub mod share;
 mod streams;
-#[doc(hidden)]
 pub mod summary;
 mod timer_key;
 mod transactional_offsets;
@@ -128,19 +124,14 @@ pub use config::GroupConfig;
 #[cfg(test)]
 pub(crate) use consumer::simulation::simulate_consumers;
 pub use group_coordinator::{GroupCoordinator, GroupElections, partition_of};
-#[doc(hidden)]
 pub use modern::ProtocolConfigs;
-#[doc(hidden)]
 pub use modern::{GroupError, GroupType};
-#[doc(hidden)]
 pub use offsets::{FetchedOffsets, FetchingMember};
-#[doc(hidden)]
 pub use re2::Pattern;
 pub use records::{GroupChange, GroupMetadata, OffsetAndMetadata, StoredMember};
 pub use shard::GroupShard;
 #[cfg(test)]
 pub(crate) use streams::simulate as simulate_streams;
-#[doc(hidden)]
 pub use transactional_offsets::TransactionalCommit;
 #[cfg(test)]
 pub(crate) use transactional_offsets::simulation::simulate_offsets;

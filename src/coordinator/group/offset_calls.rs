@@ -8,7 +8,6 @@ use rookery_protocol::error::ErrorCode;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// OffsetCommit. Returns when the offsets are committed in the log.
-    #[doc(hidden)]
     pub async fn offset_commit(
         &self,
         commit: OffsetCommitRequest,
@@ -24,7 +23,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// A deposed coordinator serves reads until its lease ends. A transactional application that
     /// rewound to such a stale offset would duplicate its output. So with `uses_transactions`, a
     /// stable fetch also commits a record, which the followers refuse to a deposed leader.
-    #[doc(hidden)]
     pub async fn offset_fetch(
         &self,
         fetch: OffsetFetchRequest,

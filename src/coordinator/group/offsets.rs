@@ -18,7 +18,6 @@ type Out = Output<GroupChange, GroupResponse>;
 
 /// The member that fetches offsets (OffsetFetch 9+, KIP-848).
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct FetchingMember {
     pub id: Option<MemberId>,
     /// -1 if the client is not a member.
@@ -27,7 +26,6 @@ pub struct FetchingMember {
 
 /// The response to an OffsetFetch for one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct FetchedOffsets {
     pub topics: Vec<FetchedTopic>,
     /// With `require_stable`: the partitions that have an offset in an open transaction. They have

@@ -42,7 +42,6 @@ impl PartitionProgress {
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// The groups in one partition of `__consumer_offsets`. With `topic`, only those that subscribe
     /// to it or have offsets in it, and only those offsets.
-    #[doc(hidden)]
     pub async fn summaries(
         &self,
         partition: i32,

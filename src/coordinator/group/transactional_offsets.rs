@@ -41,7 +41,6 @@ use std::sync::Arc;
 
 /// A TxnOffsetCommit.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct TransactionalCommit {
     pub producer_id: i64,
     pub producer_epoch: i16,
@@ -51,7 +50,6 @@ pub struct TransactionalCommit {
 
 impl GroupCoordinator<ReplicaLog> {
     /// The partition of `__consumer_offsets` that stores a group, if this broker leads it.
-    #[doc(hidden)]
     pub fn replica_of(&self, group_id: &str) -> Result<Arc<Partition>, CoordinatorError> {
         self.replica(self.partition_for(group_id)?).ok_or(CoordinatorError::NotCoordinator)
     }
@@ -62,7 +60,6 @@ impl GroupCoordinator<ReplicaLog> {
 
     /// TxnOffsetCommit to the group's [replica](Self::replica_of). Returns when the pending offsets
     /// are below the high watermark. A transaction's first commit needs a `verification`.
-    #[doc(hidden)]
     pub async fn commit_transactional_offsets(
         &self,
         replica: Arc<Partition>,

@@ -92,7 +92,6 @@ impl AnswerBudget {
     /// Reports a response that leaves records behind because it had only `reserved` of the `wanted`
     /// bytes. If it came from the small pool, slow clients in the other pools are disconnected, so
     /// that they cannot keep all responses small.
-    #[doc(hidden)]
     pub fn note_backlog(&self, reserved: usize, wanted: usize) {
         if reserved <= SMALL && reserved < wanted {
             self.general.note_missed();
@@ -106,7 +105,6 @@ impl AnswerBudget {
     }
 
     /// The most that [`spare`](Self::spare) would grant now.
-    #[doc(hidden)]
     pub fn spare_bytes(&self) -> usize {
         (self.total() / SPARED).saturating_sub(self.in_use())
     }

@@ -57,7 +57,6 @@ pub struct PartitionRead {
 
 /// A [`PartitionRead`] with what transactions add to it.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct PartitionResult {
     pub asked: Asked,
     pub id: Option<TopicIdPartition>,
@@ -93,7 +92,6 @@ pub struct ConsumerFetchAnswer {
 
 /// A [`ConsumerFetchAnswer`] with what transactions add to it.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct FetchResult {
     pub reads: Vec<PartitionResult>,
     pub memory: Held,

@@ -242,7 +242,6 @@ pub struct FetchContext {
 impl FetchContext {
     /// Excludes from this fetch the partitions for which `denial` returns an error, and returns
     /// them. It checks the queue, and the whole session after the ACLs have changed.
-    #[doc(hidden)]
     pub fn withhold<E>(
         &mut self,
         acls: &AclsRevision,
@@ -326,7 +325,6 @@ impl FetchContext {
     }
 
     /// Returns whether the response must include a partition's read, and records it as sent.
-    #[doc(hidden)]
     pub fn must_mention_isolated(&self, slot: usize, news: FetchNews, last_stable_offset: i64) -> bool {
         if !self.is_kept() {
             return true;
@@ -349,7 +347,6 @@ impl FetchContext {
 
 /// The sender of a request.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct SessionClient<'a> {
     /// It can neither use nor close the session of another principal.
     pub principal: &'a Principal,
@@ -382,7 +379,6 @@ impl FetchSessionCache {
 
     /// Opens, resumes or closes a request's session. Calls `fresh_id` until an id is unused. Each
     /// error makes the client open a new session.
-    #[doc(hidden)]
     pub fn begin_as(
         &mut self,
         client: SessionClient<'_>,

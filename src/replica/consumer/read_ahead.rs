@@ -107,7 +107,6 @@ async fn expire(table: Arc<Mutex<Table>>) {
 
 /// The read-aheads that follow one response.
 #[derive(Clone, Default)]
-#[doc(hidden)]
 pub struct ReadAheadJob {
     ended: Arc<SetOnce<Instant>>,
 }

@@ -15,5 +15,4 @@ pub mod fetch_task;
 pub mod fetcher;
 mod pauses;
 pub(super) mod streams;
-#[doc(hidden)]
 pub mod throttle;

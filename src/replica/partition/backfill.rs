@@ -149,7 +149,6 @@ impl Partition {
 
     /// An upper bound on the uploaded records that this replica lacks and should have. Without
     /// `config`, it should have all.
-    #[doc(hidden)]
     pub async fn missing_records(&self, config: Option<TieringConfig>) -> i64 {
         let log_end = self.log().offsets().log_end;
         let below = match config {

@@ -49,7 +49,6 @@ pub struct ConsumerRead {
 
 /// Whether a consumer reads the records of open and aborted transactions (`isolation.level`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[doc(hidden)]
 pub enum IsolationLevel {
     #[default]
     ReadUncommitted,
@@ -83,7 +82,6 @@ pub(crate) enum ReadFrom {
 
 /// A [`ConsumerRead`] with what transactions add to it.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct IsolatedRead {
     pub read: ConsumerRead,
     pub isolation: IsolationLevel,
@@ -104,7 +102,6 @@ impl IsolatedRead {
 
 /// The offsets of a leader's log, for a consumer at one isolation level.
 #[derive(Debug, Clone, Copy, Default)]
-#[doc(hidden)]
 pub struct VisibleOffsets {
     pub log_start: i64,
     /// The first offset that the consumer may not read.
@@ -114,7 +111,6 @@ pub struct VisibleOffsets {
 }
 
 /// The result of a read that must not block.
-#[doc(hidden)]
 pub enum ReadOutcome<'a> {
     /// The read is complete, with or without records.
     Ready(IsolatedRead),
@@ -125,7 +121,6 @@ pub enum ReadOutcome<'a> {
 }
 
 /// A validated read that has no records yet.
-#[doc(hidden)]
 pub struct DiskRead<'a> {
     partition: &'a Partition,
     log: Arc<PartitionLog>,
@@ -244,7 +239,6 @@ impl Partition {
     }
 
     /// Validates a consumer's position on the leader, and reads from memory.
-    #[doc(hidden)]
     pub fn try_consumer_read(
         &self,
         fetch: &ConsumerFetch,
@@ -333,7 +327,6 @@ impl Partition {
     }
 
     /// Fails unless this replica leads in `leader_epoch` and holds its lease.
-    #[doc(hidden)]
     pub fn visible_offsets(
         &self,
         leader_epoch: LeaderEpoch,

@@ -142,7 +142,6 @@ impl Partition {
     }
 
     /// The same with the checks of `storage::verification`. A refused append changes nothing.
-    #[doc(hidden)]
     pub fn append_checked(
         &self,
         records: impl Into<LeaderRecords>,

@@ -6,7 +6,6 @@ use rookery_raft::ids::{LeaderEpoch, NodeId};
 
 impl Partition {
     /// `None` unless the applied metadata says that the partition has no leader.
-    #[doc(hidden)]
     pub fn log_report(&self) -> Option<LogReport> {
         let role = self.role.read();
         if role.leader != NodeId::NONE || role.leader_epoch == LeaderEpoch::NONE {
@@ -25,7 +24,6 @@ impl Partition {
     }
 
     /// Whether this replica has been in the ISR since its store was opened.
-    #[doc(hidden)]
     pub fn has_been_in_isr(&self) -> bool {
         self.role.read().has_been_in_isr
     }

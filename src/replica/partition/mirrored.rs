@@ -20,7 +20,6 @@ use rookery_storage::{LogOffsets, ReadLimit, gap_batch};
 
 /// The state of a leader's log, as a mirror needs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct MirrorPosition {
     pub leader_epoch: LeaderEpoch,
     /// No append that another mode allowed is still in progress.
@@ -36,7 +35,6 @@ pub struct MirrorPosition {
 
 impl Partition {
     /// `None` unless this replica leads and holds its lease. A leader has applied all truncations.
-    #[doc(hidden)]
     pub fn mirror_position(&self) -> Option<MirrorPosition> {
         let now = self.context.clock.now();
         let role = self.role.read();
@@ -69,7 +67,6 @@ impl Partition {
     /// | `Append(NotAtLogEnd)` | a batch overlaps the log or the previous batch |
     /// | `Storage(EndMoved)` | the log does not end at `expected_log_end` |
     /// | `NotEnoughReplicas`, `ShortOfSpace`, `Storage(QueueFull)` | retriable, as for a produce |
-    #[doc(hidden)]
     pub fn append_mirrored(
         &self,
         records: Bytes,
@@ -92,7 +89,6 @@ impl Partition {
     }
 
     /// Advances the log end to `end` with an empty batch, where the source has no records.
-    #[doc(hidden)]
     pub fn append_mirrored_gap(
         &self,
         end: i64,
@@ -105,7 +101,6 @@ impl Partition {
 
     /// Advances the log start towards the source's, at most to the high watermark. If `offset` is
     /// above the log end, the log restarts there without records. **Blocks** (reads).
-    #[doc(hidden)]
     pub fn follow_source_log_start(&self, offset: i64, leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
         let start = offset.min(self.high_watermark());
         let log = self.log();
@@ -133,7 +128,6 @@ impl Partition {
 
     /// Queues an abort marker for each open transaction, and returns the new log end offset. Needs
     /// [`WriteMode::Switching`]. Never blocks on the disk.
-    #[doc(hidden)]
     pub fn abort_mirrored_transactions(&self, leader_epoch: LeaderEpoch) -> Result<i64, ReplicaError> {
         let role = self.leads_with(leader_epoch, |mode| mode == WriteMode::Switching)?;
         drop(self.activate());
@@ -145,7 +139,6 @@ impl Partition {
 
     /// The batch at the log end, committed or not. If it has no records, the source may not have
     /// it. **Blocks** (reads).
-    #[doc(hidden)]
     pub fn last_batch(&self, leader_epoch: LeaderEpoch) -> Result<Option<Bytes>, ReplicaError> {
         let log = self.log_as_leader(leader_epoch)?;
         let LogOffsets { log_start, log_end, .. } = log.offsets();

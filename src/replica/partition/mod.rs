@@ -229,7 +229,6 @@ pub struct Partition {
     pub(super) produces: Arc<Mutex<Purgatory<ProduceWaiter>>>,
     pub(super) readers: Arc<Readers>,
     pub(super) refused: RefusedProducers,
-    #[doc(hidden)]
     pub meter: PartitionMeter,
     unknown_producers: UnknownProducers,
     compaction: Mutex<horizon::Compaction>,

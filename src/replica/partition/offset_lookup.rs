@@ -53,7 +53,6 @@ impl Partition {
     }
 
     /// ListOffsets for tiered storage. It does not contact the bucket.
-    #[doc(hidden)]
     pub fn tier_boundary(
         &self,
         current_leader_epoch: LeaderEpoch,

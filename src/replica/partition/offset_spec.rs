@@ -33,7 +33,6 @@ impl OffsetSpec {
 
 /// The special timestamps of tiered storage, which [`OffsetSpec`] does not distinguish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum TierBoundary {
     /// -4: the first offset on the leader's disk (KIP-405).
     EarliestLocal,

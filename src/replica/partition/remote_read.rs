@@ -32,7 +32,6 @@ pub(crate) fn slow_download() -> ReplicaError {
 
 impl Partition {
     /// The offsets that this replica reads from the bucket.
-    #[doc(hidden)]
     pub fn remote_offsets(&self) -> Range<i64> {
         let log = self.log();
         // In this order, a log start that advances meanwhile does not look like a remote range.
@@ -78,7 +77,6 @@ impl Partition {
 
     /// Downloads `max_bytes` from `offset` on, or one batch. `None` if the offset is not among the
     /// [`remote_offsets`](Self::remote_offsets).
-    #[doc(hidden)]
     pub async fn read_remote(&self, offset: i64, max_bytes: usize) -> Result<Option<Vec<Bytes>>, ReplicaError> {
         if !self.remote_offsets().contains(&offset) {
             return Ok(None);

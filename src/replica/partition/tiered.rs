@@ -28,7 +28,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// A tiered partition that this broker leads.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct TieredLeader {
     pub partition: Arc<Partition>,
     pub log: Arc<PartitionLog>,
@@ -54,13 +53,11 @@ pub(crate) enum TieredStep {
 
 impl Partition {
     /// What the bucket has of this partition. Takes no lock.
-    #[doc(hidden)]
     pub fn remote_pointer(&self) -> Option<RemotePointer> {
         self.context.image.load().remote_pointer(self.id).copied()
     }
 
     /// `None` unless this replica leads and its topic is tiered.
-    #[doc(hidden)]
     pub fn tiered_leader(self: &Arc<Self>) -> Option<TieredLeader> {
         self.tiered_leader_with(self.tiering_config()?)
     }
@@ -89,7 +86,6 @@ impl Partition {
 
     /// Advances the log start, at most to the high watermark. Fails unless this replica is online
     /// in `leader_epoch`. **Blocks** (reads).
-    #[doc(hidden)]
     pub fn expire_remote(&self, leader_epoch: LeaderEpoch, offset: i64) -> Result<(), ReplicaError> {
         {
             let _truncation = self.truncation.lock();

@@ -52,7 +52,6 @@ impl Partition {
 
     /// Appends a marker in `leader_epoch` (`NONE`: in any), also if the producer has no open
     /// transaction. It is acknowledged by the high watermark. Never blocks on the disk.
-    #[doc(hidden)]
     pub fn append_marker(
         &self,
         mut marker: TransactionMarker,
@@ -78,7 +77,6 @@ impl Partition {
 
     /// The guard to take before the coordinator verifies a transactional batch, or `None` if the
     /// producer's transaction is open here. Fails for a stale producer epoch, and on a follower.
-    #[doc(hidden)]
     pub fn begin_verification(
         &self,
         producer_id: i64,
@@ -92,7 +90,6 @@ impl Partition {
 
     /// Records that a batch was not verified or admitted. If `error` is retriable, the batches that
     /// its producer has pipelined behind it get the same error.
-    #[doc(hidden)]
     pub fn note_unverified(&self, batch: &RecordBatchHeader, error: &ReplicaError) {
         // As in an append, a retry of the refused batch starts a new count of those behind it.
         if self.refused.refusal_before(batch.into(), || self.log()).is_none() {

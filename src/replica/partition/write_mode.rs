@@ -22,7 +22,6 @@ pub(super) const DELETION_REFUSED: ReplicaError = ReplicaError::OnlyCompacted;
 
 /// Why clients cannot write to a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct WriteRefusal {
     /// POLICY_VIOLATION, or NOT_ENOUGH_REPLICAS if the partition is about to become writable. Every
     /// producer retries that with the same sequence, and knows that nothing was written.
@@ -32,7 +31,6 @@ pub struct WriteRefusal {
 }
 
 /// Whether the partition's open transactions belong to a mirror's source.
-#[doc(hidden)]
 pub fn is_mirrored(mode: WriteMode) -> bool {
     matches!(mode, WriteMode::Mirrored { .. } | WriteMode::Switching)
 }
@@ -52,7 +50,6 @@ pub(super) fn check_marker(mode: WriteMode) -> Result<(), ReplicaError> {
 
 impl Partition {
     /// `None` if clients may write, or if this replica does not lead and its mode may be stale.
-    #[doc(hidden)]
     pub fn write_refusal(&self) -> Option<WriteRefusal> {
         let mode = self.role.read().write_mode;
         if mode == WriteMode::Writable || !self.stands_in(LeaderEpoch::NONE) {
@@ -86,13 +83,11 @@ impl Partition {
     }
 
     /// Whether this replica leads a mirrored partition in `leader_epoch` (`NONE`: in any).
-    #[doc(hidden)]
     pub fn leads_mirrored(&self, leader_epoch: LeaderEpoch) -> bool {
         self.leads_with(leader_epoch, is_mirrored).is_ok()
     }
 
     /// Whether the log start follows a mirror's source instead of the topic's retention.
-    #[doc(hidden)]
     pub fn follows_source_retention(&self) -> bool {
         if !is_mirrored(self.role.read().write_mode) {
             return false;

@@ -22,7 +22,6 @@ pub struct ReplicaLinks {
 }
 
 impl ReplicaManager {
-    #[doc(hidden)]
     pub fn links(&self) -> ReplicaLinks {
         ReplicaLinks {
             context: self.context.clone(),

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::watch;
 
 /// A log directory that opened when the node started.
-#[doc(hidden)]
 pub struct LocalStore {
     pub id: DirectoryId,
     /// Replaced when the store is reopened.

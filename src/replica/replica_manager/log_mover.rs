@@ -37,7 +37,6 @@ const RETRY: Duration = Duration::from_secs(2);
 
 /// A requested move, which Kafka calls a future replica.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct FutureLog {
     pub directory: DirectoryId,
     pub bytes: u64,

@@ -202,7 +202,6 @@ impl ReplicaManager {
     }
 
     /// The same for all of `log.dirs`. Any `others` need `metadata.version` 7.
-    #[doc(hidden)]
     pub fn with_directories(
         config: ReplicaManagerConfig,
         first: LogDirectory,
@@ -365,7 +364,6 @@ impl ReplicaManager {
     }
 
     /// The node's stalls.
-    #[doc(hidden)]
     pub fn stalls(&self) -> &Stalls {
         &self.context.stalls
     }
@@ -376,44 +374,37 @@ impl ReplicaManager {
     }
 
     /// The open logs of all directories in use.
-    #[doc(hidden)]
     pub fn directories(&self) -> Vec<Arc<LogDirectory>> {
         self.logs.directories()
     }
 
     /// One for each of `log.dirs`, in their order.
-    #[doc(hidden)]
     pub fn stores(&self) -> &[Result<Arc<LocalStore>, UnavailableDirectory>] {
         &self.logs.configured
     }
 
     /// Sets the disk space level and the free bytes of one directory.
-    #[doc(hidden)]
     pub fn set_space_of(&self, store: &LocalStore, level: DiskSpace, available_bytes: u64) {
         store.available_bytes.store(available_bytes, Ordering::Relaxed);
         self.reconciler.set_disk_space(store.id, level);
     }
 
     /// Has [`run`](Self::run) move a replica to another directory, or cancel its move.
-    #[doc(hidden)]
     pub fn move_log(&self, id: TopicIdPartition, directory: DirectoryId) {
         self.maintenance.mover.request(id, directory);
     }
 
     /// The last move that was requested for a replica, until some time after it has ended.
-    #[doc(hidden)]
     pub fn future_log(&self, id: TopicIdPartition) -> Option<FutureLog> {
         self.maintenance.mover.moves.lock().get(&id).copied()
     }
 
     /// The target of each [`future_log`](Self::future_log).
-    #[doc(hidden)]
     pub fn log_moves(&self) -> Vec<(TopicIdPartition, DirectoryId)> {
         self.maintenance.mover.moves.lock().iter().map(|(id, future)| (*id, future.directory)).collect()
     }
 
     /// Whether one of several directories is online and has logs, but no space for their records.
-    #[doc(hidden)]
     pub fn has_full_directory(&self) -> bool {
         self.logs.has_several()
             && self
@@ -423,14 +414,12 @@ impl ReplicaManager {
     }
 
     /// What the controller must be sent, again and again, until the list is empty. **Blocks.**
-    #[doc(hidden)]
     pub fn directory_assignments(&self) -> (BrokerEpoch, Vec<DirectoryAssignment>) {
         let epoch = self.context.broker_epoch();
         (epoch, self.reconciler.assignments(epoch))
     }
 
     /// Waits for additions to [`Self::directory_assignments`].
-    #[doc(hidden)]
     pub async fn directory_assignment_added(&self) {
         self.events.signals.assignments.notified().await;
     }
@@ -441,20 +430,17 @@ impl ReplicaManager {
     }
 
     /// Where produce requests record how long they waited.
-    #[doc(hidden)]
     pub fn produce_latency(&self) -> &Arc<LatencyMeter> {
         &self.produce_latency
     }
 
     /// The load since the last call. **Blocks**: it takes the lock of every log.
-    #[doc(hidden)]
     pub fn take_load(&self, with_leaders: bool) -> BrokerLoad {
         let load = BrokerLoad::measure(&self.table, self.config.node, with_leaders, self.context.clock.now());
         BrokerLoad { latency: self.produce_latency.take(), ..load }
     }
 
     /// Sets the rate of the balancer's copies. `None` is `balancer.bytes.per.second`.
-    #[doc(hidden)]
     pub fn set_balancer_rate(&self, bytes_per_second: Option<u64>) {
         self.replicas.set_balancer_rate(bytes_per_second);
     }
@@ -465,19 +451,16 @@ impl ReplicaManager {
     }
 
     /// The memory for records on their way to consumers.
-    #[doc(hidden)]
     pub fn answer_budget(&self) -> &AnswerBudget {
         &self.context.config.answer_budget
     }
 
     /// The metadata that the replicas have applied.
-    #[doc(hidden)]
     pub fn image(&self) -> Arc<MetadataImage> {
         self.table.image.load_full()
     }
 
     /// Resolves topic configs with this broker's defaults.
-    #[doc(hidden)]
     pub fn topic_configs(&self) -> &TopicConfigs {
         &self.config.topic_configs
     }
@@ -489,7 +472,6 @@ impl ReplicaManager {
 
     /// Serves a fetch, waiting for records within `bounds`. Followers serve only a consumer with a
     /// `location`.
-    #[doc(hidden)]
     pub async fn fetch_isolated(
         &self,
         fetch: &FetchContext,
@@ -501,7 +483,6 @@ impl ReplicaManager {
     }
 
     /// ListOffsets for one partition.
-    #[doc(hidden)]
     pub async fn find_offset_isolated(
         &self,
         id: TopicIdPartition,
@@ -567,7 +548,6 @@ impl ReplicaManager {
 
     /// Retries what the store refused, without waiting for the maintenance task.
     #[cfg(any(test, feature = "testing"))]
-    #[doc(hidden)]
     pub fn retry_unfinished(&self) {
         self.reconciler.retry_unfinished();
     }
@@ -614,13 +594,11 @@ impl ReplicaManager {
     }
 
     /// Lets [`run`](Self::run) compact logs, with `memory_bytes` for key maps and buffers.
-    #[doc(hidden)]
     pub fn enable_cleaner(&self, memory_bytes: usize) {
         self.maintenance.cleaner.enable(memory_bytes);
     }
 
     /// The compacted logs that keep records that they should have removed.
-    #[doc(hidden)]
     pub fn compaction_problems(&self) -> Vec<(TopicIdPartition, CompactionProblem)> {
         self.maintenance.cleaner.problems()
     }

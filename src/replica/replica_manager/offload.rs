@@ -213,7 +213,6 @@ impl Offload {
 
 impl ReplicaManager {
     /// The replicas whose local retention waits for a lost object, each with the cause.
-    #[doc(hidden)]
     pub fn held_by_lost_objects(&self) -> BTreeMap<TopicIdPartition, String> {
         let held = self.maintenance.retention.offload.held.lock();
         let lost = held.iter().filter_map(|(id, (_, obstacle))| match obstacle {

@@ -241,26 +241,22 @@ async fn written(partition: &Partition) -> Result<(), ReplicaError> {
 
 impl ReplicaManager {
     /// Gives the replicas this node's bucket. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn set_remote(&self, remote: Arc<RemoteLogs>) {
         self.context.remote.get_or_init(|| remote);
     }
 
     /// Suspends local retention while another cluster owns the prefix, or its objects are gone.
-    #[doc(hidden)]
     pub fn set_bucket_foreign(&self, is_foreign: bool) {
         self.context.is_bucket_foreign.store(is_foreign, Relaxed);
     }
 
     /// The tiered partitions that this broker leads, in order.
-    #[doc(hidden)]
     pub fn led_tiered(&self) -> Vec<TieredLeader> {
         let tiered = self.table.tiered(&self.config.topic_configs);
         tiered.into_iter().filter_map(|(partition, config)| partition.tiered_leader_with(config)).collect()
     }
 
     /// The partitions that this broker will lead once it has rebuilt them, with their last errors.
-    #[doc(hidden)]
     pub fn rebuilding(&self) -> Vec<(TopicIdPartition, Option<String>)> {
         let running = self.maintenance.tiered.running.lock().clone();
         running.into_iter().filter(|(id, _)| self.table.get(*id).is_some_and(|it| it.is_rebuilding())).collect()

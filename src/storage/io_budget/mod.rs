@@ -20,7 +20,6 @@ use std::time::{Duration, Instant};
 /// A kind of background work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub enum IoClass {
     Reclaim,
     Cleaner,
@@ -56,7 +55,6 @@ pub(crate) struct IoCost {
 
 /// A handle to the budget of one disk. The default never limits anything.
 #[derive(Clone, Default)]
-#[doc(hidden)]
 pub struct IoBudget(Option<Arc<Mutex<Pacer>>>);
 
 impl IoBudget {

@@ -47,7 +47,6 @@ pub struct AppendInfo {
 }
 
 /// The batches that a leader appends.
-#[doc(hidden)]
 pub enum LeaderRecords {
     /// One or more batches, whose CRCs the log checks.
     Unchecked(Bytes),
@@ -93,7 +92,6 @@ impl PartitionLog {
     }
 
     /// The same with the checks of `storage::verification`.
-    #[doc(hidden)]
     pub fn append_checked(
         self: &Arc<Self>,
         records: impl Into<LeaderRecords>,

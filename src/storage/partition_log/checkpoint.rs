@@ -130,7 +130,6 @@ impl PartitionLog {
 
     /// Queues a snapshot if the newest is outdated, and deletes a superseded one whose producers
     /// have mostly expired: a quiet log would cache it for ever. Call it after expiry.
-    #[doc(hidden)]
     pub fn checkpoint_producers(self: &Arc<Self>) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         state.check_online()?;

@@ -46,7 +46,6 @@ pub struct LogCopy {
 
 impl PartitionLog {
     /// Whether a [`LogCopy`] or an upload reads the whole log. Cleaning would make that copy fail.
-    #[doc(hidden)]
     pub fn is_being_copied(&self) -> bool {
         self.is_being_copied.load(Ordering::Relaxed) || self.state.lock().cleaner.pauses > 0
     }

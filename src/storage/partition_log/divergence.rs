@@ -26,7 +26,6 @@ pub struct LogOutline {
 }
 
 impl PartitionLog {
-    #[doc(hidden)]
     pub fn outline(&self) -> LogOutline {
         let state = self.state.lock();
         let synced_end = state.synced_end;
@@ -39,20 +38,17 @@ impl PartitionLog {
     }
 
     /// The high watermark that is on disk or queued.
-    #[doc(hidden)]
     pub fn stored_high_watermark(&self) -> i64 {
         self.state.lock().high_watermark
     }
 
     /// If the log is held, the offset from which a leader lacked its records.
-    #[doc(hidden)]
     pub fn held_from(&self) -> Option<i64> {
         self.state.lock().held_from
     }
 
     /// Queues the hold, with the high watermark that justifies it. A truncation to `from` or below
     /// ends it. A failed log keeps it only in memory. Needs `metadata.version` 7.
-    #[doc(hidden)]
     pub fn hold(self: &Arc<Self>, from: i64, high_watermark: i64) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         let meta = PartitionMeta { held_from: Some(from), high_watermark, ..self.meta(&state) };
@@ -65,7 +61,6 @@ impl PartitionLog {
     }
 
     /// Ends the hold, if there is one.
-    #[doc(hidden)]
     pub fn release(self: &Arc<Self>) {
         let mut state = self.state.lock();
         if state.held_from.take().is_some() {
@@ -89,7 +84,6 @@ impl PartitionLog {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum TailCopyError {
     #[error("cannot read the log: {0}")]
     Log(#[from] StorageError),
@@ -98,7 +92,6 @@ pub enum TailCopyError {
 }
 
 /// Copies the end of a log to a saved tail. It holds no lock and no open file between its steps.
-#[doc(hidden)]
 pub struct TailCopy {
     log: Arc<PartitionLog>,
     files: SavedTails,

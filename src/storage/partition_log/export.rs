@@ -45,14 +45,12 @@ impl LogState {
 impl PartitionLog {
     /// Compaction has neither changed nor relied on a record at or above this offset. Remote
     /// storage that ends below it may lack a tombstone, and needs the whole log again.
-    #[doc(hidden)]
     pub fn cleaner_basis(&self) -> i64 {
         self.state.lock().cleaner_basis()
     }
 
     /// Cancels the running pass. Await [`when_written`](Self::when_written) for its last write.
     /// **Blocks** while a step reads.
-    #[doc(hidden)]
     pub fn pause_cleaner(self: &Arc<Self>) -> CleanerPause {
         let _removal = self.removal.lock();
         self.state.lock().cleaner.pause();
@@ -62,7 +60,6 @@ impl PartitionLog {
     /// Exports up to `max_bytes` from `from` on, or one larger batch. `None` if no batch is stable.
     /// `previous` is the checkpoint at `from`; it may be absent or older only at the log start.
     /// Fails with [`StorageError::Truncated`] if the batches changed meanwhile. **Blocks.**
-    #[doc(hidden)]
     pub fn export(
         &self,
         from: i64,

@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 impl PartitionLog {
     /// The part of `range` below `end`, where one of its batches ends. `previous` is the checkpoint
     /// at the start of `range`. This log need not have the batches. **Blocks** (replays them).
-    #[doc(hidden)]
     pub fn export_prefix(
         &self,
         range: ExportedRange,

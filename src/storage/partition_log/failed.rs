@@ -25,7 +25,6 @@ impl PartitionLog {
 
     /// Undoes [`give_up`](Self::give_up), unless anything else has failed the log. Returns whether
     /// it did.
-    #[doc(hidden)]
     pub fn resume(self: &Arc<Self>) -> bool {
         let mut state = self.state.lock();
         if !std::mem::take(&mut state.is_resumable) {

@@ -67,13 +67,11 @@ impl LogState {
 
 impl PartitionLog {
     /// The first offset that this replica stores. Only in a tiered log is it above the log start.
-    #[doc(hidden)]
     pub fn local_start(&self) -> i64 {
         self.state.lock().local_start
     }
 
     /// The log start offset, without the advances that are still being written.
-    #[doc(hidden)]
     pub fn written_log_start(&self) -> i64 {
         let state = self.state.lock();
         let unwritten = state.unwritten_start.as_ref().filter(|_| !planted!(ReportUnsyncedLogStart));
@@ -87,7 +85,6 @@ impl PartitionLog {
     }
 
     /// Makes the reads for a log start or local start at `offset`, and changes nothing. **Blocks.**
-    #[doc(hidden)]
     pub fn read_for_log_start(&self, offset: i64) -> LogStartReads {
         let _removal = self.removal.lock();
         let mut reads = LogStartReads::default();
@@ -97,7 +94,6 @@ impl PartitionLog {
     }
 
     /// [`advance_log_start`](Self::advance_log_start), which reads only what `reads` lacks.
-    #[doc(hidden)]
     pub fn advance_log_start_with(self: &Arc<Self>, offset: i64, reads: LogStartReads) -> Result<u64, StorageError> {
         let _removal = self.removal.lock();
         let mut state = self.state.lock();
@@ -118,13 +114,11 @@ impl PartitionLog {
 
     /// Like [`advance_log_start`](Self::advance_log_start), but the log start and the leader epochs
     /// stay. Remote storage must have the records. Needs `metadata.version` 7. **Blocks** (reads).
-    #[doc(hidden)]
     pub fn advance_local_start(self: &Arc<Self>, offset: i64) -> Result<u64, StorageError> {
         self.advance_local_start_with(offset, LogStartReads::default())
     }
 
     /// [`advance_local_start`](Self::advance_local_start), which reads only what `reads` lacks.
-    #[doc(hidden)]
     pub fn advance_local_start_with(self: &Arc<Self>, offset: i64, reads: LogStartReads) -> Result<u64, StorageError> {
         let _removal = self.removal.lock();
         self.cancel_piece_below(&mut self.state.lock(), offset)?;

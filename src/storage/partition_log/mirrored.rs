@@ -41,7 +41,6 @@ const CONTROL_BYTES_MAX: usize = 64 << 10;
 impl PartitionLog {
     /// Queues a copy of the batches up to the first partial or invalid one, and returns the new log
     /// end offset. The first batch of an empty log may begin below the log start, which stays.
-    #[doc(hidden)]
     pub fn append_mirrored(
         self: &Arc<Self>,
         records: &[u8],
@@ -56,7 +55,6 @@ impl PartitionLog {
     }
 
     /// Queues an abort marker for each open transaction, and returns the new log end offset.
-    #[doc(hidden)]
     pub fn abort_open_transactions(
         self: &Arc<Self>,
         leader_epoch: LeaderEpoch,
@@ -76,7 +74,6 @@ impl PartitionLog {
     }
 
     /// Queues an abort marker for each transaction that began before the last switch (invariant 5).
-    #[doc(hidden)]
     pub fn abort_transactions_before_switch(
         self: &Arc<Self>,
         leader_epoch: LeaderEpoch,
@@ -135,7 +132,6 @@ impl PartitionLog {
 
     /// Empties a leader's log, and continues its epoch at the source's log start. **Blocks** while
     /// another removal reads.
-    #[doc(hidden)]
     pub fn restart_mirrored(
         self: &Arc<Self>,
         offset: i64,
@@ -150,14 +146,12 @@ impl PartitionLog {
     }
 
     /// The number of transactions without a marker.
-    #[doc(hidden)]
     pub fn open_transactions(&self) -> usize {
         self.state.lock().producers.open_transactions()
     }
 
     /// Queues the mirrored epochs, and marks all truncations as applied. Returns false, and changes
     /// nothing, if there is a [`pending_truncation`](Self::pending_truncation).
-    #[doc(hidden)]
     pub fn adopt_mirror_history(self: &Arc<Self>, history: &MirrorHistory) -> bool {
         if self.pending_truncation(history).is_some() {
             return false;
@@ -167,7 +161,6 @@ impl PartitionLog {
     }
 
     /// Makes all later leader epochs local, for recovered metadata that lacks the log's mirror.
-    #[doc(hidden)]
     pub fn close_mirrored_epochs(self: &Arc<Self>) {
         let mut state = self.state.lock();
         if state.mirror.is_mirrored() {
@@ -186,7 +179,6 @@ impl PartitionLog {
     }
 
     /// The lowest offset from which `history` has removed records that this log still has.
-    #[doc(hidden)]
     pub fn pending_truncation(&self, history: &MirrorHistory) -> Option<i64> {
         let state = self.state.lock();
         let applied = state.mirror.truncated_in.max(Some(state.end().epoch));
@@ -198,7 +190,6 @@ impl PartitionLog {
     /// because followers could not reach a log end in a gap. It is the log start if compaction has
     /// relied on a later record, or if `offset` is below the local start. All writes must have
     /// completed. **Blocks** (reads).
-    #[doc(hidden)]
     pub fn end_after_truncation(&self, offset: i64) -> Result<i64, StorageError> {
         let state = self.state.lock();
         let log_start = state.log_start;
@@ -219,7 +210,6 @@ impl PartitionLog {
 }
 
 /// A batch without records that covers `offsets`, or their first 2^31.
-#[doc(hidden)]
 pub fn gap_batch(offsets: Range<i64>, leader_epoch: LeaderEpoch) -> Result<RecordBatch, AppendError> {
     if offsets.is_empty() || offsets.start < 0 || offsets.end > OFFSET_MAX {
         return Err(invalid(format!("the offsets {offsets:?} are not a valid gap")));

@@ -80,7 +80,6 @@ mod divergence;
 mod export;
 mod export_prefix;
 mod failed;
-#[doc(hidden)]
 pub mod log_start;
 mod mirrored;
 #[cfg(test)]
@@ -108,7 +107,6 @@ mod time_lookup;
 mod transaction_tests;
 mod transactions;
 mod truncate;
-#[doc(hidden)]
 pub mod version;
 
 use super::aborted_index::AbortedCache;
@@ -136,26 +134,17 @@ use std::sync::atomic::AtomicBool;
 use tokio::sync::oneshot;
 
 pub use super::producer_state::AppendOrigin;
-#[doc(hidden)]
 pub use append::LeaderRecords;
 pub use append::{AppendInfo, LeaderAppend};
-#[doc(hidden)]
 pub use backfill::{DownloadedRange, LogBackfill};
-#[doc(hidden)]
 pub use compaction::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
-#[doc(hidden)]
 pub use copy::LogCopy;
 pub(super) use copy::discard_copy;
 pub use damage::{Damage, RepairError, Scrubbed};
-#[doc(hidden)]
 pub use divergence::{TailCopy, TailCopyError};
-#[doc(hidden)]
 pub use export::CleanerPause;
-#[doc(hidden)]
 pub use mirrored::gap_batch;
-#[doc(hidden)]
 pub use peer_repair::{PeerBatch, Repaired};
-#[doc(hidden)]
 pub use producer_memory::ProducerAges;
 pub use read::{LogRead, ReadLimit};
 pub use rookery_protocol::batch::TimestampType;
@@ -371,19 +360,16 @@ impl PartitionLog {
     }
 
     /// The directory that holds the log.
-    #[doc(hidden)]
     pub fn directory_id(&self) -> DirectoryId {
         self.directory_id
     }
 
     /// Stops notifying the listener, which now uses another log.
-    #[doc(hidden)]
     pub fn remove_listener(&self) {
         *self.listener.lock() = None;
     }
 
     /// The budget that paces background work on this log's disk.
-    #[doc(hidden)]
     pub fn io_budget(&self) -> crate::IoBudget {
         self.store.io_budget()
     }
@@ -494,7 +480,6 @@ impl PartitionLog {
 
     /// Forgets the epoch of the last deleted record, as released versions did. Writes nothing.
     #[cfg(any(test, feature = "testing"))]
-    #[doc(hidden)]
     pub fn forget_deleted_epoch(&self) {
         let state = &mut *self.state.lock();
         state.epochs.truncate_from_start(state.log_start);

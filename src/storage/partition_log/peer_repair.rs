@@ -20,7 +20,6 @@ use rookery_raft::ids::LeaderEpoch;
 use std::sync::Arc;
 
 /// Another replica's version of a committed batch.
-#[doc(hidden)]
 pub struct PeerBatch {
     /// `None` if compaction has removed it.
     pub batch: Option<Bytes>,
@@ -30,7 +29,6 @@ pub struct PeerBatch {
 
 /// The result of a repair with an intact copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Repaired {
     Queued,
     /// The copy could revive or lose records. It may fit after either replica has caught up.
@@ -78,14 +76,12 @@ impl LogState {
 impl PartitionLog {
     /// Whether the log holds all the records because of which others were removed from it. A copy
     /// in progress does not, nor does a log that an unclean election has cut short.
-    #[doc(hidden)]
     pub fn holds_basis(&self) -> bool {
         let state = self.state.lock();
         state.holds_basis_of(state.compaction_state())
     }
 
     /// [`repair`](Self::repair) for logs that may be compacted. **Blocks** (reads).
-    #[doc(hidden)]
     pub fn repair_from(
         self: &Arc<Self>,
         last_offset: i64,

@@ -58,7 +58,6 @@ impl PartitionLog {
     }
 
     /// The idle time of the producer that [`shrink_producers`](Self::shrink_producers) takes first.
-    #[doc(hidden)]
     pub fn longest_producer_idle_ms(&self, class: ProducerClass, now_ms: i64) -> Option<i64> {
         let state = self.state.lock();
         let (last_seen_ms, _) = state.producers.longest_idle(class, state.high_watermark)?;
@@ -66,7 +65,6 @@ impl PartitionLog {
     }
 
     /// Shrinks the producers of `class` that have been idle for `idle_ms`; returns their number.
-    #[doc(hidden)]
     pub fn shrink_producers(&self, class: ProducerClass, now_ms: i64, idle_ms: i64) -> usize {
         let next = |state: &LogState| {
             let (last_seen_ms, id) = state.producers.longest_idle(class, state.high_watermark)?;
@@ -90,7 +88,6 @@ impl PartitionLog {
     }
 
     /// The ages of these producers, for a follower that copies their batches.
-    #[doc(hidden)]
     pub fn producer_ages(&self, ids: impl IntoIterator<Item = i64>, now_ms: i64) -> ProducerAges {
         let mut ages: ProducerAges = ids.into_iter().map(|id| (id, None)).collect();
         let state = self.state.lock();
@@ -102,7 +99,6 @@ impl PartitionLog {
 
     /// Adopts the leader's `ages` for the batches that were just appended. Refused unless the log
     /// ends at `expected`. An open transaction stays until its marker is copied.
-    #[doc(hidden)]
     pub fn adopt_producer_ages(
         self: &Arc<Self>,
         ages: &ProducerAges,

@@ -45,7 +45,6 @@ impl LogRead {
     }
 
     /// Adds a batch if it fits the limit, and returns whether it did.
-    #[doc(hidden)]
     pub fn take(&mut self, batch: Bytes, last_offset: i64, limit: ReadLimit) -> bool {
         let fits = self.size.saturating_add(batch.len()) <= limit.max_bytes;
         let first = limit.at_least_one && self.batches.is_empty();

@@ -31,7 +31,6 @@ impl PartitionLog {
     /// higher `log_start` overrides the checkpoint. Refused unless the log ends at `expected`.
     /// Await [`when_written`](Self::when_written) before the new end counts as replicated.
     /// **Blocks** while another removal reads.
-    #[doc(hidden)]
     pub fn restart_at(
         self: &Arc<Self>,
         log_start: i64,
@@ -46,7 +45,6 @@ impl PartitionLog {
 
     /// Like [`restart_at`](Self::restart_at), but the log continues at `log_start`, to take the
     /// remote batches up to the checkpoint `last`.
-    #[doc(hidden)]
     pub fn begin_download(
         self: &Arc<Self>,
         log_start: i64,
@@ -63,14 +61,12 @@ impl PartitionLog {
     /// Whether a leader must call [`append_recorded_markers`](Self::append_recorded_markers). The
     /// coordinator never sends these markers again. Applies only while remote storage has a batch:
     /// a deletion may pass a transaction that is still undecided.
-    #[doc(hidden)]
     pub fn lacks_markers(&self, remote_end: i64) -> bool {
         self.state.lock().lacks_markers(remote_end)
     }
 
     /// Queues a marker for each open transaction that began below the checkpoint's end. One that
     /// the checkpoint does not know has no remote records, and aborts.
-    #[doc(hidden)]
     pub fn append_recorded_markers(
         self: &Arc<Self>,
         checkpoint: &LogCheckpoint,

@@ -51,7 +51,6 @@ impl PartitionLog {
     ///
     /// Older releases stored the header's largest timestamp as the producer sent it. Some producers
     /// leave it unset or send the last record's, so it alone does not rule a batch out.
-    #[doc(hidden)]
     pub fn search_by_timestamp<T>(
         &self,
         timestamp_ms: i64,
@@ -90,7 +89,6 @@ impl PartitionLog {
 
     /// The largest timestamp of the first batch in `offsets` that is not a transaction marker.
     /// **Blocks.**
-    #[doc(hidden)]
     pub fn first_timestamp_in(&self, offsets: Range<i64>) -> Result<Option<i64>, StorageError> {
         let mut found = None;
         self.scan(offsets.start, offsets.end, |header, _| {
@@ -101,7 +99,6 @@ impl PartitionLog {
     }
 
     /// The size of the log from the chunk with `offset` on. Reads no batch. **Blocks.**
-    #[doc(hidden)]
     pub fn bytes_from(&self, offset: i64) -> Result<u64, StorageError> {
         let before = self.noted(self.store.last_time_entry_before(self.id, offset))?;
         let state = self.state.lock();

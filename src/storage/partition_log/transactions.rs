@@ -48,20 +48,17 @@ pub(super) fn load_aborted(store: &dyn LogStore, id: LocalPartitionId, offsets: 
 
 impl PartitionLog {
     /// The end of what `read_committed` consumers may read. Never above `high_watermark`.
-    #[doc(hidden)]
     pub fn last_stable_offset(&self, high_watermark: i64) -> i64 {
         self.state.lock().last_stable_offset(high_watermark)
     }
 
     /// When this replica stored the first batch of the oldest open transaction, by the wall clock.
-    #[doc(hidden)]
     pub fn oldest_transaction_started_ms(&self) -> Option<i64> {
         self.state.lock().producers.oldest_transaction_started_ms()
     }
 
     /// The producer epoch and the leader epoch of the last write in a producer's open transaction.
     /// `None` also if the log no longer has that write.
-    #[doc(hidden)]
     pub fn open_transaction_epochs(&self, producer_id: i64) -> Option<(i16, LeaderEpoch)> {
         let state = self.state.lock();
         let entry = state.producers.producers().get(&producer_id)?;
@@ -71,7 +68,6 @@ impl PartitionLog {
 
     /// The guard for a producer's next transactional batch, or `None` if its transaction is open
     /// here and needs no verification. The caller leads in `leader_epoch`.
-    #[doc(hidden)]
     pub fn begin_verification(
         &self,
         producer_id: i64,
@@ -90,7 +86,6 @@ impl PartitionLog {
     }
 
     /// Take it before reading the batches for [`aborted_in`](Self::aborted_in).
-    #[doc(hidden)]
     pub fn aborted_index_version(&self) -> u64 {
         self.state.lock().aborted.version()
     }
@@ -98,7 +93,6 @@ impl PartitionLog {
     /// The aborted transactions that a consumer needs for `read`, which began at `from` under the
     /// index's `version`; at most one for each batch. `None`: read the batches again, with
     /// `may_block`. With `may_block`: **blocks.**
-    #[doc(hidden)]
     pub fn aborted_in(
         &self,
         from: i64,
@@ -116,7 +110,6 @@ impl PartitionLog {
     }
 
     /// The aborted transactions that overlap `offsets`, ascending by marker offset. **Blocks.**
-    #[doc(hidden)]
     pub fn aborted_transactions(&self, offsets: Range<i64>) -> Result<Vec<AbortedTransaction>, StorageError> {
         loop {
             if let Some(found) = self.scan_aborted(offsets.clone(), self.aborted_index_version(), true, |_| true)? {

@@ -14,7 +14,6 @@ pub struct LogVersion {
 }
 
 impl PartitionLog {
-    #[doc(hidden)]
     pub fn version(&self) -> LogVersion {
         self.version_in(&self.state.lock())
     }

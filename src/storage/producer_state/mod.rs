@@ -20,7 +20,6 @@ mod snapshot;
 mod transactions;
 mod update;
 
-#[doc(hidden)]
 pub use expiry::ProducerClass;
 pub use update::{ChangedProducers, ProducerUpdate};
 
@@ -52,7 +51,6 @@ const PRODUCER_BYTES: usize = map_entry_bytes::<i64, ProducerEntry>()
     + map_entry_bytes::<(i64, i64), ()>()
     + (allocation_bytes(size_of::<ProducerBatch>()) - size_of::<ProducerBatch>());
 /// Memory of a producer that has written one batch to a log, snapshots included.
-#[doc(hidden)]
 pub const NEW_PRODUCER_BYTES: usize =
     PRODUCER_BYTES + size_of::<ProducerBatch>() + USUAL_SNAPSHOTS * (SNAPSHOT_PRODUCER_BYTES + SNAPSHOT_BATCH_BYTES);
 
@@ -248,7 +246,6 @@ impl ProducerState {
     }
 
     /// The coordinator epoch of a producer's last marker, or -1.
-    #[doc(hidden)]
     pub fn coordinator_epoch(&self, producer_id: i64) -> i32 {
         self.transactions.last_markers.get(&producer_id).map_or(NO_COORDINATOR_EPOCH, |marker| marker.coordinator_epoch)
     }

@@ -265,14 +265,12 @@ impl DataDirectory {
     }
 
     /// The content of `addresses.json`, which says where the node last ran. Blocks.
-    #[doc(hidden)]
     pub fn read_addresses(&self) -> Result<Option<Vec<u8>>, DirectoryError> {
         let path = self.path.join(ADDRESSES);
         if_present(fs::read(&path)).map_err(|source| DirectoryError::Io { path, source })
     }
 
     /// Replaces `addresses.json` in the directory at `path`, which this process has locked. Blocks.
-    #[doc(hidden)]
     pub fn write_addresses(path: &Path, content: &[u8]) -> io::Result<()> {
         write_durably(&path.join(ADDRESSES), content)
     }

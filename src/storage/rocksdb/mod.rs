@@ -92,9 +92,7 @@ mod open_mark;
 mod options;
 mod properties;
 mod quorum_log;
-#[doc(hidden)]
 pub mod quorum_rebuild;
-#[doc(hidden)]
 pub mod quorum_recover;
 mod reclaim;
 mod store;
@@ -110,10 +108,8 @@ mod write_batch;
 mod writer;
 
 pub use super::RocksDbConfig;
-#[doc(hidden)]
 pub use commit::by_caller::commit_on_this_thread;
 pub use data_directory::{DataDirectory, DirectoryError};
-#[doc(hidden)]
 pub use ffi::exit::exit_process;
 pub use quorum_log::{QuorumLog, SyncedCommit};
 #[cfg(test)]

@@ -131,7 +131,6 @@ impl RocksDbStore {
     }
 
     /// Like [`closed`](Self::closed), with a budget that other stores on the device may share.
-    #[doc(hidden)]
     pub fn closed_on(
         directory: DataDirectory,
         config: RocksDbConfig,
@@ -177,7 +176,6 @@ impl RocksDbStore {
     }
 
     /// Reports the disk's free bytes. The store tolerates less garbage as they fall.
-    #[doc(hidden)]
     pub fn set_available_bytes(&self, bytes: u64) {
         self.space.lock().available = bytes;
     }

@@ -19,7 +19,6 @@ const CONSUMER_MEMBER: i8 = 1;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Fails with GROUP_ID_NOT_FOUND for a group of another type; clients then use DescribeGroups.
-    #[doc(hidden)]
     pub async fn describe_consumer_group(&self, group_id: &str) -> Result<DescribedGroup, GroupError> {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId.into());

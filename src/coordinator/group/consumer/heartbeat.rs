@@ -21,7 +21,6 @@ pub(super) type HeartbeatResult = Result<ConsumerGroupHeartbeatResponse, GroupEr
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// ConsumerGroupHeartbeat. Returns once the state that it reports is committed.
-    #[doc(hidden)]
     pub async fn consumer_group_heartbeat(
         &self,
         request: &ConsumerGroupHeartbeatRequest,

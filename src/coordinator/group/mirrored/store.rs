@@ -21,7 +21,6 @@ type Out = ShardOutput<GroupShard>;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Returns when the changes are committed. Each shard succeeds or fails on its own.
-    #[doc(hidden)]
     pub async fn store_mirrored_offsets(&self, request: StoreOffsets) -> StoredOffsets {
         let scope = Arc::new(request.scope);
         let mut calls = Vec::new();

@@ -20,7 +20,6 @@ const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 
 /// A broker's `group.*` settings.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct ProtocolConfigs {
     /// The settings that only a restart changes.
     fixed: BTreeMap<String, String>,

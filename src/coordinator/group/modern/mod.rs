@@ -70,7 +70,6 @@ pub(super) const LEAVE_EPOCH: i32 = -1;
 
 /// The type of a modern group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum GroupType {
     /// KIP-848.
     Consumer,
@@ -99,7 +98,6 @@ impl GroupType {
 
 /// The error code and message of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct GroupError {
     pub code: ErrorCode,
     pub message: Option<String>,

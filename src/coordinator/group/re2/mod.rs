@@ -31,7 +31,6 @@ enum Alphabet {
 
 /// A compiled pattern. The constructors fail with INVALID_REGULAR_EXPRESSION.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Pattern(Matcher);
 
 #[derive(Debug)]

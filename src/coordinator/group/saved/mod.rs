@@ -38,7 +38,6 @@ pub fn pending_point(image: &MetadataImage) -> Option<&str> {
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// One page of a partition of `__consumer_offsets`. A cursor stays valid across failovers.
-    #[doc(hidden)]
     pub async fn capture_groups(&self, partition: i32, from: Cursor) -> Result<Captured, CoordinatorError> {
         let access = if planted!(CaptureUncommittedOffsets) { Access::Read } else { Access::StableRead };
         self.runtime.call(partition, access, move |shard, _, _| shard.capture(from)).await
@@ -46,7 +45,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
 
     /// Commits a clamped page of `point`. The pages of a partition must arrive in order.
     /// INVALID_REQUEST unless that point is pending.
-    #[doc(hidden)]
     pub async fn import_groups(&self, partition: i32, point: String, page: SavedPage) -> Result<(), CoordinatorError> {
         self.runtime.import(partition, move |shard, now, out| shard.import(now, &point, page, out)).await?
     }

@@ -13,7 +13,6 @@ use rookery_raft::ids::TopicId;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Fails with GROUP_ID_NOT_FOUND if the group is missing or of another type.
-    #[doc(hidden)]
     pub async fn describe_share_group(&self, group_id: &str) -> Result<DescribedGroup, GroupError> {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId.into());

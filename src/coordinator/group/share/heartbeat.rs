@@ -72,7 +72,6 @@ impl Heartbeat {
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// ShareGroupHeartbeat. Returns once the state that it reports is committed.
-    #[doc(hidden)]
     pub async fn share_group_heartbeat(
         &self,
         request: &ShareGroupHeartbeatRequest,

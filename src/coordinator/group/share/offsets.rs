@@ -45,14 +45,12 @@ type ShareOffsets = BTreeMap<TopicIdPartition, Option<ShareOffset>>;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// The committed progress. As in Kafka, a missing group or one of another type has none.
-    #[doc(hidden)]
     pub async fn share_offsets(&self, group_id: &str) -> Result<ShareOffsets, GroupError> {
         let id = GroupId::from(group_id);
         Ok(self.call(group_id, Access::StableRead, move |shard, _, _| shard.share_offsets(&id)).await?)
     }
 
     /// The progress of the share groups in those shards of this broker that respond.
-    #[doc(hidden)]
     pub async fn all_share_offsets(&self) -> Vec<(GroupId, ShareOffsets)> {
         let list = |partition| self.runtime.call(partition, Access::Read, |shard, _, _| shard.all_share_offsets());
         let results = join_all(self.runtime.partitions().into_iter().map(list)).await;
@@ -60,7 +58,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     }
 
     /// AlterShareGroupOffsets. Creates the group if it is missing.
-    #[doc(hidden)]
     pub async fn alter_share_offsets(
         &self,
         request: AlterShareGroupOffsetsRequest,
@@ -72,7 +69,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     }
 
     /// DeleteShareGroupOffsets.
-    #[doc(hidden)]
     pub async fn delete_share_offsets(
         &self,
         request: DeleteShareGroupOffsetsRequest,

@@ -42,7 +42,6 @@ impl HeartbeatOutcome {
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Returns once all that the response reveals is committed.
-    #[doc(hidden)]
     pub async fn streams_heartbeat(
         &self,
         request: StreamsGroupHeartbeatRequest,
@@ -58,7 +57,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         outcome.map(HeartbeatOutcome::with_endpoints)
     }
 
-    #[doc(hidden)]
     pub async fn describe_streams_group(&self, group_id: &str) -> Result<DescribedGroup, GroupError> {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId.into());

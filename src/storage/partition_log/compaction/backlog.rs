@@ -13,7 +13,6 @@ const GRACE_MS: i64 = 1000;
 
 /// The settings for cleaning one log.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct CleanerPolicy {
     /// `min.cleanable.dirty.ratio`.
     pub min_dirty_ratio: f64,
@@ -35,7 +34,6 @@ pub struct CleanerPolicy {
 
 /// What this replica knows to be decided.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct CleanerBounds {
     pub high_watermark: i64,
     pub last_stable_offset: i64,
@@ -43,7 +41,6 @@ pub struct CleanerBounds {
 
 /// The work that a log has for the cleaner.
 #[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
 pub struct CleanerBacklog {
     /// Whether the policy calls for a pass.
     pub is_due: bool,
@@ -113,7 +110,6 @@ impl LogState {
 
 impl PartitionLog {
     /// **Blocks**, but repeated calls read nothing until a pass may be due.
-    #[doc(hidden)]
     pub fn cleaner_backlog(
         &self,
         policy: &CleanerPolicy,

@@ -141,14 +141,12 @@ impl LogState {
 
 impl PartitionLog {
     /// How far the log is compacted. The clean offset is on disk, and may be below the log start.
-    #[doc(hidden)]
     pub fn compaction_state(&self) -> CompactionState {
         self.state.lock().compaction_state()
     }
 
     /// Lets `update` change everything but the clean offset, and queues a write if it did. The
     /// write is ordered before later appends.
-    #[doc(hidden)]
     pub fn update_compaction_state(
         self: &Arc<Self>,
         update: impl FnOnce(&mut CompactionState, LogOffsets),
@@ -171,7 +169,6 @@ impl PartitionLog {
 
     /// Starts `delete.retention.ms` for what the clean offset and the horizon have passed since the
     /// last call, if anything, and queues a write so that it keeps running across a restart.
-    #[doc(hidden)]
     pub fn start_delete_retention(self: &Arc<Self>, policy: &CleanerPolicy, now_ms: i64) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         state.check_online()?;
@@ -187,13 +184,11 @@ impl PartitionLog {
     }
 
     /// Whether the next step of a pass has to wait for the write of the previous one.
-    #[doc(hidden)]
     pub fn has_step_in_flight(&self) -> bool {
         self.state.lock().step_in_flight().is_some()
     }
 
     /// Changes when a step that rewrites batches is queued, and again when it is on disk.
-    #[doc(hidden)]
     pub fn cleaner_rewrites(&self) -> u64 {
         let state = self.state.lock();
         2 * state.cleaner.writes - u64::from(state.step_in_flight().is_some())

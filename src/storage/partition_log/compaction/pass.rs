@@ -21,7 +21,6 @@ const SEEK_OFFSETS_MIN: i64 = 8;
 
 /// Why a step failed. It has changed nothing in the log.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum CleanerError {
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -44,7 +43,6 @@ impl CleanerError {
 
 /// What one step did.
 #[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
 pub struct CleanerStep {
     /// The pass is complete and on disk.
     pub is_done: bool,
@@ -69,7 +67,6 @@ pub(super) enum Phase {
 }
 
 /// A pass in progress. Dropping it cancels it, and keeps what its steps have removed.
-#[doc(hidden)]
 pub struct CleanerPass {
     pub(super) log: Arc<PartitionLog>,
     pub(super) filter: Filter,
@@ -86,7 +83,6 @@ pub struct CleanerPass {
 impl PartitionLog {
     /// Begins a pass, due or not, whose offset map takes at most `map_bytes`. `None` if there is
     /// nothing to clean. From then on the directory has format 3. **Blocks.**
-    #[doc(hidden)]
     pub fn begin_cleaning(
         self: &Arc<Self>,
         policy: &CleanerPolicy,

@@ -41,7 +41,6 @@ thread_local! {
 /// Runs `append`, then commits the writes that it has queued, unless the commit thread is the
 /// better choice. **Blocks** for the disk. The caller must hold no lock, because completions run
 /// here, and `append` must not wait for its writes.
-#[doc(hidden)]
 pub fn commit_on_this_thread<T>(append: impl FnOnce() -> T) -> T {
     let _scope = Scope;
     IS_COLLECTING.set(true);

@@ -27,7 +27,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl DataDirectory {
     /// Locks the directories at the absolute `paths`, and records them in this one. Blocks.
-    #[doc(hidden)]
     pub fn open_others(
         &mut self,
         paths: &[PathBuf],
@@ -122,7 +121,6 @@ impl DataDirectory {
     }
 
     /// The node's other log directories, if `path` is its first. Takes no lock. Blocks.
-    #[doc(hidden)]
     pub fn other_paths(path: &Path) -> Vec<PathBuf> {
         read_properties(path)
             .into_iter()

@@ -8,7 +8,6 @@ use std::io::Write;
 /// A normal exit destroys RocksDB's mutexes and thread pools. A thread that is still opening or
 /// closing a store, or that waits for a slow disk, then aborts the process. Stores recover from
 /// an exit at any point, so nothing depends on those destructors.
-#[doc(hidden)]
 pub fn exit_process(code: u8) -> ! {
     let _ = std::io::stdout().flush();
     // SAFETY: `_exit` has no preconditions.

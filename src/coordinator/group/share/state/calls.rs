@@ -29,7 +29,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// | GROUP_ID_NOT_FOUND | the partition has no state, and the load no `initial` |
     /// | UNKNOWN_TOPIC_OR_PARTITION | unknown here, or new to the group without `create_group` |
     /// | GROUP_MAX_SIZE_REACHED | there is no memory for a new share-partition |
-    #[doc(hidden)]
     pub async fn load_share_state(&self, load: LoadState) -> Result<LoadedState, ErrorCode> {
         let id = load.key.group_id.clone();
         self.call(&id, WRITE, move |shard, now, out| shard.load_share_state(now, &load, out)).await?
@@ -42,7 +41,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// | FENCED_STATE_EPOCH | a later load, a reset or a deletion |
     /// | INVALID_REQUEST | malformed ranges, or a gap in the sequence |
     /// | GROUP_MAX_SIZE_REACHED | the write, the share-partition or the group is too large |
-    #[doc(hidden)]
     pub async fn write_share_state(&self, write: WriteState) -> Result<StateMemory, ErrorCode> {
         let id = write.key.group_id.clone();
         self.call(&id, WRITE, move |shard, now, out| shard.write_share_state(now, &write, out)).await?
@@ -50,7 +48,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
 
     /// Finishes every offset below `end`, and returns how many were unfinished. Unlike a reset it
     /// brings no record back, so the group may have members. It fences the partition's leader.
-    #[doc(hidden)]
     pub async fn purge_share_state(&self, key: SharePartitionKey, end: i64) -> Result<i64, ErrorCode> {
         let id = key.group_id.clone();
         self.call(&id, WRITE, move |shard, now, out| shard.purge_share_state(now, key, end, out)).await?
@@ -58,7 +55,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
 
     /// A result for each token: `None` unless it is current. It writes nothing, so a deposed
     /// coordinator may accept an old token until its lease ends.
-    #[doc(hidden)]
     pub async fn check_share_states(
         &self,
         group_id: GroupId,
@@ -70,7 +66,6 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
 
     /// The share-partitions with records that await their dead-letter topic, in all shards of this
     /// broker. The flag is set if a shard did not respond, for example because it is loading.
-    #[doc(hidden)]
     pub async fn archiving_share_partitions(&self) -> (Vec<SharePartitionKey>, bool) {
         let list =
             |partition| self.runtime.call(partition, Access::Read, |shard, _, _| shard.archiving_share_partitions());
