@@ -49,7 +49,9 @@ pub(super) struct Backfill {
     table: Arc<PartitionTable>,
     logs: Arc<Logs>,
     /// The holder waits for the rate limit.
-    download_turn: tokio::sync::Mutex<()>,
+    throttle: tokio::sync::Mutex<Throttle>,
+    /// The origin of the throttle's clock.
+    created: Instant,
     failures: Mutex<BTreeMap<TopicIdPartition, Failure>>,
 }
 
@@ -73,7 +75,7 @@ struct DiskUse {
 
 impl Backfill {
     pub fn new(context: Arc<ReplicaContext>, table: Arc<PartitionTable>, logs: Arc<Logs>) -> Self {
-        Self { context, table, logs, download_turn: Default::default(), failures: Mutex::default() }
+        Self { context, table, logs, throttle: Default::default(), created: Instant::now(), failures: Mutex::default() }
     }
 
     /// Runs for ever.
@@ -230,16 +232,16 @@ impl Backfill {
 
     /// Follows changes of the rate. Returns false as soon as the download is no longer needed.
     async fn wait_for_rate(&self, bytes: u64, is_needed: impl Fn() -> bool) -> bool {
-        let _turn = self.download_turn.lock().await;
-        let throttle = Throttle::default();
-        let began = Instant::now();
+        let mut throttle = self.throttle.lock().await;
         throttle.set_rate(self.rate());
-        throttle.pause_after(bytes as usize, Duration::ZERO);
+        throttle.pause_after(bytes as usize, self.created.elapsed());
         while is_needed() {
             throttle.set_rate(self.rate());
-            let Some(pause) = throttle.next_sleep(began.elapsed()) else { return true };
+            let Some(pause) = throttle.next_sleep(self.created.elapsed()) else { return true };
             sleep(pause).await;
         }
+        // The next download must not wait for bytes that were never copied.
+        *throttle = Throttle::default();
         false
     }
 
