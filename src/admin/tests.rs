@@ -125,7 +125,7 @@ async fn a_node_that_is_not_ready_says_why() {
 }
 
 #[tokio::test]
-async fn a_performance_warning_shows_only_in_the_health_of_its_node() {
+async fn a_performance_warning_shows_in_no_check_of_the_cluster() {
     for (path, is_shown) in [("/health/ready", true), ("/admin/v1/health", false)] {
         let response = ask(&[], &get_of(path)).await;
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");

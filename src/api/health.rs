@@ -96,7 +96,7 @@ pub struct ClusterHealth {
     /// All checks, including those that passed.
     pub checks: Vec<HealthCheck>,
     /// The findings of all nodes that respond, at most 1000. The checks summarize them.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub findings: Vec<NodeFinding>,
 }
 

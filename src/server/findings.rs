@@ -22,7 +22,9 @@ impl Source for View {
         findings.extend(self.shares.get().and_then(|shares| queue_finding(&shares.stalled(), &image)));
         if let Some(replicas) = self.replicas.get() {
             findings.extend(compaction_findings(&replicas.compaction_problems(), &image));
-            findings.extend(damage_findings(replicas.damage()));
+            if replicas.may_have_damage() {
+                findings.extend(damage_findings(replicas.damage()));
+            }
         }
         findings.extend(self.directories().filter_map(|(path, logs)| index_finding(path, &logs)));
         findings.extend(self.sorting_findings());

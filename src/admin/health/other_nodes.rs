@@ -6,9 +6,12 @@ use crate::stalls::ClusterStalls;
 use rookery_api::NodeFinding;
 use rookery_base::findings::{Code, Severity};
 use rookery_raft::ids::NodeId;
+use std::collections::BTreeSet;
 
 const NAME: &str = "other nodes";
-const QUOTED_MAX: usize = 4;
+/// Beyond this number, only findings with a new code are quoted.
+const QUOTED_MIN: usize = 4;
+const QUOTED_MAX: usize = Code::ALL.len();
 
 /// Only the checks that have something to report.
 pub fn checks(stalls: &ClusterStalls, own_id: NodeId) -> Vec<HealthCheck> {
@@ -32,12 +35,16 @@ pub fn checks(stalls: &ClusterStalls, own_id: NodeId) -> Vec<HealthCheck> {
 
 /// Always `at risk`, so that no state holds up a rolling restart.
 fn summarize(name: &str, findings: &[&NodeFinding]) -> Option<HealthCheck> {
-    let quoted = &findings[..findings.len().min(QUOTED_MAX)];
+    // A setting that is wrong on every node must not hide the damage on one.
+    let mut codes = BTreeSet::new();
+    let (first, repeated): (Vec<&NodeFinding>, Vec<&NodeFinding>) =
+        findings.iter().partition(|it| codes.insert(&it.code));
+    let count = first.len().clamp(QUOTED_MIN, QUOTED_MAX);
+    let quoted: Vec<_> = first.into_iter().chain(repeated).take(count).collect();
     let mut found: Vec<_> = quoted.iter().map(|it| format!("on node {}, {}", it.node_id, it.cause)).collect();
     let others = findings.len() - quoted.len();
-    found.extend((others > 0).then(|| format!("other warnings: {others}")));
-    let mut remedies: Vec<&str> = quoted.iter().map(|finding| finding.remedy.as_str()).collect();
-    remedies.dedup();
+    found.extend((others > 0).then(|| format!("other warnings: {others} (`rookery why broker ID` lists them)")));
+    let remedies: Vec<&str> = quoted.iter().take(codes.len()).map(|finding| finding.remedy.as_str()).collect();
     let check = || HealthCheck::new(name, HealthStatus::AtRisk, found.join("; ")).with_repair(remedies.join("; "));
     (!findings.is_empty()).then(check)
 }

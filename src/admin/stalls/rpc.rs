@@ -18,7 +18,7 @@ const STATES_MAX: usize = 50;
 pub(super) struct Request {
     /// Leaves out the stalls of other partitions.
     pub partition: Option<TopicIdPartition>,
-    /// Checking the states visits every replica, which a caller that polls need not cause.
+    /// Checking the states can visit every replica, which a caller that polls need not cause.
     #[serde(default)]
     pub skips_states: bool,
 }

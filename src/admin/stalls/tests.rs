@@ -122,3 +122,12 @@ async fn a_stall_is_a_finding_about_its_partition() {
     assert_eq!((found.node_id, &*found.code, found.subject.as_deref()), (3, "replication_stalled", Some("t-0")));
     assert_eq!(found.cause, "node 3 has failed to replicate t-0 for 10 s: refused");
 }
+
+#[tokio::test]
+async fn a_warning_on_every_node_hides_no_other_finding() {
+    let common = || Finding::new(Code::AclsNotEnforced, "log mode");
+    let mut responses = Vec::from_iter((2..9).map(|id| (NodeId(id), Some(response_with(vec![common()])))));
+    responses.push((NodeId(9), Some(response_with(vec![common(), Finding::new(Code::BatchesLost, "lost")]))));
+    let checks = checks_on(1, &ClusterStalls::new(Arc::default(), responses));
+    assert!(checks[0].contains("on node 9, lost") && checks[0].contains("other warnings: 5"), "{checks:?}");
+}

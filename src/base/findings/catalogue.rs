@@ -123,8 +123,9 @@ catalogue! {
     BatchesLost {
         name: "batches_lost",
         severity: AtRisk,
-        meaning: "Batches are damaged on every replica. Consumers get CORRUPT_MESSAGE there.",
-        remedy: "look for a backup, or skip them with `rookery group reset --partition`",
+        meaning: "No in-sync replica has an intact copy of some batches. Consumers get CORRUPT_MESSAGE there.",
+        remedy: "start any stopped replica; otherwise look for a backup, or skip them with `rookery group reset \
+            --partition`",
         alert: Some("RookeryRecordsLost"),
         page: "operations.md#disk-trouble",
     }
@@ -140,7 +141,8 @@ catalogue! {
         name: "index_damaged",
         severity: AtRisk,
         meaning: "A table of the index is damaged, so the node cannot free the files that it may point to.",
-        remedy: "if other replicas have everything, stop the node, move `log` out of that directory and start it",
+        remedy: "if other replicas have everything, stop the node, move `log` out of the named log directory and \
+            start it, one node at a time",
         alert: Some(GENERAL_ALERT),
         page: "operations.md#disk-trouble",
     }
@@ -157,7 +159,8 @@ catalogue! {
         name: "sorting_stopped",
         severity: Notice,
         meaning: "Small batches are not sorted, because the index is damaged.",
-        remedy: "if other replicas have everything, stop the node, move `log` out of that directory and start it",
+        remedy: "if other replicas have everything, stop the node, move `log` out of the named log directory and \
+            start it, one node at a time",
         alert: None,
         page: "health.md#sorting",
     }
@@ -206,9 +209,10 @@ catalogue! {
         name: "peer_port_open",
         severity: AtRisk,
         meaning: "Clients must authenticate, but the peer port admits anyone.",
-        remedy: "set cluster.secret.file",
+        remedy: "set cluster.secret.file; in a running cluster, move peer.security through accept and send to \
+            require",
         alert: Some(GENERAL_ALERT),
-        page: "../secure/security.md#the-cluster-secret",
+        page: "../secure/security.md#secure-a-running-cluster",
     }
     PeerSecurityIncomplete {
         name: "peer_security_incomplete",
@@ -270,7 +274,8 @@ catalogue! {
         name: "acls_not_enforced",
         severity: AtRisk,
         meaning: "The authorizer only logs what it would deny.",
-        remedy: "grant what `rookery doctor` lists, then set authorizer.mode=enforce",
+        remedy: "review the users, the ACLs and the denials that `rookery doctor` lists, then set \
+            authorizer.mode=enforce",
         alert: Some(GENERAL_ALERT),
         page: "../secure/authorization.md#find-out-why-a-client-is-denied",
     }
@@ -287,7 +292,7 @@ catalogue! {
         name: "allow_everyone_ineffective",
         severity: AtRisk,
         meaning: "allow.everyone.if.no.acl.found is set, but an ACL for `*` covers every topic.",
-        remedy: "replace those ACLs with super.users, or remove the setting",
+        remedy: "put the admin in super.users and remove the ACLs for `*`, or remove the setting",
         alert: Some(GENERAL_ALERT),
         page: "../secure/authorization.md#turn-it-on",
     }

@@ -569,7 +569,12 @@ impl ReplicaManager {
         producer_expiry::shrink(&self.directories(), limit, self.context.clock.wall_ms(), is_finalized);
     }
 
-    /// Counts the known damage.
+    /// Whether [`Self::damage`] can find anything. Takes no lock, so a hung disk cannot block it.
+    pub fn may_have_damage(&self) -> bool {
+        self.maintenance.repair.may_have_damage()
+    }
+
+    /// Counts the known damage. Locks every replica in turn.
     pub fn damage(&self) -> DamageCounts {
         self.maintenance.repair.damage()
     }

@@ -77,6 +77,7 @@ use rookery_remote::RemoteError;
 use rookery_storage::{self as storage, PeerBatch, RepairError, Repaired, StorageError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
@@ -164,6 +165,8 @@ pub(super) struct Repair {
     pool: PeerPool,
     /// Marked while there are [`LogNews`] for the controller.
     given_up: watch::Sender<()>,
+    /// False from a round that leaves no damage to the next one. All new damage starts a round.
+    may_have_damage: AtomicBool,
     /// Limits concurrent reads for other replicas.
     batches: Semaphore,
 }
@@ -185,6 +188,7 @@ impl Repair {
             signals,
             pool,
             given_up: watch::Sender::new(()),
+            may_have_damage: AtomicBool::new(false),
             batches: Semaphore::new(BATCHES_MAX),
         }
     }
@@ -204,6 +208,7 @@ impl Repair {
 
     /// Runs one repair round. If damage remains, returns the pause before the next.
     pub(super) async fn mend(&self, waiting: &mut Waiting) -> Option<Duration> {
+        self.may_have_damage.store(true, Ordering::Relaxed);
         let mut pause: Option<Duration> = None;
         let mut sooner = |at: Duration| pause = Some(pause.map_or(at, |pause: Duration| pause.min(at)));
         let table = self.table.load_full();
@@ -275,6 +280,7 @@ impl Repair {
             sooner(AGAIN);
         }
         let counts = self.damage();
+        self.may_have_damage.store(counts != DamageCounts::default(), Ordering::Relaxed);
         metrics::gauge!("rookery_storage_damaged_batches").set(counts.batches as f64);
         metrics::gauge!("rookery_storage_nowhere_sound_batches").set(counts.nowhere_sound as f64);
         metrics::gauge!("rookery_replica_given_up").set(counts.given_up as f64);
@@ -474,6 +480,10 @@ impl Repair {
         }
         let partition = self.table.get(request.id).ok_or(ReplicaError::UnknownTopicOrPartition)?;
         partition.batch_for_peer(request.leader_epoch, request.last_offset)
+    }
+
+    pub fn may_have_damage(&self) -> bool {
+        self.may_have_damage.load(Ordering::Relaxed)
     }
 
     /// Counts the known damage.
