@@ -47,7 +47,6 @@
 mod table;
 
 use super::readers::{News, Seen, Watch};
-use crate::error::ReplicaError;
 use crate::named_topic::{NamedPartition, NamedTopic};
 use crate::partition::consumer_read::IsolationLevel;
 use parking_lot::Mutex;
@@ -431,6 +430,7 @@ impl FetchSessionCache {
 mod tests {
     use super::*;
     use crate::consumer::readers::Readers;
+    use crate::error::ReplicaError;
     use crate::testing::named;
 
     const PARTITIONS_MAX: usize = 20_000;

@@ -99,7 +99,7 @@ pub use super::consumer::fetch as consumer_fetch;
 pub use super::traffic;
 
 use super::consumer::answer_budget::AnswerBudget;
-use super::consumer::fetch::{ConsumerFetchAnswer, ConsumerFetches, FetchBounds, FetchResult};
+use super::consumer::fetch::{ConsumerFetches, FetchBounds, FetchResult};
 use super::consumer::fetch_session::FetchContext;
 use super::consumer::list_offsets::OffsetFinder;
 use super::consumer::replica_selector::ClientLocation;
