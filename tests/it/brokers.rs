@@ -62,7 +62,13 @@ fn brokers_come_and_go_under_load() {
     let (is_done, said) = cluster.admin(&["broker", "remove", "2"]);
     assert!(!is_done && said.contains("drain it first"), "{said}");
     let said = cluster.admin_well(&["broker", "drain", "2"]);
-    assert!(!said.contains("warning"), "{said}");
+    // A leader that is removed under load can save records of `u` that it never acknowledged.
+    for warning in said.lines().filter(|line| line.contains("warning")) {
+        let saved = warning.split_once("has saved tails of ").and_then(|(_, rest)| rest.split_once(", which"));
+        assert!(saved.is_some_and(|(names, _)| names.split(", ").all(|name| name.starts_with("u-"))), "{said}");
+        let why = cluster.admin_well(&["why", "broker", "2"]);
+        assert!(!why.contains("with committed records"), "{why}");
+    }
     cluster.rookery(&["topic", "create", "v", "--partitions", "4"], "");
     assert_eq!(cluster.replicas()[1], (2, 0));
     let (is_done, said) = cluster.admin(&["broker", "remove", "2"]);
