@@ -75,6 +75,14 @@ impl RemoteError {
     }
 }
 
+/// `None` if the object is missing or damaged, which no retry changes.
+pub fn intact<T>(result: Result<T, RemoteError>) -> Result<Option<T>, RemoteError> {
+    match result {
+        Err(RemoteError::Missing { .. } | RemoteError::Damaged { .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     xml.split_once(&format!("<{name}>"))?.1.split(['<', '\n']).next()
 }

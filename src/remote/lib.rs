@@ -30,5 +30,5 @@ pub mod segment;
 pub mod testing;
 
 pub use bucket::{Bucket, BucketStats, ListedObject};
-pub use error::RemoteError;
+pub use error::{RemoteError, intact};
 pub use reader::{Download, ObjectProblem, RemoteLogs, RemoteRead, TryRead};

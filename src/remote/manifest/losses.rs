@@ -3,9 +3,9 @@
 //! An object is *lost* if it is missing or truncated, or if it is a damaged page. Only a read finds
 //! damage inside a segment.
 
-use super::{Manifest, PAGE_ENTRIES, format, if_intact, read_page};
+use super::{Manifest, PAGE_ENTRIES, format, read_page};
 use crate::segment::SegmentEntry;
-use crate::{Bucket, RemoteError, keys};
+use crate::{Bucket, RemoteError, intact, keys};
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::tiering::ObjectId;
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ impl Manifest {
         let mut stack = self.walk().stack;
         while let Some(entry) = stack.pop() {
             if entry.is_page() {
-                match if_intact(read_page(bucket, self.partition, entry).await)? {
+                match intact(read_page(bucket, self.partition, entry).await)? {
                     Some(entries) => stack.extend(entries.into_iter().rev()),
                     None => lost.push(entry),
                 }
@@ -74,7 +74,7 @@ impl Manifest {
                 let size = entry.object_bytes();
                 bucket.get_range(&entry.key(self.partition), size.saturating_sub(1)..size).await.map(|_| Vec::new())
             };
-            let Some(children) = if_intact(children)? else { return Ok(Confirmed { end, lost: Some(entry) }) };
+            let Some(children) = intact(children)? else { return Ok(Confirmed { end, lost: Some(entry) }) };
             stack.extend(children.into_iter().rev());
         }
         Ok(Confirmed { end: offsets.end.min(self.root.end), lost: None })

@@ -334,10 +334,3 @@ pub(crate) async fn read_page(
 pub(crate) fn not_covered(partition: TopicIdPartition, offset: i64) -> RemoteError {
     RemoteError::Unavailable(format!("the manifest of {partition} has no segment for offset {offset}"))
 }
-
-fn if_intact<T>(result: Result<T, RemoteError>) -> Result<Option<T>, RemoteError> {
-    match result {
-        Err(RemoteError::Missing { .. } | RemoteError::Damaged { .. }) => Ok(None),
-        other => other.map(Some),
-    }
-}

@@ -12,7 +12,6 @@
 //!    one on this replica's disk.
 //! 4. New objects have a generation above all in the folder, so the sweep removes the rest.
 
-use super::attempt::intact;
 use super::lineage::{Evidence, Lineage, Prefix};
 use super::on_disk;
 use super::survey::Survey;
@@ -21,6 +20,7 @@ use crate::error::TieringError;
 use rookery_base::planted::planted;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::tiering::{ObjectId, RemotePointer};
+use rookery_remote::intact;
 use rookery_remote::keys::{self, ObjectKind};
 use rookery_remote::manifest::Manifest;
 use rookery_remote::segment;

@@ -29,7 +29,7 @@ use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::tiering::RemotePointer;
 use rookery_remote::manifest::Manifest;
 use rookery_remote::segment::{self, SegmentEntry};
-use rookery_remote::{Bucket, RemoteError};
+use rookery_remote::{Bucket, RemoteError, intact};
 use rookery_storage::{CleanerPause, LogCheckpoint, PartitionLog};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -242,13 +242,5 @@ impl Attempt<'_> {
     async fn checkpoint_at(&self, manifest: &Manifest, end: i64) -> Result<LogCheckpoint, RemoteError> {
         let entry = manifest.segment_at(self.bucket(), end - 1).await?;
         segment::read_checkpoint(self.bucket(), self.id(), &entry).await
-    }
-}
-
-/// `None` if the object is missing or damaged, which no retry changes.
-pub(super) fn intact<T>(result: Result<T, RemoteError>) -> Result<Option<T>, RemoteError> {
-    match result {
-        Err(RemoteError::Missing { .. } | RemoteError::Damaged { .. }) => Ok(None),
-        result => result.map(Some),
     }
 }

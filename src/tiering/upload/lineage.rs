@@ -13,7 +13,6 @@
 //!
 //! Histories never join again, so two that share a batch share all before it.
 
-use super::attempt::intact;
 use super::on_disk;
 use super::transfer::Transfer;
 use crate::error::TieringError;
@@ -21,6 +20,7 @@ use bytes::Bytes;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_raft::tiering::{ObjectId, RemotePointer};
+use rookery_remote::intact;
 use rookery_remote::manifest::Manifest;
 use rookery_remote::segment::{self, SegmentEntry};
 use rookery_storage::{ExportedRange, PartitionLog, ReadLimit, StorageError};

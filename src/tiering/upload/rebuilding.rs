@@ -5,13 +5,13 @@
 
 use super::Uploader;
 use super::adopt::Adoption;
-use super::attempt::intact;
 use super::survey::Survey;
 use crate::error::TieringError;
 use futures_util::future::join_all;
 use rookery_base::backoff::Backoff;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::tiering::PointerCommit;
+use rookery_remote::intact;
 use rookery_remote::manifest::Manifest;
 use std::time::Duration;
 

@@ -126,6 +126,6 @@ impl Repair {
             Ok(entry) => segment::read_checkpoint(&transfer.bucket, log.topic_id_partition(), &entry).await,
             Err(error) => Err(error),
         };
-        super::attempt::intact(read)
+        rookery_remote::intact(read)
     }
 }
