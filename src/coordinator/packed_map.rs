@@ -15,6 +15,7 @@
 //! - A shared length is the longest possible, and 0 in the first entry of a block.
 //! - No row's first column is below its block's `floor`.
 
+use rookery_base::varint;
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::ops::{ControlFlow, Range};
@@ -318,8 +319,8 @@ fn shared_length(a: &[u8], b: &[u8]) -> usize {
 }
 
 fn put_key(out: &mut Vec<u8>, shared: usize, suffix: &[u8]) {
-    put_varint(out, shared as u64);
-    put_varint(out, suffix.len() as u64);
+    varint::put(out, shared as u64);
+    varint::put(out, suffix.len() as u64);
     out.extend_from_slice(suffix);
 }
 
@@ -330,7 +331,7 @@ fn put_row<const N: usize>(out: &mut Vec<u8>, row: [i64; N], base: [i64; N]) {
     let mut end = out.len();
     for (value, base) in row.iter().zip(&base) {
         let difference = value.wrapping_sub(*base);
-        put_varint(out, ((difference << 1) ^ (difference >> 63)) as u64);
+        varint::put(out, ((difference << 1) ^ (difference >> 63)) as u64);
         if difference != 0 {
             end = out.len();
         }
@@ -345,14 +346,6 @@ fn decode_row<const N: usize>(bytes: &[u8], base: [i64; N]) -> [i64; N] {
         let zigzag = if at < bytes.len() { take_varint(bytes, &mut at) } else { 0 };
         base.wrapping_add((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64))
     })
-}
-
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }
 
 fn take_varint(bytes: &[u8], at: &mut usize) -> u64 {
