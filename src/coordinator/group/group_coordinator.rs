@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::delta::MetadataDelta;
-use rookery_raft::ids::{LeaderEpoch, TopicId, TopicName};
+use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicName};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::topic_configs::TopicConfigs;
 use std::collections::BTreeMap;
@@ -29,6 +29,13 @@ use std::sync::Arc;
 pub fn partition_of(group_id: &str, partitions: i32) -> i32 {
     let hash = group_id.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
     hash.checked_abs().unwrap_or(0) % partitions.max(1)
+}
+
+/// The leader of the group's partition of `__consumer_offsets`, if there is one.
+pub fn coordinator_of(image: &MetadataImage, group: &str) -> Option<NodeId> {
+    let topic = image.topics.by_name(GROUP_METADATA_TOPIC)?;
+    let partition = topic.partition(partition_of(group, i32::try_from(topic.partitions.len()).ok()?))?;
+    partition.has_leader().then_some(partition.leader)
 }
 
 /// All groups that this broker coordinates. Cheap to share behind an `Arc`.

@@ -123,7 +123,7 @@ pub use classic::GroupState;
 pub use config::GroupConfig;
 #[cfg(test)]
 pub(crate) use consumer::simulation::simulate_consumers;
-pub use group_coordinator::{GroupCoordinator, GroupElections, partition_of};
+pub use group_coordinator::{GroupCoordinator, GroupElections, coordinator_of, partition_of};
 pub use modern::ProtocolConfigs;
 pub use modern::{GroupError, GroupType};
 pub use offsets::{FetchedOffsets, FetchingMember};

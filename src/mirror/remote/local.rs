@@ -7,7 +7,7 @@ use rookery_base::principal::Principal;
 use rookery_broker::Metadata;
 use rookery_client::envelope::{EnvelopeSender, Origin};
 use rookery_client::{ClientError, Connections};
-use rookery_coordinator::group::partition_of;
+use rookery_coordinator::group::coordinator_of;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::metadata::{MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic};
@@ -89,14 +89,9 @@ impl LocalCluster {
         }
         let image = self.metadata.image();
         let unavailable = || MirrorError::from(ErrorCode::CoordinatorNotAvailable);
-        groups.iter().map(|group| (group.clone(), coordinator(&image, group).ok_or_else(unavailable))).collect()
+        let find = |group: &str| coordinator_of(&image, group).map(|node| node.0).ok_or_else(unavailable);
+        groups.iter().map(|group| (group.clone(), find(group))).collect()
     }
-}
-
-fn coordinator(image: &MetadataImage, group: &str) -> Option<i32> {
-    let topic = image.topics.by_name(GROUP_METADATA_TOPIC)?;
-    let partition = topic.partition(partition_of(group, i32::try_from(topic.partitions.len()).ok()?))?;
-    partition.has_leader().then_some(partition.leader.0)
 }
 
 fn describe(image: &MetadataImage, name: &str) -> MetadataResponseTopic {

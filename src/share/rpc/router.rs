@@ -6,7 +6,7 @@ use crate::manager::ShareManager;
 use rookery_base::memory::Pool;
 use rookery_broker::{Broker, Metadata};
 use rookery_coordinator::ReplicaLog;
-use rookery_coordinator::group::{GroupCoordinator, partition_of};
+use rookery_coordinator::group::{GroupCoordinator, coordinator_of};
 use rookery_peer::rpc::Rpc;
 use rookery_peer::{Lane, PeerPool, Retry};
 use rookery_protocol::error::ErrorCode;
@@ -49,12 +49,6 @@ impl Target<'_> {
             }
         }
     }
-}
-
-fn coordinator_of(image: &MetadataImage, group: &str) -> Option<NodeId> {
-    let topic = image.topics.by_name(GROUP_METADATA_TOPIC)?;
-    let partition = topic.partition(partition_of(group, i32::try_from(topic.partitions.len()).ok()?))?;
-    partition.has_leader().then_some(partition.leader)
 }
 
 /// Groups `items` by the leader of their partition, or by the reason that there is none.
