@@ -27,7 +27,6 @@ use rookery_base::principal::Principal;
 use rookery_base::quota::{Client, QuotaKind};
 use rookery_base::telemetry::{self, TelemetryError};
 use rookery_broker::ControllerChannel;
-use rookery_client::ClientError;
 use rookery_client::envelope::Origin;
 use rookery_mirror::MirrorService;
 use rookery_peer::PeerPool;
@@ -117,7 +116,7 @@ impl Caller {
             }
             _ => (ErrorCode::ClusterAuthorizationFailed, "the cluster".to_owned()),
         };
-        Err(refusal(error, &format!("{} lacks {operation:?} on {resource}", self.identity.principal)))
+        Err(Problem::refused(error, format!("{} lacks {operation:?} on {resource}", self.identity.principal)))
     }
 
     /// Whether a response may include something. Records nothing.
@@ -250,7 +249,7 @@ impl Caller {
     /// Fails with SECURITY_DISABLED if there is none.
     pub fn authorizer(&self) -> Result<&Arc<Authorizer>, Problem> {
         self.access.as_deref().map(Access::authorizer).ok_or_else(|| {
-            refusal(ErrorCode::SecurityDisabled, "no authorizer is configured: set authorizer.class.name")
+            Problem::refused(ErrorCode::SecurityDisabled, "no authorizer is configured: set authorizer.class.name")
         })
     }
 
@@ -268,10 +267,6 @@ impl Caller {
     pub fn set_log_level(&self, level: &str) -> Result<(), TelemetryError> {
         telemetry::set_log_level(level)
     }
-}
-
-fn refusal(error: ErrorCode, message: &str) -> Problem {
-    ClientError::Refused { code: error.code(), message: Some(message.into()) }.into()
 }
 
 /// What all requests share, and from which each gets its [`Caller`].

@@ -104,6 +104,11 @@ impl Problem {
     pub fn conflict(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, detail)
     }
+
+    /// The problem that a Kafka response with this error would cause.
+    pub(crate) fn refused(error: ErrorCode, message: impl AsRef<str>) -> Self {
+        ClientError::Refused { code: error.code(), message: Some(message.as_ref().into()) }.into()
+    }
 }
 
 /// What Kafka's error is in HTTP.
@@ -145,7 +150,7 @@ impl From<ClientError> for Problem {
 
 impl From<RpcError> for Problem {
     fn from(error: RpcError) -> Self {
-        ClientError::Refused { code: error.code.code(), message: Some(error.message.into()) }.into()
+        Self::refused(error.code, error.message)
     }
 }
 

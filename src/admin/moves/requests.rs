@@ -7,7 +7,6 @@ use crate::Problem;
 use crate::kafka::Kafka;
 use crate::named::{self, topic};
 use rookery_api::PartitionToMove;
-use rookery_client::ClientError;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::DescribeLogDirsRequest;
 use rookery_raft::controller::PartitionReassignment;
@@ -136,7 +135,9 @@ impl MovesToBegin {
             let planned = validate(asked, image)?;
             match seen.insert(planned.partition.clone()) {
                 true => Ok(planned),
-                false => Err(refused(ErrorCode::InvalidRequest, format!("{} is named twice", planned.partition))),
+                false => {
+                    Err(Problem::refused(ErrorCode::InvalidRequest, format!("{} is named twice", planned.partition)))
+                }
             }
         });
         checked.collect()
@@ -178,7 +179,8 @@ fn validate(requested: &PartitionToMove, image: &MetadataImage) -> Result<Partit
     let PartitionToMove { topic: name, partition: number, replicas, log_dirs } = requested;
     let found = topic(image, name)?;
     let partition = named::partition(found, *number)?;
-    let invalid = |why: String| Err(refused(ErrorCode::InvalidReplicaAssignment, format!("{name}-{number}: {why}")));
+    let invalid =
+        |why: String| Err(Problem::refused(ErrorCode::InvalidReplicaAssignment, format!("{name}-{number}: {why}")));
     if replicas.is_empty() {
         return invalid("a partition needs at least one replica".to_owned());
     }
@@ -204,9 +206,4 @@ fn check_not_reassigning(id: &TopicPartition, partition: &PartitionRegistration)
         return Err(Problem::conflict(why).kafka(ErrorCode::ReassignmentInProgress));
     }
     Ok(())
-}
-
-/// What Kafka would have answered.
-fn refused(error: ErrorCode, why: String) -> Problem {
-    ClientError::Refused { code: error.code(), message: Some(why.into()) }.into()
 }

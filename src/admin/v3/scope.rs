@@ -67,8 +67,7 @@ impl Scope {
 
     /// The same as a number.
     pub fn number(&self, name: &str) -> Result<i32, Problem> {
-        let text = self.text(name);
-        text.parse().map_err(|_| Problem::bad_request(format!("{name} must be a number, not `{text}`")))
+        named::number(name, self.text(name))
     }
 
     /// The topic that the path names.
