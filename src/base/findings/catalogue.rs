@@ -22,6 +22,9 @@ pub struct Entry {
 /// Covers each code that has no rule with a threshold of its own.
 pub(super) const GENERAL_ALERT: &str = "RookeryFinding";
 
+const REPLACE_LOG_DIRECTORY: &str = "if other replicas have everything, stop the node, move `log` out of the named log \
+    directory and start it, one node at a time";
+
 macro_rules! catalogue {
     ($($code:ident { $($fields:tt)* })*) => {
         /// The kind of a finding.
@@ -141,8 +144,7 @@ catalogue! {
         name: "index_damaged",
         severity: AtRisk,
         meaning: "A table of the index is damaged, so the node cannot free the files that it may point to.",
-        remedy: "if other replicas have everything, stop the node, move `log` out of the named log directory and \
-            start it, one node at a time",
+        remedy: REPLACE_LOG_DIRECTORY,
         alert: Some(GENERAL_ALERT),
         page: "operations.md#disk-trouble",
     }
@@ -159,8 +161,7 @@ catalogue! {
         name: "sorting_stopped",
         severity: Notice,
         meaning: "Small batches are not sorted, because the index is damaged.",
-        remedy: "if other replicas have everything, stop the node, move `log` out of the named log directory and \
-            start it, one node at a time",
+        remedy: REPLACE_LOG_DIRECTORY,
         alert: None,
         page: "health.md#sorting",
     }

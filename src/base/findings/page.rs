@@ -7,6 +7,7 @@ use std::fs;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operate/troubleshooting.md");
 const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/alerts.yml");
+const COLUMNS: usize = 120;
 
 fn entries() -> impl Iterator<Item = &'static Entry> {
     Code::ALL.iter().map(|code| code.entry())
@@ -15,10 +16,22 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
 fn section(Entry { name, severity, meaning, remedy, alert, page }: &Entry) -> String {
     let severity = severity.as_str();
     let alert = alert.map_or_else(|| "none".to_owned(), |alert| format!("`{alert}`"));
-    format!(
-        "\n### {name}\n\n{meaning}\n\n- Remedy: {remedy} ([details]({page})).\n\
-         - Severity: `{severity}`. Alert: {alert}.\n"
-    )
+    let meaning = wrap(meaning, "");
+    let remedy = wrap(&format!("- Remedy: {remedy} ([details]({page}))."), "  ");
+    format!("\n### {name}\n\n{meaning}\n\n{remedy}\n- Severity: `{severity}`. Alert: {alert}.\n")
+}
+
+/// Breaks `text` into lines of at most [`COLUMNS`]. Each line but the first begins with `indent`.
+fn wrap(text: &str, indent: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.len() + word.len() < COLUMNS => line.extend([" ", word]),
+            Some(_) => lines.push(format!("{indent}{word}")),
+            None => lines.push(word.to_owned()),
+        }
+    }
+    lines.join("\n")
 }
 
 #[test]
