@@ -115,7 +115,7 @@ pub struct Work {
 impl Work {
     pub fn new(kind: Kind, action: impl Into<Cow<'static, str>>) -> Self {
         let action = match action.into() {
-            Cow::Owned(action) => Cow::Owned(shorten(action)),
+            Cow::Owned(action) => Cow::Owned(shorten(action, TEXT_MAX)),
             constant => constant,
         };
         Self { kind, action, partition: None, peer: None }
@@ -289,7 +289,7 @@ impl Stalls {
         let known = entries.get(&key).map(|entry| entry.first);
         if known.is_some() || entries.len() < ENTRIES_MAX {
             let first = known.unwrap_or(first);
-            entries.insert(key, Entry { first, last: Instant::now(), expires_after, cause: shorten(cause) });
+            entries.insert(key, Entry { first, last: Instant::now(), expires_after, cause: shorten(cause, TEXT_MAX) });
             self.0.in_use[kind].store(true, Ordering::Relaxed);
         }
     }
@@ -340,9 +340,10 @@ impl Drop for StallGuard {
     }
 }
 
-fn shorten(mut text: String) -> String {
-    if text.len() > TEXT_MAX {
-        text.truncate(text.floor_char_boundary(TEXT_MAX - '…'.len_utf8()));
+/// Limits `text` to `max_bytes`, and marks a cut with an ellipsis.
+pub fn shorten(mut text: String, max_bytes: usize) -> String {
+    if text.len() > max_bytes {
+        text.truncate(text.floor_char_boundary(max_bytes - '…'.len_utf8()));
         text.push('…');
         text.shrink_to_fit();
     }

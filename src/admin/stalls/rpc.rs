@@ -1,7 +1,7 @@
 //! Reads the findings of another node.
 
 use rookery_base::findings::{Code, Finding};
-use rookery_base::stalls::{SavedTailNote, Stall, Stalls};
+use rookery_base::stalls::{SavedTailNote, Stall, Stalls, shorten};
 use rookery_peer::rpc::Rpc;
 use rookery_peer::{Lane, PeerPool, PeerServices, kind, message};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
@@ -13,6 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const REPORTS_MAX: usize = 200;
 const SAVED_TAILS_MAX: usize = 10;
 const STATES_MAX: usize = 50;
+const TEXT_BYTES_MAX: usize = 4000;
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Request {
@@ -100,14 +101,29 @@ pub(super) fn serve(stalls: &Stalls, request: Request) -> Response {
 
 /// `None` if the node does not respond, or runs a version without this request.
 pub(super) async fn read(peers: &PeerPool, node: NodeId, request: Request) -> Option<Response> {
-    let mut response = STALLS.call(peers, node, &request, TIMEOUT).await.ok()?;
-    response.reports.truncate(REPORTS_MAX);
-    response.saved_tails.truncate(SAVED_TAILS_MAX);
-    response.memory_warnings.truncate(STATES_MAX);
-    if let Some(states) = &mut response.states {
-        states.truncate(STATES_MAX);
+    STALLS.call(peers, node, &request, TIMEOUT).await.ok().map(bounded)
+}
+
+/// Limits the number of items that a peer has sent, and the length of each text.
+pub(super) fn bounded(mut response: Response) -> Response {
+    let Response { reports, omitted: _, saved_tails, memory_warnings, states } = &mut response;
+    reports.truncate(REPORTS_MAX);
+    saved_tails.truncate(SAVED_TAILS_MAX);
+    memory_warnings.truncate(STATES_MAX);
+    let mut texts: Vec<&mut String> = memory_warnings.iter_mut().collect();
+    for Report { kind, action, cause, .. } in reports {
+        texts.extend([kind, action, cause]);
     }
-    Some(response)
+    if let Some(states) = states {
+        states.truncate(STATES_MAX);
+        for State { code, severity, subject, cause, remedy } in states {
+            texts.extend([code, severity, cause, remedy].into_iter().chain(subject));
+        }
+    }
+    for text in texts {
+        *text = shorten(std::mem::take(text), TEXT_BYTES_MAX);
+    }
+    response
 }
 
 /// Serves this node's findings to the other nodes.

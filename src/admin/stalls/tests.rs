@@ -72,6 +72,17 @@ fn response_with(findings: Vec<Finding>) -> Response {
     rpc::serve(&stalls, Request::default())
 }
 
+#[test]
+fn the_texts_of_a_peer_are_shortened() {
+    let finding = |cause| Finding { code: Code::StateNearLimit, subject: Some("é".repeat(100_000)), cause };
+    let response = rpc::bounded(response_with(vec![finding("x".repeat(100_000)), finding("y is large".to_owned())]));
+    let states = response.states.unwrap();
+    for text in [&states[0].cause, states[0].subject.as_ref().unwrap(), &response.memory_warnings[0]] {
+        assert!(text.len() <= 4000 && text.ends_with('…'), "{} bytes", text.len());
+    }
+    assert_eq!(states[1].cause, "y is large");
+}
+
 /// The name, the status and the text of each check that `node` adds for the other nodes.
 fn checks_on(node: i32, stalls: &ClusterStalls) -> Vec<String> {
     let checks = other_nodes::checks(stalls, NodeId(node));
