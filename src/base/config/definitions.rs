@@ -294,7 +294,8 @@ pub const OWN: &[ConfigDef] = &[
         "0",
         "memory for requests and caches, in bytes or with a unit (512MiB). 64 MiB are fixed overhead; the rest is \
          divided among buffers and caches, and requests wait or are rejected when their share is exhausted. \
-         0 means 1,280 MiB or half of the available memory, whichever is less. State comes on top (docs/operate/memory.md)",
+         0 means 1,280 MiB or half of the available memory, whichever is less. The state of groups, producers, \
+         transactions and queues has limits of its own, in addition (docs/operate/memory.md)",
     ),
     ConfigDef::setting(
         "queued.max.response.bytes",
