@@ -48,6 +48,9 @@ pub struct ControllerChannel {
     pool: PeerPool,
 }
 
+/// Resolves to the controller's applied offset and its response.
+type Sent<'a, Response> = BoxFuture<'a, Result<(MetadataOffset, Response), ChannelError>>;
+
 /// Short compared with an election, which takes a few hundred milliseconds.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
 /// The limit of one attempt of an idempotent request, so that a hung controller leaves time to
@@ -91,10 +94,10 @@ impl ControllerChannel {
     ) -> Result<(MetadataOffset, ControllerResponse), ChannelError> {
         let applied = self.metadata.image().cluster.history().stamp();
         if request.speaker().is_none() || (applied.is_none() && stored.iter().all(Option::is_none)) {
-            return self.call(lane, request, timeout).await;
+            return self.call_request(lane, request, timeout).await;
         }
         let command = ControllerCommand::Stamped(Box::new(StampedRequest::new(request, applied, stored)));
-        match self.call(lane, command, timeout).await? {
+        match self.call_command(lane, command, timeout).await? {
             (offset, CommandResponse::Stamped(response)) => Ok((offset, *response)),
             _ => Err(ChannelError::TimedOut("unexpected response to a stamped request".to_owned())),
         }
@@ -108,7 +111,7 @@ impl ControllerChannel {
         timeout: Duration,
     ) -> Result<CommandResponse, ChannelError> {
         command.check_supported(&self.metadata.image())?;
-        self.call(Lane::Controller, command, timeout).await.map(|(_, response)| response)
+        self.call_command(Lane::Controller, command, timeout).await.map(|(_, response)| response)
     }
 
     /// Waits until this node has applied everything that is committed now. Returns false after
@@ -118,6 +121,15 @@ impl ControllerChannel {
         let response = self.ask(ControllerRequest::DescribeQuorum, timeout).await;
         let Ok(ControllerResponse::DescribeQuorum(quorum)) = response else { return false };
         timeout_at(deadline, self.metadata.applied(quorum.committed)).await.is_ok()
+    }
+
+    /// Not generic and boxed, like the next one, so that only this crate compiles the decoder.
+    fn call_request(&self, lane: Lane, request: ControllerRequest, timeout: Duration) -> Sent<'_, ControllerResponse> {
+        Box::pin(self.call(lane, request, timeout))
+    }
+
+    fn call_command(&self, lane: Lane, command: ControllerCommand, timeout: Duration) -> Sent<'_, CommandResponse> {
+        Box::pin(self.call(lane, command, timeout))
     }
 
     async fn call<C: Call>(
