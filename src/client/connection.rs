@@ -11,6 +11,7 @@ use rookery_protocol::codec::Segments;
 use rookery_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Request};
 use rookery_security::tunnel::{TunnelRequest, TunnelResponse};
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
@@ -101,12 +102,9 @@ impl Connection<Stream> {
 
     /// Sends a request for the HTTP API. After an error the connection must be dropped.
     pub(super) async fn tunnel(&mut self, request: &TunnelRequest) -> Result<TunnelResponse, ClientError> {
-        self.authenticate_if_due().await?;
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        let frame = self.framed.round_trip(request.encode(self.correlation_id)).await;
-        let invalid = || io::Error::other("invalid response");
-        let response = frame.and_then(|frame| TunnelResponse::decode(frame, self.correlation_id).ok_or_else(invalid));
-        response.map_err(|why| ClientError::Interrupted(format!("the request to {} failed: {why}", self.address)))
+        let (_, id) = self.next_request();
+        let frame = self.round_trip(request.encode(id)).await?;
+        TunnelResponse::decode(frame, id).ok_or_else(|| request_failed(&self.address, &"invalid response"))
     }
 
     /// The highest version of `R` that both sides support, at most `version_max`.
@@ -158,10 +156,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             ..Default::default()
         };
         let frame = connection.frame(&hello, HELLO_VERSION)?;
-        // A node that hangs still accepts connections: another one may answer now.
-        let answer = timeout(CONNECT_MAX, connection.exchange::<ApiVersionsRequest>(frame, HELLO_VERSION))
+        // A node that hangs still accepts connections, and the caller may have another to try.
+        let answer = timeout(CONNECT_MAX, connection.framed.round_trip(frame))
             .await
             .map_err(|_| ClientError::Unreachable(format!("{address}: {}", stream::timed_out())))?
+            .and_then(|frame| frames::decode::<ApiVersionsRequest>(frame, HELLO_VERSION, connection.correlation_id))
             .map_err(|why| stream::handshake_failed("Kafka", address, &why))?;
         connection.offered = Offered::of(&answer);
         Ok(connection)
@@ -172,9 +171,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     pub async fn ask<R: Request>(&mut self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
         let version = self.offered.version::<R>(version_max)?;
         let frame = self.frame(request, version)?;
+        let response = self.round_trip(frame).await?;
+        frames::decode::<R>(response, version, self.correlation_id).map_err(|why| request_failed(&self.address, &why))
+    }
+
+    /// The broker's API versions, and a new correlation id.
+    pub(super) fn next_request(&mut self) -> (&Offered, i32) {
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        (&self.offered, self.correlation_id)
+    }
+
+    /// Sends an encoded request, and returns the response without its length prefix.
+    pub(super) async fn round_trip(&mut self, frame: Segments) -> Result<Bytes, ClientError> {
         self.authenticate_if_due().await?;
-        let answered = self.exchange::<R>(frame, version).await;
-        answered.map_err(|why| ClientError::Interrupted(format!("the request to {} failed: {why}", self.address)))
+        self.framed.round_trip(frame).await.map_err(|why| request_failed(&self.address, &why))
     }
 
     /// Whether the broker has neither closed the connection nor sent unrequested bytes. After
@@ -198,13 +208,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     fn frame<R: Request>(&mut self, request: &R, version: i16) -> Result<Segments, ClientError> {
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        frames::encode(request, version, self.correlation_id, self.client_id)
+        let (_, id) = self.next_request();
+        frames::encode(request, version, id, self.client_id)
     }
+}
 
-    async fn exchange<R: Request>(&mut self, frame: Segments, version: i16) -> io::Result<R::Response> {
-        frames::decode::<R>(self.framed.round_trip(frame).await?, version, self.correlation_id)
-    }
+/// The error for a request that may have reached the broker.
+pub(super) fn request_failed(address: &str, why: &dyn Display) -> ClientError {
+    ClientError::Interrupted(format!("the request to {address} failed: {why}"))
 }
 
 #[cfg(test)]

@@ -4,21 +4,24 @@
 //! most [`ClientConfig::connections_max`] connections. Further requests wait for a free one, and
 //! that wait counts against their timeout.
 
-use super::{ClientError, ClientSecurity, Connection, Relay, Stream, relay};
+use super::connection::request_failed;
+use super::{ClientError, ClientSecurity, Connection, Offered, Relay, Stream, frames, relay};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_protocol::codec::Segments;
 use rookery_protocol::messages::{ApiKey, Request};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout};
 
-/// Who waits longer may want to know for what.
+/// A user who waits longer should learn which broker is slow.
 const SILENCE_MAX: Duration = Duration::from_millis(700);
 
-/// Is told the address of a broker that has not answered for a while.
+/// Called with the address of a broker that is slow to respond.
 pub type Silence = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// How to ask.
@@ -59,7 +62,7 @@ pub struct Connections {
 
 /// Connections to one broker.
 struct Places {
-    free: Semaphore,
+    free: Arc<Semaphore>,
     idle: Mutex<Vec<Connection<Stream>>>,
 }
 
@@ -92,33 +95,35 @@ impl Connections {
         request: &R,
         version_max: i16,
     ) -> Result<R::Response, ClientError> {
-        let mut asking = pin!(timeout(self.config.answer_max, async {
-            if let Some(relay) = &self.relay {
-                return relay::ask(&**relay, self.config.client_id, request, version_max).await;
-            }
-            let places = self.places(address);
-            let _place = places.free.acquire().await.expect("it is never closed");
-            let mut connection = match places.take() {
-                Some(kept) => kept,
-                None => self.connector.connect(address, self.config.client_id).await?,
-            };
-            let answer = connection.ask(request, version_max).await?;
-            // One that failed is not kept.
-            places.idle.lock().push(connection);
-            Ok(answer)
-        }));
-        let answered = match &self.config.silence {
-            None => asking.await,
-            Some(tell) => match timeout(SILENCE_MAX, &mut asking).await {
-                Ok(answered) => answered,
-                Err(_) => {
-                    tell(address);
-                    asking.await
-                }
-            },
+        let mut call = self.begin(address).await?;
+        let (offered, id) = call.link.next_request();
+        let version = offered.version::<R>(version_max)?;
+        let frame = call.round_trip(frames::encode(request, version, id, self.config.client_id)?).await?;
+        let response = frames::decode::<R>(frame, version, id).map_err(|why| request_failed(address, &why))?;
+        call.link.release();
+        Ok(response)
+    }
+
+    /// Boxed, like [`Call::round_trip`], so that each type of request compiles only its codec.
+    fn begin<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Call<'a>, ClientError>> {
+        Box::pin(async move {
+            let mut timer = Timer { config: &self.config, address, began: Instant::now(), is_reported: false };
+            let link = timer.limit(self.link(address)).await?;
+            Ok(Call { timer, link })
+        })
+    }
+
+    async fn link(&self, address: &str) -> Result<Link<'_>, ClientError> {
+        if let Some(relay) = self.relay.as_deref() {
+            return Ok(Link::Relayed { relay, offered: relay::offered(relay, self.config.client_id).await? });
+        }
+        let places = self.places(address);
+        let permit = places.free.clone().acquire_owned().await.expect("it is never closed");
+        let connection = match places.take() {
+            Some(kept) => kept,
+            None => self.connector.connect(address, self.config.client_id).await?,
         };
-        let waited = self.config.answer_max.as_secs_f64();
-        answered.map_err(|_| ClientError::Interrupted(format!("{address} did not respond within {waited} s")))?
+        Ok(Link::Pooled { connection: Box::new(connection), places, _permit: permit })
     }
 
     /// Tries the brokers in turn until one responds. A change that may already have been applied is
@@ -135,7 +140,7 @@ impl Connections {
         }
         // Brokers come and go: what leads to none any more is forgotten.
         all.retain(|_, places| Arc::strong_count(places) > 1 || places.has_open());
-        let places = Places { free: Semaphore::new(self.config.connections_max), idle: Mutex::default() };
+        let places = Places { free: Arc::new(Semaphore::new(self.config.connections_max)), idle: Mutex::default() };
         all.entry(address.to_owned()).or_insert(Arc::new(places)).clone()
     }
 }
@@ -163,6 +168,74 @@ pub async fn ask_in_turn<R: Request>(
         0 => Err(ClientError::Unreachable("no broker is known; the cluster may still be starting".to_owned())),
         1 => Err(failures.remove(0)),
         _ => Err(ClientError::All(failures)),
+    }
+}
+
+/// One request in progress.
+struct Call<'a> {
+    timer: Timer<'a>,
+    link: Link<'a>,
+}
+
+impl Call<'_> {
+    fn round_trip(&mut self, frame: Segments) -> BoxFuture<'_, Result<Bytes, ClientError>> {
+        let Self { timer, link } = self;
+        Box::pin(timer.limit(async move {
+            match link {
+                Link::Relayed { relay, .. } => relay.exchange(frame).await,
+                Link::Pooled { connection, .. } => connection.round_trip(frame).await,
+            }
+        }))
+    }
+}
+
+/// The transport of one request. Dropping it closes its connection.
+enum Link<'a> {
+    Relayed { relay: &'a dyn Relay, offered: &'a Offered },
+    Pooled { connection: Box<Connection<Stream>>, places: Arc<Places>, _permit: OwnedSemaphorePermit },
+}
+
+impl Link<'_> {
+    /// The broker's API versions, and the correlation id to use.
+    fn next_request(&mut self) -> (&Offered, i32) {
+        match self {
+            Self::Relayed { offered, .. } => (offered, 0),
+            Self::Pooled { connection, .. } => connection.next_request(),
+        }
+    }
+
+    /// Returns the connection to the pool, after a request that succeeded.
+    fn release(self) {
+        if let Self::Pooled { connection, places, _permit } = self {
+            places.idle.lock().push(*connection);
+        }
+    }
+}
+
+/// The timeout of one request, which its steps share.
+struct Timer<'a> {
+    config: &'a ClientConfig,
+    address: &'a str,
+    began: Instant,
+    /// Whether [`ClientConfig::silence`] has been called.
+    is_reported: bool,
+}
+
+impl Timer<'_> {
+    async fn limit<T>(&mut self, step: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
+        let Self { config, address, began, .. } = *self;
+        let remaining = |limit: Duration| limit.saturating_sub(began.elapsed());
+        let seconds = config.answer_max.as_secs_f64();
+        let timed_out = |_| Err(ClientError::Interrupted(format!("{address} did not respond within {seconds} s")));
+        let mut step = pin!(timeout(remaining(config.answer_max), step));
+        if let Some(report) = config.silence.as_ref().filter(|_| !self.is_reported) {
+            if let Ok(result) = timeout(remaining(SILENCE_MAX), &mut step).await {
+                return result.unwrap_or_else(timed_out);
+            }
+            self.is_reported = true;
+            report(address);
+        }
+        step.await.unwrap_or_else(timed_out)
     }
 }
 

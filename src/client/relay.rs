@@ -4,8 +4,7 @@ use super::{ClientError, Offered, frames};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_protocol::codec::Segments;
-use rookery_protocol::messages::header::read_response;
-use rookery_protocol::messages::{ApiVersionsRequest, Request};
+use rookery_protocol::messages::ApiVersionsRequest;
 use std::sync::OnceLock;
 
 /// Carries frames to one broker.
@@ -17,34 +16,18 @@ pub trait Relay: Send + Sync {
     fn offered(&self) -> &OnceLock<Offered>;
 }
 
-pub(super) async fn ask<R: Request>(
-    relay: &dyn Relay,
-    client_id: &str,
-    request: &R,
-    version_max: i16,
-) -> Result<R::Response, ClientError> {
-    let offered = match relay.offered().get() {
-        Some(offered) => offered,
-        None => {
-            let response =
-                exchange(relay, client_id, &ApiVersionsRequest::default(), 0).await.map_err(|error| match error {
-                    ClientError::Interrupted(why) => ClientError::Unreachable(why),
-                    other => other,
-                })?;
-            relay.offered().get_or_init(|| Offered::of(&response))
-        }
-    };
-    exchange(relay, client_id, request, offered.version::<R>(version_max)?).await
-}
-
-async fn exchange<R: Request>(
-    relay: &dyn Relay,
-    client_id: &str,
-    request: &R,
-    version: i16,
-) -> Result<R::Response, ClientError> {
-    let frame = frames::encode(request, version, 0, client_id)?;
-    let (_, response) = read_response::<R>(relay.exchange(frame).await?, version)
-        .map_err(|why| ClientError::Interrupted(format!("invalid {} response: {why}", R::KEY.name())))?;
-    Ok(response)
+/// The broker's API versions. Requests them if they are not cached.
+pub(super) async fn offered<'a>(relay: &'a dyn Relay, client_id: &str) -> Result<&'a Offered, ClientError> {
+    if let Some(offered) = relay.offered().get() {
+        return Ok(offered);
+    }
+    // The caller's own request has not been sent yet.
+    let frame = relay.exchange(frames::encode(&ApiVersionsRequest::default(), 0, 0, client_id)?).await;
+    let frame = frame.map_err(|error| match error {
+        ClientError::Interrupted(why) => ClientError::Unreachable(why),
+        other => other,
+    })?;
+    let response = frames::decode::<ApiVersionsRequest>(frame, 0, 0)
+        .map_err(|why| ClientError::Unreachable(format!("invalid ApiVersions response: {why}")))?;
+    Ok(relay.offered().get_or_init(|| Offered::of(&response)))
 }
