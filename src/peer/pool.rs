@@ -22,7 +22,6 @@ use super::service::KIND_PING;
 use super::threads::PeerThreads;
 use super::{AddressBook, Lane, LocalIdentity, PeerAddress, PeerConfig, PeerError, PeerEvents, PeerSecurity};
 use bytes::Bytes;
-#[cfg(any(test, feature = "testing"))]
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_base::backoff::Backoff;
@@ -182,16 +181,18 @@ impl PeerPool {
     /// # Errors
     /// See [`PeerError::is_retriable`] and [`PeerError::is_outcome_unknown`]. A connection that
     /// ends fails its calls at once.
-    pub async fn call(
+    pub fn call(
         &self,
         node: NodeId,
         lane: Lane,
         kind: u16,
         segments: Vec<Bytes>,
         timeout: Duration,
-    ) -> Result<Bytes, PeerError> {
-        let answered = tokio::time::timeout(timeout, self.call_unbounded(node, lane, kind, segments)).await;
-        answered.unwrap_or(Err(PeerError::TimedOut { node, timeout }))
+    ) -> BoxFuture<'_, Result<Bytes, PeerError>> {
+        Box::pin(async move {
+            let answered = tokio::time::timeout(timeout, self.call_unbounded(node, lane, kind, segments)).await;
+            answered.unwrap_or(Err(PeerError::TimedOut { node, timeout }))
+        })
     }
 
     /// Pings the node over the lane's pooled connection.

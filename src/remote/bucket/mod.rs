@@ -149,15 +149,17 @@ impl Bucket {
         }
     }
 
-    async fn write(&self, key: &str, payload: PutPayload, mode: PutMode) -> Result<(), RemoteError> {
-        let bytes = payload.content_length() as u64;
-        self.request("put", key, move |store, path| {
-            Box::pin(async move { within(&path, bytes, store.put_opts(&path, payload, mode.into())).await })
+    fn write<'a>(&'a self, key: &'a str, payload: PutPayload, mode: PutMode) -> BoxFuture<'a, Result<(), RemoteError>> {
+        Box::pin(async move {
+            let bytes = payload.content_length() as u64;
+            self.request("put", key, move |store, path| {
+                Box::pin(async move { within(&path, bytes, store.put_opts(&path, payload, mode.into())).await })
+            })
+            .await?;
+            self.shared.stats.lock().bytes_written += bytes;
+            metrics::counter!("rookery_remote_written_bytes_total").increment(bytes);
+            Ok(())
         })
-        .await?;
-        self.shared.stats.lock().bytes_written += bytes;
-        metrics::counter!("rookery_remote_written_bytes_total").increment(bytes);
-        Ok(())
     }
 
     /// The whole object. One above `max_bytes` is [`RemoteError::Damaged`], and is not downloaded.
@@ -175,21 +177,28 @@ impl Bucket {
         if content.len() as u64 == length { Ok(content) } else { Err(RemoteError::damaged(key, "it is truncated")) }
     }
 
-    async fn read(&self, key: &str, range: Option<Range<u64>>, max_bytes: u64) -> Result<Bytes, RemoteError> {
-        let request = self.request("get", key, move |store, path| {
-            Box::pin(async move {
-                let response = within(&path, 0, store.get_opts(&path, GetOptions::new().with_range(range))).await?;
-                let bytes = response.range.end.saturating_sub(response.range.start);
-                if bytes > max_bytes {
-                    return Err(RemoteError::damaged(path.to_string(), format!("it exceeds {max_bytes} bytes")));
-                }
-                within(&path, bytes, response.bytes()).await
-            })
-        });
-        let content: Bytes = request.await?;
-        self.shared.stats.lock().bytes_read += content.len() as u64;
-        metrics::counter!("rookery_remote_read_bytes_total").increment(content.len() as u64);
-        Ok(content)
+    fn read<'a>(
+        &'a self,
+        key: &'a str,
+        range: Option<Range<u64>>,
+        max_bytes: u64,
+    ) -> BoxFuture<'a, Result<Bytes, RemoteError>> {
+        Box::pin(async move {
+            let request = self.request("get", key, move |store, path| {
+                Box::pin(async move {
+                    let response = within(&path, 0, store.get_opts(&path, GetOptions::new().with_range(range))).await?;
+                    let bytes = response.range.end.saturating_sub(response.range.start);
+                    if bytes > max_bytes {
+                        return Err(RemoteError::damaged(path.to_string(), format!("it exceeds {max_bytes} bytes")));
+                    }
+                    within(&path, bytes, response.bytes()).await
+                })
+            });
+            let content: Bytes = request.await?;
+            self.shared.stats.lock().bytes_read += content.len() as u64;
+            metrics::counter!("rookery_remote_read_bytes_total").increment(content.len() as u64);
+            Ok(content)
+        })
     }
 
     /// Every object below `folder`, sorted by key.
