@@ -7,6 +7,7 @@ use super::pages::{Listing, SortKey, SummaryQuery};
 use super::{Api, Caller, Problem, named};
 use crate::blocking::off_runtime;
 use crate::extract::Path;
+use crate::routing::routes;
 use axum::Json;
 use axum::extract::State;
 use rookery_protocol::messages::DescribeLogDirsRequest;
@@ -17,7 +18,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// The memory for one replica, apart from its topic name.
 const ROW_BYTES: usize = 256;

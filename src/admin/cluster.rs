@@ -2,6 +2,7 @@
 
 use crate::extract::Query;
 use crate::pages::PageQuery;
+use crate::routing::routes;
 use crate::{Api, Caller, Problem, why};
 use axum::Json;
 use rookery_api::{BrokerState, BrokerSummary, ClusterStatus, rfc3339};
@@ -10,7 +11,6 @@ use rookery_raft::ids::NodeId;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(cluster)).routes(routes!(brokers))

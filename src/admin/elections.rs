@@ -7,6 +7,7 @@ use super::kafka::Kafka;
 use super::named::{self, topic};
 use super::{Api, Caller, Problem};
 use crate::extract::JsonBody;
+use crate::routing::routes;
 use axum::Json;
 use rookery_broker::ChannelError;
 use rookery_client::check;
@@ -23,7 +24,6 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 const TIMEOUT_MS: i32 = 10_000;
 /// Another broker may have been asked, and its news take a moment.

@@ -86,6 +86,7 @@ mod quorum;
 mod record_reader;
 pub mod recovery;
 mod registry;
+mod routing;
 pub mod security;
 mod segment;
 pub mod stalls;
@@ -271,7 +272,7 @@ pub async fn serve(
 }
 
 /// [`serve`], with the node's security and the services that some routes need.
-pub async fn serve_in_node(
+pub fn serve_in_node(
     listener: TcpListener,
     registry_listener: Option<TcpListener>,
     config: AdminConfig,
@@ -279,19 +280,21 @@ pub async fn serve_in_node(
     actions: Arc<dyn NodeActions>,
     services: Option<NodeServices>,
     stop: CancellationToken,
-) -> std::io::Result<()> {
-    let shares = ListenerShares::current();
-    let bounds = Bounds::default().within(shares);
-    let security = services.as_ref().map(|services| services.security.clone());
-    let registry_bounds = Bounds::of_registry(shares, config.memory_bytes);
-    let app = router(config, bounds, view, actions, services);
-    let _tunnel = security.as_deref().map(|security| access::tunnel::open(security, app.clone()));
-    let registry_port = registry_listener.map(|listener| {
-        let app = app.clone().layer(middleware::from_fn(registry::dialect::only_registry));
-        connections::serve(listener, app, registry_bounds, security.clone(), stop.clone())
-    });
-    tokio::join!(connections::serve(listener, app, bounds, security, stop), OptionFuture::from(registry_port));
-    Ok(())
+) -> BoxFuture<'static, std::io::Result<()>> {
+    Box::pin(async move {
+        let shares = ListenerShares::current();
+        let bounds = Bounds::default().within(shares);
+        let security = services.as_ref().map(|services| services.security.clone());
+        let registry_bounds = Bounds::of_registry(shares, config.memory_bytes);
+        let app = router(config, bounds, view, actions, services);
+        let _tunnel = security.as_deref().map(|security| access::tunnel::open(security, app.clone()));
+        let registry_port = registry_listener.map(|listener| {
+            let app = app.clone().layer(middleware::from_fn(registry::dialect::only_registry));
+            connections::serve(listener, app, registry_bounds, security.clone(), stop.clone())
+        });
+        tokio::join!(connections::serve(listener, app, bounds, security, stop), OptionFuture::from(registry_port));
+        Ok(())
+    })
 }
 
 /// The routes.

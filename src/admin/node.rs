@@ -1,6 +1,7 @@
 //! Operations on the responding node only: its scrub and its log level.
 
 use crate::extract::JsonBody;
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use rookery_api::Health;
@@ -8,7 +9,6 @@ use rookery_base::telemetry::TelemetryError;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(scrub, scrub_now)).routes(routes!(log_level, set_log_level))

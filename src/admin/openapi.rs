@@ -5,6 +5,7 @@
 
 use super::registry::dialect::is_registry_path;
 use super::{Api, Problem, access, moves, security, v3};
+use crate::routing::routes;
 use axum::http::header;
 use axum::response::IntoResponse;
 use rookery_api::RegistryErrorBody;
@@ -17,7 +18,6 @@ use utoipa::openapi::{
     ContentBuilder, InfoBuilder, LicenseBuilder, OpenApi, OpenApiBuilder, Ref, RefOr, Required, ResponseBuilder,
 };
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// Every route of the API, with what it says of itself.
 pub fn routes() -> OpenApiRouter<Api> {

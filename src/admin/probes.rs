@@ -1,6 +1,7 @@
 //! `/health` and `/metrics`: the routes that orchestrators and monitoring systems poll.
 
 use crate::extract::Query;
+use crate::routing::routes;
 use crate::stalls::ClusterStalls;
 use crate::{Api, Caller, Problem};
 use axum::Json;
@@ -12,7 +13,6 @@ use rookery_security::acl::Action;
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

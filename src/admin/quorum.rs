@@ -6,6 +6,7 @@
 
 use super::events::set;
 use super::{Api, Caller, Problem};
+use crate::routing::routes;
 use axum::Json;
 use rookery_api::{QuorumInfo, QuorumReplica, rfc3339};
 use rookery_broker::VoterState;
@@ -14,7 +15,6 @@ use rookery_raft::ids::DirectoryId;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// Brokers wait for a controller for longer than who asks for its state.
 const CONTROLLER_MAX: Duration = Duration::from_secs(5);

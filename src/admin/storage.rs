@@ -11,6 +11,7 @@ use super::named::{self, topic};
 use super::pages::{self, PartitionKey};
 use super::{Api, Caller, Problem};
 use crate::extract::Query;
+use crate::routing::routes;
 use axum::Json;
 use futures_util::future::join_all;
 use rookery_api::{DataDirectory, StorageView, StoredReplica};
@@ -26,7 +27,6 @@ use std::fmt;
 use std::str::FromStr;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(describe_storage))

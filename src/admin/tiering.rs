@@ -2,6 +2,7 @@
 //! restores. Any node with a bucket serves them.
 
 use crate::extract::{JsonBody, NoQuery, Query};
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::http::StatusCode;
@@ -15,7 +16,6 @@ use rookery_tiering::TieringError;
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

@@ -4,6 +4,7 @@
 //! UpdateFeatures request, so the controller checks every node itself.
 
 use super::{Api, Caller, Problem};
+use crate::routing::routes;
 use axum::Json;
 use rookery_api::{FeatureStatus, UpgradeState, UpgradeStatus};
 use rookery_client::check;
@@ -14,7 +15,6 @@ use rookery_protocol::topics::is_internal;
 use rookery_raft::controller::UpgradeBlockers;
 use rookery_raft::record::FeatureLevel;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// How long the broker waits for the controller.
 const TIMEOUT_MS: i32 = 10_000;

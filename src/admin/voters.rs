@@ -1,13 +1,13 @@
 //! Changes the voters and the leader of the metadata quorum. Any node forwards to the controller.
 
 use crate::extract::JsonBody;
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use rookery_api::{ControllerSummary, Health, VoterToAdd, VoterToRemove};
 use rookery_broker::VoterChange;
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

@@ -2,6 +2,7 @@
 //! describes. They are public, so the cause of a failure goes only to the logs.
 
 use super::Authenticator;
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
@@ -11,7 +12,6 @@ use rookery_security::oauth::oidc::{Callback, OidcClient, OidcError};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// Its name in the audit log.
 const MECHANISM: &str = "OIDC";

@@ -2,6 +2,7 @@
 
 use super::cookie;
 use super::login::LoginMethod;
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::extract::Path;
@@ -24,7 +25,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// A logout needs no ACL, so this limits the metadata writes that any user can cause.
 const LOGOUT_INTERVAL: Duration = Duration::from_millis(50);

@@ -4,6 +4,7 @@ pub mod rpc;
 
 use super::{Api, Caller, Problem};
 use crate::extract::Query;
+use crate::routing::routes;
 use axum::Json;
 use futures_util::future::join_all;
 use rookery_api::{
@@ -18,7 +19,6 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 const DISABLED: &str = "the audit log is off: see audit.log.enable and cluster.secret.file";
 const LIMIT_DEFAULT: usize = 100;

@@ -2,6 +2,7 @@
 
 use crate::extract::{JsonBody, NoQuery, Path};
 use crate::named::number;
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::http::StatusCode;
@@ -12,7 +13,6 @@ use serde::Deserialize;
 use std::time::Duration;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 const DURATION_DEFAULT: Duration = Duration::from_secs(3600);
 

@@ -2,6 +2,7 @@
 
 use super::ids;
 use crate::extract::{JsonBody, NoQuery, Query};
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::http::StatusCode;
@@ -15,7 +16,6 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// The moves that a plan lists. They must fit into the body of the request that applies them.
 const LISTED_MAX: usize = 2_000;

@@ -2,6 +2,7 @@
 
 use super::ids;
 use crate::extract::{JsonBody, NoQuery};
+use crate::routing::routes;
 use crate::why::{Reason, Why};
 use crate::{Api, Caller, Problem};
 use axum::Json;
@@ -14,7 +15,6 @@ use rookery_raft::record::ConfigResource;
 use serde::Deserialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

@@ -20,6 +20,7 @@ pub(super) use list::consumers_of;
 
 use super::{Api, Caller, Problem, named};
 use crate::extract::{NoQuery, Path};
+use crate::routing::routes;
 use axum::http::StatusCode;
 use rookery_client::group_description::{GroupDescription, GroupType};
 use rookery_client::retry::Repeat;
@@ -33,17 +34,17 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// Memory for one partition while a response is built.
 const PARTITION_BYTES: usize = 512;
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
-        .routes(routes!(list::list_group_summaries))
-        .routes(routes!(details::get_group_details, delete_group))
-        .routes(routes!(reset::preview_offset_reset))
-        .routes(routes!(reset::reset_offsets))
+        .routes(routes!(list: list_group_summaries))
+        .routes(routes!(details: get_group_details))
+        .routes(routes!(delete_group))
+        .routes(routes!(reset: preview_offset_reset))
+        .routes(routes!(reset: reset_offsets))
 }
 
 /// The rebalance protocol: classic, KIP-848, KIP-1071 or KIP-932.

@@ -24,12 +24,12 @@ use super::stalls::ClusterStalls;
 use super::transactions::blocking;
 use super::why::Scene;
 use super::{Api, Caller};
+use crate::routing::routes;
 use axum::Json;
 use rookery_api::{ClusterHealth, HealthCheck, HealthStatus, REGAIN_MAJORITY};
 use rookery_raft::ids::NodeId;
 use std::fmt::Display;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// Maximum number of names in one sentence or command.
 const NAMED_MAX: usize = 10;

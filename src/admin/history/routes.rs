@@ -8,6 +8,7 @@ use super::store::{CurrentGroup, HistoryLimits, TOTALS, TRAFFIC};
 use crate::blocking::off_runtime;
 use crate::console::{accepts_gzip, gzip};
 use crate::extract::Query;
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
@@ -23,7 +24,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// The number of topics or groups in a response to a query without names.
 const LARGEST: usize = 10;

@@ -4,7 +4,7 @@ use super::History;
 use super::rpc::{Request, TIMEOUT};
 use super::series::{Rows, STEP_MS, Slot, Span};
 use super::store::{GroupSample, LagSample, Sample, TOTALS, TrafficRow};
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use rookery_broker::{Metadata, MetadataCell};
 use rookery_client::now_ms;
 use rookery_client::share_groups::CURSOR_PREFIX;
@@ -27,31 +27,34 @@ pub const SETTLE_MS: i64 = 1000;
 
 impl History {
     /// Samples until the future is dropped.
-    pub async fn sample(
+    pub fn sample(
         self,
         metadata: MetadataCell,
         replicas: Arc<ReplicaManager>,
         groups: Arc<GroupCoordinator<ReplicaLog>>,
-    ) {
-        self.replicas.get_or_init(|| Arc::downgrade(&replicas));
-        let mut counters = BTreeMap::new();
-        let mut counted_at = Instant::now();
-        let mut copied = BTreeMap::new();
-        loop {
-            sleep(Duration::from_millis(SETTLE_MS.unsigned_abs())).await;
-            copied = self.copy_from_neighbors(&metadata.image(), &copied).await;
-            sleep(Duration::from_millis((STEP_MS - now_ms() % STEP_MS).unsigned_abs())).await;
-            // The timer may fire slightly early by the wall clock.
-            let slot = (now_ms() + SETTLE_MS / 2) / STEP_MS;
-            let before = std::mem::replace(&mut counters, replicas.traffic().by_topic());
-            let traffic = rates(&before, &counters, std::mem::replace(&mut counted_at, Instant::now()).elapsed());
-            let latency = replicas.produce_latency().requests_by_time.take();
-            let Some(lag) = self.sample_lag(metadata.image(), &groups).await else { continue };
-            let store = self.store.clone();
-            let image = metadata.image();
-            let exists = move |topic| image.topics.by_id(topic).is_some();
-            let _ = spawn_blocking(move || store.lock().record(slot, Sample { traffic, latency, lag }, exists)).await;
-        }
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.replicas.get_or_init(|| Arc::downgrade(&replicas));
+            let mut counters = BTreeMap::new();
+            let mut counted_at = Instant::now();
+            let mut copied = BTreeMap::new();
+            loop {
+                sleep(Duration::from_millis(SETTLE_MS.unsigned_abs())).await;
+                copied = self.copy_from_neighbors(&metadata.image(), &copied).await;
+                sleep(Duration::from_millis((STEP_MS - now_ms() % STEP_MS).unsigned_abs())).await;
+                // The timer may fire slightly early by the wall clock.
+                let slot = (now_ms() + SETTLE_MS / 2) / STEP_MS;
+                let before = std::mem::replace(&mut counters, replicas.traffic().by_topic());
+                let traffic = rates(&before, &counters, std::mem::replace(&mut counted_at, Instant::now()).elapsed());
+                let latency = replicas.produce_latency().requests_by_time.take();
+                let Some(lag) = self.sample_lag(metadata.image(), &groups).await else { continue };
+                let store = self.store.clone();
+                let image = metadata.image();
+                let exists = move |topic| image.topics.by_id(topic).is_some();
+                let _ =
+                    spawn_blocking(move || store.lock().record(slot, Sample { traffic, latency, lag }, exists)).await;
+            }
+        })
     }
 
     /// `None` if the runtime is shutting down.

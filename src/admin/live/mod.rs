@@ -13,6 +13,7 @@ mod pings;
 use super::why::Scene;
 use super::{Api, Caller, Problem};
 use crate::blocking::off_runtime;
+use crate::routing::routes;
 use axum::http::header;
 use axum::response::IntoResponse;
 use bytes::Bytes;
@@ -27,7 +28,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(live_cluster))

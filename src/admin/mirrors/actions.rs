@@ -2,6 +2,7 @@
 //! status shows when it has ended.
 
 use crate::extract::{JsonBody, NoQuery, Path};
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
@@ -9,7 +10,6 @@ use axum::{Json, RequestExt};
 use rookery_api::{MirrorActionRequest, MirrorVerification};
 use rookery_raft::mirror::MirrorAction;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

@@ -5,6 +5,7 @@
 
 use super::disclosure;
 use crate::extract::Path;
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use rookery_api::{HealthCheck, HealthStatus, MirrorStatus, MirrorTopicStatus, Reason, Why};
@@ -14,7 +15,6 @@ use rookery_raft::shell;
 use std::time::Duration;
 use tokio::time::timeout;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 const CHECK_NAME: &str = "mirrors";
 /// The lag from which a topic needs attention, unless it is catching up in its first copy.

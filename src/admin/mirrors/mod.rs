@@ -12,6 +12,7 @@ pub(super) mod diagnosis;
 mod disclosure;
 
 use crate::extract::{JsonBody, NoQuery, Path, Query};
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::http::StatusCode;
@@ -21,7 +22,6 @@ use rookery_raft::controller::ControllerError;
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

@@ -8,6 +8,7 @@ use super::requests::rate;
 use crate::extract::{JsonBody, NoQuery, Path};
 use crate::kafka::Kafka;
 use crate::named::broker;
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::http::StatusCode;
@@ -25,7 +26,6 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

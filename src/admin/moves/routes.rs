@@ -5,6 +5,7 @@ use super::requests::{MovesToBegin, ReplicationFactorChange, rate};
 use super::responses;
 use crate::extract::{JsonBody, NoQuery, Path, Query};
 use crate::pages::{PageQuery, PartitionKey};
+use crate::routing::routes;
 use crate::stalls::ClusterStalls;
 use crate::{Api, Caller, Problem, named};
 use axum::Json;
@@ -19,7 +20,6 @@ use serde_json::value::RawValue;
 use std::sync::Arc;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

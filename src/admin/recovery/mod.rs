@@ -6,6 +6,7 @@ pub mod rpc;
 use super::{Api, Caller, Problem};
 use crate::extract::JsonBody;
 use crate::leaders::within;
+use crate::routing::routes;
 use axum::Json;
 use futures_util::future::join_all;
 use rookery_api::{FinishRecovery, LogsToAdopt, RecoveryStatus, UnknownLogs};
@@ -18,7 +19,6 @@ use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -4,6 +4,7 @@ use super::access::may_list;
 use super::call::{RegistryCall, respond};
 use crate::extract::{JsonBody, NoQuery, Query};
 use crate::pages::{Listing, SortKey, SummaryQuery};
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::http::StatusCode;
@@ -17,7 +18,6 @@ use serde::Deserialize;
 use serde_json::json;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// The number of subjects that the audit entry of an import names.
 const AUDITED_SUBJECTS_MAX: usize = 20;

@@ -3,6 +3,7 @@
 use super::access::{authorize_version, read_subject};
 use super::call::RegistryCall;
 use crate::extract::Query;
+use crate::routing::routes;
 use crate::{Api, Problem};
 use axum::Json;
 use rookery_api::{SchemaDiff, SchemaDiffLine};
@@ -12,7 +13,6 @@ use similar::{Algorithm, DiffTag, capture_diff_slices_deadline};
 use std::time::{Duration, Instant};
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 const LINES_MAX: usize = 50_000;
 /// After this time the result is still correct, but no longer the shortest.

@@ -4,6 +4,7 @@ use super::access::{authorize_schema, may_list, may_read_schema};
 use super::call::RegistryCall;
 use super::parameters::{Page, Rendering, SubjectPrefix, Visibility, flag};
 use crate::extract::Query;
+use crate::routing::routes;
 use crate::{Api, Problem};
 use axum::Json;
 use axum::response::Response;
@@ -14,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

@@ -7,6 +7,7 @@ use super::access::{action, authorize, may_list};
 use super::call::{RegistryCall, respond};
 use super::parameters::{Page, flag};
 use crate::extract::{JsonBody, Query};
+use crate::routing::routes;
 use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::response::Response;
@@ -20,7 +21,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

@@ -10,6 +10,7 @@ use super::parameters::{
     Destination, Normalization, Page, Permanence, Rendering, SubjectPrefix, Verbosity, Visibility,
 };
 use crate::extract::{JsonBody, Query};
+use crate::routing::routes;
 use crate::{Api, Problem};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -19,7 +20,6 @@ use rookery_registry::{Catalog, Change, Code, Deleted, Outcome, StoredVersion, S
 use rookery_security::acl::Action;
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

@@ -15,15 +15,15 @@ pub mod status;
 mod users;
 
 use super::Api;
+use crate::routing::routes;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
-        .routes(routes!(users::list_users))
-        .routes(routes!(users::set_user, users::delete_user))
-        .routes(routes!(quotas::list_quotas, quotas::alter_quotas))
-        .routes(routes!(acl_check::check_access))
-        .routes(routes!(effective::effective_access))
-        .routes(routes!(status::security_status))
+        .routes(routes!(users: list_users))
+        .routes(routes!(users: set_user, delete_user))
+        .routes(routes!(quotas: list_quotas, alter_quotas))
+        .routes(routes!(acl_check: check_access))
+        .routes(routes!(effective: effective_access))
+        .routes(routes!(status: security_status))
 }

@@ -19,9 +19,9 @@ mod sizes;
 mod summary;
 
 use super::Api;
+use crate::routing::routes;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
-    OpenApiRouter::default().routes(routes!(list::list_topic_summaries)).routes(routes!(details::get_topic_details))
+    OpenApiRouter::default().routes(routes!(list: list_topic_summaries)).routes(routes!(details: get_topic_details))
 }

@@ -15,6 +15,7 @@ pub mod explanation;
 use super::pages::PageQuery;
 use super::{Api, Caller, Problem, named};
 use crate::extract::{JsonBody, Path, Query};
+use crate::routing::routes;
 use axum::Json;
 use rookery_api::{BlockingTransaction, BlockingTransactions, Ownership, Transaction};
 use rookery_client::{ClientError, check};
@@ -27,7 +28,6 @@ use rookery_security::acl::Action;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

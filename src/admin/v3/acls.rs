@@ -3,6 +3,7 @@
 use super::resource::{List, Metadata, Page};
 use super::scope::Scope;
 use crate::extract::{JsonBody, Query};
+use crate::routing::routes;
 use crate::{Api, Problem, segment};
 use axum::Json;
 use axum::http::{StatusCode, header};
@@ -13,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(list_acls, create_acl, delete_acls)).routes(routes!(create_acls))

@@ -6,12 +6,12 @@ use super::super::{Api, Problem};
 use super::partitions::{ReplicaData, replica};
 use super::resource::{List, ListMetadata, Page};
 use super::scope::Scope;
+use crate::routing::routes;
 use axum::Json;
 use rookery_api::{BrokerData, ClusterData};
 use rookery_raft::image::BrokerRegistration;
 use rookery_raft::record::AclOperation;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

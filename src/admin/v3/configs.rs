@@ -264,7 +264,7 @@ macro_rules! configs_at {
             use super::super::super::Api;
             use super::*;
             use utoipa_axum::router::OpenApiRouter;
-            use utoipa_axum::routes;
+            use crate::routing::routes;
 
             pub fn routes() -> OpenApiRouter<Api> {
                 OpenApiRouter::default()

@@ -5,6 +5,7 @@ use super::super::pages::PartitionKey;
 use super::super::{Api, Problem, segment};
 use super::resource::{List, Page};
 use super::scope::Scope;
+use crate::routing::routes;
 use axum::Json;
 use futures_util::future::try_join_all;
 use rookery_api::{ConsumerAssignmentData, ConsumerData, ConsumerGroupData};
@@ -22,7 +23,6 @@ use rookery_raft::record::AclOperation;
 use rookery_security::acl::Action;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

@@ -6,6 +6,7 @@ use super::super::{Api, Problem, segment};
 use super::groups::Group;
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
+use crate::routing::routes;
 use axum::Json;
 use rookery_api::ConsumerLagData;
 use rookery_client::group_description::GroupType;
@@ -16,7 +17,6 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(list_lags)).routes(routes!(get_lag)).routes(routes!(get_lag_summary))

@@ -3,6 +3,7 @@
 use super::super::{Api, Problem};
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
+use crate::routing::routes;
 use axum::Json;
 use rookery_client::{EARLIEST, LATEST};
 use rookery_raft::ids::NodeId;
@@ -10,7 +11,6 @@ use rookery_raft::image::PartitionRegistration;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

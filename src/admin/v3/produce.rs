@@ -10,6 +10,7 @@ use super::objects::Objects;
 use super::scope::Scope;
 use super::writer::{ProduceRequest, Writer, WrittenRecord, check_formats, fits_round};
 use crate::body::{WholeBody, is_gzip, refuse};
+use crate::routing::routes;
 use axum::Json;
 use axum::body::{Body, BodyDataStream};
 use axum::extract::State;
@@ -25,7 +26,6 @@ use tokio::time::{Instant, timeout_at};
 use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(produce_records))

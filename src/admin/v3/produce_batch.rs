@@ -7,13 +7,13 @@ use super::writer::{
 };
 use crate::body::WholeBody;
 use crate::extract::Prefix;
+use crate::routing::routes;
 use axum::Json;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(produce_records_batch))

@@ -5,6 +5,7 @@ use super::super::pages::PartitionKey;
 use super::super::{Api, Problem};
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
+use crate::routing::routes;
 use axum::Json;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
@@ -12,7 +13,6 @@ use rookery_raft::image::{PartitionRegistration, TopicImage};
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

@@ -14,6 +14,7 @@ use super::schemas::{Decoder, Encoded, decoded_bytes};
 use super::scope::Scope;
 use crate::blocking::off_runtime;
 use crate::extract::Query;
+use crate::routing::routes;
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -26,7 +27,6 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

@@ -6,6 +6,7 @@ use super::operations;
 use super::resource::{List, Page};
 use super::scope::Scope;
 use crate::extract::{JsonBody, Query};
+use crate::routing::routes;
 use axum::Json;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -30,7 +31,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// Until a change is made and known to the broker that was asked for it.
 pub const CHANGE_MAX_MS: i32 = 10_000;

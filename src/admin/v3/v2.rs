@@ -10,6 +10,7 @@ use crate::blocking::off_runtime;
 use crate::body::WholeBody;
 use crate::guard::media_type;
 use crate::memory::{BODY_COST, Held};
+use crate::routing::routes;
 use crate::{Api, Problem, named};
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -21,7 +22,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()

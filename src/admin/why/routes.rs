@@ -7,6 +7,7 @@ use crate::kafka::Kafka;
 use crate::mirrors::diagnosis::TopicInMirror;
 use crate::named::number;
 use crate::positions::positions;
+use crate::routing::routes;
 use crate::stalls::ClusterStalls;
 use crate::transactions::{blocking, explanation};
 use crate::why::{self, GroupState, Scene, Why};
@@ -24,7 +25,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// Limits each request to the coordinator, which may itself be why the group is stuck.
 const ANSWER_MAX: Duration = Duration::from_secs(5);

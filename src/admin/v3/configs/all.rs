@@ -6,6 +6,7 @@
 use super::super::resource::{List, Page};
 use super::super::scope::Scope;
 use super::{ConfigData, Owner};
+use crate::routing::routes;
 use crate::{Api, Problem};
 use axum::Json;
 use rookery_protocol::error::ErrorCode;
@@ -14,7 +15,6 @@ use rookery_raft::record::AclOperation;
 use std::fmt;
 use std::str::FromStr;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(list_configs_of_all_topics)).routes(routes!(list_configs_of_all_brokers))

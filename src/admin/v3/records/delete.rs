@@ -6,6 +6,7 @@ use crate::extract::{JsonBody, NoQuery};
 use crate::kafka::Kafka;
 use crate::leaders::{ByLeader, PartitionResults};
 use crate::named::{self, in_range};
+use crate::routing::routes;
 use crate::{Api, Problem};
 use axum::Json;
 use rookery_client::{ClientError, check};
@@ -16,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(delete_records))

@@ -4,6 +4,7 @@ use super::super::scope::Scope;
 use crate::extract::Query;
 use crate::named::in_range;
 use crate::record_reader::{Fetched, PlainBatches, decoded, fetch};
+use crate::routing::routes;
 use crate::{Api, Problem};
 use axum::extract::State;
 use axum::http::header;
@@ -16,7 +17,6 @@ use rookery_storage::blocking;
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(download_record))

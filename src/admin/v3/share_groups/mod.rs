@@ -25,6 +25,7 @@ use super::scope::Scope;
 use crate::kafka::refused;
 use crate::named::in_range;
 use crate::queues::{CONCURRENCY, dead_letter_topic};
+use crate::routing::routes;
 use crate::{Api, Caller, Problem, named, segment};
 use axum::Json;
 use axum::http::StatusCode;
@@ -40,7 +41,6 @@ use rookery_security::acl::Action;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub use create::KnownGroups;
 
@@ -53,15 +53,15 @@ pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
         .routes(routes!(list_share_groups))
         .routes(routes!(get_share_group, delete_share_group))
-        .routes(routes!(create::create_queue, create::configure_queue))
-        .routes(routes!(delete::purge_queue))
-        .routes(routes!(delete::delete_queue))
-        .routes(routes!(receive::receive))
-        .routes(routes!(acknowledge::acknowledge))
-        .routes(routes!(inspect::list_share_partitions))
-        .routes(routes!(inspect::list_unfinished_records))
-        .routes(routes!(dead_letters::list_dead_letters))
-        .routes(routes!(redrive::redrive))
+        .routes(routes!(create: create_queue, configure_queue))
+        .routes(routes!(delete: purge_queue))
+        .routes(routes!(delete: delete_queue))
+        .routes(routes!(receive: receive))
+        .routes(routes!(acknowledge: acknowledge))
+        .routes(routes!(inspect: list_share_partitions))
+        .routes(routes!(inspect: list_unfinished_records))
+        .routes(routes!(dead_letters: list_dead_letters))
+        .routes(routes!(redrive: redrive))
 }
 
 /// The group id in the path. Fails before share groups are enabled.

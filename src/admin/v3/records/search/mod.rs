@@ -23,6 +23,7 @@ use crate::extract::JsonBody;
 use crate::memory::Held;
 use crate::named::in_range;
 use crate::record_reader::{FETCH_BYTES, SHOWN_COST};
+use crate::routing::routes;
 use crate::{Api, Problem};
 use axum::extract::State;
 use axum::http::{StatusCode, header};
@@ -41,7 +42,6 @@ use threads::FilterThreads;
 use topic::{Seek, TopicReader};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(search_records))
