@@ -7,6 +7,7 @@ use super::engine::{Engine, Polls};
 use super::handle::Balancer;
 use super::planner::{Plan, WhatIf};
 use super::status::{Status, publish_metrics};
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use rookery_broker::MetadataQuorum;
@@ -40,33 +41,35 @@ pub(super) struct Active {
 
 impl Balancer {
     /// Runs the balancer whenever this voter is the active controller.
-    pub async fn run(self, quorum: MetadataQuorum, configs: Arc<BrokerConfigs>) {
-        let mut leadership = quorum.leadership();
-        let mut images = quorum.images();
-        if images.wait_for(|image| image.features.is_finalized(FeatureLevel::METADATA_5)).await.is_err() {
-            return;
-        }
-        loop {
-            let Ok(term) = leadership.wait_for(|now| now.active).await.map(|now| now.term) else { return };
-            // A recovery begins only while the controllers are stopped.
-            if images.wait_for(|image| !image.cluster.history().is_recovering()).await.is_err() {
+    pub fn run(self, quorum: MetadataQuorum, configs: Arc<BrokerConfigs>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut leadership = quorum.leadership();
+            let mut images = quorum.images();
+            if images.wait_for(|image| image.features.is_finalized(FeatureLevel::METADATA_5)).await.is_err() {
                 return;
             }
-            let engine = Arc::new(Mutex::new(Engine::new(configs.clone(), quorum.image(), Duration::ZERO)));
-            let task = Task { balancer: self.clone(), quorum: quorum.clone(), engine, began: Instant::now() };
-            // If a panic stopped the node, the same input would stop each controller in turn.
-            let result = tokio::select! {
-                biased;
-                () = leadership.wait_for(|now| !now.in_office || now.term != term).map(drop) => None,
-                result = AssertUnwindSafe(task.run()).catch_unwind() => Some(result.is_err()),
-            };
-            self.set_active(None);
-            publish_metrics(None);
-            if result == Some(true) {
-                tracing::error!("the balancer panicked; restarting it in {RESTART_PAUSE:?}");
+            loop {
+                let Ok(term) = leadership.wait_for(|now| now.active).await.map(|now| now.term) else { return };
+                // A recovery begins only while the controllers are stopped.
+                if images.wait_for(|image| !image.cluster.history().is_recovering()).await.is_err() {
+                    return;
+                }
+                let engine = Arc::new(Mutex::new(Engine::new(configs.clone(), quorum.image(), Duration::ZERO)));
+                let task = Task { balancer: self.clone(), quorum: quorum.clone(), engine, began: Instant::now() };
+                // If a panic stopped the node, the same input would stop each controller in turn.
+                let result = tokio::select! {
+                    biased;
+                    () = leadership.wait_for(|now| !now.in_office || now.term != term).map(drop) => None,
+                    result = AssertUnwindSafe(task.run()).catch_unwind() => Some(result.is_err()),
+                };
+                self.set_active(None);
+                publish_metrics(None);
+                if result == Some(true) {
+                    tracing::error!("the balancer panicked; restarting it in {RESTART_PAUSE:?}");
+                }
+                sleep(if result.is_some() { RESTART_PAUSE } else { STEP_PAUSE }).await;
             }
-            sleep(if result.is_some() { RESTART_PAUSE } else { STEP_PAUSE }).await;
-        }
+        })
     }
 }
 

@@ -12,6 +12,7 @@
 //! events (`rookery_cluster_events_total`), so the sum over all nodes is the cluster's total.
 
 use super::{Departures, MetadataQuorum};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_gossip::{GossipEvent, Liveness};
 use rookery_peer::{ClosedReason, Direction, Lane, PeerError, PeerEvent, PeerPool, ProbeOutcome};
@@ -77,92 +78,94 @@ impl FailureWatch {
     }
 
     /// Watches until `stop`.
-    pub async fn run(
+    pub fn run(
         self: Arc<Self>,
         quorum: MetadataQuorum,
         mut connections: broadcast::Receiver<PeerEvent>,
         mut gossip: mpsc::Receiver<GossipEvent>,
         stop: CancellationToken,
-    ) {
-        for kind in rookery_raft::image::events::kinds() {
-            metrics::counter!("rookery_cluster_events_total", "kind" => kind).increment(0);
-        }
-        let mut tick = pin!(sleep(Duration::ZERO));
-        let mut alert_until = Instant::now();
-        let mut images = quorum.images();
-        let mut leadership = quorum.leadership();
-        let mut departures = self.departures.changes();
-        let mut gossip_open = true;
-        let mut before = Before::default();
-        let mut counted = images.borrow().events.next_number();
-        loop {
-            let verdicts = tokio::select! {
-                // The timer comes first, so that frequent events cannot starve it.
-                biased;
-                () = stop.cancelled() => return,
-                () = &mut tick => {
-                    let now = Instant::now();
-                    if now > tick.deadline() + self.config.heartbeat_interval {
-                        alert_until = now + ALERT_AFTER_PAUSE;
-                    }
-                    let (verdicts, is_idle) = self.tick(&quorum);
-                    self.tell_findings(&quorum);
-                    verdicts.into_iter().for_each(|verdict| self.carry_out(verdict, &quorum));
-                    let period = if is_idle && now >= alert_until { self.config.heartbeat_interval } else { TICK };
-                    tick.as_mut().reset(Instant::now() + until_tick(period.max(TICK)));
-                    continue;
-                }
-                changed = leadership.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                    let leadership = leadership.borrow_and_update().clone();
-                    let verdicts = self.follow_leadership(&leadership, &before, &quorum);
-                    let leader = leadership.leader.map(|leader| leader.id.node_id);
-                    before.leader = leader.filter(|leader| *leader != self.me).or(before.leader);
-                    verdicts
-                }
-                changed = images.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                    let image = images.borrow_and_update().clone();
-                    self.count_events(&image.events, &mut counted);
-                    self.with(|watcher, now| { watcher.on_cluster(&image.cluster, now); Vec::new() })
-                }
-                event = connections.recv() => match event {
-                    Ok(event) => {
-                        tell_of_heartbeats(&quorum, &event);
-                        Vec::new()
-                    }
-                    Err(RecvError::Lagged(missed)) => {
-                        tracing::debug!(missed, "missed connection events; relying on heartbeats");
-                        Vec::new()
-                    }
-                    Err(RecvError::Closed) => return,
-                },
-                changed = departures.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                    departures.borrow_and_update();
-                    self.on_departures(&quorum)
-                }
-                event = gossip.recv(), if gossip_open => match event {
-                    Some(event) => {
-                        before.take_in(&event);
-                        self.on_gossip(event)
-                    }
-                    None => { gossip_open = false; Vec::new() }
-                },
-            };
-            // The event may have started a suspicion.
-            let next_tick = tick.deadline().min(Instant::now() + TICK);
-            tick.as_mut().reset(next_tick);
-            for verdict in verdicts {
-                self.carry_out(verdict, &quorum);
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            for kind in rookery_raft::image::events::kinds() {
+                metrics::counter!("rookery_cluster_events_total", "kind" => kind).increment(0);
             }
-        }
+            let mut tick = pin!(sleep(Duration::ZERO));
+            let mut alert_until = Instant::now();
+            let mut images = quorum.images();
+            let mut leadership = quorum.leadership();
+            let mut departures = self.departures.changes();
+            let mut gossip_open = true;
+            let mut before = Before::default();
+            let mut counted = images.borrow().events.next_number();
+            loop {
+                let verdicts = tokio::select! {
+                    // The timer comes first, so that frequent events cannot starve it.
+                    biased;
+                    () = stop.cancelled() => return,
+                    () = &mut tick => {
+                        let now = Instant::now();
+                        if now > tick.deadline() + self.config.heartbeat_interval {
+                            alert_until = now + ALERT_AFTER_PAUSE;
+                        }
+                        let (verdicts, is_idle) = self.tick(&quorum);
+                        self.tell_findings(&quorum);
+                        verdicts.into_iter().for_each(|verdict| self.carry_out(verdict, &quorum));
+                        let period = if is_idle && now >= alert_until { self.config.heartbeat_interval } else { TICK };
+                        tick.as_mut().reset(Instant::now() + until_tick(period.max(TICK)));
+                        continue;
+                    }
+                    changed = leadership.changed() => {
+                        if changed.is_err() {
+                            return;
+                        }
+                        let leadership = leadership.borrow_and_update().clone();
+                        let verdicts = self.follow_leadership(&leadership, &before, &quorum);
+                        let leader = leadership.leader.map(|leader| leader.id.node_id);
+                        before.leader = leader.filter(|leader| *leader != self.me).or(before.leader);
+                        verdicts
+                    }
+                    changed = images.changed() => {
+                        if changed.is_err() {
+                            return;
+                        }
+                        let image = images.borrow_and_update().clone();
+                        self.count_events(&image.events, &mut counted);
+                        self.with(|watcher, now| { watcher.on_cluster(&image.cluster, now); Vec::new() })
+                    }
+                    event = connections.recv() => match event {
+                        Ok(event) => {
+                            tell_of_heartbeats(&quorum, &event);
+                            Vec::new()
+                        }
+                        Err(RecvError::Lagged(missed)) => {
+                            tracing::debug!(missed, "missed connection events; relying on heartbeats");
+                            Vec::new()
+                        }
+                        Err(RecvError::Closed) => return,
+                    },
+                    changed = departures.changed() => {
+                        if changed.is_err() {
+                            return;
+                        }
+                        departures.borrow_and_update();
+                        self.on_departures(&quorum)
+                    }
+                    event = gossip.recv(), if gossip_open => match event {
+                        Some(event) => {
+                            before.take_in(&event);
+                            self.on_gossip(event)
+                        }
+                        None => { gossip_open = false; Vec::new() }
+                    },
+                };
+                // The event may have started a suspicion.
+                let next_tick = tick.deadline().min(Instant::now() + TICK);
+                tick.as_mut().reset(next_tick);
+                for verdict in verdicts {
+                    self.carry_out(verdict, &quorum);
+                }
+            }
+        })
     }
 
     fn with(&self, act: impl FnOnce(&mut FailureWatcher, Duration) -> Vec<Verdict>) -> Vec<Verdict> {

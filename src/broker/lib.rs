@@ -37,7 +37,9 @@ pub use connectivity::Advertising;
 pub use departures::Departures;
 pub use failure_watch::FailureWatch;
 pub use lifecycle::{BrokerHooks, BrokerState, Lifecycle, LifecycleConfig, Registration, RegistrationRefused};
-pub use metadata::{ControllerCandidates, LocalMetadata, MetadataCell, MetadataObserver, MetadataQuorum};
+pub use metadata::{
+    ControllerCandidates, LocalMetadata, MetadataCell, MetadataObserver, MetadataQuorum, reopen_quorum, start_quorum,
+};
 pub use producer_ids::ProducerIds;
 pub use quorum_admin::{
     Changed, KIND_CHANGE_VOTERS, KIND_TRANSFER_CONTROLLER, QuorumAdmin, QuorumChangeError, VoterChange, VoterState,

@@ -240,21 +240,23 @@ impl Lifecycle {
 
     /// Runs until `stop`, then does a controlled shutdown. Fails if registration is refused for
     /// good.
-    pub async fn run(self, stop: CancellationToken) -> Result<(), RegistrationRefused> {
-        let Some(cluster_id) = self.wait_for_cluster(&stop).await else {
-            self.enter(BrokerState::Left);
-            return Ok(());
-        };
-        loop {
-            self.enter(BrokerState::Registering);
-            let Some(registration) = self.register(cluster_id, &stop).await? else { break };
-            self.enter(BrokerState::Fenced);
-            if self.heartbeat_until_refused(registration, &stop).await {
-                break;
+    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, Result<(), RegistrationRefused>> {
+        Box::pin(async move {
+            let Some(cluster_id) = self.wait_for_cluster(&stop).await else {
+                self.enter(BrokerState::Left);
+                return Ok(());
+            };
+            loop {
+                self.enter(BrokerState::Registering);
+                let Some(registration) = self.register(cluster_id, &stop).await? else { break };
+                self.enter(BrokerState::Fenced);
+                if self.heartbeat_until_refused(registration, &stop).await {
+                    break;
+                }
             }
-        }
-        self.enter(BrokerState::Left);
-        Ok(())
+            self.enter(BrokerState::Left);
+            Ok(())
+        })
     }
 
     fn enter(&self, state: BrokerState) {

@@ -5,6 +5,7 @@
 //! While all partitions have one, this task sends nothing and runs no timer.
 
 use super::{ControllerChannel, Metadata, Registration};
+use futures_util::future::BoxFuture;
 use rookery_base::stalls::{Kind, Work};
 use rookery_raft::controller::ControllerCommand;
 use rookery_raft::controller::log_election::{ElectionCommand, LogReport, REPORTS_MAX};
@@ -35,31 +36,33 @@ pub struct LogReporter {
 
 impl LogReporter {
     /// Runs until the future is dropped.
-    pub async fn run(mut self) {
-        let mut leaderships = self.replicas.leaderships();
-        let mut images = self.metadata.images();
-        loop {
-            leaderships.mark_unchanged();
-            images.mark_unchanged();
-            // Read before the logs, so that a report is never older than its broker epoch.
-            let registration = self.active_registration();
-            let partitions = self.replicas.partitions();
-            let mut pause = PAUSE_PER_REPLICA * partitions.len() as u32;
-            let reports: Vec<_> = partitions.into_iter().filter_map(|partition| partition.log_report()).collect();
-            let is_idle = reports.is_empty() && self.restore_marker.is_none();
-            if let Some(registration) = registration {
-                pause += PAUSE_PER_REPORT * reports.len() as u32;
-                self.send(registration, reports).await;
-                self.finish_restore(registration.id).await;
+    pub fn run(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut leaderships = self.replicas.leaderships();
+            let mut images = self.metadata.images();
+            loop {
+                leaderships.mark_unchanged();
+                images.mark_unchanged();
+                // Read before the logs, so that a report is never older than its broker epoch.
+                let registration = self.active_registration();
+                let partitions = self.replicas.partitions();
+                let mut pause = PAUSE_PER_REPLICA * partitions.len() as u32;
+                let reports: Vec<_> = partitions.into_iter().filter_map(|partition| partition.log_report()).collect();
+                let is_idle = reports.is_empty() && self.restore_marker.is_none();
+                if let Some(registration) = registration {
+                    pause += PAUSE_PER_REPORT * reports.len() as u32;
+                    self.send(registration, reports).await;
+                    self.finish_restore(registration.id).await;
+                }
+                sleep(pause).await;
+                tokio::select! {
+                    biased;
+                    Ok(()) = leaderships.changed() => {}
+                    Ok(Ok(())) | Err(_) = timeout(REPEAT, images.changed()), if !is_idle => {}
+                    else => return,
+                }
             }
-            sleep(pause).await;
-            tokio::select! {
-                biased;
-                Ok(()) = leaderships.changed() => {}
-                Ok(Ok(())) | Err(_) = timeout(REPEAT, images.changed()), if !is_idle => {}
-                else => return,
-            }
-        }
+        })
     }
 
     /// A fenced broker cannot be elected, so its report would not end the election.

@@ -7,12 +7,13 @@ use super::{FailureWatch, Metadata};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, pending, ready};
 use rookery_raft::controller::{
-    CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse, VoterFeatures,
+    CommandResponse, Controller, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
+    VoterFeatures,
 };
 use rookery_raft::history::Stamp;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
-use rookery_raft::quorum::{Leadership, QuorumError, QuorumNode, Report};
+use rookery_raft::quorum::{Leadership, QuorumError, QuorumNode, QuorumParts, QuorumStorage, Report};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -24,6 +25,22 @@ pub type MetadataQuorum = rookery_raft::quorum::MetadataQuorum;
 
 /// The handle of a node that has no vote.
 pub type MetadataObserver = rookery_raft::quorum::MetadataObserver;
+
+/// [`MetadataQuorum::start`]. It is not generic, so this crate compiles Raft, and not the caller's.
+#[inline(never)]
+pub fn start_quorum(parts: QuorumParts) -> BoxFuture<'static, Result<MetadataQuorum, QuorumError>> {
+    MetadataQuorum::start(parts)
+}
+
+/// [`MetadataQuorum::reopen`], compiled here like [`start_quorum`].
+#[inline(never)]
+pub fn reopen_quorum(
+    quorum: &MetadataQuorum,
+    storage: Box<dyn QuorumStorage>,
+    controller: Controller,
+) -> BoxFuture<'static, Result<(), QuorumError>> {
+    quorum.reopen(storage, controller)
+}
 
 /// This node's role in the quorum.
 pub enum LocalMetadata {

@@ -3,7 +3,7 @@
 use super::{LocalMetadata, Metadata, MetadataCell, MetadataQuorum};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use rookery_peer::{
     Lane, PeerAddress, PeerError, PeerIdentity, PeerPool, PeerService, ProbeOutcome, ServiceFuture, kind,
 };
@@ -167,11 +167,15 @@ impl QuorumAdmin {
         join_all(asked).await.into_iter().collect()
     }
 
-    async fn report_of(&self, node: NodeId, address: &QuorumNode) -> Option<Report> {
-        match self.metadata.get()? {
-            LocalMetadata::Voter { quorum, .. } if node == self.me => Some(quorum.formation().borrow().report.clone()),
-            metadata => timeout(ANSWER_MAX, metadata.identify(node, address)).await.ok().flatten(),
-        }
+    fn report_of<'a>(&'a self, node: NodeId, address: &'a QuorumNode) -> BoxFuture<'a, Option<Report>> {
+        Box::pin(async move {
+            match self.metadata.get()? {
+                LocalMetadata::Voter { quorum, .. } if node == self.me => {
+                    Some(quorum.formation().borrow().report.clone())
+                }
+                metadata => timeout(ANSWER_MAX, metadata.identify(node, address)).await.ok().flatten(),
+            }
+        })
     }
 
     /// Probes `nodes` concurrently and returns those that do not respond.
@@ -263,21 +267,23 @@ impl QuorumAdmin {
         refusal
     }
 
-    pub(crate) async fn transfer_here(&self) -> Result<NodeId, QuorumChangeError> {
-        let quorum = self.active_here()?;
-        if quorum.image().cluster.voters().len() < 2 {
-            return Err(QuorumChangeError::Failed("there is no other voter".to_owned()));
-        }
-        let gone = quorum.transfer_leadership().await;
-        let leader = quorum.leadership().borrow().leader.as_ref().map(|leader| leader.id.node_id);
-        match leader.filter(|leader| gone && *leader != self.me) {
-            Some(next) => Ok(next),
-            None => Err(QuorumChangeError::Failed(format!(
-                "node {} resigned, but no other voter has been elected yet; `rookery cluster` shows the active \
+    pub(crate) fn transfer_here(&self) -> BoxFuture<'_, Result<NodeId, QuorumChangeError>> {
+        Box::pin(async move {
+            let quorum = self.active_here()?;
+            if quorum.image().cluster.voters().len() < 2 {
+                return Err(QuorumChangeError::Failed("there is no other voter".to_owned()));
+            }
+            let gone = quorum.transfer_leadership().await;
+            let leader = quorum.leadership().borrow().leader.as_ref().map(|leader| leader.id.node_id);
+            match leader.filter(|leader| gone && *leader != self.me) {
+                Some(next) => Ok(next),
+                None => Err(QuorumChangeError::Failed(format!(
+                    "node {} resigned, but no other voter has been elected yet; `rookery cluster` shows the active \
                  controller",
-                self.me
-            ))),
-        }
+                    self.me
+                ))),
+            }
+        })
     }
 
     /// The quorum, if this node is its active controller.
@@ -292,10 +298,12 @@ impl QuorumAdmin {
     }
 
     /// Runs in its own task, so that a caller's timeout cannot interrupt it between two steps.
-    async fn change_here(&self, change: &VoterChange) -> Result<Changed, QuorumChangeError> {
-        let (this, change) = (self.clone(), change.clone());
-        let changed = tokio::spawn(async move { this.change_now(&change).await }).await;
-        changed.unwrap_or_else(|error| Err(QuorumChangeError::Interrupted(error.to_string())))
+    fn change_here<'a>(&'a self, change: &'a VoterChange) -> BoxFuture<'a, Result<Changed, QuorumChangeError>> {
+        Box::pin(async move {
+            let (this, change) = (self.clone(), change.clone());
+            let changed = tokio::spawn(async move { this.change_now(&change).await }).await;
+            changed.unwrap_or_else(|error| Err(QuorumChangeError::Interrupted(error.to_string())))
+        })
     }
 
     async fn change_now(&self, change: &VoterChange) -> Result<Changed, QuorumChangeError> {

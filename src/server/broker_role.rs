@@ -362,8 +362,7 @@ impl<'a> Wiring<'a> {
             registration: self.registration.subscribe(),
             restore_marker,
         };
-        let running = self.node.tasks.stop_token().run_until_cancelled_owned(reporter.run());
-        self.node.tasks.spawn_vital("the log reporter", async move { running.await.unwrap_or_default() });
+        self.node.tasks.spawn_endless("the log reporter", reporter.run());
     }
 
     /// Returns the free space of all log directories together.
@@ -374,8 +373,7 @@ impl<'a> Wiring<'a> {
             return first;
         }
         let sending = send_assignments(config.node_id, self.replicas.clone(), self.channel.clone());
-        let sending = tasks.stop_token().run_until_cancelled_owned(sending);
-        tasks.spawn_vital("the directory assignment task", async move { sending.await.unwrap_or_default() });
+        tasks.spawn_endless("the directory assignment task", sending);
         let (total, reading) = watch::channel(*first.borrow());
         let monitor = DirectoryMonitor {
             replicas: self.replicas.clone(),

@@ -55,7 +55,7 @@ impl MetadataRole {
         let NodeContext { config, tasks, pool, .. } = node;
         let addresses = addresses(node);
         let gossip_seeds = addresses.seeds();
-        let starting = MetadataQuorum::start(QuorumParts {
+        let starting = rookery_broker::start_quorum(QuorumParts {
             config: parts.config,
             storage: parts.storage,
             snapshots: parts.snapshots,

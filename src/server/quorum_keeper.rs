@@ -114,7 +114,7 @@ impl QuorumKeeper {
         let log = opened.map_err(|e| QuorumStorageError::Io(e.to_string()))??;
         let controller =
             Controller::new(self.controller.clone(), rand::random()).comparing_logs().with_bucket(self.bucket.clone());
-        match self.quorum.reopen(Box::new(log), controller).await {
+        match rookery_broker::reopen_quorum(&self.quorum, Box::new(log), controller).await {
             Ok(()) => Ok(()),
             Err(QuorumError::Storage(error)) => Err(error),
             Err(other) => Err(QuorumStorageError::Io(other.to_string())),

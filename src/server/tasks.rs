@@ -1,6 +1,9 @@
 //! Spawns a node's background tasks on its two runtimes, and stops them.
+//!
+//! The futures are boxed, because tokio compiles its task code once for each type of future.
 
 use super::vital::Vital;
+use futures_util::FutureExt;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -46,12 +49,12 @@ impl Tasks {
 
     /// Spawns a task that may end at any time. Shutdown drops it.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.group.tracker.spawn(self.stop_token().run_until_cancelled_owned(task));
+        self.group.tracker.spawn(self.stop_token().run_until_cancelled_owned(task.boxed()));
     }
 
     /// Like [`Self::spawn`], on the control runtime.
     pub fn spawn_on_control(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.group.tracker.spawn_on(self.stop_token().run_until_cancelled_owned(task), &self.control);
+        self.group.tracker.spawn_on(self.stop_token().run_until_cancelled_owned(task.boxed()), &self.control);
     }
 
     /// Spawns a task that runs until [`Self::stop_token`] is cancelled. An earlier end stops the
@@ -62,10 +65,7 @@ impl Tasks {
 
     /// Like [`Self::spawn_vital`], for a task that never returns. Shutdown drops it.
     pub fn spawn_endless(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop_token();
-        self.spawn_vital(name, async move {
-            stop.run_until_cancelled(task).await;
-        });
+        self.spawn_vital(name, self.stop_token().run_until_cancelled_owned(task.boxed()).map(drop));
     }
 
     /// Like [`Self::spawn_vital`], on the control runtime.

@@ -16,6 +16,7 @@
 //! `sync.mark` file.
 
 use super::StartError;
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -34,22 +35,22 @@ impl Vital {
     }
 
     /// Wraps a task that may end only when the node stops.
-    pub fn task<F: Future<Output = ()>>(&self, name: &'static str, task: F) -> impl Future<Output = ()> + use<F> {
+    pub fn task(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
         let guard = Guard { name, vital: self.clone() };
-        async move {
+        Box::pin(async move {
             let _guard = guard;
             task.await;
-        }
+        })
     }
 
     /// Stops the node if `failure` resolves. Its output is the cause.
-    pub fn failure<F: Future<Output = String>>(
+    pub fn failure(
         &self,
         name: &'static str,
-        failure: F,
-    ) -> impl Future<Output = ()> + use<F> {
+        failure: impl Future<Output = String> + Send + 'static,
+    ) -> BoxFuture<'static, ()> {
         let vital = self.clone();
-        async move { vital.report(name, failure.await) }
+        Box::pin(async move { vital.report(name, failure.await) })
     }
 
     /// Resolves when a vital task has ended, or [`Self::end`] has been called.

@@ -6,7 +6,7 @@
 use crate::error::TieringError;
 use crate::rpc::Call;
 use crate::service::Tiering;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use rookery_peer::kind;
 use rookery_raft::ids::{MetadataOffset, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
@@ -49,41 +49,44 @@ impl Call for CountMissing {
 
 /// Describes the uploaded records that a replica lacks although local retention names them, or with
 /// `counts_all` any that it lacks. `None` if there are none. `tiering` is this node's.
-pub async fn switch_off_loss(
-    tiering: Option<&Arc<Tiering>>,
-    image: &MetadataImage,
+pub fn switch_off_loss<'a>(
+    tiering: Option<&'a Arc<Tiering>>,
+    image: &'a MetadataImage,
     topic_id: TopicId,
     counts_all: bool,
-) -> Option<String> {
-    let topic = image.topics.by_id(topic_id)?;
-    let uploaded = |partition| {
-        image.remote_pointer(TopicIdPartition { topic_id, partition }).map_or(0, |it| it.end - it.log_start)
-    };
-    let partitions: Vec<_> = topic.iter().filter(|(partition, _)| uploaded(*partition) > 0).collect();
-    let brokers: BTreeSet<NodeId> = partitions.iter().flat_map(|(_, state)| state.replicas.iter().copied()).collect();
-    let call = CountMissing { topic: topic_id, read_at: image.offset, counts_all };
-    let count = |broker: NodeId| async move {
-        match tiering {
-            Some(tiering) => (broker, tiering.call(broker, call).await),
-            None => (broker, Err(TieringError::Refused("this broker has no remote.storage.url".to_owned()))),
-        }
-    };
-    let responses: BTreeMap<_, _> = join_all(brokers.into_iter().map(count)).await.into_iter().collect();
-
-    let mut records = 0_i64;
-    let mut example = None;
-    for (partition, state) in partitions {
-        let missing_on = |broker: &NodeId| {
-            let count = responses[broker].as_ref().ok().and_then(|counts| counts.get(&partition));
-            (count.copied().unwrap_or(i64::MAX).min(uploaded(partition)), *broker)
+) -> BoxFuture<'a, Option<String>> {
+    Box::pin(async move {
+        let topic = image.topics.by_id(topic_id)?;
+        let uploaded = |partition| {
+            image.remote_pointer(TopicIdPartition { topic_id, partition }).map_or(0, |it| it.end - it.log_start)
         };
-        if let Some((missing @ 1.., broker)) = state.replicas.iter().map(missing_on).max() {
-            records = records.saturating_add(missing);
-            example.get_or_insert_with(|| match &responses[&broker] {
-                Ok(_) => format!("broker {broker} has not downloaded all of partition {partition}"),
-                Err(error) => format!("partition {partition} cannot be checked on broker {broker} ({error})"),
-            });
+        let partitions: Vec<_> = topic.iter().filter(|(partition, _)| uploaded(*partition) > 0).collect();
+        let brokers: BTreeSet<NodeId> =
+            partitions.iter().flat_map(|(_, state)| state.replicas.iter().copied()).collect();
+        let call = CountMissing { topic: topic_id, read_at: image.offset, counts_all };
+        let count = |broker: NodeId| async move {
+            match tiering {
+                Some(tiering) => (broker, tiering.call(broker, call).await),
+                None => (broker, Err(TieringError::Refused("this broker has no remote.storage.url".to_owned()))),
+            }
+        };
+        let responses: BTreeMap<_, _> = join_all(brokers.into_iter().map(count)).await.into_iter().collect();
+
+        let mut records = 0_i64;
+        let mut example = None;
+        for (partition, state) in partitions {
+            let missing_on = |broker: &NodeId| {
+                let count = responses[broker].as_ref().ok().and_then(|counts| counts.get(&partition));
+                (count.copied().unwrap_or(i64::MAX).min(uploaded(partition)), *broker)
+            };
+            if let Some((missing @ 1.., broker)) = state.replicas.iter().map(missing_on).max() {
+                records = records.saturating_add(missing);
+                example.get_or_insert_with(|| match &responses[&broker] {
+                    Ok(_) => format!("broker {broker} has not downloaded all of partition {partition}"),
+                    Err(error) => format!("partition {partition} cannot be checked on broker {broker} ({error})"),
+                });
+            }
         }
-    }
-    example.map(|example| format!("up to {records} records of {}: {example}", topic.name))
+        example.map(|example| format!("up to {records} records of {}: {example}", topic.name))
+    })
 }

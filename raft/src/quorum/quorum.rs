@@ -108,15 +108,18 @@ pub struct QuorumParts {
 
 impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     /// Opens the Raft state and joins the quorum. May return before the cluster is formed.
-    pub async fn start(parts: QuorumParts) -> Result<Self, QuorumError> {
-        let QuorumParts { config, storage, snapshots, transport, publishers, controller } = parts;
-        let publication = Publication::new(publishers);
-        let published = publication.image();
-        let leadership = watch::Sender::new(Leadership::default());
-        let surroundings = Surroundings { config, snapshots, transport, publication, leadership, poll: Arc::default() };
-        let run = Run::start(surroundings.clone(), storage, controller).await?;
-        let inner = Inner { surroundings, published, run: RwLock::new(Arc::new(run)) };
-        Ok(Self { inner: Arc::new(inner) })
+    pub fn start(parts: QuorumParts) -> BoxFuture<'static, Result<Self, QuorumError>> {
+        Box::pin(async move {
+            let QuorumParts { config, storage, snapshots, transport, publishers, controller } = parts;
+            let publication = Publication::new(publishers);
+            let published = publication.image();
+            let leadership = watch::Sender::new(Leadership::default());
+            let surroundings =
+                Surroundings { config, snapshots, transport, publication, leadership, poll: Arc::default() };
+            let run = Run::start(surroundings.clone(), storage, controller).await?;
+            let inner = Inner { surroundings, published, run: RwLock::new(Arc::new(run)) };
+            Ok(Self { inner: Arc::new(inner) })
+        })
     }
 
     /// Starts a new run on the reopened log, with a new controller. Panics unless

@@ -23,6 +23,7 @@ pub mod probe;
 
 use super::{Broker, Connectivity};
 use followers::FollowerDetector;
+use futures_util::future::BoxFuture;
 use isolation::IsolationDetector;
 use probe::{Probed, Prober};
 use rookery_base::planted::planted;
@@ -63,8 +64,10 @@ impl LinkMonitor {
         }
     }
 
-    pub async fn run(self, stop: CancellationToken) {
-        stop.run_until_cancelled(self.watch()).await;
+    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            stop.run_until_cancelled(self.watch()).await;
+        })
     }
 
     async fn watch(mut self) {

@@ -12,7 +12,7 @@ pub use probe::service;
 
 use crate::{ControllerChannel, Metadata, MetadataCell, QuorumAdmin};
 use detector::{Comparison, Host};
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use probe::{DISK_PROBE, DiskProbe, PEER_TIMEOUT};
 use rookery_base::config::ServerConfig;
 use rookery_peer::PeerPool;
@@ -63,15 +63,17 @@ impl SlowDiskMonitor {
     }
 
     /// Runs until the future is dropped.
-    pub async fn run(self) {
-        metrics::gauge!("rookery_broker_slow_disk").set(0);
-        let mut images = self.metadata.images();
-        let _ = images
-            .wait_for(|image| image.cluster.len() > 1 && image.features.is_finalized(FeatureLevel::METADATA_7))
-            .await;
-        // The first probe creates its file, which takes a slow disk many operations.
-        join_all(self.probes.iter().map(DiskProbe::sync)).await;
-        detector::watch(&self).await;
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            metrics::gauge!("rookery_broker_slow_disk").set(0);
+            let mut images = self.metadata.images();
+            let _ = images
+                .wait_for(|image| image.cluster.len() > 1 && image.features.is_finalized(FeatureLevel::METADATA_7))
+                .await;
+            // The first probe creates its file, which takes a slow disk many operations.
+            join_all(self.probes.iter().map(DiskProbe::sync)).await;
+            detector::watch(&self).await;
+        })
     }
 }
 

@@ -124,6 +124,7 @@ use cleaner::{Cleaner, CleanerConfigs, CompactionProblem};
 use delete_records::{RecordDeleter, RecordsDeleted};
 use diverged::DivergedLogs;
 use events::EventRouter;
+use futures_util::future::BoxFuture;
 use local_store::LocalStore;
 use log_mover::{FutureLog, LogMover};
 use logs::Logs;
@@ -553,8 +554,10 @@ impl ReplicaManager {
     }
 
     /// Runs the background work until `stop` is cancelled or a fetch task panics.
-    pub async fn run(self: Arc<Self>, channel: Arc<dyn IsrChannel>, stop: CancellationToken) {
-        self.maintenance.run(channel, stop).await;
+    pub fn run(self: Arc<Self>, channel: Arc<dyn IsrChannel>, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.maintenance.run(channel, stop).await;
+        })
     }
 
     /// Checkpoints high watermarks and producer state, so that the next start replays less.

@@ -16,6 +16,7 @@ use super::admin::count_records;
 use super::context::Context;
 use crate::policy::OffsetReset;
 use crate::rpc::{BacklogStart, LogSample, Samples, ShareRouter};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_client::share_groups::CURSOR_PREFIX;
 use rookery_coordinator::ReplicaLog;
@@ -140,41 +141,47 @@ impl ShareManager {
     }
 
     /// Measures the queues that this broker coordinates. Never returns.
-    pub async fn monitor(self: Arc<Self>, groups: Arc<GroupCoordinator<ReplicaLog>>, router: Arc<ShareRouter>) {
-        let monitor = &self.context.monitor;
-        let mut samples = Samples::new();
-        let mut pause = PAUSE;
-        loop {
-            sleep(std::mem::replace(&mut pause, PAUSE)).await;
-            monitor.losses.lock().retain(|_, loss| loss.last_at.elapsed() < LOSS_REPORTED);
-            if !router.measures_backlogs() {
-                continue;
+    pub fn monitor(
+        self: Arc<Self>,
+        groups: Arc<GroupCoordinator<ReplicaLog>>,
+        router: Arc<ShareRouter>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let monitor = &self.context.monitor;
+            let mut samples = Samples::new();
+            let mut pause = PAUSE;
+            loop {
+                sleep(std::mem::replace(&mut pause, PAUSE)).await;
+                monitor.losses.lock().retain(|_, loss| loss.last_at.elapsed() < LOSS_REPORTED);
+                if !router.measures_backlogs() {
+                    continue;
+                }
+                let mut queues = groups.all_share_offsets().await;
+                queues.retain(|(group, _)| !group.starts_with(CURSOR_PREFIX));
+                for (group, offsets) in &mut queues {
+                    // An unread partition, such as an added one, is all backlog.
+                    let owes_unread = self.policy(group).offset_reset == Some(OffsetReset::Earliest);
+                    offsets.retain(|_, offset| owes_unread || offset.is_some());
+                }
+                let mut wanted = Samples::new();
+                for (start, _) in queues.iter().flat_map(|(_, offsets)| starts(offsets)) {
+                    wanted.insert(start, samples.get(&start).copied().flatten());
+                    pause += PAUSE_PER_PARTITION;
+                }
+                samples = router.measure_backlogs(wanted).await;
+                let mut round = Round::default();
+                for (group, offsets) in queues {
+                    let partitions = starts(&offsets).map(|(start, offset)| {
+                        let sample = samples.get(&start).copied().flatten()?;
+                        Some(Measured { start, lag: offset.map(|at| at.lag(sample.high_watermark)), sample })
+                    });
+                    round.add(&group, partitions, self.context.now().wall_ms);
+                }
+                round.queues.sort_by_key(|queue| Reverse(queue.depth));
+                round.queues.truncate(QUEUES_MAX);
+                *monitor.round.lock() = round;
             }
-            let mut queues = groups.all_share_offsets().await;
-            queues.retain(|(group, _)| !group.starts_with(CURSOR_PREFIX));
-            for (group, offsets) in &mut queues {
-                // A partition that no consumer has read yet, such as an added one, is owed whole.
-                let owes_unread = self.policy(group).offset_reset == Some(OffsetReset::Earliest);
-                offsets.retain(|_, offset| owes_unread || offset.is_some());
-            }
-            let mut wanted = Samples::new();
-            for (start, _) in queues.iter().flat_map(|(_, offsets)| starts(offsets)) {
-                wanted.insert(start, samples.get(&start).copied().flatten());
-                pause += PAUSE_PER_PARTITION;
-            }
-            samples = router.measure_backlogs(wanted).await;
-            let mut round = Round::default();
-            for (group, offsets) in queues {
-                let partitions = starts(&offsets).map(|(start, offset)| {
-                    let sample = samples.get(&start).copied().flatten()?;
-                    Some(Measured { start, lag: offset.map(|at| at.lag(sample.high_watermark)), sample })
-                });
-                round.add(&group, partitions, self.context.now().wall_ms);
-            }
-            round.queues.sort_by_key(|queue| Reverse(queue.depth));
-            round.queues.truncate(QUEUES_MAX);
-            *monitor.round.lock() = round;
-        }
+        })
     }
 }
 

@@ -5,7 +5,7 @@
 
 use super::admin::RecordQuery;
 use crate::rpc::ShareRouter;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use rookery_coordinator::ReplicaLog;
 use rookery_coordinator::group::GroupCoordinator;
 use rookery_raft::image::MetadataImage;
@@ -18,22 +18,25 @@ const DELAY: Duration = Duration::from_secs(2);
 const CONCURRENT_LOADS: usize = 16;
 
 /// Runs on every broker. It sleeps while the metadata is unchanged and no record is Archiving.
-pub async fn resume_dead_letters(
+pub fn resume_dead_letters(
     groups: Arc<GroupCoordinator<ReplicaLog>>,
     router: Arc<ShareRouter>,
     mut images: watch::Receiver<Arc<MetadataImage>>,
-) {
-    let mut has_work = true;
-    while has_work || images.changed().await.is_ok() {
-        images.mark_unchanged();
-        tokio::time::sleep(DELAY).await;
-        let image = images.borrow().clone();
-        let is_used = image.configs.iter().any(|(_, set)| set.contains_key("errors.deadletterqueue.topic.name"));
-        let (keys, is_incomplete) =
-            if is_used { groups.archiving_share_partitions().await } else { Default::default() };
-        has_work = is_incomplete || !keys.is_empty();
-        for keys in keys.chunks(CONCURRENT_LOADS) {
-            join_all(keys.iter().map(|key| router.inspect(&key.group_id, key.partition, RecordQuery::default()))).await;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut has_work = true;
+        while has_work || images.changed().await.is_ok() {
+            images.mark_unchanged();
+            tokio::time::sleep(DELAY).await;
+            let image = images.borrow().clone();
+            let is_used = image.configs.iter().any(|(_, set)| set.contains_key("errors.deadletterqueue.topic.name"));
+            let (keys, is_incomplete) =
+                if is_used { groups.archiving_share_partitions().await } else { Default::default() };
+            has_work = is_incomplete || !keys.is_empty();
+            for keys in keys.chunks(CONCURRENT_LOADS) {
+                join_all(keys.iter().map(|key| router.inspect(&key.group_id, key.partition, RecordQuery::default())))
+                    .await;
+            }
         }
-    }
+    })
 }
