@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from calibration import STOLEN, steal_meter
 from clusters import RabbitMQ, Rookery
-from exactly_once import Figure, create, failovers, rate_figures, run
+from exactly_once import Figure, create, failovers, rate_figures, run, run_metered
 from loads import Loads
 
 CONSUMERS = 16
@@ -28,8 +28,8 @@ def waiting(load: Loads, seconds: int, warm_up: int) -> Iterator[Figure]:
     memory = run(load, "queue-memory", **new_queue(load), delay_header=True, waiting=WAITING, pids=pids)
     yield WAITING_MEMORY, memory["bytes"], "B"
     flags = {**new_queue(load), "clients": CONSUMERS, "duration": f"{seconds}s", "warm_up": f"{warm_up}s"}
-    without = run(load, "queue-throughput", **flags, delay_header=True)["per_second"]
-    behind = run(load, "queue-throughput", **flags, delay_header=True, waiting=WAITING)["per_second"]
+    without = run_metered(load, "queue-throughput", [], **flags, delay_header=True)["per_second"]
+    behind = run_metered(load, "queue-throughput", [], **flags, delay_header=True, waiting=WAITING)["per_second"]
     yield f"{THROUGHPUT}, delay header enabled", without, "1/s"
     yield WAITING_THROUGHPUT, behind / without, ""
 
@@ -37,7 +37,12 @@ def waiting(load: Loads, seconds: int, warm_up: int) -> Iterator[Figure]:
 def suite(load: Loads, seconds: int, warm_up: int, rate: int, kills: int) -> Iterator[Figure]:
     # One queue for both loads: a JVM is warm only in the roles that it has had.
     flags = {**new_queue(load), "clients": CONSUMERS, "duration": f"{seconds}s", "warm_up": f"{warm_up}s"}
-    yield from rate_figures(THROUGHPUT, run(load, "queue-throughput", **flags))
+    # The CPU figure includes the warm-up, which would be unfair to a JVM.
+    pids = load.cluster.pids() if isinstance(load.cluster, Rookery) else []
+    found = run_metered(load, "queue-throughput", pids, **flags)
+    yield from rate_figures(THROUGHPUT, found)
+    if pids:
+        yield f"{THROUGHPUT}, CPU each", found["cpu_s_per_record"] * 1e6, "µs"
     stolen = steal_meter()
     for percentile, latency in run(load, "queue-latency", **flags, rate=rate).items():
         yield f"{LATENCY}, {percentile}", latency, "ms"

@@ -108,13 +108,16 @@ func queueThroughput() figures {
 		count.Add(1)
 	})
 	result := make(chan figures, 1)
+	before := brokerCPU()
 	go func() { result <- measureRate(&count) }()
 	for number := 0; len(result) == 0; number++ {
 		pending.add(number)
 		q.send(number)
 	}
 	pending.awaitEmpty()
-	return <-result
+	found := <-result
+	found["cpu_s_per_record"] = (brokerCPU() - before) / float64(count.Load())
+	return found
 }
 
 func queueLatency() figures {
