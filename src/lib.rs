@@ -9,38 +9,12 @@
 //!
 //! This crate, [`rookery_raft`] and [`rookery_protocol`] are the public API. Each folder of `src/`
 //! with a `Cargo.toml` is an internal crate, `rookery-FOLDER`, which can change in any release.
-//! This crate re-exports their public names. A crate depends only on those below it in the table.
+//! This crate re-exports their public names. The architecture page lists them in their layers.
+//! This crate itself has [`server`], which assembles a node from its roles, [`net`] with the Kafka
+//! listeners, and [`handlers`] with one file per Kafka API.
 //!
 //! The modules `replica`, `storage`, `coordinator`, `broker`, `peer` and `gossip` are not
 //! documented. Their names of 0.3.0 keep working, but later additions can change in any release.
-//!
-//! | folder | job |
-//! |---|---|
-//! | [`server`] (this crate) | assembles a node from its roles; startup and shutdown order |
-//! | [`handlers`] (this crate) | the Kafka request dispatcher, and one file per API |
-//! | [`net`] (this crate) | Kafka listeners: connections, sessions, frames, back-pressure |
-//! | [`cli`] | the commands, signals and the load tool |
-//! | [`admin`] | the HTTP API and the console: Confluent REST v3, health, events, `why` |
-//! | `mirror` | copies topics and groups from another cluster at the same offsets |
-//! | `registry` | the schema registry: a catalog on every node, and one writer |
-//! | `tiering` | decides what a cluster uploads to its bucket, and what it deletes |
-//! | `share` | share groups on the partition leader: locks, retries, dead letters |
-//! | `coordinator` | the group and transaction coordinators, and their runtime |
-//! | `balancer` | rebuilds the replicas of failed brokers, and evens out load |
-//! | `broker` | registration, heartbeats, requests to the controller, failure reports |
-//! | `replica` | partitions: leaders, followers, the ISR, high watermarks, consumer reads |
-//! | `remote` | the bucket of tiered storage, and the formats of its objects |
-//! | `storage` | partition logs, stored in a journal with a RocksDB index |
-//! | [`client`] | a small Kafka client for the commands and the HTTP API |
-//! | `gossip` | failure detection with SWIM |
-//! | `peer` | connections between nodes |
-//! | `security` | TLS, SASL, ACLs, the audit log and the cluster secret |
-//! | `schema` | Avro, Protobuf and JSON Schema: parsing, compatibility and payloads |
-//! | `api` | the types of the HTTP API, which the server and the commands share |
-//! | `testing` | seeds, invariants, mutation tests and metadata, for tests only |
-//! | `base` | [`config`], [`telemetry`], [`memory`] limits, quotas and the clock |
-//! | [`rookery_raft`] | metadata: records, image, delta, controller, quorum |
-//! | [`rookery_protocol`] | the Kafka protocol: codec, messages, record batches, compression |
 //!
 //! A crate's `testing` feature adds fixtures and hooks for the tests of other crates. It is also on
 //! in the binary that the integration tests run, so a hook does nothing until a test sets it. This

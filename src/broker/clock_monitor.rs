@@ -1,7 +1,7 @@
 //! Compares this node's wall clock with those of its peers, for its
 //! [`ClockGuard`](rookery_base::clock_guard::ClockGuard), and reports while expiry is paused.
 //!
-//! The witnesses are the next [`WITNESSES_MAX`] unfenced members by node id, so the traffic per
+//! The witnesses are the next `WITNESSES_MAX` unfenced members by node id, so the traffic per
 //! node does not grow with the cluster. Before `metadata.version` 8 is finalized, they are the
 //! brokers that have registered support for it.
 
