@@ -22,8 +22,8 @@ impl Handler<(), Api> for BoxedHandler {
 }
 
 /// [`utoipa_axum::routes!`] for the handlers of one path: `routes!(get, put)`, or
-/// `routes!(module: get, put)`. A variable of the handler's name takes its place, so that utoipa
-/// still finds the handler's documentation.
+/// `routes!(module: get, put)`. Each handler is shadowed by a variable of the same name, so that
+/// utoipa still finds its documentation.
 macro_rules! routes {
     ($module:ident: $($handler:ident),+) => {{
         use $module::*;

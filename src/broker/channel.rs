@@ -123,7 +123,7 @@ impl ControllerChannel {
         timeout_at(deadline, self.metadata.applied(quorum.committed)).await.is_ok()
     }
 
-    /// Not generic and boxed, like the next one, so that only this crate compiles the decoder.
+    /// Boxed and not generic, like the next one, so that only this crate compiles the decoder.
     fn call_request(&self, lane: Lane, request: ControllerRequest, timeout: Duration) -> Sent<'_, ControllerResponse> {
         Box::pin(self.call(lane, request, timeout))
     }

@@ -26,7 +26,7 @@ pub type MetadataQuorum = rookery_raft::quorum::MetadataQuorum;
 /// The handle of a node that has no vote.
 pub type MetadataObserver = rookery_raft::quorum::MetadataObserver;
 
-/// [`MetadataQuorum::start`]. It is not generic, so this crate compiles Raft, and not the caller's.
+/// Calls the generic [`MetadataQuorum::start`], so that Raft is compiled in this crate alone.
 #[inline(never)]
 pub fn start_quorum(parts: QuorumParts) -> BoxFuture<'static, Result<MetadataQuorum, QuorumError>> {
     MetadataQuorum::start(parts)
