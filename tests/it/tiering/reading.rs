@@ -7,7 +7,7 @@ use crate::mirroring::assert_same_batches;
 use crate::raw_clients::{Producer, send};
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
-use rookery_protocol::messages::{FetchRequest, ListOffsetsRequest};
+use rookery_protocol::messages::{DescribeLogDirsRequest, FetchRequest, ListOffsetsRequest};
 use serde_json::{Value, json};
 
 /// 2020-01-01.
@@ -142,6 +142,14 @@ fn each_replica_serves_a_rack_aware_consumer_from_the_bucket() {
     let request = FetchRequest { topics, rack_id: "r".into(), session_epoch: -1, ..Default::default() };
     let fetch = |i: usize| ask(cluster.nodes[i].kafka, 11, &request).responses.remove(0).partitions.remove(0);
 
+    // A follower checks the bucket for itself, and would keep its copy if that were already gone.
+    for node in &cluster.nodes {
+        let size = || {
+            let directories = ask(node.kafka, 4, &DescribeLogDirsRequest { topics: None }).results;
+            Some(directories.first()?.topics.iter().find(|topic| topic.name == "t")?.partitions[0].partition_size)
+        };
+        cluster.until("an empty replica", || size().filter(|size| *size == 0));
+    }
     // The failure proves that a replica has deleted its own copy.
     let hidden = bucket.dir.path().join("hidden");
     fs::rename(bucket.path(), &hidden).unwrap();
