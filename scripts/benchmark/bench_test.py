@@ -16,6 +16,8 @@ from unittest import mock
 
 sys.dont_write_bytecode = True
 
+import bulk
+import clusters
 import keyed
 
 SCRIPT = str(Path(__file__).resolve().parents[1] / "bench")
@@ -70,6 +72,27 @@ class Setup(unittest.TestCase):
         table = Path(self.folder, "comparison.md").read_text()
         self.assertIn("| 10 (5–20) | 2 (1–6) | 0.3 (0.1–0.4) † |", table)
         self.assertIn("smoke", table)
+
+
+class ColdReads(unittest.TestCase):
+    def setUp(self) -> None:
+        self.load = mock.MagicMock(cluster=mock.Mock(spec=clusters.Rookery))
+        self.enterContext(mock.patch("time.sleep"))
+
+    def test_they_wait_until_every_cache_has_shrunk(self) -> None:
+        gauges = [{"storage_tail_bytes": mebibytes << 20} for mebibytes in (640, 65, 64, 0, 300, 64)]
+        with mock.patch("compaction.metrics", side_effect=gauges) as metrics:
+            bulk.until_caches_shrink(self.load)
+        self.assertEqual([call.args[1] for call in metrics.call_args_list], [1, 1, 1, 2, 3, 3])
+
+    def test_a_read_from_a_cache_fails_and_reports_no_figure(self) -> None:
+        self.load.cluster.read_mb.side_effect = [100, 105]
+        found = collections.defaultdict[str, float](float)
+        stubs = dict.fromkeys(["evict_files", "until_caches_shrink"], mock.Mock())
+        with mock.patch.multiple(bulk, **stubs), mock.patch.object(bulk.Suite, "transfer", return_value=found):
+            suite = bulk.Suite(self.load, [], [bulk.Kind(1024, 1, "none", bulk.LIBRARY)], 10, mock.Mock())
+            with self.assertRaisesRegex(clusters.LoadError, "read 5 of 10 MB"):
+                next(suite.cold())
 
 
 class KeyedLoad(unittest.TestCase):

@@ -8,9 +8,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+import compaction
 import free_memory
 import processes
-from clusters import LoadError, Running
+from clusters import NODES, LoadError, Rookery, Running
 from exactly_once import Figure, create, run_metered
 from loads import REPLICAS, Loads, drop_caches
 
@@ -21,8 +22,15 @@ TOOL, LIBRARY = "rookery", "franz-go"
 DISK_SHARE = "produce throughput, share of the disk's limit"
 MEMORY = "resident memory under load"
 COMPILING = "bulk loads: share of JIT compilation in the CPU"
-# More than a node keeps of its logs in its own memory: tail cache and write buffers.
-CACHED_MB_MAX = 400
+WRITTEN_BACK = "produce throughput with write-back"
+RECENT, COLD = "from the tail", "from a cold disk"
+CONSUMERS = 3
+TOGETHER = f"by {CONSUMERS} consumers"
+# What a node's cache of batches keeps for good. It drops the rest after 30 s.
+CACHE_KEPT_BYTES, CACHE_SHRINKS_WITHIN_SECONDS = 64 << 20, 45
+# Spread over all nodes, this is twice what their caches keep.
+DISPLACING_MB = 400
+COLD_SHARE_MIN = 0.9
 
 
 @dataclass(frozen=True)
@@ -35,6 +43,11 @@ class Kind:
     def __str__(self) -> str:
         name = f"{self.size} B, {self.partitions} partitions, {self.codec}"
         return name if self.client == TOOL else f"{name}, {self.client}"
+
+    @property
+    def is_read_together(self) -> bool:
+        """Whether this load is also measured with several consumers."""
+        return (self.size, self.codec, self.client) == (1024, "none", LIBRARY)
 
 
 def parse_kinds(loads: str, clients: list[str]) -> list[Kind]:
@@ -56,6 +69,14 @@ def evict_files(load: Loads) -> bool:
     return True
 
 
+def until_caches_shrink(load: Loads) -> None:
+    """Waits until Rookery caches only its newest batches. A cache configured to be larger takes the whole wait."""
+    end = time.monotonic() + CACHE_SHRINKS_WITHIN_SECONDS
+    for node in range(1, NODES + 1) if isinstance(load.cluster, Rookery) else []:
+        while compaction.metrics(load, node)["storage_tail_bytes"] > CACHE_KEPT_BYTES and time.monotonic() < end:
+            time.sleep(1)
+
+
 class Suite:
     """One run of one cluster, with a topic for each kind of load."""
 
@@ -63,15 +84,17 @@ class Suite:
         self.load, self.megabytes, self.keep = load, megabytes, keep
         self.pids: list[int] = load.cluster.pids()
         self.topics = {kind: create(load, kind.partitions) for kind in kinds}
-        self.unread = {kind: create(load, kind.partitions) for kind in cold_kinds}
+        # By kind and number of consumers.
+        readers = [(kind, 1) for kind in cold_kinds] + [(k, CONSUMERS) for k in cold_kinds if k.is_read_together]
+        self.unread = {(kind, consumers): create(load, kind.partitions) for kind, consumers in readers}
         time.sleep(1.5)  # Kafka's followers can back off for 1 s before they fetch a new partition
 
-    def transfer(self, command: str, kind: Kind, topic: str, name: str) -> dict[str, float]:
-        """Runs `produce` or `consume`."""
+    def transfer(self, command: str, kind: Kind, topic: str, name: str, **more: object) -> dict[str, float]:
+        """Runs `produce` or `consume`. `more` has flags for the franz-go load."""
         records = int(self.megabytes * 1e6 / kind.size)
         if kind.client == LIBRARY:
             flags = {"records": records, "record_bytes": kind.size, "codec": kind.codec}
-            return run_metered(self.load, command, self.pids, topic=topic, **flags)
+            return run_metered(self.load, command, self.pids, topic=topic, **flags, **more)
         writing = ["--records", records, "--codec", kind.codec] if command == "produce" else []
         result = self.load.bench(command, topic, "--record-bytes", kind.size, *writing)
         self.keep(f"{name}, {kind}", result)
@@ -83,9 +106,12 @@ class Suite:
 
     def produce(self, kind: Kind, disk_limit: float | None) -> Iterator[Figure]:
         with free_memory.supplied(REPLICAS * self.megabytes):
-            found = self.transfer("produce", kind, self.topics[kind], "produce")
+            write_back = bool(disk_limit and self.pids)
+            found = self.transfer("produce", kind, self.topics[kind], "produce", write_back=write_back)
         os.sync()  # or the next load would wait for this one's dirty pages
         yield f"produce throughput, {kind}", found["mb_per_s"], "MB/s"
+        if synced := found.get("synced_mb_per_s"):
+            yield f"{WRITTEN_BACK}, {kind}", synced, "MB/s"
         if self.pids:
             yield f"CPU produced, {kind}", found["cpu_s_per_gb"], "s/GB"
         yield f"CPU of the load tool, {kind}", found["client_cpu_s_per_gb"], "s/GB"
@@ -94,11 +120,21 @@ class Suite:
             if written := found.get("written_per_user_byte"):
                 yield f"bytes written per user byte and replica, {kind}", written / REPLICAS, ""
 
-    def consume(self, kind: Kind, topic: str, source: str) -> Iterator[Figure]:
-        found = self.transfer("consume", kind, topic, f"consume {source}")
+    def consume(self, kind: Kind, topic: str, source: str, consumers: int = 1) -> Iterator[Figure]:
+        """The figures count the bytes delivered to all consumers."""
+        source += f" {TOGETHER}" if consumers > 1 else ""
+        found = self.transfer("consume", kind, topic, f"consume {source}", clients=consumers)
         yield f"consume throughput {source}, {kind}", found["mb_per_s"], "MB/s"
         if self.pids:
             yield f"CPU consumed {source}, {kind}", found["cpu_s_per_gb"], "s/GB"
+
+    def recent_together(self, kind: Kind) -> Iterator[Figure]:
+        """On a new topic, because an earlier reader would have changed what the caches hold."""
+        topic = create(self.load, kind.partitions)
+        self.transfer("produce", kind, topic, "fill")
+        os.sync()
+        with free_memory.supplied(self.megabytes):
+            yield from self.consume(kind, topic, RECENT, CONSUMERS)
 
     def recent(self, disk_limit: float | None, consumes: bool) -> Iterator[Figure]:
         memory, compiling = [], processes.jit_meter(self.pids)
@@ -107,28 +143,38 @@ class Suite:
             if self.pids:
                 memory.append(processes.resident_mb(self.pids))
             if consumes:
-                yield from self.consume(kind, topic, "from the tail")
+                yield from self.consume(kind, topic, RECENT)
         if self.pids:
             yield MEMORY, max(*memory, processes.resident_mb(self.pids)), "MB"
             yield COMPILING, compiling(), "%"
+        for kind in self.topics:
+            if consumes and kind.is_read_together:
+                yield from self.recent_together(kind)
 
-    def cold(self, newer_megabytes: float) -> Iterator[Figure]:
+    def cold(self) -> Iterator[Figure]:
         """Reads the unread topics, after newer records have replaced them in the brokers' caches."""
-        if newer_megabytes < CACHED_MB_MAX:
-            self.load.produce(CACHED_MB_MAX, 1024, 12, "none")
-        if evict_files(self.load):
-            for kind, topic in self.unread.items():
-                with free_memory.supplied(self.megabytes):
-                    yield from self.consume(kind, topic, "from a cold disk")
+        cluster = self.load.cluster
+        self.load.produce(DISPLACING_MB, 1024, 12, "none")
+        until_caches_shrink(self.load)
+        if not evict_files(self.load):
+            return
+        for (kind, consumers), topic in self.unread.items():
+            is_checked = isinstance(cluster, Rookery) and kind.codec == "none"
+            before = cluster.read_mb() if is_checked else 0
+            with free_memory.supplied(self.megabytes):
+                figures = list(self.consume(kind, topic, COLD, consumers))
+            if is_checked and (read := cluster.read_mb() - before) < COLD_SHARE_MIN * self.megabytes:
+                raise LoadError(f"{kind}: not cold, the nodes read {read:.0f} of {self.megabytes:.0f} MB from disk")
+            yield from figures
 
     def measure(self, disk_limit: float | None, consumes: bool) -> Iterator[Figure]:
-        for kind, topic in self.unread.items():
+        for (kind, _), topic in self.unread.items():
             self.transfer("produce", kind, topic, "fill")
         os.sync()
         if self.topics:
             yield from self.recent(disk_limit, consumes)
         if self.unread:
-            yield from self.cold(self.megabytes * sum(kind.codec == "none" for kind in self.topics))
+            yield from self.cold()
 
 
 def warm_up(load: Loads, kinds: list[Kind], megabytes: float, total_megabytes: float) -> None:

@@ -81,22 +81,28 @@ class Cluster:
         while self.pids() and time.monotonic() < end:
             time.sleep(0.2)
 
-    def restart(self, node):
+    def restart(self, node, **environment):
         """Seconds until a node that was shut down is ready again."""
         self.run("down", node)
         begin = time.monotonic()
-        self.run("up", node)
+        self.run("up", node, **environment)
         return time.monotonic() - begin
 
     def pids(self):
         return [int(line.split()[1]) for line in self.run("pids").splitlines()]
 
     def written_mb(self):
+        return self.device_mb("write_bytes")
+
+    def read_mb(self) -> float:
+        return self.device_mb("read_bytes")
+
+    def device_mb(self, counter: str) -> float:
         """By all nodes since their start, as the kernel accounts it."""
         total = 0
         for pid in self.pids():
             with open(f"/proc/{pid}/io") as f:
-                total += next(int(line.split()[1]) for line in f if line.startswith("write_bytes"))
+                total += next(int(line.split()[1]) for line in f if line.startswith(counter))
         return total / 1e6
 
     def until_disks_rest(self):
@@ -115,10 +121,11 @@ class Cluster:
 
 
 class Rookery(Cluster):
+    kafka_port = int(os.environ.get("KAFKA_PORT", "21092"))
     http_port = int(os.environ.get("HTTP_PORT", "20990"))
 
     def command(self, verb, *args):
-        ports = {"KAFKA_PORT": os.environ.get("KAFKA_PORT", "21092"), "HTTP_PORT": str(self.http_port)}
+        ports = {"KAFKA_PORT": str(self.kafka_port), "HTTP_PORT": str(self.http_port)}
         return ["scripts/cluster", verb, *map(str, args)], {"CLUSTER_DIR": self.folder, "NO_TRY": "1", **ports}
 
     def until_disks_rest(self):

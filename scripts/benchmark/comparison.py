@@ -4,15 +4,17 @@ import textwrap
 from collections.abc import Iterator
 
 import bulk
+import distance
 import exactly_once
 import queues
+import recycled
 import report
 import small
 
 import security
 
 # The suites that fill the table.
-SUITES = "produce consume small tls tmpfs keyed queues partitions"
+SUITES = "produce consume cold small tls tmpfs recycled distance keyed queues partitions"
 # Figure, kind of peer or None, direction and bound: see report.goals.
 Goal = tuple[str, str | None, str, float]
 
@@ -22,16 +24,25 @@ def rows(keyed_figure: str, rate: int, partitions: int) -> Iterator[tuple[str, s
     one, twelve = (bulk.Kind(1024, count, "none", bulk.LIBRARY) for count in (1, 12))
     counts = {"1 partition": one, "12 partitions": twelve}
     yield f"{rate:,} single records/s: CPU per record", f"{small.LIBRARY}: CPU per record"
-    yield f"{rate:,} single records/s: end-to-end p99", f"{small.LIBRARY}: end to end, p99"
+    for percentile in "p50", "p99":
+        yield f"{rate:,} single records/s: end-to-end {percentile}", f"{small.LIBRARY}: end to end, {percentile}"
     yield keyed_figure, keyed_figure
     for name, kind in counts.items():
         yield f"produce, {name}: throughput", f"produce throughput, {kind}"
         yield f"produce, {name}: share of the disk's limit", f"{bulk.DISK_SHARE}, {kind}"
+        yield f"produce, {name}: throughput with write-back", f"{bulk.WRITTEN_BACK}, {kind}"
+        yield f"produce, {name}: throughput to recycled segments", recycled.figure("produce throughput", kind)
         yield f"produce, {name}: throughput on tmpfs", f"produce throughput, {kind}, tmpfs"
         yield f"produce, {name}: CPU", f"CPU produced, {kind}"
-    for name, kind in counts.items():
-        yield f"consume recent records, {name}: throughput", f"consume throughput from the tail, {kind}"
-        yield f"consume recent records, {name}: CPU", f"CPU consumed from the tail, {kind}"
+    for round_trip in distance.ROUND_TRIPS_MS:
+        label = f"produce, 1 partition, {round_trip} ms between nodes"
+        yield f"{label}: throughput", distance.figure("produce throughput", round_trip)
+        yield f"{label}: CPU", distance.figure("CPU produced", round_trip)
+    for label, source in ("consume recent records", bulk.RECENT), ("consume from a cold disk", bulk.COLD):
+        for readers in "", f" {bulk.TOGETHER}":
+            for name, kind in counts.items():
+                yield f"{label}{readers}, {name}: throughput", f"consume throughput {source}{readers}, {kind}"
+                yield f"{label}{readers}, {name}: CPU", f"CPU consumed {source}{readers}, {kind}"
     for action in "produce", "consume":
         for what in "throughput", "CPU":
             yield f"{action} over TLS with SCRAM: {what}", security.tls_figure(action, what, bulk.LIBRARY)

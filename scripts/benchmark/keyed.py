@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import free_memory
 import pictures
 from bulk import Keep
+from calibration import STOLEN, steal_meter
 from exactly_once import Figure, create, run
 from loads import REPLICAS, Loads
 
@@ -33,6 +34,8 @@ class Step:
     p99: float
     # Until the client library takes the record. It blocks when 100,000 are unacknowledged.
     generator_p99: float
+    # The percentage of the processors that the host took.
+    stolen: float = 0
 
     @property
     def is_sustained(self) -> bool:
@@ -77,10 +80,10 @@ class Suite:
         os.sync()
         flags = {"partitions": self.partitions, "keys": self.partitions, "rate": rate, "topic": topic}
         with free_memory.supplied(REPLICAS * rate * scheduled / 1000):
-            start = time.monotonic()
+            start, stolen = time.monotonic(), steal_meter()
             found = run(load, "updates", warm_up=f"{LEAD_IN_SECONDS}s", duration=f"{seconds}s", **flags)
             achieved = rate * scheduled / (time.monotonic() - start)
-        return Step(rate, achieved, found["p50"], found["p99"], found["p99 of the load's own delay"])
+            return Step(rate, achieved, found["p50"], found["p99"], found["p99 of the load's own delay"], stolen())
 
     def warm_up(self, load: Loads, seconds: int) -> str:
         """Loads a new topic, and returns it. Even without `seconds`, every partition is replicated and written."""
@@ -108,6 +111,7 @@ class Suite:
                 step = offer(rate)  # so that one stall does not end the run
             yield f"keyed load of {rate:,} records/s: p99", step.p99, "ms"
             yield f"keyed load of {rate:,} records/s: p99 of the generator's delay", step.generator_p99, "ms"
+            yield f"keyed load of {rate:,} records/s: {STOLEN}", step.stolen, "%"
             # Higher rates leave background work behind, so the search must come before them.
             if highest(steps) and (miss := first_miss(steps)) and miss.rate == rate:
                 for _ in range(BISECTIONS):

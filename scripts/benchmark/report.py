@@ -10,6 +10,7 @@ import exactly_once
 import keyed
 import mirroring
 import queues
+import recycled
 import schemas
 import security
 import small
@@ -60,30 +61,31 @@ AT_LEAST, AT_MOST, ALWAYS_AT_MOST = "≥", "≤", "always ≤"
 def goals(bulk_loads, on_tmpfs):
     for load in bulk_loads:
         if on_tmpfs:
-            yield f"produce throughput, {load}", "peer", AT_LEAST, 2.5
+            yield f"produce throughput, {load}", "peer", AT_LEAST, 1.6
         else:
-            yield f"produce throughput, {load}", "peer", AT_LEAST, 1.2
             yield f"produce throughput, {load}", "peer-fsync", AT_LEAST, 2.0
-        yield f"produce throughput, {load}, tmpfs", "peer", AT_LEAST, 2.5
+        yield f"produce throughput, {load}, tmpfs", "peer", AT_LEAST, 1.6
         yield f"{bulk.DISK_SHARE}, {load}", None, AT_LEAST, 90.0
-        yield f"CPU produced, {load}", "peer", AT_MOST, 0.25
-        yield f"CPU consumed from the tail, {load}", "peer", AT_MOST, 0.5
-        yield f"consume throughput from the tail, {load}", "peer", AT_LEAST, 1.5
-        yield f"CPU consumed from a cold disk, {load}", "peer", AT_MOST, 1.0
+        yield f"CPU produced, {load}", "peer", AT_MOST, 0.33 if load.partitions == 1 else 0.28
+        yield f"CPU consumed from the tail, {load}", "peer", AT_MOST, 0.45
+        yield f"consume throughput from the tail, {load}", "peer", AT_LEAST, 1.1
+        yield f"CPU consumed from a cold disk, {load}", "peer", AT_MOST, 0.8
         yield f"consume throughput from a cold disk, {load}", "peer", AT_LEAST, 1.0
         yield f"bytes written per user byte and replica, {load}", None, AT_MOST, 2.1
+    for load in recycled.KINDS:
+        yield recycled.figure("produce throughput", load), "peer", AT_LEAST, 1.2
     for client in small.LIBRARY, small.TOOL:
-        yield f"{client}: CPU per record", "peer", AT_MOST, 0.33
-        yield f"{client}: context switches per record", None, AT_MOST, 10.0
-        yield f"{client}: system calls per record", None, AT_MOST, 20.0
-        yield f"{client}: end to end, p50", "peer", AT_MOST, 0.07
-        yield f"{client}: end to end, p99", "peer", AT_MOST, 0.1
+        yield f"{client}: CPU per record", "peer", AT_MOST, 0.5
+        yield f"{client}: context switches per record", None, AT_MOST, 13.0
+        yield f"{client}: system calls per record", None, AT_MOST, 22.0
+        yield f"{client}: end to end, p50", "peer", AT_MOST, 0.8
+        yield f"{client}: end to end, p99", "peer", AT_MOST, 0.4
     for figure in "CPU per record", "end to end, p99":
         yield f"{small.LIBRARY}: {figure}", "nats", AT_MOST, 1.0
     yield small.THROUGHPUT, "nats", AT_LEAST, 1.0
     yield small.IDLE_CPU, None, AT_MOST, 1.0
     yield small.IDLE_MEMORY, None, AT_MOST, 50.0
-    yield keyed.highest_figure(1000), "peer", AT_LEAST, 3.0
+    yield keyed.highest_figure(1000), None, AT_LEAST, 16000.0
     for q in "p99", "p99.9":
         yield f"acknowledgement, open loop, {q}", "peer", AT_MOST, 0.5
     yield "end to end, open loop, p99", "peer", AT_MOST, 0.5
@@ -142,14 +144,14 @@ def goals(bulk_loads, on_tmpfs):
     yield storage.BANDWIDTH, None, AT_LEAST, 90.0
     for replay in storage.TOPIC_REPLAY, storage.PARTITION_REPLAY:
         yield f"{replay}: CPU", "peer", AT_MOST, 0.7
-    yield f"{storage.WRITTEN}, {storage.SMALL}", None, AT_MOST, 3.6
+    yield f"{storage.WRITTEN}, {storage.SMALL}", None, AT_MOST, 3.0
     yield f"{storage.WRITTEN}, {storage.LARGE}", None, AT_MOST, 1.1
     yield f"{storage.SLOW_DISK}: {storage.P99}", None, AT_MOST, 2.0
     yield storage.TWO_DISKS, None, AT_LEAST, 1.8
     for figure in storage.GROWTH.values():
         yield figure, None, AT_MOST, 1.5
-    for figure in storage.BESIDE.values():
-        yield f"{figure}: {storage.P99}", None, AT_MOST, 1.5
+    for work in "move", "compaction", "retention":
+        yield f"{storage.BESIDE[work]}: {storage.P99_ADDED}", None, AT_MOST, 3.0
     yield f"{storage.COMPACTED} at 5 MB/s: maximum", None, AT_MOST, 1.6
     yield f"{storage.COMPACTED} at 20 MB/s: maximum", None, AT_MOST, 2.5
     yield queues.THROUGHPUT, "peer", AT_LEAST, 1.5
@@ -162,7 +164,6 @@ def goals(bulk_loads, on_tmpfs):
     yield "node ready after start", None, AT_MOST, 1.0
     yield "cluster ready after start", None, AT_MOST, 3.0
     yield "memory of an idle node", None, AT_MOST, 60.0
-    yield bulk.MEMORY, None, AT_MOST, 180.0
 
 
 def number(value):

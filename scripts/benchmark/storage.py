@@ -27,6 +27,8 @@ STEADY_PARTITIONS, STEADY_RATE = 12, 500
 # The time that a cluster has to react to a slow disk.
 REACTION_SECONDS = 3
 LOAD_TIMEOUT = "30m"
+# Too small to serve a repeated replay. By default, Rookery can cache what it has read for 30 s.
+SMALL_CACHE = f"log.cache.bytes={4 << 20}"
 
 TOPIC_REPLAY, PARTITION_REPLAY = "cold replay of a topic", "cold replay of one partition"
 BANDWIDTH = f"{PARTITION_REPLAY}: share of the disk's bandwidth that its reads allow"
@@ -34,7 +36,7 @@ WRITTEN = "device bytes written per byte and replica"
 SMALL, LARGE = "single records", "batches of 64 KiB"
 SLOW_DISK = f"one slow disk, from {REACTION_SECONDS} s on"
 BESIDE = {work: f"another topic during {work}" for work in ("replay", "move", "compaction", "retention")}
-P99 = "p99 against normal"
+P99, P99_ADDED = "p99 against normal", "p99 above normal"
 COMPACTED = "compacted disk against live data"
 TWO_DISKS = "throughput on two disks against one"
 GROWTH = {cost: f"ten times the batches: {cost}" for cost in ("CPU of a deletion", "restart", "memory")}
@@ -109,11 +111,11 @@ class Suite:
         self.disks.until_idle(self.sizes.idle)
         return topic
 
-    def empty_caches(self, topic: str) -> None:
+    def empty_caches(self, topic: str, config: str = "") -> None:
         """Kafka caches records only in the page cache, and a restart would undo its warm-up."""
         if isinstance(self.load.cluster, Rookery):
             for node in range(1, NODES + 1):
-                self.load.cluster.restart(node)
+                self.load.cluster.restart(node, CONFIG=f"{os.environ.get('CONFIG', '')} {config}")
             self.disks.limit()
             run(self.load, "await-leaders", topic=topic, duration="3m")
             self.disks.until_idle(self.sizes.idle)
@@ -170,7 +172,10 @@ class Suite:
         yield f"keyed records per batch, {name}", found["records"] / found["batches"], ""
 
     def write_small(self) -> Iterator[Figure]:
-        """Long enough that most segments are recycled, as they are on a node in service."""
+        """Follows a load that leaves segments to recycle, as a node in service has."""
+        partitions = self.sizes.partitions
+        lead_in = {"partitions": partitions, "records": 2 * self.sizes.records, "rate": self.sizes.rate}
+        self.run("keyed", self.topic(partitions), **lead_in)
         return self.written(SMALL, records=4 * self.sizes.records, rate=self.sizes.rate)
 
     def write_large(self) -> Iterator[Figure]:
@@ -214,6 +219,7 @@ class Suite:
         for statistic in "p50", "p99", "maximum":
             yield f"{name}: {statistic}", during[statistic], "ms"
         yield f"{name}: {P99}", during["p99"] / normal["p99"], ""
+        yield f"{name}: {P99_ADDED}", during["p99"] - normal["p99"], "ms"
         yield f"{name}: time measured", during["seconds"], "s"
 
     def slow_disk(self) -> Iterator[Figure]:
@@ -225,8 +231,8 @@ class Suite:
     def beside_reads(self, work: str, replicas: int) -> Iterator[Figure]:
         """Repeats the load `replay` or `move`, so that a fast broker is disturbed for as long."""
         topic = self.filled(self.sizes.partitions, self.sizes.records, replicas, rate=self.sizes.rate)
-        self.empty_caches(topic)
-        durations = []
+        self.empty_caches(topic, SMALL_CACHE if work == "replay" else "")
+        durations, before = [], self.disks.traffic()
 
         def repeat() -> None:
             end = time.monotonic() + self.seconds
@@ -237,6 +243,8 @@ class Suite:
         yield from self.disturbed(BESIDE[work], repeat)
         megabytes = self.sizes.records * RECORD_BYTES / 1e6
         yield f"{BESIDE[work]}: rate of the {work}", megabytes / statistics.mean(durations), "MB/s"
+        read_mb = self.disks.traffic().since(before).read_bytes / 1e6
+        yield f"{BESIDE[work]}: device bytes read per byte", read_mb / len(durations) / megabytes, ""
 
     def beside_compaction(self) -> Iterator[Figure]:
         partitions, records = self.sizes.partitions, self.sizes.bulk_records

@@ -8,6 +8,8 @@ import (
 	"errors"
 	"log"
 	"os"
+	"sync"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -31,10 +33,11 @@ func storedRecords(client *kgo.Client) int64 {
 	})
 }
 
-func measureBulk(transfer func()) figures {
+// measureBulk times a transfer of `copies` times the records.
+func measureBulk(copies int, transfer func()) figures {
 	brokers, client, start := brokerCPU(), cpuSeconds(0), time.Now()
 	transfer()
-	gigabytes := float64(*records) * float64(*valueBytes) / 1e9
+	gigabytes := float64(copies) * float64(*records) * float64(*valueBytes) / 1e9
 	return figures{
 		"mb_per_s":            1000 * gigabytes / time.Since(start).Seconds(),
 		"cpu_s_per_gb":        (brokerCPU() - brokers) / gigabytes,
@@ -68,7 +71,8 @@ func bulkProduce() figures {
 		kgo.MaxBufferedRecords(cap(free)+1), kgo.RecordPartitioner(kgo.UniformBytesPartitioner(64<<10, true, true, nil)))
 	_, _, err := client.ProducerID(ctx)
 	check(err)
-	result := measureBulk(func() {
+	start := time.Now()
+	result := measureBulk(1, func() {
 		for number := range *records {
 			record := <-free
 			*record = kgo.Record{Value: record.Value}
@@ -79,28 +83,40 @@ func bulkProduce() figures {
 		}
 		check(client.Flush(ctx))
 	})
+	if *writeBack {
+		syscall.Sync()
+		result["synced_mb_per_s"] = float64(*records) * float64(*valueBytes) / 1e6 / time.Since(start).Seconds()
+	}
 	if stored := storedRecords(client); stored != int64(*records) {
 		log.Fatalf("the topic has %d records instead of %d", stored, *records)
 	}
 	return result
 }
 
-// bulkConsume reads what bulkProduce wrote.
+// bulkConsume reads what bulkProduce wrote. Each of the clients reads all of it, at the same time.
 func bulkConsume() figures {
-	seen := make([]bool, *records)
-	return measureBulk(func() {
-		client := newClient(kgo.ConsumeTopics(*topic), kgo.FetchIsolationLevel(kgo.ReadUncommitted()))
-		for missing := len(seen); missing > 0; {
-			fetches := client.PollFetches(ctx)
-			check(fetches.Err())
-			for record := range fetches.RecordsAll() {
-				number := numberOf(record.Value)
-				if number < 0 || number >= len(seen) || seen[number] {
-					log.Fatalf("record %d was delivered twice or never sent", number)
-				}
-				seen[number] = true
-				missing--
-			}
+	return measureBulk(*clients, func() {
+		var consumers sync.WaitGroup
+		for range *clients {
+			consumers.Go(consumeAll)
 		}
+		consumers.Wait()
 	})
+}
+
+func consumeAll() {
+	seen := make([]bool, *records)
+	client := newClient(kgo.ConsumeTopics(*topic), kgo.FetchIsolationLevel(kgo.ReadUncommitted()))
+	for missing := len(seen); missing > 0; {
+		fetches := client.PollFetches(ctx)
+		check(fetches.Err())
+		for record := range fetches.RecordsAll() {
+			number := numberOf(record.Value)
+			if number < 0 || number >= len(seen) || seen[number] {
+				log.Fatalf("record %d was delivered twice or never sent", number)
+			}
+			seen[number] = true
+			missing--
+		}
+	}
 }

@@ -28,7 +28,7 @@ var (
 	topic      = flag.String("topic", "", "topic to use; also the prefix of group and transactional ids")
 	output     = flag.String("output", "", "output topic of `transform`")
 	partitions = flag.Int("partitions", 1, "partition count of the topics")
-	clients    = flag.Int("clients", 1, "number of producers or members")
+	clients    = flag.Int("clients", 1, "number of producers, consumers or members")
 	keys       = flag.Int("keys", 1, "number of keys of `updates`, `keyed` and `queue-fill`; groups of `group-state`")
 	rate       = flag.Int("rate", 1000, "records per second of an open loop")
 	warmUp     = flag.Duration("warm-up", 0, "time before the measurement")
@@ -55,6 +55,7 @@ var (
 	valueBytes = flag.Int("record-bytes", recordBytes, "size of their values, at least 8")
 	valueFile  = flag.String("value-file", "", "file with the value of every record, instead of random ones")
 	codec      = flag.String("codec", "none", "their compression")
+	writeBack  = flag.Bool("write-back", false, "`produce` also measures until sync(2) returns")
 )
 
 // The flags of the keyed loads.
@@ -67,6 +68,10 @@ type figures map[string]float64
 
 func main() {
 	flag.Parse()
+	if flag.Arg(0) == "long-link" { // serves a whole suite, so it has no time limit
+		longLink()
+		return
+	}
 	loads := map[string]func() figures{
 		"transactions": transactions, "transform": transform, "failover": failover, "join": join, "updates": updates,
 		"queue-throughput": queueThroughput, "queue-latency": queueLatency, "queue-failover": queueFailover,
