@@ -28,12 +28,10 @@ impl CompactionStates {
         self.0.get(&id).copied().unwrap_or_default()
     }
 
-    /// Puts the states in front of the segments of a version 0 message.
+    /// Prefixes the first segment of a version 0 message, which the frame's checksum covers.
     pub fn encode(&self, mut message: Vec<Bytes>) -> Vec<Bytes> {
-        if self.0.is_empty() {
-            return message;
-        }
-        let mut out = BytesMut::with_capacity(5 + self.0.len() * ENTRY_LEN);
+        let Some(head) = message.first_mut().filter(|_| !self.0.is_empty()) else { return message };
+        let mut out = BytesMut::with_capacity(5 + self.0.len() * ENTRY_LEN + head.len());
         out.put_u8(VERSION);
         out.put_u32(count(self.0.len()));
         for (id, state) in &self.0 {
@@ -44,7 +42,8 @@ impl CompactionStates {
             out.put_i32(state.basis_epoch);
             out.put_i32(state.lineage);
         }
-        message.insert(0, out.freeze());
+        out.put_slice(head);
+        *head = out.freeze();
         message
     }
 
@@ -86,6 +85,11 @@ mod tests {
     #[test]
     fn a_message_about_uncompacted_logs_is_version_0() {
         assert_eq!(BatchResponse::decode(encoded(CompactionState::default())), Ok(MESSAGE));
+    }
+
+    #[test]
+    fn only_batches_follow_the_first_segment() {
+        assert_eq!(CompactionStates::from_iter([(P, STATE)]).encode(MESSAGE.encode())[1..], [MESSAGE.batch]);
     }
 
     #[test]
