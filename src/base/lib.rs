@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`config`], [`telemetry`] | node settings; logs and metrics |
 //! | [`memory`], [`state_budget`] | memory limits for buffers, and for groups and producers |
+//! | [`buffer`] | reused memory for record batches |
 //! | [`quota`] | client quotas: byte rates, request time, mutations, connections |
 //! | [`fairness`] | each client's share of threads, connections and memory |
 //! | [`backoff`], [`throttle`] | the delays between retries; the byte rate of background work |
@@ -20,6 +21,7 @@
 //! | [`mod@planted`] | mutations that the tests must catch |
 
 pub mod backoff;
+pub mod buffer;
 pub mod clock;
 pub mod clock_guard;
 pub mod config;

@@ -2,15 +2,16 @@
 //! requires.
 //!
 //! [`handle`] makes all appends of a request, in request order, before it returns. So the batches
-//! of one connection keep their order. The future that it returns waits for the acknowledgements
-//! and builds the response.
+//! of one connection keep their order. They share one wake-up of the commit thread and of each
+//! follower's fetch. The future that it returns waits for the acknowledgements and builds the
+//! response.
 //!
 //! # Memory of a waiting request
 //!
-//! An append copies the records into the log, so the request's frame is dropped and its bytes
-//! return to the request budget before the wait. Partitions that cannot be acknowledged at the
-//! moment (for example, the metadata quorum is lost and a follower in the ISR is dead) therefore do
-//! not use up the budget that other requests need.
+//! An append moves or copies the records into the log's cache, so the rest of the frame is dropped
+//! and all its bytes return to the request budget before the wait. Partitions that cannot be
+//! acknowledged at the moment (for example, the metadata quorum is lost and a follower in the ISR
+//! is dead) therefore do not use up the budget that other requests need.
 //!
 //! A waiting request holds about [`WAITING_BYTES`] for each partition. It keeps that much of the
 //! frame's reservation, and takes any shortfall from the [Produce pool](super::memory).
@@ -28,6 +29,8 @@ use super::schema_validation::{BatchCheck, CaughtUp, SchemaRefusal, SchemaRules}
 use crate::net::count_errors;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use rookery_base::buffer::{self, SHARED_BYTES_MIN};
+use rookery_base::scheduling::coalesce_wakeups;
 use rookery_base::telemetry::cached;
 use rookery_broker::Broker;
 use rookery_protocol::batch::{
@@ -48,8 +51,10 @@ use rookery_replica::{
     AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, Partition, ReplicaError, RequiredAcks,
 };
 use rookery_security::acl::Access;
-use rookery_storage::{AppendInfo, AppendOrigin, CheckedAppendError, LeaderRecords, StorageError};
+use rookery_storage::{AppendInfo, AppendOrigin, CheckedAppendError, LeaderRecords, StorageError, commit_together};
 use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -192,36 +197,43 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     let access = context.session.access.as_deref();
     let mut shared = Shared { version, validator, verifications, caught_up: None, access, local_writes };
     let mut record_errors_left = RECORD_ERRORS_MAX;
-    for topic in request.topic_data {
-        let named = NamedTopic::new(by_id, &topic.name, topic.topic_id);
-        let found = named.find(&image).map(|topic| (topic, handlers.produce_configs.get(&image, topic)));
-        fsync |= found.as_ref().is_ok_and(|(_, config)| config.fsync);
-        let mut partitions = Vec::with_capacity(topic.partition_data.len());
-        for data in topic.partition_data {
-            let index = data.index;
-            let mut appended = match (&acks, &found) {
-                (Err(error), _) => Err(Refusal::from(error.clone())),
-                (_, Err(unknown)) => {
-                    without_replica(handlers, &named, &data, ReplicaError::UnknownTopicOrPartition);
-                    Err(unknown.clone().into())
+    separate_batches(&mut request);
+    let append_all = async {
+        for topic in request.topic_data {
+            let named = NamedTopic::new(by_id, &topic.name, topic.topic_id);
+            let found = named.find(&image).map(|topic| (topic, handlers.produce_configs.get(&image, topic)));
+            fsync |= found.as_ref().is_ok_and(|(_, config)| config.fsync);
+            let mut partitions = Vec::with_capacity(topic.partition_data.len());
+            for data in topic.partition_data {
+                let index = data.index;
+                let mut appended = match (&acks, &found) {
+                    (Err(error), _) => Err(Refusal::from(error.clone())),
+                    (_, Err(unknown)) => {
+                        without_replica(handlers, &named, &data, ReplicaError::UnknownTopicOrPartition);
+                        Err(unknown.clone().into())
+                    }
+                    (Ok(acks), Ok((known, config))) => {
+                        append(handlers, config, &mut shared, (known, &named), *acks, data).await
+                    }
+                };
+                if let Err(Refusal { records, .. }) = &mut appended {
+                    // A few compressed bytes can hold thousands of invalid records.
+                    records.truncate(record_errors_left.max(1));
+                    records.shrink_to_fit();
+                    record_errors_left = record_errors_left.saturating_sub(records.len());
                 }
-                (Ok(acks), Ok((known, config))) => {
-                    append(handlers, config, &mut shared, (known, &named), *acks, data).await
-                }
-            };
-            if let Err(Refusal { records, .. }) = &mut appended {
-                // A few compressed bytes can hold thousands of invalid records.
-                records.truncate(record_errors_left.max(1));
-                records.shrink_to_fit();
-                record_errors_left = record_errors_left.saturating_sub(records.len());
+                let state = found.as_ref().ok().and_then(|(topic, _)| topic.partition(index));
+                let awaits_followers =
+                    matches!(acks, Ok(RequiredAcks::All)) && state.is_some_and(|state| state.isr.len() > 1);
+                let timeout = if awaits_followers { timeout } else { timeout.max(LOCAL_TIMEOUT_MIN) };
+                partitions.push((index, timeout, appended));
             }
-            let state = found.as_ref().ok().and_then(|(topic, _)| topic.partition(index));
-            let awaits_followers =
-                matches!(acks, Ok(RequiredAcks::All)) && state.is_some_and(|state| state.isr.len() > 1);
-            let timeout = if awaits_followers { timeout } else { timeout.max(LOCAL_TIMEOUT_MIN) };
-            partitions.push((index, timeout, appended));
+            topics.push((topic.name, topic.topic_id, found.ok().map(|(topic, _)| topic.id), partitions));
         }
-        topics.push((topic.name, topic.topic_id, found.ok().map(|(topic, _)| topic.id), partitions));
+    };
+    {
+        let mut append_all = pin!(append_all);
+        poll_fn(|context| coalesce_wakeups(|| commit_together(|| append_all.as_mut().poll(context)))).await;
     }
     let appended = tokio::time::Instant::now();
     by_durability!("rookery_produce_append_seconds", fsync).record((appended - began).as_secs_f64());
@@ -272,6 +284,20 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
         }
         .boxed(),
     )
+}
+
+/// Makes each batch the only owner of its part of the frame, so that its log need not copy it.
+fn separate_batches(request: &mut ProduceRequest) {
+    let partitions = || request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+    let is_large = |data: &PartitionProduceData| data.records.as_ref().is_some_and(|it| it.len() >= SHARED_BYTES_MIN);
+    if partitions().nth(1).is_none() || !partitions().any(is_large) {
+        return;
+    }
+    let partitions = request.topic_data.iter_mut().flat_map(|topic| &mut topic.partition_data);
+    let mut fields: Vec<_> = partitions.filter_map(|data| data.records.as_mut().filter(|it| !it.is_empty())).collect();
+    let mut batches: Vec<_> = fields.iter_mut().map(|field| std::mem::take(*field).into_bytes()).collect();
+    buffer::separate(&mut batches);
+    fields.into_iter().zip(batches).for_each(|(field, batch)| *field = batch.into());
 }
 
 /// Waits until the append is acknowledged. One that already is succeeds even after `deadline`.

@@ -10,8 +10,9 @@ use super::oversized::{self, FrameStream};
 use super::pace::{Pace, TooSlow};
 use super::request_clock::{RequestClock, count_errors, record_memory_wait};
 use super::{ConnectionInfo, Handled, ReadPause, Reply, RequestHandler, Session, refusal};
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use futures_util::future::{Either, OptionFuture, poll_immediate};
+use rookery_base::buffer::{Buffer, POOLED_BYTES_MIN};
 use rookery_base::memory::{self, Held};
 use rookery_base::outgoing::Outgoing;
 use rookery_base::scheduling::{Gated, pipeline};
@@ -394,26 +395,43 @@ async fn read_body(
     budget: &RequestBudget,
     mut pace: Pace,
 ) -> Result<(Bytes, Held), Ended> {
-    let mut counted = length.min(FRAME_STEP_BYTES);
     let mut held = match length {
         0..=FRAME_STEP_BYTES => wait_for_memory(budget.take(length), length, &mut pace).await?,
         _ => wait_for_memory(budget.take_first_step(), FRAME_STEP_BYTES, &mut pace).await?,
     };
-    let mut frame = BytesMut::with_capacity(counted);
-    while frame.len() < length {
-        if frame.len() == counted {
-            // Reserve the whole frame. The first step is released once that succeeds.
-            counted = length;
-            held = wait_for_memory(budget.take(length), length, &mut pace).await?;
-            frame.reserve(length - frame.len());
-        }
-        let mut limited = (&mut *input).take((counted - frame.len()) as u64);
-        let read = pace.transfer(frame.len(), limited.read_buf(&mut frame)).await;
-        if read.map_err(|cause| too_slow(&pace, length, frame.len(), cause))?? == 0 {
-            return Err(Ended::Io(io::ErrorKind::UnexpectedEof.into()));
+    if length < POOLED_BYTES_MIN {
+        let mut frame = vec![0; length];
+        fill(input, &mut frame, 0, length, &pace).await?;
+        return Ok((frame.into(), held));
+    }
+    // The log keeps the batches of a Produce request in this buffer.
+    let mut frame = Buffer::growable(length.min(FRAME_STEP_BYTES), length);
+    fill(input, &mut frame, 0, length, &pace).await?;
+    if length > FRAME_STEP_BYTES {
+        // Reserve the whole frame. The first step is released once that succeeds.
+        held = wait_for_memory(budget.take(length), length, &mut pace).await?;
+        frame.grow(length);
+        fill(input, &mut frame, FRAME_STEP_BYTES, length, &pace).await?;
+    }
+    Ok((frame.share(), held))
+}
+
+/// Fills `buffer`, which has the first `arrived` bytes of a frame of `length` bytes.
+async fn fill(
+    input: &mut (impl AsyncRead + Unpin),
+    buffer: &mut [u8],
+    mut arrived: usize,
+    length: usize,
+    pace: &Pace,
+) -> Result<(), Ended> {
+    while arrived < buffer.len() {
+        let read = pace.transfer(arrived, input.read(&mut buffer[arrived..])).await;
+        match read.map_err(|cause| too_slow(pace, length, arrived, cause))?? {
+            0 => return Err(Ended::Io(io::ErrorKind::UnexpectedEof.into())),
+            bytes => arrived += bytes,
         }
     }
-    Ok((frame.freeze(), held))
+    Ok(())
 }
 
 /// Waits for the reservation `taken`, up to [`MEMORY_WAIT_MAX`]. The wait does not count against

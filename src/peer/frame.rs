@@ -12,6 +12,7 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use rookery_base::buffer::{Buffer, POOLED_BYTES_MIN};
 use rookery_protocol::checksum::{crc32c, crc32c_append};
 use std::io;
 use std::sync::Arc;
@@ -180,19 +181,38 @@ pub(super) async fn read_header<R: AsyncRead + Unpin>(
 
 /// Reads the body that belongs to a header. Not cancel-safe.
 pub(super) async fn read_body<R: AsyncRead + Unpin>(reader: &mut R, header: &FrameHeader) -> Result<Bytes, FrameError> {
-    let mut body = BytesMut::with_capacity(header.body_len.min(READ_INITIAL));
-    let mut rest = reader.take(header.body_len as u64);
-    while body.len() < header.body_len {
+    // Only batches are outside the frame's checksum. The journal writes them from this buffer.
+    let body = if header.body_len - header.checked >= POOLED_BYTES_MIN && header.body_len <= READ_INITIAL {
+        read_pooled(reader, header.body_len).await?
+    } else {
+        read_growing(reader, header.body_len).await?
+    };
+    if crc32c(&body[..header.checked]) != header.body_crc {
+        return Err(FrameError::BodyChecksum);
+    }
+    Ok(body)
+}
+
+async fn read_pooled<R: AsyncRead + Unpin>(reader: &mut R, length: usize) -> Result<Bytes, FrameError> {
+    let mut body = Buffer::new(length);
+    match reader.read_exact(&mut body).await {
+        Ok(_) => Ok(Bytes::from_owner(body)),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(FrameError::Truncated),
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn read_growing<R: AsyncRead + Unpin>(reader: &mut R, length: usize) -> Result<Bytes, FrameError> {
+    let mut body = BytesMut::with_capacity(length.min(READ_INITIAL));
+    let mut rest = reader.take(length as u64);
+    while body.len() < length {
         if body.len() == body.capacity() {
             // Double the buffer, but not beyond the body's length.
-            body.reserve(body.len().min(header.body_len - body.len()));
+            body.reserve(body.len().min(length - body.len()));
         }
         if rest.read_buf(&mut body).await? == 0 {
             return Err(FrameError::Truncated);
         }
-    }
-    if crc32c(&body[..header.checked]) != header.body_crc {
-        return Err(FrameError::BodyChecksum);
     }
     Ok(body.freeze())
 }
@@ -281,6 +301,15 @@ mod tests {
             assert_eq!(&body[..], b"headbatches");
         }
         assert!(read(&[], 100).await.expect("a clean end").is_none());
+    }
+
+    #[tokio::test]
+    async fn a_large_body_arrives_whole_or_not_at_all() {
+        let segments = vec![Bytes::from_static(b"head"), Bytes::from(vec![7; POOLED_BYTES_MIN])];
+        let expected = segments.concat();
+        let sent = wire(&encode(9, Role::Response, 77, segments, Coverage::FirstSegment, 1 << 20).expect("fits"));
+        assert!(read(&sent, 1 << 20).await.expect("reads").expect("a frame").1 == expected);
+        assert!(matches!(read(&sent[..sent.len() - 1], 1 << 20).await, Err(FrameError::Truncated)));
     }
 
     #[tokio::test]

@@ -10,16 +10,42 @@ use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::topic_configs::TopicConfigs;
 use rookery_raft::tiering::TieringConfig;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Deref;
 use std::sync::Arc;
 
 pub(super) type Partitions = BTreeMap<TopicIdPartition, Arc<Partition>>;
+
+/// For the lookups of each batch, which cost a B-tree several cache misses. Its order is the same
+/// in each run of a simulation.
+pub(super) type PartitionMap<V> = HashMap<TopicIdPartition, V, foldhash::fast::FixedState>;
+
+/// One version of the table: the partitions in order, and hashed.
+#[derive(Default)]
+pub(super) struct Snapshot {
+    in_order: Partitions,
+    by_id: PartitionMap<Arc<Partition>>,
+}
+
+impl Snapshot {
+    pub fn get(&self, id: &TopicIdPartition) -> Option<&Arc<Partition>> {
+        self.by_id.get(id)
+    }
+}
+
+impl Deref for Snapshot {
+    type Target = Partitions;
+
+    fn deref(&self) -> &Partitions {
+        &self.in_order
+    }
+}
 
 /// The last metadata image that the reconciler applied.
 pub(super) type AppliedImage = Arc<ArcSwap<MetadataImage>>;
 
 pub(super) struct PartitionTable {
-    partitions: ArcSwap<Partitions>,
+    partitions: ArcSwap<Snapshot>,
     pub image: AppliedImage,
     /// Shared with the partitions, through their context.
     pub activity: Arc<Activity>,
@@ -39,17 +65,18 @@ impl PartitionTable {
     }
 
     /// A snapshot for brief use.
-    pub fn load(&self) -> Guard<Arc<Partitions>> {
+    pub fn load(&self) -> Guard<Arc<Snapshot>> {
         self.partitions.load()
     }
 
     /// A snapshot that may be held for long, or across an `.await`.
-    pub fn load_full(&self) -> Arc<Partitions> {
+    pub fn load_full(&self) -> Arc<Snapshot> {
         self.partitions.load_full()
     }
 
     pub fn store(&self, partitions: Partitions) {
-        self.partitions.store(Arc::new(partitions));
+        let by_id = partitions.iter().map(|(id, partition)| (*id, partition.clone())).collect();
+        self.partitions.store(Arc::new(Snapshot { in_order: partitions, by_id }));
     }
 
     /// The partitions of a topic that this broker leads, with their leader epochs.

@@ -1,5 +1,4 @@
-//! Keeps glibc's allocator from holding on to freed memory. It is here because only this module
-//! may call libc.
+//! Keeps glibc's allocator from holding on to freed memory.
 //!
 //! glibc keeps freed buffers of up to 32 MiB in each thread's arena. That saves page faults, but
 //! with records of 15 MB it tripled the memory of a node, which a small container does not survive.
@@ -9,6 +8,7 @@
 //! megabytes. So the node also uses fewer arenas than glibc's eight per core of the host.
 #![allow(unsafe_code)]
 
+use rookery_base::buffer;
 use std::time::{Duration, Instant};
 
 const TRIM_INTERVAL_MIN: Duration = Duration::from_secs(30);
@@ -41,9 +41,10 @@ fn set_arenas_max(arenas: usize) {
 #[cfg(not(target_env = "gnu"))]
 fn set_arenas_max(_: usize) {}
 
-/// Returns freed buffers of more than a thirty-second of `memory.budget` to the system. Changes
-/// nothing from a budget of 1 GiB up.
+/// Limits the free memory of the buffer pool. Below a `memory.budget` of 1 GiB, also returns freed
+/// allocations of more than a thirty-second of it to the system.
 pub fn limit_kept_buffers(budget: u64) {
+    buffer::limit_spare_memory(budget);
     let bytes = budget / 32;
     if bytes < KEPT_BYTES_MAX {
         set_thresholds(bytes as i32);
@@ -62,7 +63,7 @@ fn set_thresholds(bytes: i32) {
 #[cfg(not(target_env = "gnu"))]
 fn set_thresholds(_: i32) {}
 
-/// Returns the free pages inside all arenas to the system. Never ends.
+/// Returns the free pages inside all arenas and the buffer pool to the system. Never ends.
 pub async fn trim_regularly() {
     let mut took = Duration::ZERO;
     loop {
@@ -73,6 +74,7 @@ pub async fn trim_regularly() {
 
 /// Returns how long it took. **Blocks.**
 fn trim() -> Duration {
+    buffer::trim();
     let began = Instant::now();
     // SAFETY: `malloc_trim` takes no pointers, and discards only pages that are free.
     #[cfg(target_env = "gnu")]

@@ -2,6 +2,7 @@
 
 use super::error::StorageError;
 use bytes::Bytes;
+use rookery_base::buffer::{Buffer, SHARED_BYTES_MIN};
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
 
 /// Checks that the bytes are exactly one batch with a valid CRC, and returns its header.
@@ -30,6 +31,43 @@ pub fn stamped(
         None => batch,
     }
     .into_bytes())
+}
+
+/// A batch that shares no memory, so that a leader can stamp it in place and cache it.
+pub enum OwnedBatch {
+    Pooled(Buffer),
+    Heap { bytes: Bytes, log_append_time: Option<i64> },
+}
+
+impl OwnedBatch {
+    /// Copies the batch, unless it is large and the last slice of its buffer.
+    pub fn new(batch: Bytes, log_append_time: Option<i64>) -> Self {
+        if batch.len() >= SHARED_BYTES_MIN && log_append_time.is_none() {
+            Self::Pooled(Buffer::take_or_copy(batch))
+        } else {
+            Self::Heap { bytes: Bytes::copy_from_slice(&batch), log_append_time }
+        }
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Pooled(buffer) => buffer,
+            Self::Heap { bytes, .. } => bytes,
+        }
+    }
+
+    /// See [`stamped`].
+    pub fn stamped(self, base_offset: i64, leader_epoch: i32) -> Result<Bytes, BatchError> {
+        match self {
+            Self::Pooled(mut buffer) => {
+                // The CRC covers neither field. The batch's length lies between them.
+                buffer[..8].copy_from_slice(&base_offset.to_be_bytes());
+                buffer[12..16].copy_from_slice(&leader_epoch.to_be_bytes());
+                Ok(Bytes::from_owner(buffer))
+            }
+            Self::Heap { bytes, log_append_time } => stamped(bytes, base_offset, leader_epoch, log_append_time),
+        }
+    }
 }
 
 /// Record batches for tests.

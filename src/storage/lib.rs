@@ -24,12 +24,13 @@
 //! | [`time_index`] | one entry per 64 KiB: timestamps and byte positions |
 //! | `cleaner_meta` | the persistent state of log compaction (`partition_log/compaction`) |
 //! | `tiered` | the ranges and checkpoints that a log exchanges with remote storage |
-//! | [`tail_cache`] | recent batches of every log under one byte budget |
+//! | [`tail_cache`] | recently appended and recently read batches of every log, under one budget |
 //! | [`log_class`] | groups logs with similar retention into one column family |
 //! | `journal` | the append-only files that hold commits and their batches |
 //! | `rocksdb` | the store: commit thread, index, recovery, freeing of space; the metadata log |
 //! | `fs` | file system helpers for those two |
 //! | `io_budget` | paces background work by the latency of commits and readers |
+//! | `background` | makes background work yield the CPU |
 //! | `shared_gauge` | combines the gauges of several stores |
 //! | `saved_tails` | files with the records that a follower has truncated |
 //! | [`privacy`] | keeps directories with records from other accounts |
@@ -49,11 +50,12 @@
 //! **Leader epochs are stored with the log.** An epoch's entry is written atomically with its first
 //! batch, and removed atomically with a truncation.
 //!
-//! **An append copies its batch once**, for the tail cache. A cached slice would otherwise keep a
-//! request frame of unknown size alive.
+//! **A large batch is not copied.** The part of the request's buffer that holds it becomes the
+//! entry of the tail cache, and the journal writes it from there.
 
 mod aborted_index;
 pub mod allocator;
+mod background;
 pub mod backup;
 mod batch_header;
 mod blocking;
@@ -113,10 +115,11 @@ mod without_rocksdb;
 #[cfg(feature = "rocksdb")]
 pub use self::rocksdb::{DataDirectory, QuorumLog, RocksDbStore, SyncedCommit};
 #[cfg(feature = "rocksdb")]
-pub use self::rocksdb::{commit_on_this_thread, exit_process, quorum_rebuild, quorum_recover};
+pub use self::rocksdb::{commit_on_this_thread, commit_together, exit_process, quorum_rebuild, quorum_recover};
 #[cfg(not(feature = "rocksdb"))]
 pub use self::without_rocksdb::*;
 pub use aborted_index::AbortedTransaction;
+pub use background::{in_background, yield_cpu};
 #[cfg(any(test, feature = "testing"))]
 pub use blocking::inline;
 pub use blocking::{blocking, start_blocking};

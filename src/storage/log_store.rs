@@ -141,6 +141,9 @@ pub struct ExtendedWrite {
     pub write: StoreWrite,
     /// Applied in order, after those of `write`.
     pub ops: Vec<ExtendedOp>,
+    /// Every batch is known to match its CRC, so the store need not read it for a checksum.
+    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "only the journal has checksums"))]
+    pub(crate) has_checked_batches: bool,
 }
 
 /// One operation of an [`ExtendedWrite`]. New operations go here, because [`StoreOp`] is
@@ -187,6 +190,10 @@ pub struct StagedBatch {
 }
 
 impl ExtendedWrite {
+    pub(crate) fn new(write: StoreWrite, ops: Vec<ExtendedOp>) -> Self {
+        Self { write, ops, has_checked_batches: false }
+    }
+
     /// What the write costs in the queue, in bytes.
     pub fn size(&self) -> usize {
         self.write.size() + self.ops.len() * size_of::<ExtendedOp>()
@@ -204,7 +211,7 @@ impl ExtendedWrite {
 
 impl From<StoreWrite> for ExtendedWrite {
     fn from(write: StoreWrite) -> Self {
-        Self { write, ops: Vec::new() }
+        Self::new(write, Vec::new())
     }
 }
 

@@ -397,7 +397,7 @@ impl Inner {
         }
     }
 
-    fn apply_write(&mut self, ExtendedWrite { write, ops }: ExtendedWrite) {
+    fn apply_write(&mut self, ExtendedWrite { write, ops, .. }: ExtendedWrite) {
         for op in write.ops {
             self.apply(write.partition, op);
         }

@@ -40,7 +40,7 @@ impl StoreStamp {
         }
         let write =
             StoreWrite { partition: LocalPartitionId(0), durability: Durability::Fsync, ops: Default::default() };
-        let write = ExtendedWrite { write, ops: vec![ExtendedOp::PutStamp(stamp)] };
+        let write = ExtendedWrite::new(write, vec![ExtendedOp::PutStamp(stamp)]);
         self.store.submit_extended(
             self.generation,
             write,

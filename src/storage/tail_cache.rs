@@ -1,4 +1,5 @@
-//! Recent batches of every log, under one byte budget.
+//! Checked batches of every log, under one byte budget: the newest, and some that were read from
+//! disk (`reads`). The budget grows while the node has unused memory (`loan`).
 //!
 //! Each log has a [`Tail`]: all its batches from some offset up to the log end offset. An unsynced
 //! batch always stays in the tail, because the store may not return it yet. When a synced batch is
@@ -6,17 +7,29 @@
 //!
 //! | appended | stored as | evicted |
 //! |---|---|---|
-//! | as leader | a copy, so that the budget is accurate: a small slice could pin a request of megabytes | when the node exceeds the budget, oldest first across all logs |
+//! | as leader | its part of the request's buffer, or a copy; it keeps no other memory alive | when the node exceeds the budget, oldest first across all logs |
 //! | as follower | a slice of the fetch response; not charged, because the commit queue bounds unsynced bytes | at once, with all earlier batches, because consumers read from the leader |
 //!
 //! Each log's lock guards its tail, and [`TailCache`] has one lock for its eviction queue. The lock
-//! order is the cache, then a log.
+//! order is the cache, then a log. The cached reads have a lock that is held alone.
 
+mod loan;
+mod reads;
+
+pub(crate) use reads::ReadVersion;
+
+use crate::partition_log::LogRead;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use reads::CachedReads;
 use rookery_base::telemetry::cached;
 use std::collections::VecDeque;
 use std::sync::Weak;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// The cache borrows nothing for more appends than this. Each costs about 150 bytes that the budget
+/// does not count.
+const BORROWING_APPENDS_MAX: usize = 250_000;
 
 /// One batch of a tail.
 #[derive(Clone, Debug)]
@@ -104,19 +117,32 @@ struct Charge {
 struct Charges {
     oldest_first: VecDeque<Charge>,
     bytes: usize,
+    /// Bytes that were ever charged.
+    appended_bytes: u64,
 }
 
 /// The budget over all tails of a node.
 pub struct TailCache {
     budget_bytes: usize,
+    /// Bytes that the cache may hold beyond `budget_bytes`.
+    loan: AtomicUsize,
     charges: Mutex<Charges>,
+    reads: Mutex<CachedReads>,
+    /// The size of `reads`, for appends, which do not take its lock.
+    read_bytes: AtomicUsize,
 }
 
 impl TailCache {
     /// A cache that keeps at most `budget_bytes` of synced batches, besides what is not synced yet
     /// (which the commit queue bounds).
     pub fn new(budget_bytes: usize) -> Self {
-        Self { budget_bytes, charges: Mutex::default() }
+        Self {
+            budget_bytes,
+            loan: AtomicUsize::new(0),
+            charges: Mutex::default(),
+            reads: Mutex::default(),
+            read_bytes: AtomicUsize::new(0),
+        }
     }
 
     /// Accounts for batches up to `last_offset` that `log` has just added, and evicts the oldest
@@ -126,25 +152,60 @@ impl TailCache {
         let mut charges = self.charges.lock();
         charges.bytes += bytes;
         charges.oldest_first.push_back(Charge { log, last_offset, bytes });
-        // Visits each charge at most once, so that unsynced batches cannot make this loop spin.
-        for _ in 0..charges.oldest_first.len() {
-            if charges.bytes <= self.budget_bytes {
+        charges.appended_bytes += bytes as u64;
+        self.evict_down_to(&mut charges, self.tail_bytes_max());
+    }
+
+    fn tail_bytes_max(&self) -> usize {
+        let all = self.budget_bytes.saturating_add(self.loan.load(Ordering::Relaxed));
+        all.saturating_sub(self.read_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Evicts the oldest appends, up to the first one that is not synced.
+    fn evict_down_to(&self, charges: &mut Charges, bytes_max: usize) {
+        while let Some(oldest) = charges.oldest_first.front() {
+            let is_too_long = charges.oldest_first.len() > BORROWING_APPENDS_MAX && charges.bytes > self.budget_bytes;
+            let is_due = charges.bytes > bytes_max || is_too_long;
+            if !is_due || oldest.log.upgrade().is_some_and(|log| !log.evict_tail(oldest.last_offset)) {
                 break;
             }
-            let Some(oldest) = charges.oldest_first.pop_front() else { break };
-            let evicted = oldest.log.upgrade().is_none_or(|log| log.evict_tail(oldest.last_offset));
-            if evicted {
-                charges.bytes -= oldest.bytes;
-            } else {
-                charges.oldest_first.push_front(oldest);
-                break;
-            }
+            charges.bytes -= oldest.bytes;
+            charges.oldest_first.pop_front();
         }
-        cached!(Gauge, metrics::gauge!("rookery_storage_tail_bytes")).set(charges.bytes as f64);
+        let bytes = charges.bytes + self.read_bytes.load(Ordering::Relaxed);
+        cached!(Gauge, metrics::gauge!("rookery_storage_tail_bytes")).set(bytes as f64);
+    }
+
+    /// Leaves most of the cache's own share to the appends that followers have yet to fetch.
+    fn read_bytes_max(&self, loan: usize) -> usize {
+        self.budget_bytes / 4 + loan / 2
+    }
+
+    /// The most bytes of cached reads at present.
+    pub(crate) fn read_capacity(&self) -> usize {
+        self.read_bytes_max(self.loan.load(Ordering::Relaxed))
+    }
+
+    /// Whether a read of `bytes` would evict no other read.
+    pub(crate) fn can_add_read(&self, bytes: usize) -> bool {
+        self.read_bytes.load(Ordering::Relaxed) + bytes <= self.read_capacity()
+    }
+
+    /// Caches a read that began at `from`. Call without the log's lock.
+    pub(crate) fn add_read(&self, version: ReadVersion, from: i64, read: &LogRead) {
+        self.with_reads(|reads| reads.add(version, from, read, self.read_capacity()));
+        self.evict_down_to(&mut self.charges.lock(), self.tail_bytes_max());
+    }
+
+    pub(crate) fn with_reads<T>(&self, work: impl FnOnce(&mut CachedReads) -> T) -> T {
+        let mut reads = self.reads.lock();
+        let result = work(&mut reads);
+        self.read_bytes.store(reads.bytes, Ordering::Relaxed);
+        result
     }
 
     /// Bytes charged.
     pub fn bytes(&self) -> usize {
-        self.charges.lock().bytes
+        self.charges.lock().bytes + self.read_bytes.load(Ordering::Relaxed)
     }
 }

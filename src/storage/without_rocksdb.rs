@@ -224,6 +224,8 @@ pub mod quorum_recover {
     }
 }
 
+pub use commit_on_this_thread as commit_together;
+
 pub fn commit_on_this_thread<T>(append: impl FnOnce() -> T) -> T {
     append()
 }

@@ -308,7 +308,8 @@ pub const OWN: &[ConfigDef] = &[
         "log.cache.bytes",
         Long(0, 1 << 40),
         "67108864",
-        "size of the cache of recently written batches, in bytes (the default is a share of `memory.budget`)",
+        "size of the cache of record batches, in bytes (the default is a share of `memory.budget`, and the cache then \
+         also borrows unused memory)",
     ),
     ConfigDef::setting(
         "log.dirs.free.bytes.soft",

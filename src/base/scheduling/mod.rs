@@ -7,6 +7,7 @@
 //! |---|---|
 //! | a task wakes itself, as when a reader queues a response for its writer | [`pipeline`] |
 //! | one poll, or one `epoll_wait`, wakes two tasks | [`chained`] |
+//! | each partition of a request wakes the same tasks | [`coalesce_wakeups`] |
 //! | more than three tasks in a row each wake the next | none: that is enough work to share |
 //!
 //! This module only decides when wakers are called. Tokio polls every task, so panics, aborts,
@@ -14,6 +15,8 @@
 
 mod chain;
 mod gate;
+mod wakeups;
 
 pub use chain::chained;
 pub use gate::{Gated, pipeline};
+pub use wakeups::{coalesce_wakeups, notify};

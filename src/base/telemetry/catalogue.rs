@@ -243,7 +243,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_storage_sorted_bytes_total", Counter, "", "bytes of records copied to sort them by partition"),
     metric("rookery_storage_space_level", Gauge, "", "disk space level of the fullest data directory. 0: enough space; 1: produce requests are rejected; 2: replication to this broker also stops"),
     metric("rookery_storage_sync_seconds", Histogram, "", "time that a commit spent in the disk's write and fsync"),
-    metric("rookery_storage_tail_bytes", Gauge, "", "size of the cache of recently written batches"),
+    metric("rookery_storage_tail_bytes", Gauge, "", "size of the cache of recently written or read batches"),
     metric("rookery_storage_unflushed_bytes", Gauge, "", "bytes of index entries and small batches that are in memory and in the journal, but not yet flushed to RocksDB tables"),
     metric("rookery_storage_unsorted_bytes", Gauge, "", "bytes of small batches that are not sorted by partition yet"),
     metric("rookery_storage_writes_stopped", Gauge, "store", "1 while RocksDB has stopped writes because flushes cannot keep up"),

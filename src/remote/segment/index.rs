@@ -59,6 +59,7 @@ impl Index {
         let mut position = 0;
         let mut rest = offsets.clone();
         for batch in batches {
+            rookery_storage::yield_cpu();
             let header = RecordBatchHeader::parse(batch).map_err(|error| error.to_string())?;
             let located = LocatedBatch::in_object(batch, header.last_offset(), position);
             if !rest.contains(&located.last_offset) {

@@ -136,7 +136,8 @@ pub async fn write(
 ) -> Result<SegmentEntry, RemoteError> {
     let id = ObjectId { generation, unique: bucket.unique() };
     let key = keys::object(partition, id, ObjectKind::Segment);
-    let (entry, parts) = verify(&key, move || encode(id, range, memory)).await?;
+    let (entry, parts) =
+        verify(&key, move || rookery_storage::in_background(false, || encode(id, range, memory))).await?;
     bucket.put(&key, parts).await?;
     Ok(entry)
 }
@@ -182,6 +183,7 @@ fn join_if_small(batches: Vec<Bytes>) -> Vec<Bytes> {
             run.push(next);
         }
         buffers.push(Bytes::from(run.concat()));
+        rookery_storage::yield_cpu();
     }
     buffers
 }

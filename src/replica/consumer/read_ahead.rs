@@ -3,8 +3,8 @@
 //!
 //! A consumer that was served from disk will request the following records next, so one fetch's
 //! worth of them is read ahead. They use spare capacity of the [response
-//! budget](super::answer_budget), so they evict nothing from the tail cache. Without spare capacity
-//! there is no read-ahead.
+//! budget](super::answer_budget). Without spare capacity there is no read-ahead. The log may read
+//! more at once and cache it; the next read-ahead then begins where that ends.
 //!
 //! | state | becomes | when |
 //! |---|---|---|
@@ -143,7 +143,8 @@ impl Ahead {
     /// **Blocks.**
     fn done(&self, log: &PartitionLog) -> &LogRead {
         let limit = ReadLimit { max_bytes: self.memory.bytes(), at_least_one: false };
-        self.read.get_or_init(|| log.read(self.place.offset, self.high_watermark, limit).unwrap_or_default())
+        let read = || log.read_for_consumer(self.place.offset, self.high_watermark, limit, true);
+        self.read.get_or_init(|| read().unwrap_or_default())
     }
 }
 
@@ -164,7 +165,7 @@ impl ReadAhead {
         }
     }
 
-    /// The records of a completed read-ahead at `place`, if there is one.
+    /// The records of a cached read or a completed read-ahead at `place`, if there is one.
     pub(crate) fn try_read(
         &self,
         place: Place,
@@ -172,6 +173,9 @@ impl ReadAhead {
         upper_bound: i64,
         limit: ReadLimit,
     ) -> Result<Option<LogRead>, StorageError> {
+        if let Some(read) = log.try_read_again(place.offset, upper_bound, limit)? {
+            return Ok(Some(read));
+        }
         let ahead = self.find(place, log, upper_bound);
         let read = ahead.as_ref().and_then(|ahead| ahead.read.get());
         read.filter(|read| !read.batches.is_empty()).map(|read| read.part(place.offset, limit)).transpose()
@@ -192,7 +196,7 @@ impl ReadAhead {
     ) -> Result<LogRead, StorageError> {
         match self.find(place, log, upper_bound).as_ref().map(|ahead| ahead.done(log)) {
             Some(read) if !read.batches.is_empty() => read.part(place.offset, limit),
-            _ => log.read(place.offset, upper_bound, limit),
+            _ => log.read_for_consumer(place.offset, upper_bound, limit, false),
         }
     }
 
@@ -247,11 +251,9 @@ impl ReadAhead {
         let Served { read, log, size, max_bytes } = served;
         let FromDisk { place, next_offset, high_watermark } = *read;
         self.forget(place);
+        let uncached = log.note_served(place.offset..next_offset, *size, high_watermark);
         // Batches that are larger than a fetch would be read for nothing.
-        if size > max_bytes || !log.is_on_disk(next_offset, high_watermark) {
-            return None;
-        }
-        let place = Place { offset: next_offset, ..place };
+        let place = Place { offset: uncached.filter(|_| size <= max_bytes)?, ..place };
         let aborted_index_version = log.aborted_index_version();
         let cleaner_rewrites = log.cleaner_rewrites();
         match self.table.lock().reads.entry(place) {

@@ -17,7 +17,8 @@
 //! **One message instead of two.** After receiving records, the follower must report that it has
 //! synced them, and request the next ones. The next fetch waits up to `SYNC_WAIT` for the sync, so
 //! that it can do both. This saves a progress round trip, and a tenth of the CPU under a load of
-//! single records. With a slower disk the fetch goes first, and network and disks work in parallel.
+//! single records. With a slower disk, or after a large response, the fetch goes first, and network
+//! and disks work in parallel.
 //!
 //! **One thread.** In a server, the task runs on a thread together with its connection, and commits
 //! small responses itself. A record then costs one wake-up, one read, one commit and one write. If
@@ -26,20 +27,23 @@
 
 mod copies;
 mod log_starts;
+mod response_limit;
 
 use super::fetcher::log_starts::LeaderLogStart;
 use super::fetcher::{FetchEvent, FetchPosition, Fetcher, FetcherConfig};
 use crate::context::Clock;
 use crate::error::{OFFSET_OUT_OF_RANGE, ReplicaError};
 use crate::message::{
-    COPY_REQUIRED, CompactionStates, ConsumedPartitions, FetchedProducers, MessageError, ReplicaFetchRequest,
-    ReplicaFetchResponse, ReplicaProgress,
+    COPY_REQUIRED, CompactionStates, ConsumedPartitions, FetchedPartition, FetchedProducers, MessageError,
+    ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
 };
 use crate::partition::Partition;
 use crate::partition::hold::REMOVAL_DEFERRED;
 use crate::replicas::Replicas;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use response_limit::ResponseLimit;
+use rookery_base::scheduling;
 use rookery_base::stalls::{Kind, StallGuard, Stalls, Work};
 use rookery_peer::{Lane, PeerPool};
 use rookery_protocol::error::ErrorCode;
@@ -62,6 +66,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// How long the next fetch waits for the previous response's records to be synced.
 const SYNC_WAIT: Duration = Duration::from_millis(1);
+/// It does not wait after a response of this size, whose write takes about as long.
+const LARGE_RESPONSE_BYTES: usize = 512 << 10;
 
 /// How often a diverged replica that is on hold, or is saving its tail, compares its log with the
 /// leader's.
@@ -109,7 +115,14 @@ impl FetchTask {
         let may_block = thread.is_some();
         let (pool, runtime) = thread.unwrap_or_else(|| (surroundings.pool.clone(), Handle::current()));
         let surroundings = FetchSurroundings { pool, ..surroundings };
-        let stream = Stream { source, fetcher: fetcher.clone(), wake: wake.clone(), surroundings, may_block };
+        let stream = Stream {
+            source,
+            fetcher: fetcher.clone(),
+            wake: wake.clone(),
+            surroundings,
+            may_block,
+            response_limit: ResponseLimit::new(),
+        };
         FetchTask { source, stalls, fetcher, wake, clock, task: runtime.spawn(stream.run()) }
     }
 
@@ -182,7 +195,7 @@ impl FetchTask {
         let Some(synced) = synced() else { return };
         fetcher.synced(id, leader_epoch, synced);
         drop(fetcher);
-        self.wake.notify_one();
+        scheduling::notify(&self.wake);
     }
 }
 
@@ -205,6 +218,11 @@ impl Fetched {
         let (response, states) = CompactionStates::decode(body, ReplicaFetchResponse::decode)?;
         Ok(Self { response, states, producers })
     }
+
+    /// The size of its batches.
+    fn bytes(&self) -> usize {
+        self.response.partitions.iter().map(FetchedPartition::size).sum()
+    }
 }
 
 /// The error is the cause, for the operator.
@@ -223,6 +241,7 @@ struct Stream {
     surroundings: FetchSurroundings,
     /// Whether the task's thread may wait for the disk.
     may_block: bool,
+    response_limit: ResponseLimit,
 }
 
 impl Stream {
@@ -323,9 +342,17 @@ impl Stream {
     }
 
     async fn fetch(&self, mut request: ReplicaFetchRequest, has_copies: bool) -> FetchResult {
-        request.max_bytes = request.max_bytes.min(self.response_bytes_max(has_copies));
+        request.max_bytes = request.max_bytes.min(self.response_bytes_max(has_copies)).min(self.response_limit.bytes());
         let timeout = Duration::from_millis(u64::from(request.max_wait_ms)) + ANSWER_MAX;
-        self.send(&self.surroundings.pool, KIND_FETCH, &request, timeout).await
+        let sent = self.surroundings.clock.now();
+        let result = self.send(&self.surroundings.pool, KIND_FETCH, &request, timeout).await;
+        match &result {
+            Ok(fetched) => {
+                self.response_limit.received(fetched.bytes(), self.surroundings.clock.now().saturating_sub(sent))
+            }
+            Err(_) => self.response_limit.failed(),
+        }
+        result
     }
 
     async fn send(&self, pool: &PeerPool, kind: u16, request: &ReplicaFetchRequest, timeout: Duration) -> FetchResult {
@@ -362,13 +389,13 @@ impl Stream {
 
     async fn answered(&self, response: Option<Fetched>) {
         let now = self.surroundings.clock.now();
-        let Some(Fetched { response, states, producers }) = response else {
-            return self.fetcher.lock().on_failure(now);
-        };
+        let Some(fetched) = response else { return self.fetcher.lock().on_failure(now) };
+        let is_large = fetched.bytes() >= LARGE_RESPONSE_BYTES;
+        let Fetched { response, states, producers } = fetched;
         let events = self.fetcher.lock().on_response(response, now);
         let has_records =
             |event: &FetchEvent| matches!(event, FetchEvent::Records { batches, .. } if !batches.is_empty());
-        let awaits_sync = events.iter().any(has_records);
+        let awaits_sync = !is_large && events.iter().any(has_records);
         let mut writing = Vec::new();
         let apply_all = async {
             for event in events {

@@ -39,13 +39,14 @@ use crate::message::{
     COPY_REQUIRED, DivergingEpoch, FetchPartition, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse,
     ReplicaProgress, SessionTurn,
 };
+use crate::table::PartitionMap;
 use bytes::Bytes;
 use copies::Copies;
 use log_starts::LogStarts;
 use rookery_base::backoff::Backoff;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_storage::OffsetAndEpoch;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Bytes per response for a throttled partition. Small, because records that producers wait for
@@ -85,7 +86,7 @@ impl Default for FetcherConfig {
             max_wait: Duration::from_millis(500),
             max_bytes: 10 << 20,
             memory_bytes: 64 << 20,
-            partition_max_bytes: 1 << 20,
+            partition_max_bytes: 8 << 20,
             backoff: Duration::from_millis(20),
             backoff_max: Duration::from_secs(1),
         }
@@ -206,7 +207,7 @@ pub struct Fetcher {
     broker_epoch: BrokerEpoch,
     config: FetcherConfig,
     session: SessionTurn,
-    partitions: BTreeMap<TopicIdPartition, FetchState>,
+    partitions: PartitionMap<FetchState>,
     changed: BTreeSet<TopicIdPartition>,
     /// Changed partitions that are not in the session, and did not fit into a request yet.
     deferred: BTreeSet<TopicIdPartition>,
@@ -234,7 +235,7 @@ impl Fetcher {
             backoff: config.new_backoff(),
             config,
             session: SessionTurn::default(),
-            partitions: BTreeMap::new(),
+            partitions: PartitionMap::default(),
             changed: BTreeSet::new(),
             deferred: BTreeSet::new(),
             resting: Pauses::default(),

@@ -6,13 +6,24 @@
 //! maximum wait ends. An append marks its partition in the session and wakes the session's single
 //! waiter; there is no waiter per partition. The map of sessions is locked only for lookups.
 //!
+//! # A follower at the log end is not read
+//!
+//! Most marks concern a follower that has all records, and needs at most a new high watermark.
+//! [`Partition::status_at_log_end`] returns that without a read. It keeps no state, and is equal to
+//! a read because:
+//!
+//! 1. It makes the same checks of role, leader epoch and broker epoch, and holds `role` throughout.
+//! 2. The follower's offset **and** last epoch equal the log's. Such logs cannot have diverged.
+//! 3. Compaction has touched neither log, so neither can require a restart.
+//!
 //! # In-sync replicas come first
 //!
 //! Producers wait only for in-sync followers. So in-sync partitions come first in a response, and
 //! those that are catching up take turns to use `COPY_BYTES` of it. The follower fetches more only
 //! when those bytes are on its disk ([`crate::follower::fetch_task`]); otherwise they
 //! would queue ahead of all its commits. Their records that are only on disk do not use this stream
-//! at all (`copies`).
+//! at all (`copies`). After a full response, the next begins with the first in-sync partition that
+//! was left out, so that a few busy ones cannot starve the others.
 
 mod copies;
 
@@ -30,6 +41,7 @@ use crate::partition::leader_ops::FollowerRead;
 use crate::partition::{Partition, Role};
 use parking_lot::Mutex;
 use rookery_base::planted::planted;
+use rookery_base::scheduling;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_storage::{self as storage, CompactionState, ReadLimit};
@@ -44,6 +56,8 @@ pub use crate::replicas::Replicas;
 /// Bytes per response for all partitions in which the follower is catching up. The last batch may
 /// exceed the limit.
 const COPY_BYTES: usize = 2 << 20;
+/// The same for one of those partitions.
+const COPY_PARTITION_BYTES: usize = 1 << 20;
 
 /// One follower broker's session with this broker.
 pub struct SessionSlot {
@@ -62,11 +76,13 @@ pub struct SessionSlot {
     is_serving: AtomicBool,
     /// The catching-up partition that was served last, for round-robin order.
     copied: Mutex<Option<TopicIdPartition>>,
+    /// The first in-sync partition that did not fit into the last response.
+    left_out: Mutex<Option<TopicIdPartition>>,
     /// Whether responses may use [`COPY_REQUIRED`].
     has_copy_stream: AtomicBool,
     /// Held while a copy request is served.
     copying: tokio::sync::Mutex<()>,
-    wake: Notify,
+    wake: Arc<Notify>,
 }
 
 /// The session of each follower broker. It holds no partition, so partitions can hold it to wake
@@ -104,7 +120,7 @@ impl FollowerSessions {
             if let Some(slot) = self.get(broker)
                 && slot.session.lock().mark_ready(id)
             {
-                slot.wake.notify_one();
+                scheduling::notify(&slot.wake);
             }
         }
     }
@@ -115,7 +131,7 @@ impl FollowerSessions {
             if let Some(slot) = self.get(broker)
                 && slot.session.lock().high_watermark_moved(id)
             {
-                slot.wake.notify_one();
+                scheduling::notify(&slot.wake);
             }
         }
     }
@@ -246,9 +262,10 @@ impl ReplicaService {
             answered: Mutex::new(None),
             is_serving: AtomicBool::new(true),
             copied: Mutex::new(None),
+            left_out: Mutex::new(None),
             has_copy_stream: AtomicBool::new(false),
             copying: tokio::sync::Mutex::default(),
-            wake: Notify::new(),
+            wake: Arc::default(),
         });
         self.sessions.0.lock().insert(request.broker, Arc::clone(&slot));
         if let Some(replaced) = known {
@@ -271,12 +288,14 @@ impl ReplicaService {
         let (ready, waited_for) = self.in_turn(slot, ready);
         let mut answers = Vec::new();
         let (mut size, mut copied, mut is_full) = (0, 0, false);
+        let mut left_out = None;
         for (i, asked) in ready.iter().enumerate() {
             let is_copy = i >= waited_for;
-            let room = if is_copy { COPY_BYTES.saturating_sub(copied) } else { usize::MAX };
+            let room = if is_copy { COPY_BYTES.saturating_sub(copied).min(COPY_PARTITION_BYTES) } else { usize::MAX };
             let room = room.min(max_bytes.saturating_sub(size));
             if room == 0 || is_full {
                 slot.session.lock().put_back(ready[i..].iter().map(|left| left.id));
+                left_out = left_out.or((!is_copy).then_some(asked.id));
                 break;
             }
             // A catching-up partition comes last, so it may never be first in a response. Without
@@ -291,6 +310,7 @@ impl ReplicaService {
             if is_too_large || (answer.batches.is_empty() && !at_least_one && self.has_more(slot, *asked)) {
                 // The partition's next batch does not fit into this response.
                 slot.session.lock().put_back([asked.id]);
+                left_out = left_out.or((!is_copy).then_some(asked.id));
                 is_full = answer_budget::is_full(size, max_bytes);
                 continue;
             }
@@ -306,6 +326,7 @@ impl ReplicaService {
         if answers.is_empty() && !force {
             return Collected::Quiet;
         }
+        *slot.left_out.lock() = left_out;
         self.add_quiet(slot, &mut answers);
         let mut session = slot.session.lock();
         for answer in &answers {
@@ -316,14 +337,17 @@ impl ReplicaService {
         Collected::Answer(answers)
     }
 
-    /// Orders the partitions: first those whose maximal ISR contains the follower, then the others
-    /// in round-robin order. Also returns the size of the first group.
+    /// Orders the partitions: first those whose maximal ISR contains the follower, then the others,
+    /// each in round-robin order. Also returns the size of the first group.
     fn in_turn(&self, slot: &SessionSlot, mut ready: Vec<FetchPartition>) -> (Vec<FetchPartition>, usize) {
         let is_waited_for = |asked: &FetchPartition| {
             let replica = self.replicas.replica(asked.id);
             replica.and_then(|replica| replica.with_leader(|term| term.isr().in_maximal(slot.broker))).unwrap_or(false)
         };
         let mut copies: Vec<_> = ready.extract_if(.., |asked| !is_waited_for(asked)).collect();
+        let left_out = *slot.left_out.lock();
+        let served = ready.partition_point(|asked| Some(asked.id) < left_out);
+        ready.rotate_left(served);
         let (waited_for, last) = (ready.len(), *slot.copied.lock());
         let behind = copies.partition_point(|copy| Some(copy.id) <= last);
         copies.rotate_left(behind);
@@ -373,6 +397,14 @@ impl ReplicaService {
             let session = slot.session.lock();
             session.refusal(asked.id).map_or(Ok((session.reported(asked.id), session.is_uncounted(asked.id))), Err)?
         };
+        if !is_uncounted
+            && reported == CompactionState::default()
+            && let Some(replica) = self.replicas.replica(asked.id)
+            && let Some(status) = replica.status_at_log_end(slot.broker, slot.broker_epoch, &asked)
+        {
+            slot.session.lock().set_read_in(asked.id, CompactionState::default());
+            return Ok(Some(status));
+        }
         let mut error = 0;
         let read = self.read_checked(slot, asked, reported, |replica, read| {
             if is_uncounted {

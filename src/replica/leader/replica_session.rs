@@ -19,9 +19,10 @@ use crate::error::ReplicaError;
 use crate::message::{
     COPY_REQUIRED, CompactionStates, FetchPartition, FetchedPartition, ReplicaFetchRequest, SessionTurn,
 };
+use crate::table::PartitionMap;
 use rookery_raft::ids::{BrokerEpoch, TopicIdPartition};
 use rookery_storage::CompactionState;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 #[derive(Debug, Clone)]
 struct Known {
@@ -52,7 +53,7 @@ pub struct ReplicaSession {
     broker_epoch: BrokerEpoch,
     /// The session epoch of the latest fetch.
     epoch: u32,
-    known: BTreeMap<TopicIdPartition, Known>,
+    known: PartitionMap<Known>,
     ready: BTreeSet<TopicIdPartition>,
     quiet: BTreeSet<TopicIdPartition>,
     /// Respond to the current fetch at once, even if the response is empty.
@@ -66,7 +67,7 @@ impl ReplicaSession {
             id,
             broker_epoch: request.broker_epoch,
             epoch: 0,
-            known: BTreeMap::new(),
+            known: PartitionMap::default(),
             ready: BTreeSet::new(),
             quiet: BTreeSet::new(),
             // The follower needs the session id from the first response to send progress messages.
@@ -275,10 +276,7 @@ impl ReplicaSession {
 }
 
 /// Empties `marks`, and returns the positions of the marked partitions that can be served.
-fn take_marked(
-    marks: &mut BTreeSet<TopicIdPartition>,
-    known: &BTreeMap<TopicIdPartition, Known>,
-) -> Vec<FetchPartition> {
+fn take_marked(marks: &mut BTreeSet<TopicIdPartition>, known: &PartitionMap<Known>) -> Vec<FetchPartition> {
     // Popping keeps the set's root node, so the next mark allocates nothing.
     let marked = std::iter::from_fn(|| marks.pop_first()).filter_map(|id| known.get(&id));
     marked.filter(|known| !known.answered).map(|known| known.asked).collect()

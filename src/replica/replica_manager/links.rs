@@ -3,7 +3,7 @@
 use super::ReplicaManager;
 use crate::context::ReplicaContext;
 use crate::leader::replica_service::FollowerSessions;
-use crate::table::{PartitionTable, Partitions};
+use crate::table::{PartitionTable, Snapshot};
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -17,7 +17,7 @@ pub struct ReplicaLinks {
     /// The unfenced brokers that follow a partition here, as of `scanned_at` and `scanned`.
     followers: BTreeSet<NodeId>,
     scanned_at: MetadataOffset,
-    scanned: Weak<Partitions>,
+    scanned: Weak<Snapshot>,
     last_fetch: Option<Duration>,
 }
 

@@ -79,7 +79,8 @@ impl Maintenance {
                 tokio::select! {
                     biased;
                     _ = ticks.tick() => {
-                        self.run_pass(Retention::retain).await;
+                        let is_urgent = self.context.disk_space() != DiskSpace::Ample;
+                        self.run_pass(move |retention| storage::in_background(is_urgent, || retention.retain())).await;
                         retained.iter().for_each(Notify::notify_one);
                     }
                     _ = space_checks.tick() => {

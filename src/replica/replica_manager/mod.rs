@@ -58,6 +58,8 @@ mod idle_tests;
 pub(super) mod leader_epochs;
 pub(super) mod links;
 pub(super) mod local_store;
+#[cfg(test)]
+mod log_end_tests;
 pub(super) mod log_mover;
 mod logs;
 mod maintenance;

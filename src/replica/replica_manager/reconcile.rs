@@ -290,7 +290,7 @@ impl Reconciler {
         }
         let before = self.table.load_full();
         // Most changes are of leaders and ISRs, and need no copy of the table.
-        let mut table = Cow::Borrowed(&*before);
+        let mut table = Cow::<Partitions>::Borrowed(&before);
         for id in changes.deleted.keys() {
             if self.is_suspended(*id) {
                 self.placement.lock().forget(*id);

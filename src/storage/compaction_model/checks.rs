@@ -27,6 +27,16 @@ pub(crate) fn read_all(log: &PartitionLog) -> Vec<RecordBatch> {
     }
 }
 
+/// Reads the first batches again and again, as many consumers would, so that they are cached.
+fn check_cached_read(log: &PartitionLog) -> Result<(), Violation> {
+    let from = log.offsets().log_start;
+    let limit = ReadLimit { max_bytes: 20_000, at_least_one: true };
+    let read = log.read_for_consumer(from, i64::MAX, limit, false).unwrap();
+    log.note_served(from..read.next_offset, read.size, i64::MAX);
+    let is_current = log.read(from, i64::MAX, limit).unwrap().batches.starts_with(&read.batches);
+    ensure(is_current, "cached_read", || format!("the batches from offset {from} on are outdated"))
+}
+
 pub(crate) fn records_of(batch: &RecordBatch) -> Vec<Record> {
     batch.records(LIMITS.plain_bytes).unwrap().map(Result::unwrap).collect()
 }
@@ -54,6 +64,7 @@ impl Expected<'_> {
         self.check_records(log, &self.consume(log, &batches, stable_end)?, &committed)?;
         self.check_replicated_state(log)?;
         check_time_lookups(log, &batches)?;
+        check_cached_read(log)?;
 
         let bytes = batches.iter().map(RecordBatch::size).sum::<usize>() as u64;
         let slack = if log_start == 0 { 0 } else { CHUNK_BYTES + 4 * VALUE_BYTES_MAX as u64 };

@@ -33,7 +33,8 @@ thread_local! {
 }
 
 impl IoClass {
-    /// Charges the I/O that `work` does on this thread to this class.
+    /// Runs `work` [in the background](crate::in_background), and charges the I/O that it does on
+    /// this thread to this class.
     pub fn run<T>(self, work: impl FnOnce() -> T) -> T {
         struct Restore(Option<IoClass>);
         impl Drop for Restore {
@@ -42,7 +43,7 @@ impl IoClass {
             }
         }
         let _restore = Restore(CLASS.replace(Some(self)));
-        work()
+        crate::in_background(false, work)
     }
 }
 

@@ -16,9 +16,12 @@
 //!
 //! | a write | takes |
 //! |---|---|
-//! | is to be synced, overwrites synced blocks, and follows a sync | one `pwrite` with O_DSYNC |
-//! | is to be synced otherwise | `pwrite` and `fdatasync` |
-//! | is large and goes through the page cache | `pwritev` from the caller's memory, without a copy |
+//! | is to be synced, overwrites synced blocks, and follows a sync | one `pwritev` with O_DSYNC |
+//! | is to be synced otherwise | `pwritev` and `fdatasync` |
+//!
+//! Parts are copied into an aligned buffer, except for the whole sectors of a long run that is
+//! contiguous in memory. The same system call writes those from the caller's memory. With direct
+//! I/O, their addresses must be multiples of the sector size too.
 //!
 //! # Invariants
 //!
@@ -26,13 +29,15 @@
 //! 2. **An O_DSYNC write never extends the file.** Before Linux 6.7, ext4 could acknowledge such a
 //!    direct write without having synced the new size.
 
-use super::buffer::{BLOCK, Buffer};
 use crate::log_store::Durability;
+use rookery_base::buffer::{BLOCK, Buffer, Gather};
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags};
 use rustix::io::Errno;
+use smallvec::SmallVec;
 use std::fs::File;
-use std::io::{self, IoSlice};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 const BUFFER: usize = 2 << 20;
@@ -42,7 +47,7 @@ const SMALL: usize = 3 * BLOCK;
 const SMALL_IN_A_ROW: usize = 16;
 /// Bytes of zeros written ahead.
 const AHEAD: usize = 64 << 10;
-/// A part of this size costs more to copy than to write with a system call of its own.
+/// A run of this size costs more to copy than to write from its own pages.
 const UNCOPIED_MIN: usize = 32 << 10;
 
 /// Whether files in a directory can be read and written with O_DIRECT in units of [`BLOCK`]. Some
@@ -51,7 +56,7 @@ pub fn takes_direct_io(directory: &Path) -> bool {
     let path = directory.join("direct.probe");
     let flags = OFlags::CREATE | OFlags::WRONLY | OFlags::CLOEXEC | OFlags::DIRECT;
     let works = rustix::fs::open(&path, flags, Mode::RUSR | Mode::WUSR).map(File::from).is_ok_and(|probe| {
-        let mut block = Buffer::new(BLOCK);
+        let mut block = Buffer::unpooled(BLOCK);
         block[..BLOCK].fill(0);
         // Other errors, such as a full disk, say nothing about O_DIRECT.
         sector_bytes(&probe) == BLOCK && rustix::io::pwrite(&probe, &block[..BLOCK], 0) != Err(Errno::INVAL)
@@ -95,6 +100,14 @@ pub struct Appender {
     small_in_a_row: usize,
 }
 
+/// The content of the next system call.
+struct Write<'a> {
+    buffer: Buffer,
+    /// Parts that are not in the buffer, each with the position there before which it belongs.
+    uncopied: Vec<(usize, &'a [u8])>,
+    durability: Durability,
+}
+
 impl Appender {
     /// Writes over the file at `path` from its beginning. `cached` is that file, which is synced.
     pub fn new(path: &Path, cached: File, takes_direct_io: bool) -> io::Result<Self> {
@@ -121,6 +134,10 @@ impl Appender {
 
     pub fn size(&self) -> u64 {
         self.size
+    }
+
+    pub fn is_direct(&self) -> bool {
+        self.direct.is_some()
     }
 
     /// Bytes appended.
@@ -156,52 +173,57 @@ impl Appender {
     }
 
     fn write_parts<'a>(&mut self, parts: impl IntoIterator<Item = &'a [u8]>, durability: Durability) -> io::Result<()> {
-        let mut buffer = self.buffer.take().unwrap_or_else(|| Buffer::new(BUFFER));
-        let is_cached = self.direct.is_none() || durability == Durability::Os;
-        for mut part in parts {
-            if is_cached && part.len() >= UNCOPIED_MIN.max(self.sector) {
-                part = self.write_uncopied(&buffer, part)?;
-            }
-            while !part.is_empty() {
-                if self.filled == BUFFER {
-                    // One sync at the end is cheaper than one for each buffer.
-                    self.has_unsynced_writes = true;
-                    self.write(&mut buffer, durability)?;
-                }
-                let (now, later) = part.split_at(part.len().min(BUFFER - self.filled));
-                buffer[self.filled..][..now.len()].copy_from_slice(now);
-                self.filled += now.len();
-                part = later;
+        let buffer = self.buffer.take().unwrap_or_else(|| Buffer::unpooled(BUFFER));
+        let mut write = Write { buffer, uncopied: Vec::new(), durability };
+        let parts: SmallVec<[&[u8]; 8]> = parts.into_iter().collect();
+        for run in parts.chunk_by(|one, next| one.as_ptr_range().end == next.as_ptr()) {
+            let uncopied = self.uncopied_range(run, durability);
+            let mut position = 0;
+            for part in run {
+                let [start, end] = [uncopied.start, uncopied.end].map(|at| at.saturating_sub(position).min(part.len()));
+                self.copy(&part[..start], &mut write)?;
+                write.uncopied.extend((start < end).then(|| (self.filled, &part[start..end])));
+                self.copy(&part[end..], &mut write)?;
+                position += part.len();
             }
         }
-        self.write(&mut buffer, durability)?;
-        self.buffer = Some(buffer);
+        self.write(&mut write)?;
+        self.buffer = Some(write.buffer);
         Ok(())
     }
 
-    /// Writes the buffer and `part`, up to its last sector boundary, through the page cache.
-    /// Returns the rest of `part`, which must be at least a sector long.
-    fn write_uncopied<'a>(&mut self, buffer: &[u8], part: &'a [u8]) -> io::Result<&'a [u8]> {
-        let filled = std::mem::take(&mut self.filled);
-        let (now, rest) = part.split_at(part.len() - (filled + part.len()) % self.sector);
-        let mut slices = &mut [IoSlice::new(&buffer[..filled]), IoSlice::new(now)][..];
-        self.has_unsynced_writes = true;
-        self.small_in_a_row = 0;
-        while !slices.is_empty() {
-            let written = rustix::io::retry_on_intr(|| rustix::io::pwritev(&self.cached, slices, self.block))?;
-            if written == 0 {
-                return Err(io::ErrorKind::WriteZero.into());
-            }
-            IoSlice::advance_slices(&mut slices, written);
-            self.block += written as u64;
+    /// The bytes of the next run of parts that need no copy: whole sectors, or none.
+    fn uncopied_range(&self, run: &[&[u8]], durability: Durability) -> Range<usize> {
+        let bytes: usize = run.iter().map(|part| part.len()).sum();
+        let start = self.filled.next_multiple_of(self.sector) - self.filled;
+        let is_cached = self.direct.is_none() || durability == Durability::Os;
+        let is_aligned = (run[0].as_ptr().addr() + start).is_multiple_of(self.sector);
+        if bytes < UNCOPIED_MIN.max(self.sector) || !(is_cached || is_aligned) {
+            return 0..0;
         }
-        self.size = self.size.max(self.block);
-        Ok(rest)
+        start..start + (bytes - start) / self.sector * self.sector
     }
 
-    /// Writes the buffer, and keeps its last sector if that is only partly filled.
-    fn write(&mut self, buffer: &mut [u8], durability: Durability) -> io::Result<()> {
-        let mut length = self.filled.next_multiple_of(self.sector);
+    fn copy(&mut self, mut bytes: &[u8], write: &mut Write<'_>) -> io::Result<()> {
+        while !bytes.is_empty() {
+            if self.filled == BUFFER {
+                // One sync at the end is cheaper than one for each buffer.
+                self.has_unsynced_writes = true;
+                self.write(write)?;
+            }
+            let (now, later) = bytes.split_at(bytes.len().min(BUFFER - self.filled));
+            write.buffer[self.filled..][..now.len()].copy_from_slice(now);
+            self.filled += now.len();
+            bytes = later;
+        }
+        Ok(())
+    }
+
+    /// Writes the buffer and the uncopied parts. Keeps the last sector if it is only partly filled.
+    fn write(&mut self, write: &mut Write<'_>) -> io::Result<()> {
+        let durability = write.durability;
+        let uncopied: usize = write.uncopied.iter().map(|(_, part)| part.len()).sum();
+        let mut length = self.filled.next_multiple_of(self.sector) + uncopied;
         let is_small = durability == Durability::Fsync && length <= SMALL;
         self.small_in_a_row = if is_small { self.small_in_a_row + 1 } else { 0 };
         let extends = self.block + length as u64 > self.size;
@@ -209,7 +231,7 @@ impl Appender {
             length += AHEAD;
         }
         self.size = self.size.max(self.block + length as u64);
-        let blocks = &mut buffer[..length];
+        let blocks = &mut write.buffer[..length - uncopied];
         blocks[self.filled..].fill(0);
         self.has_unsynced_writes |= extends || durability == Durability::Os;
         let file = match durability {
@@ -217,11 +239,19 @@ impl Appender {
             Durability::Fsync if self.has_unsynced_writes => self.direct.as_ref().unwrap_or(&self.cached),
             Durability::Fsync => &self.synchronous,
         };
-        file.write_all_at(blocks, self.block)?;
+        let mut gather = Gather::default();
+        let mut start = 0;
+        for (end, part) in write.uncopied.drain(..) {
+            gather.push(&blocks[start..end]);
+            gather.push(part);
+            start = end;
+        }
+        gather.push(&blocks[start..]);
+        gather.write_all_at(file, self.block)?;
         let full = self.filled / self.sector * self.sector;
         blocks.copy_within(full..self.filled, 0);
         self.filled -= full;
-        self.block += full as u64;
+        self.block += (full + uncopied) as u64;
         Ok(())
     }
 }
@@ -253,7 +283,8 @@ mod tests {
                 file.append([&[1; 100][..]], earlier).unwrap();
                 // It accepts writes and refuses syncs.
                 file.cached = File::options().write(true).open("/dev/null").unwrap();
-                let appended = file.append([&vec![2; bytes][..]], Fsync);
+                // Short parts are copied, so they can overflow the buffer.
+                let appended = file.append(std::iter::repeat_n(&[2; 8][..], bytes / 8), Fsync);
                 assert_eq!(appended.is_err(), needs_sync, "{is_direct} {old_bytes} {earlier:?} {bytes}");
             }
         }
@@ -269,6 +300,22 @@ mod tests {
             // It refuses writes.
             file.synchronous = File::open(temp.path().join("file")).unwrap();
             assert!(file.append([&[1; 100][..]], Fsync).is_err());
+        }
+    }
+
+    #[test]
+    fn a_direct_write_copies_only_the_ends_of_an_aligned_run() {
+        let temp = tempfile::tempdir().unwrap();
+        let mut bytes = Buffer::aligned(3 * BUFFER);
+        bytes.chunks_mut(251).for_each(|chunk| chunk.iter_mut().zip(1..).for_each(|(byte, n)| *byte = n));
+        for (start, is_aligned) in [(40, true), (41, false)] {
+            let mut file = appender(temp.path(), 0, true);
+            let run = bytes[start..3 * BUFFER - 77].chunks(1000);
+            let parts: Vec<&[u8]> = [&[9; 40][..]].into_iter().chain(run).chain([&[8; 5][..]]).collect();
+            file.append(parts.iter().copied(), Fsync).unwrap();
+            assert!(std::fs::read(temp.path().join("file")).unwrap().starts_with(&parts.concat()));
+            let is_copied = file.buffer.as_ref().unwrap()[2 * BLOCK] != 0;
+            assert_eq!(is_copied, !is_aligned && file.is_direct());
         }
     }
 

@@ -13,9 +13,9 @@
 //! | `trash` | recycles removed files, or deletes them in pieces |
 //! | `location`, `extent` | what the index stores in place of one batch, and of many |
 //! | `reader`, `running_reads` | reads batches by location; removals wait for that |
-//! | `doorkeeper`, `scattered` | which reads bypass the page cache; parallel reads with Linux AIO |
+//! | `scattered` | parallel reads with Linux AIO |
 //! | `uncached` | reads a file with direct I/O, for a backup |
-//! | `appender`, `buffer` | writes with direct I/O; aligned memory |
+//! | `appender` | writes with direct I/O |
 //!
 //! | a segment | becomes | when |
 //! |---|---|---|
@@ -32,9 +32,7 @@
 //! keeps the two consistent, and `rocksdb/journal_tests` tests crash recovery through both.
 
 mod appender;
-mod buffer;
 mod commit_numbers;
-mod doorkeeper;
 pub mod extent;
 mod location;
 mod reader;
@@ -48,7 +46,6 @@ mod trash;
 mod uncached;
 
 pub use appender::{Appender, takes_direct_io};
-pub use buffer::Buffer;
 pub use commit_numbers::{COMMIT_VALUE, CommitNumbers};
 pub use location::{LARGE_BATCH, Location};
 pub use record::{Position, Record, check_segments, replay, written_end};
@@ -94,6 +91,11 @@ impl Journal {
         Record::at(self.end())
     }
 
+    /// Whether synced records are written with direct I/O, which [`Record::align`] prepares for.
+    pub fn is_direct(&self) -> bool {
+        self.file.is_direct()
+    }
+
     /// Appends a record. [`Durability::Fsync`] syncs it and all earlier records.
     pub fn append(
         &mut self,
@@ -103,7 +105,8 @@ impl Journal {
         durability: Durability,
     ) -> io::Result<()> {
         let header = record.header(numbers, changes);
-        self.file.append([&header[..]].into_iter().chain(record.batches()).chain([changes]), durability)?;
+        self.file.append([&header[..]].into_iter().chain(record.parts()).chain([changes]), durability)?;
+        self.padding += record.filler_bytes();
         if durability == Durability::Fsync {
             self.padding += self.file.skip_to_next_sector();
         }

@@ -1,17 +1,18 @@
 //! Reads batches from segments. Nearby batches share one read, usually without a further copy.
 //!
 //! Each read opens its file, so the descriptor limit does not limit the number of segments. The
-//! active segment is read with direct I/O, as it is written. So are the others, unless `doorkeeper`
-//! admits the batches to the page cache. Logs are interleaved, so a read consists of several
-//! pieces, which are requested from the disk together. Reads do not fill the tail cache.
+//! active segment is read with direct I/O, as it is written. So are the others, unless the read
+//! [is small](is_small): the page cache would cost a copy, and its batches another check for each
+//! consumer. Logs are interleaved, so a read consists of several pieces, which are requested from
+//! the disk together.
 
-use super::buffer::Buffer;
 use super::location::Location;
 use super::running_reads::RunningRead;
 use super::scattered::{self, Piece};
 use super::segment::Segments;
 use crate::io_budget::IoCost;
 use bytes::Bytes;
+use rookery_base::buffer::Buffer;
 use rustix::fs::{Advice, fadvise};
 use std::fs::File;
 use std::io;
@@ -23,6 +24,26 @@ use std::os::unix::fs::FileExt;
 const GAP_MAX: u64 = 16 << 10;
 /// Batches are combined into contiguous reads of up to this many bytes.
 const RUN_MAX: u64 = 1 << 20;
+/// A buffer takes no further run once it has this many bytes between its batches.
+const GAPS_MAX: usize = 1 << 20;
+/// Batches that share their memory end with the one that reaches this size.
+const PART_BYTES: usize = 64 << 10;
+/// A read is small if its average contiguous piece has fewer bytes than this.
+const SMALL: usize = 16 << 10;
+/// The threshold for a read of a single batch.
+const SMALL_ALONE: usize = 256 << 10;
+
+/// Whether a read should use the page cache. Small, scattered batches share blocks with batches of
+/// other logs that are read next, and a disk has limited IOPS. A caller that reads one batch at a
+/// time, such as a replay, needs the kernel's readahead.
+pub(super) fn is_small(locations: &[Location]) -> bool {
+    let pieces = locations.chunk_by(|one, next| one.range().end == next.range().start).count();
+    batch_bytes(locations) < if locations.len() == 1 { SMALL_ALONE } else { pieces * SMALL }
+}
+
+fn batch_bytes(locations: &[Location]) -> usize {
+    locations.iter().map(|location| location.length as usize).sum()
+}
 
 /// While a reader exists, no segment is removed that the index has pointed into since its creation.
 pub struct Reader<'a> {
@@ -48,19 +69,17 @@ impl<'a> Reader<'a> {
     /// Returns one batch per location. If the file is missing or too short, or holds other data
     /// there, the batch is empty. The caller's validation then treats it as damaged.
     pub fn read(&self, locations: &[Location]) -> io::Result<Vec<Bytes>> {
-        let mut found =
-            Found { batches: Vec::with_capacity(locations.len()), buffer: None, filled: 0, in_buffer: Vec::new() };
+        let mut batches = Vec::with_capacity(locations.len());
         for of_one in locations.chunk_by(|one, other| one.segment == other.segment) {
             match self.segments.open(of_one) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     self.segments.report_missing(of_one[0].segment);
-                    found.in_buffer.extend(of_one.iter().map(|_| 0..0));
+                    batches.extend(of_one.iter().map(|_| Bytes::new()));
                 }
-                segment => found.read(&segment?, of_one)?,
+                segment => segment?.read_batches(of_one, &mut batches)?,
             }
         }
-        found.cut();
-        Ok(found.batches)
+        Ok(batches)
     }
 }
 
@@ -105,58 +124,85 @@ impl OpenSegment {
         }
         pieces.iter().try_for_each(|piece| self.file.read_exact_at(&mut buffer[piece.place.clone()], piece.offset))
     }
-}
 
-/// The batches of one read: those that are done, then those in the buffer.
-struct Found {
-    batches: Vec<Bytes>,
-    buffer: Option<Buffer>,
-    filled: usize,
-    in_buffer: Vec<Range<usize>>,
-}
-
-impl Found {
-    fn read(&mut self, segment: &OpenSegment, locations: &[Location]) -> io::Result<()> {
+    /// Appends one batch per location to `batches`.
+    fn read_batches(&self, locations: &[Location], batches: &mut Vec<Bytes>) -> io::Result<()> {
         let mut left = runs(locations).peekable();
-        while let Some(first) = left.peek() {
-            let buffer = self.buffer.get_or_insert_with(|| Buffer::for_read(segment.extent(first).1));
+        while left.peek().is_some() {
             let (mut taken, mut pieces) = (Vec::new(), Vec::new());
-            self.filled = self.filled.next_multiple_of(segment.block as usize);
-            while let Some(run) = left.next_if(|run| self.filled + segment.extent(run).1 <= buffer.len()) {
-                let (offset, length) = segment.extent(run);
+            let (mut filled, mut gaps) = (0, 0);
+            while let Some(run) = left.next_if(|_| gaps < GAPS_MAX) {
+                let (offset, length) = self.extent(run);
                 taken.push(run);
-                pieces.push(Piece { offset, place: self.filled..self.filled + length });
-                self.filled += length;
+                pieces.push(Piece { offset, place: filled..filled + length });
+                filled += length;
+                gaps += length.saturating_sub(batch_bytes(run));
             }
-            segment.read(buffer, &pieces)?;
+            let mut buffer = Buffer::aligned(filled);
+            self.read(&mut buffer, &pieces)?;
+            let mut places = Vec::new();
             for (run, Piece { offset, place }) in taken.into_iter().zip(pieces) {
-                self.in_buffer.extend(run.iter().map(|location| {
+                places.extend(run.iter().map(|location| {
                     let batch = location.find_in(&buffer[place.clone()], offset);
                     place.start + batch.start..place.start + batch.end
                 }));
             }
-            if left.peek().is_some() {
-                self.cut();
-            }
+            cut(buffer, &places, batches);
         }
         Ok(())
     }
+}
 
-    /// Moves the buffered batches to `batches`, and releases the buffer.
-    fn cut(&mut self) {
-        let content = self.buffer.take().map_or_else(Bytes::new, Bytes::from_owner);
-        // A slice keeps the whole buffer alive, but memory accounting sees only its own length.
-        let bytes = self.in_buffer.iter().map(Range::len).sum::<usize>();
-        if bytes >= content.len() / 4 * 3 {
-            self.batches.extend(self.in_buffer.drain(..).map(|range| content.slice(range)));
+/// Appends the `places` of a buffer to `batches`. Those that are not empty ascend.
+///
+/// A slice keeps its whole buffer alive, but memory accounting sees only its own length. So the
+/// buffer is split into parts of about [`PART_BYTES`], and batches that fill little of one are
+/// copied.
+fn cut(mut buffer: Buffer, mut places: &[Range<usize>], batches: &mut Vec<Bytes>) {
+    let mut position = 0;
+    while !places.is_empty() {
+        let (mut count, mut bytes) = (0, 0);
+        while let Some(place) = places.get(count).filter(|_| bytes < PART_BYTES) {
+            count += 1;
+            bytes += place.len();
+        }
+        let of_part;
+        (of_part, places) = places.split_at(count);
+        let found = || of_part.iter().filter(|place| !place.is_empty());
+        let start = found().next().map_or(position, |first| first.start);
+        let end = found().next_back().map_or(position, |last| last.end);
+        let mut part = buffer.split_off(start - position);
+        buffer = part.split_off(end - start);
+        position = end;
+        let in_part =
+            |place: &Range<usize>| if place.is_empty() { 0..0 } else { place.start - start..place.end - start };
+        if bytes >= part.len() / 4 * 3 {
+            let part = Bytes::from_owner(part);
+            batches.extend(of_part.iter().map(|place| part.slice(in_part(place))));
         } else {
             let mut copy = Vec::with_capacity(bytes);
-            for adjacent in self.in_buffer.chunk_by(|one, next| one.end == next.start) {
-                copy.extend_from_slice(&content[adjacent[0].start..adjacent[adjacent.len() - 1].end]);
-            }
+            found().for_each(|place| copy.extend_from_slice(&part[in_part(place)]));
             let mut copy = Bytes::from(copy);
-            self.batches.extend(self.in_buffer.drain(..).map(|range| copy.split_to(range.len())));
+            batches.extend(of_part.iter().map(|place| copy.split_to(place.len())));
         }
-        self.filled = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dense_batches_stay_in_place_and_sparse_ones_are_copied() {
+        let mut buffer = Buffer::aligned(5 * PART_BYTES);
+        buffer.iter_mut().zip((0..251).cycle()).for_each(|(byte, n)| *byte = n);
+        let (content, address) = (buffer.to_vec(), buffer.as_ptr().addr());
+        let large = 700..2 * PART_BYTES;
+        let places = [0..0, 40..640, large, 0..0, 3 * PART_BYTES..3 * PART_BYTES + 9, 300_000..300_600, 0..0];
+        let mut batches = Vec::new();
+        cut(buffer, &places, &mut batches);
+        assert!(batches.iter().map(|batch| &batch[..]).eq(places.iter().map(|place| &content[place.clone()])));
+        let is_in_place = |index: usize| batches[index].as_ptr().addr() == address + places[index].start;
+        assert_eq!([1, 2, 4, 5].map(is_in_place), [true, true, false, false]);
     }
 }

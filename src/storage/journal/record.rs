@@ -5,6 +5,10 @@
 //! CRC-32C of batches and changes u32 | CRC-32C of the preceding fields u32 | batches | changes
 //! ```
 //!
+//! **Fillers.** Direct I/O can write batches from their own memory only if their addresses and file
+//! positions are equal modulo [`BLOCK`]. So a filler may precede a long run of batches. It has the
+//! length and CRC fields of a batch, as `salvage` expects, and no key points to it.
+//!
 //! **Replay** applies a record if it is intact and has the next commit number. So it recovers a
 //! prefix of the commits, whatever holes a power loss or a faulty disk has left.
 //!
@@ -33,19 +37,27 @@
 
 use super::commit_numbers::CommitNumbers;
 use super::location::Location;
-use super::salvage::Body;
+use super::salvage::{Body, LENGTH_END, append_by_crc_field};
 use super::segment::Segments;
 use super::segment_id::SegmentId;
 use super::uncached::UncachedFile;
-use crate::checksum::{self, Bit};
+use crate::checksum::{self, BATCH_PREFIX, Bit};
 use crate::error::StorageError;
 use crate::fs::io_error;
 use bytes::{Buf, BufMut};
+use rookery_base::buffer::BLOCK;
 use rookery_protocol::checksum::{crc32c, crc32c_append};
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::path::Path;
 
 const HEADER: usize = 40;
+/// The shortest run of batches that gets a filler, which on average adds 1.6% to it.
+const ALIGNED_RUN_MIN: usize = 128 << 10;
+/// A shorter batch is read faster than its CRC field is combined with the record's.
+const COMBINED_MIN: usize = 4 << 10;
+/// The content of fillers.
+static ZEROS: [u8; BLOCK] = [0; BLOCK];
 
 /// A boundary between two records of one store generation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -80,25 +92,100 @@ impl Position {
 /// The batches of a commit that is being put together.
 pub struct Record<'a> {
     begin: Position,
-    batches: Vec<&'a [u8]>,
+    parts: Vec<Part<'a>>,
     bytes: usize,
+    /// The addresses of the batches that begin long runs, and have not been added yet.
+    runs: VecDeque<usize>,
+}
+
+enum Part<'a> {
+    Batch { bytes: &'a [u8], is_checked: bool },
+    Filler { prefix: [u8; BATCH_PREFIX], zeros: usize },
+}
+
+impl Part<'_> {
+    /// The shortest filler whose length is `gap` modulo [`BLOCK`].
+    fn filler(gap: usize) -> Self {
+        let zeros = (gap + BLOCK - BATCH_PREFIX - 1) % BLOCK + 1;
+        let length = (BATCH_PREFIX + zeros - LENGTH_END) as u32;
+        let mut prefix = [0; BATCH_PREFIX];
+        prefix[LENGTH_END - 4..LENGTH_END].copy_from_slice(&length.to_be_bytes());
+        prefix[BATCH_PREFIX - 4..].copy_from_slice(&crc32c(&ZEROS[..zeros]).to_be_bytes());
+        Self::Filler { prefix, zeros }
+    }
+
+    fn slices(&self) -> impl Iterator<Item = &[u8]> {
+        let (first, second) = match self {
+            Self::Batch { bytes, .. } => (*bytes, None),
+            Self::Filler { prefix, zeros } => (&prefix[..], Some(&ZEROS[..*zeros])),
+        };
+        std::iter::once(first).chain(second)
+    }
+
+    fn len(&self) -> usize {
+        self.slices().map(<[u8]>::len).sum()
+    }
+
+    /// The CRC of a message whose CRC is `crc`, followed by this part.
+    fn append_to(&self, crc: u32) -> u32 {
+        let combined = match self {
+            Self::Batch { bytes, is_checked: true } if bytes.len() >= COMBINED_MIN => append_by_crc_field(crc, bytes),
+            _ => None,
+        };
+        combined.unwrap_or_else(|| self.slices().fold(crc, crc32c_append))
+    }
 }
 
 impl<'a> Record<'a> {
     pub fn at(begin: Position) -> Self {
-        Self { begin, batches: Vec::new(), bytes: 0 }
+        Self { begin, parts: Vec::new(), bytes: 0, runs: VecDeque::new() }
     }
 
-    /// Adds a batch, and returns its future location.
-    pub fn add(&mut self, batch: &'a [u8]) -> Location {
-        let location = Location::of(batch, self.begin.segment, self.begin.offset + (HEADER + self.bytes) as u64);
-        self.batches.push(batch);
-        self.bytes += batch.len();
+    /// Announces the batches that will be added, so that long runs of them get fillers.
+    pub fn align(&mut self, batches: impl Iterator<Item = &'a [u8]>) {
+        let mut run = 0..0;
+        for batch in batches {
+            let start = batch.as_ptr().addr();
+            if start != run.end {
+                run = start..start;
+            }
+            if run.len() < ALIGNED_RUN_MIN && run.len() + batch.len() >= ALIGNED_RUN_MIN {
+                self.runs.push_back(run.start);
+            }
+            run.end += batch.len();
+        }
+    }
+
+    /// Adds a batch, and returns its future location. If it `is_checked`, it must match its CRC.
+    pub fn add(&mut self, batch: &'a [u8], is_checked: bool) -> Location {
+        if let Some(address) = self.runs.pop_front_if(|start| *start == batch.as_ptr().addr()) {
+            let gap = address.wrapping_sub(self.position() as usize) % BLOCK;
+            if gap > 0 {
+                self.push(Part::filler(gap));
+            }
+        }
+        let location = Location::of(batch, self.begin.segment, self.position());
+        self.push(Part::Batch { bytes: batch, is_checked });
         location
     }
 
-    pub(super) fn batches(&self) -> impl Iterator<Item = &[u8]> {
-        self.batches.iter().copied()
+    /// Where the next part lies in the segment.
+    fn position(&self) -> u64 {
+        self.begin.offset + (HEADER + self.bytes) as u64
+    }
+
+    fn push(&mut self, part: Part<'a>) {
+        self.bytes += part.len();
+        self.parts.push(part);
+    }
+
+    /// The bytes between the header and the changes.
+    pub(super) fn parts(&self) -> impl Iterator<Item = &[u8]> {
+        self.parts.iter().flat_map(Part::slices)
+    }
+
+    pub(super) fn filler_bytes(&self) -> u64 {
+        self.parts.iter().filter(|part| matches!(part, Part::Filler { .. })).map(Part::len).sum::<usize>() as u64
     }
 
     pub fn header(&self, numbers: CommitNumbers, changes: &[u8]) -> [u8; HEADER] {
@@ -109,7 +196,7 @@ impl<'a> Record<'a> {
         rest.put_slice(&numbers.encode());
         rest.put_u32(length(self.bytes));
         rest.put_u32(length(changes.len()));
-        rest.put_u32(self.batches().chain([changes]).fold(0, crc32c_append));
+        rest.put_u32(crc32c_append(self.parts.iter().fold(0, |crc, part| part.append_to(crc)), changes));
         let crc = crc32c(&header[..HEADER - 4]);
         header[HEADER - 4..].copy_from_slice(&crc.to_be_bytes());
         header
@@ -294,4 +381,53 @@ impl Replay<'_> {
 
 fn warn_of_flipped_bit(segment: SegmentId, commit: u64) {
     tracing::warn!(segment = %segment.name(), commit, "corrected a flipped bit in the journal; check the disk");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch_header::testing::TestBatch;
+
+    const NUMBERS: CommitNumbers = CommitNumbers { commit: 1, synced: 0 };
+
+    fn encoded(record: &Record<'_>) -> Vec<u8> {
+        let header = record.header(NUMBERS, b"changes");
+        [&header[..]].into_iter().chain(record.parts()).chain([&b"changes"[..]]).collect::<Vec<_>>().concat()
+    }
+
+    fn record_at<'a>(offset: u64) -> Record<'a> {
+        Record::at(Position { segment: SegmentId::FIRST_JOURNAL, offset, salt: 77 })
+    }
+
+    #[test]
+    fn fillers_align_long_runs_and_leave_a_record_that_can_be_salvaged() {
+        let batch = TestBatch { payload: vec![7; ALIGNED_RUN_MIN / 2], ..TestBatch::default() }.build();
+        let run = batch.repeat(2);
+        let batches = [&batch[..], &run[..batch.len()], &run[batch.len()..]];
+        for gap in (0..30).chain([BLOCK - 1]) {
+            let offset = run.as_ptr().addr().wrapping_sub(HEADER + batch.len() + gap) % BLOCK;
+            let mut record = record_at(offset as u64);
+            record.align(batches.into_iter());
+            let locations = batches.map(|batch| record.add(batch, true));
+            assert_eq!(locations[1].offset as usize % BLOCK, run.as_ptr().addr() % BLOCK);
+            assert_eq!(record.filler_bytes() as usize, if (1..22).contains(&gap) { gap + BLOCK } else { gap });
+
+            let mut content = encoded(&record);
+            assert!(locations.iter().all(|at| content[at.find_in(&content, offset as u64)] == batch));
+            assert!(next_record(&content, &mut 0, 77).unwrap().is_body_intact);
+            content[1000..1010].fill(0);
+            let damaged = next_record(&content, &mut 0, 77).unwrap();
+            assert!(!damaged.is_body_intact && damaged.body.unwrap().has_intact_changes());
+        }
+    }
+
+    #[test]
+    fn only_a_checked_batch_is_represented_by_its_crc_field() {
+        let no_batch = [7; COMBINED_MIN];
+        for is_checked in [false, true] {
+            let mut record = record_at(0);
+            record.add(&no_batch, is_checked);
+            assert_eq!(next_record(&encoded(&record), &mut 0, 77).unwrap().is_body_intact, !is_checked);
+        }
+    }
 }

@@ -6,7 +6,7 @@ use crate::checksum::{self, BATCH_PREFIX, Bit, batch_crc};
 use rookery_protocol::checksum::{crc32c, crc32c_append, crc32c_combine};
 
 /// Bytes of a batch up to and including its length field.
-const LENGTH_END: usize = 12;
+pub(super) const LENGTH_END: usize = 12;
 
 /// The body of a record, as it was read.
 #[derive(Clone, Copy)]
@@ -38,13 +38,17 @@ impl<'a> Body<'a> {
     /// Whether all damage lies in bytes that the batches' own CRCs cover, so that the changes are
     /// intact. The body's CRC is computed with each batch's CRC field in place of those bytes.
     pub fn has_intact_changes(&self) -> bool {
-        let add = |crc, batch: &[u8]| {
-            let crc = crc32c_append(crc, &batch[..BATCH_PREFIX]);
-            Some(crc32c_combine(crc, batch_crc(batch)?, batch.len() - BATCH_PREFIX))
-        };
-        let of_batches = split(&self.bytes[..self.batches_end]).and_then(|all| all.into_iter().try_fold(0, add));
+        let batches = split(&self.bytes[..self.batches_end]);
+        let of_batches = batches.and_then(|all| all.into_iter().try_fold(0, append_by_crc_field));
         of_batches.is_some_and(|crc| crc32c_append(crc, self.changes()) == self.crc)
     }
+}
+
+/// The CRC of a message whose CRC is `crc`, followed by the batch that its CRC field describes.
+/// Reads only the batch's first bytes. `None` if it is too short to have that field.
+pub(super) fn append_by_crc_field(crc: u32, batch: &[u8]) -> Option<u32> {
+    let field = batch_crc(batch)?;
+    Some(crc32c_combine(crc32c_append(crc, &batch[..BATCH_PREFIX]), field, batch.len() - BATCH_PREFIX))
 }
 
 /// Whether the bytes are a record batch that matches its CRC.

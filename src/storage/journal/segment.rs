@@ -5,16 +5,15 @@
 //! has copied or compaction has rewritten. A number is reused only if nothing points to it.
 
 use super::appender::{Appender, takes_direct_io};
-use super::buffer::{BLOCK, Buffer};
-use super::doorkeeper::Doorkeeper;
 use super::location::Location;
-use super::reader::{OpenSegment, Reader};
+use super::reader::{OpenSegment, Reader, is_small};
 use super::running_reads::RunningReads;
 use super::segment_id::SegmentId;
 use super::trash::{Trash, is_linked};
 use crate::fs::{PIECE, RATE, sync_parent};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_base::buffer::{BLOCK, Buffer};
 use rustix::fs::{Advice, OFlags};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -42,7 +41,6 @@ pub struct Segments {
     /// The id of the most recently created journal segment.
     active: AtomicU32,
     reading: RunningReads,
-    doorkeeper: Doorkeeper,
     trash: Trash,
     missing: Mutex<BTreeSet<SegmentId>>,
 }
@@ -55,7 +53,6 @@ impl Segments {
             takes_direct_io: directory.parent().is_some_and(takes_direct_io),
             active: AtomicU32::new(0),
             reading: RunningReads::default(),
-            doorkeeper: Doorkeeper::new(),
             trash: Trash::of(directory)?,
             missing: Mutex::default(),
         })
@@ -170,7 +167,7 @@ impl Segments {
 
     /// Opens the segment that holds all of `batches`.
     pub(super) fn open(&self, batches: &[Location]) -> io::Result<OpenSegment> {
-        self.open_file(batches[0].segment, self.doorkeeper.admits(batches))
+        self.open_file(batches[0].segment, is_small(batches))
     }
 
     /// Reads as much of a range as the file has, past the page cache if possible. Nothing keeps the
@@ -183,18 +180,18 @@ impl Segments {
         }
         let start = range.start / block * block;
         let length = range.end.next_multiple_of(block).min(bytes).saturating_sub(start) as usize;
-        let mut buffer = Buffer::for_read(length);
+        let mut buffer = Buffer::aligned(length);
         file.read_exact_at(&mut buffer[..length], start)?;
         let in_buffer = |position: u64| length.min((position - start) as usize);
         Ok(Bytes::from_owner(buffer).slice(in_buffer(range.start)..in_buffer(range.end)))
     }
 
-    fn open_file(&self, id: SegmentId, is_admitted: bool) -> io::Result<OpenSegment> {
+    fn open_file(&self, id: SegmentId, uses_page_cache: bool) -> io::Result<OpenSegment> {
         let file = File::open(self.path(id))?;
         let bytes = file.metadata()?.len();
         // A direct read cannot return the partial last block of a truncated file.
         let can_be_direct = self.takes_direct_io && bytes.is_multiple_of(BLOCK as u64);
-        let is_direct = can_be_direct && (id.0 == self.active.load(Ordering::Acquire) || !is_admitted);
+        let is_direct = can_be_direct && (id.0 == self.active.load(Ordering::Acquire) || !uses_page_cache);
         if is_direct {
             rustix::fs::fcntl_setfl(&file, OFlags::DIRECT)?;
         }

@@ -2,7 +2,7 @@
 //!
 //! A cached read that races with a direct write could leave stale pages for the node's own reads.
 
-use super::buffer::{BLOCK, Buffer};
+use rookery_base::buffer::{BLOCK, Buffer};
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::fs::File;
 use std::io;
@@ -23,7 +23,7 @@ impl UncachedFile {
         let file = File::open(path)?;
         // Where this fails, the node writes through the page cache too.
         let _ = fcntl_setfl(&file, OFlags::DIRECT);
-        Ok(Self { file, buffer: Buffer::for_read(CHUNK) })
+        Ok(Self { file, buffer: Buffer::aligned(CHUNK) })
     }
 
     /// Returns the first bytes of `range`, at most 1 MiB; none at the end of the range or file.

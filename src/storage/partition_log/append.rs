@@ -1,6 +1,6 @@
 //! Appends. A leader assigns offsets, and a follower keeps those of its leader.
 
-use super::super::batch_header::{checked, stamped};
+use super::super::batch_header::{OwnedBatch, checked};
 use super::super::error::{AppendError, StorageError};
 use super::super::leader_epoch_cache::OffsetAndEpoch;
 use super::super::log_store::{Durability, ExtendedOp, ExtendedWrite, StoreOp, StoreWrite};
@@ -85,8 +85,8 @@ pub(super) type LogBatches = SmallVec<[(RecordBatchHeader, Bytes); 1]>;
 
 impl PartitionLog {
     /// Assigns offsets to one or more whole batches and queues them. Header and CRC of each are
-    /// checked here; callers need not. The bytes are copied, so that the tail cache never pins a
-    /// request frame of unknown size.
+    /// checked here; callers need not. The tail cache keeps no other part of the memory around
+    /// them alive.
     pub fn append_as_leader(self: &Arc<Self>, records: Bytes, how: LeaderAppend) -> Result<AppendInfo, AppendError> {
         self.append_checked(records, how, TransactionCheck::Trusted).map_err(CheckedAppendError::flatten)
     }
@@ -98,10 +98,10 @@ impl PartitionLog {
         how: LeaderAppend,
         check: TransactionCheck,
     ) -> Result<AppendInfo, CheckedAppendError<AppendError>> {
-        let mut sent = records.into().into_batches()?;
-        // Before the lock, which the commit thread needs.
-        sent.iter_mut().for_each(|(_, bytes)| *bytes = Bytes::copy_from_slice(bytes));
         let log_append_time = (how.timestamp_type == TimestampType::LogAppendTime).then_some(how.now_ms);
+        // Before the lock, which the commit thread needs.
+        let own = |(header, bytes)| (header, OwnedBatch::new(bytes, log_append_time));
+        let sent: SmallVec<[_; 1]> = records.into().into_batches()?.into_iter().map(own).collect();
         let mut state = self.state.lock();
         state.check_online()?;
         if let Some(last) = state.epochs.latest().filter(|last| last.epoch > how.leader_epoch) {
@@ -119,14 +119,14 @@ impl PartitionLog {
         let mut batches = LogBatches::with_capacity(sent.len());
         let mut markers = Vec::new();
         let mut offset = first_offset;
-        for (mut header, bytes) in sent {
+        for (mut header, batch) in sent {
             if let Some(original) = producers.check(&header, how.origin)? {
                 let append_time = log_append_time.map_or(-1, |_| original.timestamp);
                 let info = info(original.first_offset, original.last_offset, true);
                 return Ok(AppendInfo { log_append_time_ms: append_time, ..info });
             }
             header.base_offset = offset;
-            let marker = marker_in(&header, &bytes)?;
+            let marker = marker_in(&header, batch.bytes())?;
             if let Some(marker) = marker {
                 check_marker(marker, &producers, check)?;
                 markers.push(header);
@@ -140,7 +140,7 @@ impl PartitionLog {
                 .and_then(|records| offset.checked_add(records))
                 .ok_or_else(|| AppendError::InvalidBatch("the log's offsets are exhausted".into()))?;
             producers.add_batch(&header, marker, how.now_ms);
-            let stamped = stamped(bytes, header.base_offset, how.leader_epoch.0, log_append_time);
+            let stamped = batch.stamped(header.base_offset, how.leader_epoch.0);
             batches.push((header, stamped.map_err(corrupt)?));
         }
         let info = info(first_offset, offset - 1, false);
@@ -223,8 +223,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Queues validated batches with final offsets, updates the state, and returns their size in
-    /// bytes. On `Err` the state is unchanged.
+    /// Queues batches that match their CRCs and have final offsets, updates the state, and returns
+    /// their size in bytes. On `Err` the state is unchanged.
     pub(super) fn queue_batches(
         self: &Arc<Self>,
         state: &mut LogState,
@@ -270,7 +270,11 @@ impl PartitionLog {
         extended.extend(changed.aborted.iter().copied().map(ExtendedOp::PutAborted));
         let has_marker = batches.iter().any(|(header, _)| header.is_control()) && !planted!(MarkerWithoutFsync);
         let durability = if has_marker { Durability::Fsync } else { state.counts_from };
-        let write = ExtendedWrite { write: StoreWrite { partition: self.id, durability, ops }, ops: extended };
+        let write = ExtendedWrite {
+            write: StoreWrite { partition: self.id, durability, ops },
+            ops: extended,
+            has_checked_batches: true,
+        };
         self.submit_write(state, write, Some(log_end), None)?;
 
         if let Some(snapshot) = snapshot {

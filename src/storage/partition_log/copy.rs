@@ -219,6 +219,6 @@ pub(crate) fn discard_copy(
     }
     let ops = smallvec![StoreOp::DeletePartition { classes: LogClass::ALL.to_vec() }];
     let write = StoreWrite { partition, durability: Durability::Fsync, ops };
-    let write = ExtendedWrite { write, ops: vec![ExtendedOp::IgnoreQueueLimit] };
+    let write = ExtendedWrite::new(write, vec![ExtendedOp::IgnoreQueueLimit]);
     store.submit_extended(generation, write, Arc::new(Unobserved), 0)
 }

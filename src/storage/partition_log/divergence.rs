@@ -79,7 +79,7 @@ impl PartitionLog {
         state.check_online()?;
         let ops = smallvec![StoreOp::PutMeta(meta.encode())];
         let write = StoreWrite { partition: self.id, durability: Durability::Fsync, ops };
-        self.submit_write(state, ExtendedWrite { write, ops: extended }, None, None)
+        self.submit_write(state, ExtendedWrite::new(write, extended), None, None)
     }
 }
 

@@ -70,6 +70,7 @@ mod arrivals;
 mod backfill;
 #[cfg(test)]
 mod backfill_tests;
+mod cached_reads;
 mod checkpoint;
 mod compaction;
 mod copy;
@@ -99,7 +100,7 @@ mod retention;
 mod retention_tests;
 mod state_lock;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 #[cfg(test)]
 mod tiered_tests;
 mod time_lookup;
@@ -110,6 +111,7 @@ mod truncate;
 pub mod version;
 
 use super::aborted_index::AbortedCache;
+use super::cleaner_meta::CompactionState;
 use super::error::{AppendError, StorageError};
 use super::leader_epoch_cache::{EpochEndOffset, EpochEntry, LeaderEpochCache, OffsetAndEpoch};
 use super::log_class::LogClass;
@@ -126,6 +128,7 @@ use super::time_index::OpenChunk;
 use super::verification::GuardFences;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_base::planted::planted;
 use rookery_raft::ids::{DirectoryId, LeaderEpoch, TopicIdPartition};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
@@ -233,6 +236,7 @@ struct LogState {
     first_kept: Option<retention::FirstKept>,
     cleaner: compaction::CleanerState,
     tail: Tail,
+    disk_consumers: cached_reads::DiskConsumers,
     in_flight: VecDeque<InFlight>,
     next_ticket: u64,
     waiters: BTreeMap<(i64, u64), Waiter>,
@@ -297,6 +301,7 @@ impl LogState {
             first_kept: None,
             cleaner: compaction::CleanerState::new(meta.cleaner),
             tail: Tail::new(log_end),
+            disk_consumers: cached_reads::DiskConsumers::new(),
             // The first write would otherwise allocate four, which an idle log keeps.
             in_flight: VecDeque::with_capacity(1),
             next_ticket: 0,
@@ -397,6 +402,14 @@ impl PartitionLog {
     pub fn position(&self) -> (LogOffsets, OffsetAndEpoch) {
         let state = self.state.lock();
         (state.offsets(), state.end())
+    }
+
+    /// The log start offset, if the log ends at `end` and compaction has never touched it.
+    pub fn log_start_if_plain_and_at(&self, end: OffsetAndEpoch) -> Option<i64> {
+        let state = self.state.lock();
+        let is_plain = state.compaction_state() == CompactionState::default() || planted!(SkipCompactionAtLogEnd);
+        let is_at_end = if planted!(SkipDivergenceAtLogEnd) { state.log_end == end.offset } else { state.end() == end };
+        (is_plain && is_at_end).then_some(state.log_start)
     }
 
     /// The checkpointed high watermark when the log was loaded, clamped to the log's offsets.
@@ -581,7 +594,7 @@ impl PartitionLog {
         truncates_to: Option<i64>,
     ) -> Result<(), StorageError> {
         let write = StoreWrite { partition: self.id, durability: state.counts_from, ops };
-        self.submit_write(state, ExtendedWrite { write, ops: extended }, synced_end, truncates_to)
+        self.submit_write(state, ExtendedWrite::new(write, extended), synced_end, truncates_to)
     }
 
     /// The same for a write that has its own durability.

@@ -212,6 +212,7 @@ impl PartitionLog {
             }
         }
         let checked = |StoredBatch { last_offset, batch }: StoredBatch| {
+            crate::yield_cpu();
             let header = checked_batch(&batch, last_offset).map_err(|what| self.damage(last_offset, &what));
             DiskBatch { last_offset, batch, header }
         };

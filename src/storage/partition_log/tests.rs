@@ -14,16 +14,16 @@ use std::time::Duration;
 
 pub(super) const EVERYTHING: ReadLimit = ReadLimit { max_bytes: usize::MAX, at_least_one: true };
 
-pub(super) struct Rig {
-    pub(super) store: Arc<MemoryStore>,
+pub(crate) struct Rig {
+    pub(crate) store: Arc<MemoryStore>,
     directory: LogDirectory,
-    pub(super) log: Arc<PartitionLog>,
+    pub(crate) log: Arc<PartitionLog>,
 }
 
 pub(super) fn rig_with(tail_bytes: usize) -> Rig {
     rig_of(LogConfig { tail_cache: Arc::new(TailCache::new(tail_bytes)), producer_snapshot_bytes: 1 << 20 })
 }
-pub(super) fn rig_of(config: LogConfig) -> Rig {
+pub(crate) fn rig_of(config: LogConfig) -> Rig {
     let store = MemoryStore::new(DirectoryId::random(), ClusterId::random(), Arc::new(|| Duration::ZERO));
     let directory = LogDirectory::open(store.clone(), config, 0).unwrap();
     let partition = TopicIdPartition { topic_id: TopicId::random(), partition: 0 };
@@ -51,7 +51,7 @@ impl Rig {
     fn append(&self, batch: &TestBatch) -> Result<AppendInfo, AppendError> {
         self.log.append_as_leader(batch.build(), how(TimestampType::CreateTime, 0))
     }
-    pub(super) fn timed(&self, timestamp: i64, payload: usize) -> i64 {
+    pub(crate) fn timed(&self, timestamp: i64, payload: usize) -> i64 {
         let batch = TestBatch { timestamp, payload: vec![0; payload], ..TestBatch::default() };
         self.append(&batch).unwrap().last_offset
     }
@@ -512,4 +512,22 @@ fn the_end_of_a_hold_is_stored_although_the_queue_is_full() {
     rig.log.release();
     rig.store.commit();
     assert_eq!(rig.restarted(0).log.held_from(), None);
+}
+
+#[test]
+fn a_large_batch_is_stamped_and_cached_where_it_was_received() {
+    let rig = rig();
+    rig.timed(0, 10);
+    let sent = TestBatch { payload: vec![7; 20_000], ..TestBatch::default() }.build();
+    for (offset, is_last_slice) in [(1, true), (2, false)] {
+        let mut frame = rookery_base::buffer::Buffer::new(50 + sent.len());
+        frame[50..].copy_from_slice(&sent);
+        let received = frame.share().slice(50..);
+        let (address, other) = (received.as_ptr(), (!is_last_slice).then(|| received.clone()));
+        rig.log.append_as_leader(received, how(TimestampType::CreateTime, 0)).unwrap();
+        let cached = rig.log.try_read_cached(offset, i64::MAX, EVERYTHING).unwrap().unwrap().batches.remove(0);
+        assert!(cached == crate::batch_header::stamped(sent.clone(), offset, 1, None).unwrap());
+        assert_eq!(cached.as_ptr() == address, is_last_slice);
+        assert!(other.is_none_or(|other| other == sent));
+    }
 }

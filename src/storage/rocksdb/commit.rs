@@ -1,9 +1,9 @@
 //! The commit queue and the commit thread.
 //!
-//! The thread takes a group of queued writes (at most [`GROUP_BYTES`] or [`GROUP_WRITES`]), commits
-//! them together (`writer`), and completes them in order. The next group accumulates while it waits
-//! for the disk. Syncing on a second thread while this one writes is slower: each sync has more to
-//! do, which raises the median acknowledgement latency from 6 to 9 ms.
+//! The thread takes a group of queued writes (at most [`GROUP_BYTES`]), commits them together
+//! (`writer`), and completes them in order. The next group accumulates while it waits for the disk.
+//! Syncing on a second thread while this one writes is slower: each sync has more to do, which
+//! raises the median acknowledgement latency from 6 to 9 ms.
 //!
 //! A group is not synced if all its writes use
 //! [`Durability::Os`](super::super::log_store::Durability::Os). A later group syncs it, or a timer
@@ -33,6 +33,7 @@ use crate::shared_gauge::SharedGauge;
 use by_caller::{Failure, SmallCommitTime};
 use metrics::{Counter, Histogram};
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use rookery_base::scheduling::coalesce_wakeups;
 use rookery_raft::image::config_def::{DURABILITY_FSYNC, DURABILITY_OS};
 use std::collections::VecDeque;
 use std::sync::{Arc, mpsc};
@@ -40,7 +41,8 @@ use std::time::{Duration, Instant};
 
 /// The most bytes in one commit, unless a single write is larger.
 pub const GROUP_BYTES: usize = 4 << 20;
-pub const GROUP_WRITES: usize = 256;
+/// A smaller write counts as this much of a group, because each costs its keys and its completion.
+const WRITE_BYTES_MIN: usize = 2 << 10;
 /// Slower commits are logged at `debug` level, with their disk time.
 const SLOW: Duration = Duration::from_millis(10);
 
@@ -249,10 +251,10 @@ impl CommitQueue {
     fn take_group(&self, state: &mut State) -> Vec<QueuedWrite> {
         let mut bytes = 0;
         let fits = |write: &&QueuedWrite| {
-            bytes += write.bytes;
+            bytes += write.bytes.max(WRITE_BYTES_MIN);
             bytes <= GROUP_BYTES
         };
-        let count = state.writes.iter().take(GROUP_WRITES).take_while(fits).count().max(1);
+        let count = state.writes.iter().take_while(fits).count().max(1);
         let group: Vec<QueuedWrite> = state.writes.drain(..count).collect();
         state.bytes -= group.iter().map(|w| w.bytes).sum::<usize>();
         self.queued_bytes.set(state.bytes as f64);
@@ -339,7 +341,7 @@ impl Committer {
         let synced = self.writer.commit(group.iter().map(|queued| &queued.write))?;
         self.metrics.record(group, started, synced, self.writer.sync_due().is_none());
         self.small_commit_time.record(group.iter().map(|queued| queued.bytes).sum(), synced);
-        group.iter().for_each(|queued| queued.done.complete(queued.ticket, &Ok(())));
+        coalesce_wakeups(|| group.iter().for_each(|queued| queued.done.complete(queued.ticket, &Ok(()))));
         queue.state.lock().completed += group.len() as u64;
         queue.done.notify_all();
         Ok(())

@@ -160,7 +160,11 @@ fn pending_changes_are_bounded_in_size_and_become_due_while_commits_go_on() {
         let applied = last_commit(db).unwrap();
         assert!(applied > 1);
         writer.sync_all(true).unwrap();
-        writer.do_what_is_due(Instant::now()).unwrap();
+        while writer.next_due().is_some_and(|due| due <= Instant::now()) {
+            let before = last_commit(db).unwrap();
+            writer.do_what_is_due(Instant::now()).unwrap();
+            assert!(last_commit(db).unwrap() - before <= 10, "one piece at a time");
+        }
         let begin = Instant::now();
         while writer.next_due().is_none_or(|due| due > Instant::now()) {
             assert!(begin.elapsed() < Duration::from_secs(30), "only the checkpoint is due");
@@ -170,6 +174,22 @@ fn pending_changes_are_bounded_in_size_and_become_due_while_commits_go_on() {
         writer.do_what_is_due(Instant::now()).unwrap();
         assert!(last_commit(db).unwrap() > before);
         assert!(writer.next_due().unwrap() > Instant::now());
+    });
+}
+
+#[test]
+fn a_commit_does_not_wait_for_a_reader_that_applies_changes() {
+    let temp = tempfile::tempdir().unwrap();
+    with_writer(&open(temp.path()), |writer, store, db| {
+        let index = store.with_engine(|engine| Ok(engine.index.clone())).unwrap();
+        index.while_applying(|| {
+            for offset in 0..30 {
+                commit(writer, [put(offset, 400)]);
+                writer.do_what_is_due(Instant::now()).unwrap();
+            }
+        });
+        assert_eq!(last_commit(db), Ok(0));
+        assert_eq!(offsets(store), Vec::from_iter(0..30));
     });
 }
 

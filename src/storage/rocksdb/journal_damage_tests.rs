@@ -45,7 +45,7 @@ fn one_flipped_bit_anywhere_in_the_last_record_is_corrected() {
     let (from, mut record) = (journal.end(), journal.record());
     let batches = [batch(vec![1; 10]), batch(vec![2; 20])];
     for batch in &batches {
-        record.add(batch);
+        record.add(batch, true);
     }
     let (numbers, changes) = (CommitNumbers { commit: 1, synced: 0 }, changes(b"value"));
     journal.append(&record, numbers, &changes, Durability::Fsync).unwrap();

@@ -315,3 +315,25 @@ fn logs_that_lie_mixed_are_read_alike_past_the_page_cache_and_through_it() {
         assert!(read.iter().enumerate().all(|(n, batch)| batch.ends_with(&payload(2 * n + 1))));
     }
 }
+
+#[test]
+fn a_commit_of_several_uncopied_batches_is_replayed_whole_or_not_at_all() {
+    let temp = tempfile::tempdir().unwrap();
+    let (store, partition) = (open(temp.path()), new_partition());
+    let log = logs(&store).get_or_create(partition, LogClass::Hours1).unwrap();
+    append(&log, 1, 1000);
+    let begin = end(&store);
+    crate::commit_together(|| {
+        for bytes in [300_001, 600, 200_003, 100, 150_000] {
+            let batch = TestBatch { payload: vec![7; bytes], ..TestBatch::default() }.build();
+            log.append_as_leader(batch, leader()).unwrap();
+        }
+    });
+    synced(&log);
+    assert_eq!(recovered(image_of(temp.path()).path(), partition), (false, 6));
+    for sector in [0, 40, 73, 74, 150] {
+        let image = image_of(temp.path());
+        overwrite(&newest_journal(image.path()), begin + sector * 4096, &[0xee; 4096]);
+        assert_eq!(recovered(image.path(), partition), (false, 1), "sector {sector}");
+    }
+}

@@ -108,7 +108,7 @@ mod write_batch;
 mod writer;
 
 pub use super::RocksDbConfig;
-pub use commit::by_caller::commit_on_this_thread;
+pub use commit::by_caller::{commit_on_this_thread, commit_together};
 pub use data_directory::{DataDirectory, DirectoryError};
 pub use ffi::exit::exit_process;
 pub use quorum_log::{QuorumLog, SyncedCommit};

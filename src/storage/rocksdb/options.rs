@@ -63,7 +63,7 @@ pub fn block_cache() -> Cache {
     Cache::new_lru_cache(2 * MIB)
 }
 
-pub fn index_family(cache: &Cache, hook: Arc<tables::CompactionHook>) -> Options {
+pub fn index_family(cache: &Cache, hook: Arc<tables::CompactionHook>, path: &Path) -> Options {
     let mut options = column_family(cache);
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
@@ -72,7 +72,7 @@ pub fn index_family(cache: &Cache, hook: Arc<tables::CompactionHook>) -> Options
     options.set_block_based_table_factory(&blocks);
     // Never reached, so RocksDB starts no flush by itself.
     options.set_write_buffer_size(1024 * MIB);
-    tables::install_compaction_filter(&mut options, hook);
+    tables::install_compaction_filter(&mut options, hook, path);
     options
 }
 

@@ -57,6 +57,7 @@ use bytes::Bytes;
 use draining::Draining;
 use moved_files::MovedFiles;
 use parking_lot::Mutex;
+use rookery_base::buffer::Buffer;
 use runs::Usages;
 pub use schedule::SpaceState;
 use schedule::{Schedule, SortSchedule, WriteLoad};
@@ -75,6 +76,8 @@ const PORTION: u64 = 256 * MIB;
 const STAGED_BYTES_MIN: u64 = 16 << 10;
 /// Urgent and sorting passes follow each other for this long. The caller would pause between them.
 const REPEAT_FOR: Duration = Duration::from_secs(5);
+/// How long the buffer of a rewrite is kept for the next. A fresh one costs more than the copy.
+const BUFFER_KEPT: Duration = Duration::from_secs(5);
 
 /// Places in a pass at which tests edit logs or take a crash image.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -109,6 +112,8 @@ pub struct Reclaimer {
     history: Mutex<History>,
     /// Held while a segment is created. It may be taken under `history`.
     moved_files: Mutex<MovedFiles>,
+    /// The buffer of the last rewrite, and when that ended. Held only briefly.
+    idle_buffer: Mutex<Option<(Buffer, Instant)>>,
     /// Whether the next slice of the conversion is due, or will be with the first stamp.
     is_converting: AtomicBool,
     pinned_bytes: AtomicU64,
@@ -158,6 +163,7 @@ impl Reclaimer {
             schedule: Mutex::new(Schedule::new(Instant::now())),
             history: Mutex::default(),
             moved_files: Mutex::default(),
+            idle_buffer: Mutex::default(),
             pinned_bytes: AtomicU64::new(0),
             garbage_bytes: SharedGauge::sum("garbage", metrics::gauge!("rookery_storage_garbage_bytes")),
             unsorted_bytes: SharedGauge::sum("unsorted", metrics::gauge!("rookery_storage_unsorted_bytes")),
@@ -168,6 +174,12 @@ impl Reclaimer {
 
     pub fn is_due(&self, space: SpaceState) -> bool {
         self.schedule.lock().is_due(space, self.engine.changes_written.load(Ordering::Relaxed), Instant::now())
+    }
+
+    /// Frees the buffer of rewrites if none has used it lately. Call this regularly.
+    pub fn release_idle_memory(&self) {
+        let idle = self.idle_buffer.lock().take_if(|(_, since)| since.elapsed() >= BUFFER_KEPT);
+        drop(idle);
     }
 
     pub fn is_sorting_due(&self) -> bool {

@@ -221,6 +221,7 @@ impl RocksDbStore {
     }
 
     fn read<T>(&self, read: impl FnOnce(&Database) -> Result<T, StorageError>) -> Result<T, StorageError> {
+        crate::yield_cpu();
         self.with_engine(|engine| read(engine.index.current()?))
     }
 }
@@ -322,6 +323,7 @@ impl LogStore for RocksDbStore {
         last_offsets: Range<i64>,
         max_bytes: usize,
     ) -> Result<Vec<StoredBatch>, StorageError> {
+        crate::yield_cpu();
         self.with_engine(|engine| {
             let db = engine.index.current()?;
             let family = class_family(db, class);
@@ -475,7 +477,8 @@ impl LogStore for RocksDbStore {
         self.commit_queue(self.generation())?.settle()?;
         let open = self.open.read();
         let open = online(&open)?;
-        open.reclaimer.pass(&(self, &**open.engine.index.current()?), self.space(), committed)
+        let (damaged, space) = ((self, &**open.engine.index.current()?), self.space());
+        crate::in_background(space.pressure.is_short, || open.reclaimer.pass(&damaged, space, committed))
     }
 
     fn reclaim_failure(&self) -> Option<String> {
@@ -490,7 +493,8 @@ impl LogStore for RocksDbStore {
     fn merge_tables(&self) -> Result<(), StorageError> {
         let open = self.open.read();
         let open = online(&open)?;
-        open.reclaimer.merge_tables(&(self, &**open.engine.index.current()?), self.space().pressure)
+        let (damaged, pressure) = ((self, &**open.engine.index.current()?), self.space().pressure);
+        crate::in_background(false, || open.reclaimer.merge_tables(&damaged, pressure))
     }
 
     fn note_deleted(&self, bytes: u64) {
@@ -506,7 +510,10 @@ impl LogStore for RocksDbStore {
     fn wants_to_reclaim(&self) -> bool {
         // Do not wait for an open or a close, which may be blocked on the disk.
         self.open.try_read().is_some_and(|open| {
-            online(&open).is_ok_and(|open| open.reclaimer.is_sorting_due() || open.reclaimer.is_due(self.space()))
+            online(&open).is_ok_and(|open| {
+                open.reclaimer.release_idle_memory();
+                open.reclaimer.is_sorting_due() || open.reclaimer.is_due(self.space())
+            })
         })
     }
 

@@ -10,6 +10,14 @@ use crate::journal::extent::{self, LocatedBatch};
 use crate::journal::{Location, Record};
 use std::ops::Range;
 
+/// The batches that [`add`] passes to the record, in order.
+pub fn journal_batches(extended: &ExtendedWrite) -> impl Iterator<Item = &[u8]> {
+    extended.write.ops.iter().filter_map(|op| match op {
+        StoreOp::PutBatch { batch, .. } if Location::is_for(batch) => Some(&batch[..]),
+        _ => None,
+    })
+}
+
 /// Adds the operations of a write.
 pub fn add<'a>(engine: &Engine, batch: &mut Changes, record: &mut Record<'a>, extended: &'a ExtendedWrite) {
     let index = &engine.index;
@@ -20,7 +28,11 @@ pub fn add<'a>(engine: &Engine, batch: &mut Changes, record: &mut Record<'a>, ex
             StoreOp::PutBatch { class, last_offset, batch: bytes } => {
                 let family = index.class_id(*class);
                 match Location::is_for(bytes) {
-                    true => batch.put(family, &offset_key(id, *last_offset), &record.add(bytes).encode()),
+                    true => batch.put(
+                        family,
+                        &offset_key(id, *last_offset),
+                        &record.add(bytes, extended.has_checked_batches).encode(),
+                    ),
                     false => batch.put(family, &offset_key(id, *last_offset), bytes),
                 }
             }

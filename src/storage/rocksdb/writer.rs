@@ -40,6 +40,7 @@ use crate::fs::io_error;
 use crate::io_budget::IoBudget;
 use crate::journal::{self, CommitNumbers, Journal, LARGE_BATCH, Position, Record, Segments};
 use ::rocksdb::{FlushOptions, ReadOptions, ReadTier};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -52,8 +53,8 @@ const CHECKPOINT_WITHIN: Duration = Duration::from_secs(60);
 /// The minimum interval before a checkpoint caused by damage. A scrub may find many damaged
 /// batches.
 const CHECKPOINT_GAP: Duration = Duration::from_secs(1);
-/// A commit makes the pending index changes due if they were last applied this long ago. So each
-/// write to RocksDB is short, a failure of RocksDB shows soon, and an idle store needs no timer.
+/// A commit makes the pending index changes due if they were last applied this long ago. So a
+/// failure of RocksDB shows soon, and an idle store needs no timer.
 const APPLY_EVERY: Duration = Duration::from_millis(100);
 /// How often a checkpoint polls for the end of its flush.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
@@ -221,14 +222,20 @@ impl Writer {
     }
 
     /// Commits the writes together. Returns the time that the journal append took.
-    pub fn commit<'a>(&mut self, writes: impl Iterator<Item = &'a ExtendedWrite>) -> Result<Duration, StorageError> {
+    pub fn commit<'a>(
+        &mut self,
+        writes: impl Iterator<Item = &'a ExtendedWrite> + Clone,
+    ) -> Result<Duration, StorageError> {
         let mut record = self.journal.record();
+        if self.journal.is_direct() && writes.clone().any(|extended| extended.write.durability == Durability::Fsync) {
+            record.align(writes.clone().flat_map(write_batch::journal_batches));
+        }
         let mut changes = Changes::default();
         let mut durability = Durability::Os;
         let mut took = Duration::ZERO;
         let mut appended_bytes = 0;
         let mut small_bytes = 0;
-        let mut replaced_in = Vec::new();
+        let mut replaced_in = BTreeSet::new();
         let mut begins_extents = false;
         for extended in writes {
             let write = &extended.write;
@@ -242,7 +249,7 @@ impl Writer {
                     replacement.cut(&self.engine.index, &mut changes, &mut self.edits)?;
                 }
                 replacement.note(&mut self.edits);
-                replaced_in.push(write.partition);
+                replaced_in.insert(write.partition);
             } else {
                 for op in &write.ops {
                     let StoreOp::PutBatch { class, last_offset, batch } = op else { continue };
@@ -327,12 +334,12 @@ impl Writer {
         if is_full {
             *due = begin.min(*due);
         }
-        if begin - self.applied >= APPLY_EVERY {
-            self.apply_due.get_or_insert(begin);
-        }
         let garbage = changes.bytes().len() as u64 + self.journal.take_padding();
         self.engine.changes_written.fetch_add(garbage, Ordering::Relaxed);
         self.engine.index.record(changes, numbers, self.journal.end())?;
+        if begin - self.applied >= APPLY_EVERY || self.engine.index.has_full_piece() {
+            self.apply_due.get_or_insert(begin);
+        }
         self.numbers = numbers;
         match durability {
             Durability::Fsync => self.note_synced(),
@@ -411,8 +418,9 @@ impl Writer {
         if self.apply_due.take().is_some() {
             // The next commit returns the error, and its logs report the failure at once. A store
             // that fails between commits is noticed only when its health is polled.
-            let _ = self.engine.index.apply();
+            let goes_on = self.engine.index.apply_piece();
             self.applied = now;
+            self.apply_due = goes_on.then(Instant::now);
         }
         let is_checkpoint_due = is_full || self.checkpoint_due.is_some_and(|due| due <= now);
         if is_checkpoint_due && !self.is_memtable_full() && self.has_flush_backlog() {

@@ -259,7 +259,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("remote.log.storage.system.enable", Boolean, "false", Does("`false`, if set, conflicts with `remote.storage.url`, which enables tiered storage")),
     live("replica.alter.log.dirs.io.max.bytes.per.second", Long(0, LONG), "9223372036854775807", Does("limits the rate at which a broker moves replicas between its log directories")),
     fixed("replica.fetch.backoff.ms", Int(0, INT), "1000", Nothing("replica fetchers choose their own backoff")),
-    fixed("replica.fetch.max.bytes", Int(0, INT), "1048576", Does("maximum bytes per partition in a replica fetch")),
+    fixed("replica.fetch.max.bytes", Int(0, INT), "8388608", Does("maximum bytes per partition in a replica fetch")),
     fixed("replica.fetch.min.bytes", ANY_INT, "1", Nothing("the leader sends each batch to its followers immediately")),
     fixed("replica.fetch.response.max.bytes", Int(0, INT), "10485760", Does("maximum size of a replica fetch response, in bytes; capped at 104857600, or lower if `memory.budget` must cover many source brokers")),
     fixed("replica.fetch.wait.max.ms", ANY_INT, "500", Does("maximum time that a replica fetch waits for new records, in milliseconds")),

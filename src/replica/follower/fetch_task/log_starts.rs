@@ -25,7 +25,9 @@ impl Stream {
                 },
             )
         };
-        for (start, write) in storage::blocking(queue_writes).await.unwrap_or_default() {
+        for (start, write) in
+            storage::blocking(|| storage::in_background(false, queue_writes)).await.unwrap_or_default()
+        {
             let result = match write {
                 Ok(written) => written.await.unwrap_or(Err(StorageError::Deleted)).map_err(ReplicaError::from),
                 Err(error) => Err(error),

@@ -9,9 +9,10 @@
 //!    ISR changes depend on the fetch stream alone.
 //! 2. A member of the maximal ISR is never sent to the copy stream.
 //! 3. A session has at most one copy request in progress, even if the follower has timed out.
-//! 4. The I/O budget does not delay a copy that restores min ISR or a second in-sync replica.
+//! 4. A copy that restores min ISR or a second in-sync replica neither waits for the I/O budget nor
+//!    yields the CPU.
 
-use super::{COPY_BYTES, ReplicaService, SessionSlot, refused};
+use super::{COPY_BYTES, COPY_PARTITION_BYTES, ReplicaService, SessionSlot, refused};
 use crate::error::ReplicaError;
 use crate::leader::state::LeaderState;
 use crate::message::{COPY_PARTITIONS_MAX, CompactionStates, ReplicaFetchRequest, ReplicaFetchResponse};
@@ -55,12 +56,14 @@ impl ReplicaService {
             let mut asked = request.changed.iter().take(COPY_PARTITIONS_MAX);
             let first = asked.find_map(|asked| self.replicas.replica(asked.id));
             let paced = first.filter(|replica| replica.with_leader(LeaderState::needs_follower_urgently) != Some(true));
+            let is_urgent = paced.is_none();
             let budget = paced.map(|replica| replica.log().io_budget()).unwrap_or_default();
             budget.turn(storage::IoClass::Copy).await;
             let max_bytes = budget.step_bytes(storage::IoClass::Copy, max_bytes);
             let service = Arc::clone(self);
             let read = move || service.read_copies(&request, &states, max_bytes);
-            let read = storage::blocking(move || storage::IoClass::Copy.run(read)).await;
+            let read =
+                storage::blocking(move || storage::in_background(is_urgent, || storage::IoClass::Copy.run(read))).await;
             read.ok_or(ReplicaError::NotLeaderOrFollower)?
         };
         response.await.unwrap_or_else(|error| (ReplicaFetchResponse::refused(&error), CompactionStates::default()))
@@ -79,8 +82,8 @@ impl ReplicaService {
         let mut read_in = Vec::new();
         let mut size = 0;
         for asked in request.changed.iter().take(COPY_PARTITIONS_MAX) {
-            let limit =
-                ReadLimit { max_bytes: (asked.max_bytes as usize).min(max_bytes - size), at_least_one: size == 0 };
+            let room = COPY_PARTITION_BYTES.min(max_bytes - size);
+            let limit = ReadLimit { max_bytes: (asked.max_bytes as usize).min(room), at_least_one: size == 0 };
             let read =
                 self.read_checked(&slot, *asked, states.get(asked.id), |_, read| read.read(limit).map(|()| true));
             let read = read.unwrap_or_else(|error| Some((refused(*asked, &error), CompactionState::default())));

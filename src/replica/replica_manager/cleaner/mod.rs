@@ -200,7 +200,10 @@ impl Cleaner {
             let permit = self.steps.acquire().await.ok();
             let now_ms = self.context.clock.wall_ms();
             let pass = pass.clone();
-            let step = move |limits| IoClass::Cleaner.run(|| pass.lock().step(step_bytes, limits, now_ms));
+            let step = move |limits| {
+                let step = || IoClass::Cleaner.run(|| pass.lock().step(step_bytes, limits, now_ms));
+                storage::in_background(is_outpaced, step)
+            };
             let result = self.context.config.unpackers.stream(permit, step, CleanerError::is_beyond_limit).await;
             match result {
                 None | Some(Err(CleanerError::Superseded)) => break,

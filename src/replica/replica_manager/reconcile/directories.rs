@@ -54,7 +54,7 @@ impl Reconciler {
 
     pub(super) fn place_all(&self, image: &MetadataImage, mut ids: Vec<TopicIdPartition>) {
         let before = self.table.load_full();
-        let mut table = Cow::Borrowed(&*before);
+        let mut table = Cow::<Partitions>::Borrowed(&before);
         ids.retain(|id| self.place(image, *id, &mut table));
         if let Cow::Owned(table) = table {
             self.table.store(table);

@@ -129,6 +129,11 @@ impl LogState {
         CompactionState { clean_offset: durable, ..stored }
     }
 
+    /// See [`PartitionLog::cleaner_rewrites`].
+    pub(super) fn cleaner_rewrites(&self) -> u64 {
+        2 * self.cleaner.writes - u64::from(self.step_in_flight().is_some())
+    }
+
     /// See [`PartitionLog::size_bytes`].
     pub(super) fn size_bytes(&self) -> u64 {
         self.cleaner.stored.net_position(self.chunk.position(), i64::MAX).saturating_sub(self.start_position)
@@ -190,8 +195,7 @@ impl PartitionLog {
 
     /// Changes when a step that rewrites batches is queued, and again when it is on disk.
     pub fn cleaner_rewrites(&self) -> u64 {
-        let state = self.state.lock();
-        2 * state.cleaner.writes - u64::from(state.step_in_flight().is_some())
+        self.state.lock().cleaner_rewrites()
     }
 
     /// Queues the operations together with `meta`, and adopts its cleaner state.
@@ -206,7 +210,7 @@ impl PartitionLog {
         extended.push(ExtendedOp::RaiseFormat);
         // Also under `durability=os`: other replicas rely on the clean offset.
         let write = StoreWrite { partition: self.id, durability: Durability::Fsync, ops };
-        self.submit_write(state, ExtendedWrite { write, ops: extended }, None, None)?;
+        self.submit_write(state, ExtendedWrite::new(write, extended), None, None)?;
         state.cleaner.stored = meta.cleaner;
         Ok(())
     }

@@ -23,6 +23,7 @@ pub(super) fn metered<T>(
     limits: DecompressionLimits,
     mut work: impl FnMut(DecompressionLimits) -> Result<T, BatchError>,
 ) -> (Result<T, BatchError>, bool) {
+    crate::yield_cpu();
     let plain_bytes = batch.size().saturating_mul(EXPANSION_MAX).max(READ_BYTES).min(limits.plain_bytes);
     match work(DecompressionLimits { plain_bytes, ..limits }) {
         Err(error) if error.is_beyond_limit() && plain_bytes < limits.plain_bytes => (work(limits), true),

@@ -1,4 +1,5 @@
-//! Lets a thread that may block commit its own writes, which saves two thread hand-offs.
+//! Lets a thread queue several writes for one commit. One that may block can also commit them
+//! itself, which saves two thread hand-offs.
 //!
 //! While the commit thread sleeps, it leaves the [`Committer`] in the queue.
 //!
@@ -19,7 +20,7 @@
 //! 3. A caller's error or panic continues on the commit thread, and no commit follows it.
 //! 4. Chores keep their place before the next group, and only the commit thread runs them.
 
-use super::{CommitQueue, Committer, QueuedWrite, State};
+use super::{CommitQueue, Committer, GROUP_BYTES, QueuedWrite, State};
 use crate::StorageError;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -52,14 +53,22 @@ pub fn commit_on_this_thread<T>(append: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Hands the writes to the commit thread if the caller unwinds.
+/// Runs `append`, then wakes the commit thread once for the writes that it has queued. Does not
+/// block. `append` must not wait for its writes.
+pub fn commit_together<T>(append: impl FnOnce() -> T) -> T {
+    let _scope = Scope;
+    IS_COLLECTING.set(true);
+    append()
+}
+
+/// Hands the writes that are left to the commit thread, also if the caller unwinds.
 struct Scope;
 
 impl Drop for Scope {
     fn drop(&mut self) {
         IS_COLLECTING.set(false);
         if let Some(queue) = DEFERRED.take() {
-            queue.wake.notify_one();
+            queue.wake_unless_busy(queue.state.lock());
         }
     }
 }
@@ -98,7 +107,7 @@ impl CommitQueue {
     /// Whether the current thread takes responsibility for the write that it has just queued.
     pub(super) fn is_deferred(self: &Arc<Self>, queued_bytes: usize) -> bool {
         IS_COLLECTING.get()
-            && queued_bytes <= SMALL_BYTES
+            && queued_bytes <= GROUP_BYTES
             && DEFERRED.with_borrow_mut(|queue| Arc::ptr_eq(queue.get_or_insert_with(|| self.clone()), self))
     }
 

@@ -9,7 +9,9 @@ use librocksdb_sys as sys;
 use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::fs::DirEntry;
 use std::marker::PhantomData;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{ptr, slice};
 
@@ -143,13 +145,29 @@ thread_local! {
 /// Taken and called when a manual compaction begins to merge tables, which is after its flush.
 pub type CompactionHook = Mutex<Option<Box<dyn FnOnce() + Send>>>;
 
-/// Lets [`compact_tables`] drop keys of a column family. Other compactions get no filter: with one,
-/// RocksDB reads the value of every key, which in format 1 is a whole batch in a blob file.
-pub fn install_compaction_filter(options: &mut Options, hook: Arc<CompactionHook>) {
-    let hook = Arc::into_raw(hook).cast_mut().cast();
-    // SAFETY: `options` is live and takes ownership of the factory, which owns `hook`.
+/// The state of a filter factory.
+struct Factory {
+    hook: Arc<CompactionHook>,
+    directory: PathBuf,
+}
+
+impl Factory {
+    fn may_have_blobs(&self) -> bool {
+        let is_blob = |file: DirEntry| file.path().extension().is_some_and(|extension| extension == "blob");
+        std::fs::read_dir(&self.directory).map_or(true, |mut files| files.any(|file| file.map_or(true, is_blob)))
+    }
+}
+
+/// Lets [`compact_tables`] drop keys of a column family, and makes compactions yield the CPU.
+///
+/// With a filter, RocksDB reads the value of every key, which in format 1 is a whole batch in a
+/// blob file. So while `directory` has such files, only compactions that drop keys get a filter.
+pub fn install_compaction_filter(options: &mut Options, hook: Arc<CompactionHook>, directory: &Path) {
+    let state = Box::into_raw(Box::new(Factory { hook, directory: directory.to_owned() })).cast();
+    // SAFETY: `options` is live and takes ownership of the factory, which owns `state`.
     unsafe {
-        let factory = sys::rocksdb_compactionfilterfactory_create(hook, Some(drop_hook), Some(new_filter), Some(name));
+        let factory =
+            sys::rocksdb_compactionfilterfactory_create(state, Some(drop_state), Some(new_filter), Some(name));
         sys::rocksdb_options_set_compaction_filter_factory(options.as_raw_ptr(), factory);
     }
     // With a filter factory, RocksDB would rewrite every table once a month.
@@ -162,23 +180,23 @@ extern "C" fn name(_: *mut c_void) -> *const c_char {
     c"rookery.deleted-keys".as_ptr()
 }
 
-unsafe extern "C" fn drop_hook(hook: *mut c_void) {
-    // SAFETY: the factory's destructor passes the pointer from `Arc::into_raw`, once.
-    drop(unsafe { Arc::from_raw(hook.cast::<CompactionHook>()) });
+unsafe extern "C" fn drop_state(state: *mut c_void) {
+    // SAFETY: the factory's destructor passes the pointer from `Box::into_raw`, once.
+    drop(unsafe { Box::from_raw(state.cast::<Factory>()) });
 }
 
 unsafe extern "C" fn new_filter(
-    hook: *mut c_void,
+    state: *mut c_void,
     context: *mut sys::rocksdb_compactionfiltercontext_t,
 ) -> *mut sys::rocksdb_compactionfilter_t {
-    // SAFETY: the factory keeps its hook alive.
-    let hook = unsafe { &*hook.cast::<CompactionHook>() };
+    // SAFETY: the factory keeps its state alive.
+    let factory = unsafe { &*state.cast::<Factory>() };
     // SAFETY: RocksDB passes a context that is valid during the call.
     let is_manual = unsafe { sys::rocksdb_compactionfiltercontext_is_manual_compaction(context) } != 0;
-    if is_manual && let Some(hook) = hook.lock().take() {
+    if is_manual && let Some(hook) = factory.hook.lock().take() {
         hook();
     }
-    if DROP_KEY.with_borrow(Option::is_none) {
+    if DROP_KEY.with_borrow(Option::is_none) && factory.may_have_blobs() {
         return ptr::null_mut();
     }
     // SAFETY: the callbacks use no state. RocksDB takes ownership of the filter.
@@ -196,6 +214,8 @@ unsafe extern "C" fn drops_key(
     _new_value_length: *mut usize,
     _is_changed: *mut u8,
 ) -> u8 {
+    // RocksDB holds none of its locks while it merges tables.
+    crate::in_background(false, crate::yield_cpu);
     // SAFETY: RocksDB passes a key that is valid during the call.
     let key = unsafe { slice::from_raw_parts(key.cast(), key_length) };
     DROP_KEY.with_borrow(|drop_key| drop_key.as_ref().is_some_and(|drop_key| drop_key(key))).into()

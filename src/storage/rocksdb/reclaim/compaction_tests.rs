@@ -4,6 +4,7 @@ use super::super::RocksDbStore;
 use super::super::tests::{EVERYTHING, RealDisk, copy, files_ending, open, stored, synced};
 use super::tests::tables;
 use super::*;
+use crate::background::testing::at_each_yield;
 use crate::compaction_model::{self, EAGER, LIMITS, as_leader, open_log, read_all};
 use crate::journal::SEGMENT_BYTES;
 use crate::{CleanerBounds, LogStore, PartitionLog, StoreHealth};
@@ -182,4 +183,39 @@ fn a_busy_cleaner_fills_whole_segments_and_a_shortage_seals_them_at_once() {
     store.set_space_pressure(super::tests::SHORT);
     store.reclaim().unwrap();
     assert_eq!(bytes_of(temp.path(), "moved"), MIB, "a reused file loses its old content");
+}
+
+#[test]
+fn an_append_commits_wherever_background_work_yields() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = walked(temp.path());
+    let log = open_log(store.clone(), 0);
+    (0..40).for_each(|key| put(&log, &[key % 20], 10_000));
+    synced(&log);
+    let yields = |work: &dyn Fn()| {
+        let appended = log.clone();
+        // Another thread appends, so that a lock of this one fails the test instead of hanging it.
+        let append = move || {
+            let (log, (sender, committed)) = (appended.clone(), std::sync::mpsc::channel());
+            std::thread::spawn(move || {
+                put(&log, &[99], 1000);
+                synced(&log);
+                sender.send(())
+            });
+            committed.recv_timeout(Duration::from_secs(30)).expect("the commit waits for background work");
+        };
+        at_each_yield(append, work)
+    };
+    let in_background = |work: &dyn Fn()| yields(&|| crate::in_background(false, work));
+    assert!(in_background(&|| assert_eq!(log.scrub(0, 100_000).unwrap().damaged, 0)) > 0);
+    assert!(in_background(&|| drop(log.export(0, 10, 100_000, None).unwrap())) > 0);
+    assert!(in_background(&|| clean(&log)) > 0);
+    assert!(in_background(&|| assert!(log.advance_log_start(25).is_ok())) > 0);
+    assert!(yields(&|| store.reclaim().unwrap()) > 0);
+
+    // Writes wait for this pass.
+    log.advance_log_start(log.offsets().log_end).unwrap();
+    store.set_space_pressure(super::tests::SHORT);
+    assert_eq!(yields(&|| store.reclaim().unwrap()), 0);
+    assert!(stored(temp.path()) < 20_000, "{} bytes", stored(temp.path()));
 }

@@ -19,7 +19,7 @@ use crate::error::StorageError;
 use crate::fs::io_error;
 use crate::io_budget::{IoClass, IoCost};
 use crate::journal::extent::{self, Extent, LocatedBatch};
-use crate::journal::{Appender, Buffer, Location, SEGMENT_BYTES, SegmentId, matches_its_crc};
+use crate::journal::{Appender, Location, SEGMENT_BYTES, SegmentId, matches_its_crc};
 use crate::log_class::LogClass;
 use crate::rocksdb::changes::Changes;
 use crate::rocksdb::edits::LogRange;
@@ -27,6 +27,7 @@ use crate::rocksdb::keys::{LogKey, offset_key};
 use crate::rocksdb::store::reads;
 use crate::rocksdb::writer::Swap;
 use bytes::Bytes;
+use rookery_base::buffer::Buffer;
 use rookery_base::planted::planted;
 use rookery_protocol::batch::RecordBatchHeader;
 use smallvec::smallvec;
@@ -167,8 +168,12 @@ impl Pass<'_> {
 
     /// Durably copies the batches, and changes the entries to their new locations.
     fn copy(&mut self, chunk: &mut [Entry], inline: &[u8], rewrite: &mut Rewrite) -> Result<(), StorageError> {
-        let content = self.read(chunk, inline, rewrite)?;
-        let bytes = content.len() as u64;
+        let bytes: u64 = chunk.iter().map(Entry::bytes).sum();
+        let idle = self.reclaimer.idle_buffer.lock().take().filter(|(buffer, _)| buffer.len() as u64 >= bytes);
+        let capacity = bytes.max(self.chunk_bytes()) as usize;
+        let mut buffer = idle.map_or_else(|| Buffer::unpooled(capacity), |(buffer, _)| buffer);
+        let content = &mut buffer[..bytes as usize];
+        self.read(chunk, inline, content, rewrite)?;
         let class = chunk[0].log.class;
         let segments = &self.engine.segments;
         let fits = |output: &Output| output.class == class && output.file.len() + bytes <= SEGMENT_BYTES;
@@ -181,7 +186,7 @@ impl Pass<'_> {
             }
         };
         let mut position = output.file.len();
-        self.write(&mut output.file, &content, rewrite).inspect_err(|_| {
+        self.write(&mut output.file, content, rewrite).inspect_err(|_| {
             // The file may hold the last free blocks. If it stays, the next pass finds it.
             let _ = if position == 0 { segments.remove(output.id) } else { segments.trim(output.id, position) };
         })?;
@@ -191,14 +196,21 @@ impl Pass<'_> {
         }
         rewrite.copied_bytes += bytes;
         rewrite.output = Some(output);
+        *self.reclaimer.idle_buffer.lock() = Some((buffer, Instant::now()));
         Ok(())
     }
 
-    /// Returns the batches one after another. Bytes beyond the end of a file read as zeros.
+    /// Fills `content` with the batches. Bytes beyond the end of a file read as zeros.
     ///
     /// Evidence: the source is freed later, so each copy matches its CRC and its index entry, or
     /// two reads agree on its damage. RocksDB has checked the batches that were in the index.
-    fn read(&mut self, chunk: &[Entry], inline: &[u8], rewrite: &Rewrite) -> Result<Buffer, StorageError> {
+    fn read(
+        &mut self,
+        chunk: &[Entry],
+        inline: &[u8],
+        content: &mut [u8],
+        rewrite: &Rewrite,
+    ) -> Result<(), StorageError> {
         let mut end = 0;
         let mut places = Vec::new();
         for batch in chunk.iter().flat_map(|entry| &entry.batches) {
@@ -206,7 +218,6 @@ impl Pass<'_> {
             end += batch.location.length as usize;
         }
         places.sort_unstable_by_key(|(from, _)| (from.location.segment, from.location.offset));
-        let mut content = Buffer::new(end);
         let mut rest = &places[..];
         while let Some(((first, _), later)) = rest.split_first() {
             let segment = first.location.segment;
@@ -219,10 +230,13 @@ impl Pass<'_> {
                 for (from, to) in piece {
                     let found = source.get((from.location.range().start - start) as usize..).unwrap_or_default();
                     let length = found.len().min(from.location.length as usize);
-                    content[*to..][..length].copy_from_slice(&found[..length]);
+                    let (copied, missing) = content[*to..][..from.location.length as usize].split_at_mut(length);
+                    copied.copy_from_slice(&found[..length]);
+                    missing.fill(0);
                 }
             };
             if segment == SegmentId::INDEX {
+                crate::yield_cpu();
                 distribute(&inline[start as usize..]);
                 continue;
             }
@@ -237,7 +251,7 @@ impl Pass<'_> {
                 return Err(self.postpone_segment(segment, io::Error::other(cause)));
             }
         }
-        Ok(content)
+        Ok(())
     }
 
     fn read_piece(&mut self, segment: SegmentId, range: Range<u64>, rewrite: &Rewrite) -> Result<Bytes, StorageError> {
@@ -278,6 +292,7 @@ impl Pass<'_> {
         // Producers may use up the space during a long rewrite.
         if !rewrite.is_urgent && self.pressure.usable(free) > rewrite.free_min {
             std::thread::sleep(self.engine.budget.pause(IoClass::Reclaim));
+            crate::yield_cpu();
         }
         Ok(())
     }

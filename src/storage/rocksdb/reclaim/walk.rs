@@ -28,6 +28,8 @@ use std::time::{Duration, Instant};
 
 /// Keys visited between two pauses, which takes about 0.15 ms.
 pub(super) const STRIDE: u64 = 1024;
+/// Keys visited between two chances to yield the CPU, each of which reads the clock.
+const KEYS_PER_YIELD: u64 = 16;
 /// The pause after each stride. It limits a walk to a fifth of a CPU.
 pub(super) const PAUSE: Duration = Duration::from_micros(500);
 /// The most that pauses delay one pass. It is enough for about three million keys.
@@ -69,6 +71,9 @@ impl LiveKeys {
 impl Pass<'_> {
     /// Counts visited keys, and pauses after each stride until [`PAUSES_MAX`] is used up.
     pub(super) fn pace(&mut self, keys: u64) -> Result<(), StorageError> {
+        if self.pauses.keys % KEYS_PER_YIELD + keys >= KEYS_PER_YIELD {
+            crate::yield_cpu();
+        }
         self.pauses.keys += keys;
         if self.pauses.keys < STRIDE {
             return Ok(());

@@ -166,7 +166,7 @@ fn open_database(
     let database_options = options::index(path, pace);
     let cache = options::block_cache();
     let families = family_names().map(|name| {
-        let mut options = options::index_family(&cache, compaction_hook.clone());
+        let mut options = options::index_family(&cache, compaction_hook.clone(), path);
         options.set_disable_auto_compactions(damaged_families.contains(name));
         ColumnFamilyDescriptor::new(name, options)
     });

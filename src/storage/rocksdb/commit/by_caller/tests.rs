@@ -58,6 +58,19 @@ fn the_caller_commits_and_the_commit_thread_schedules_the_checkpoint() {
 }
 
 #[test]
+fn the_writes_of_a_request_share_one_commit() {
+    let (_temp, store, queue) = idle_store();
+    let last_commit = || queue.run(|writer| Ok(writer.watch())).unwrap();
+    let before = last_commit();
+    wait_until(&queue, |state| state.committer.is_some());
+    let completed: Vec<_> = commit_together(|| (0..1000).map(|_| write(&store)).collect());
+    for completed in completed {
+        assert_ne!(completed.recv_timeout(TIMEOUT).unwrap(), thread::current().id());
+    }
+    assert_eq!(last_commit(), before + 1);
+}
+
+#[test]
 fn a_slow_disk_is_left_to_the_commit_thread_until_it_is_fast_again() {
     let (_temp, store, queue) = idle_store();
     let record = |count: usize, took: Duration| {
