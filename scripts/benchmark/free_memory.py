@@ -1,4 +1,4 @@
-"""Keeps a virtual machine's page faults out of the cost of a broker that fills the page cache.
+"""Keeps a virtual machine's page faults out of the cost of a broker that fills its cache.
 
 The host can reclaim free pages at any time, and their next use is slow. It is therefore not
 enough to touch and free memory before a load: the pages must be freed just before they are needed.
@@ -11,20 +11,21 @@ from collections.abc import Iterator
 from pathlib import Path
 
 RESERVE_MB_MAX = 2000
-# More than the page cache grows between two polls.
+# More than the caches grow between two polls.
 LEAD = 64 << 20
 POLL_SECONDS = 0.02
 HUGE_PAGE = 2 << 20
 
 
 def cached_bytes() -> int:
-    """Includes tmpfs."""
-    return int(Path("/proc/meminfo").read_text().split("\nCached:")[1].split()[0]) << 10
+    """The page cache, which includes tmpfs, and the memory of processes, which has Rookery's cache."""
+    text = Path("/proc/meminfo").read_text()
+    return sum(int(text.split(f"\n{name}:")[1].split()[0]) << 10 for name in ("Cached", "AnonPages"))
 
 
 @contextlib.contextmanager
 def supplied(megabytes: float = RESERVE_MB_MAX) -> Iterator[None]:
-    """Touches that much memory, and frees it as the page cache grows."""
+    """Touches that much memory, and frees it as the caches grow."""
     size = int(min(megabytes, RESERVE_MB_MAX) * 1e6) + LEAD
     done = threading.Event()
 
@@ -36,7 +37,7 @@ def supplied(megabytes: float = RESERVE_MB_MAX) -> Iterator[None]:
             freed += length
             done.wait(POLL_SECONDS)
             before, cached = cached, cached_bytes()
-            wanted += max(0, cached - before)
+            wanted += max(0, cached + length - before)  # the reserve itself has shrunk
 
     with mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE) as reserve:
         with contextlib.suppress(OSError):  # huge pages are cheaper to free, but optional
