@@ -479,12 +479,6 @@ mod switch {
         TrustUploadedObjects,
         /// A node expires data by a clock that has jumped or that its peers contradict.
         TrustOwnClock,
-        /// A follower at the leader's log end offset is not checked for divergence.
-        SkipDivergenceAtLogEnd,
-        /// A follower at the log end gets a high watermark without a check of its epochs.
-        SkipFollowerCheckAtLogEnd,
-        /// A follower at the log end of a compacted log gets the default compaction state.
-        SkipCompactionAtLogEnd,
         /// A cached read stays valid after a truncation.
         KeepCachedReadAfterTruncation,
         /// A cached read stays valid after a step of the cleaner.

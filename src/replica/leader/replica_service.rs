@@ -6,16 +6,6 @@
 //! maximum wait ends. An append marks its partition in the session and wakes the session's single
 //! waiter; there is no waiter per partition. The map of sessions is locked only for lookups.
 //!
-//! # A follower at the log end is not read
-//!
-//! Most marks concern a follower that has all records, and needs at most a new high watermark.
-//! [`Partition::status_at_log_end`] returns that without a read. It keeps no state, and is equal to
-//! a read because:
-//!
-//! 1. It makes the same checks of role, leader epoch and broker epoch, and holds `role` throughout.
-//! 2. The follower's offset **and** last epoch equal the log's. Such logs cannot have diverged.
-//! 3. Compaction has touched neither log, so neither can require a restart.
-//!
 //! # In-sync replicas come first
 //!
 //! Producers wait only for in-sync followers. So in-sync partitions come first in a response, and
@@ -23,7 +13,8 @@
 //! when those bytes are on its disk ([`crate::follower::fetch_task`]); otherwise they
 //! would queue ahead of all its commits. Their records that are only on disk do not use this stream
 //! at all (`copies`). After a full response, the next begins with the first in-sync partition that
-//! was left out, so that a few busy ones cannot starve the others.
+//! was left out or cut short, so that a few busy ones cannot starve the others. While a partition
+//! is catching up, each in-sync one gets only an equal share, and at least 1 MiB.
 
 mod copies;
 
@@ -76,7 +67,7 @@ pub struct SessionSlot {
     is_serving: AtomicBool,
     /// The catching-up partition that was served last, for round-robin order.
     copied: Mutex<Option<TopicIdPartition>>,
-    /// The first in-sync partition that did not fit into the last response.
+    /// The first in-sync partition that the last response left out or cut short for others.
     left_out: Mutex<Option<TopicIdPartition>>,
     /// Whether responses may use [`COPY_REQUIRED`].
     has_copy_stream: AtomicBool,
@@ -289,9 +280,11 @@ impl ReplicaService {
         let mut answers = Vec::new();
         let (mut size, mut copied, mut is_full) = (0, 0, false);
         let mut left_out = None;
+        let has_copies = waited_for < ready.len();
+        let share = if has_copies { COPY_PARTITION_BYTES.max(max_bytes / (waited_for + 1)) } else { usize::MAX };
         for (i, asked) in ready.iter().enumerate() {
             let is_copy = i >= waited_for;
-            let room = if is_copy { COPY_BYTES.saturating_sub(copied).min(COPY_PARTITION_BYTES) } else { usize::MAX };
+            let room = if is_copy { COPY_BYTES.saturating_sub(copied).min(COPY_PARTITION_BYTES) } else { share };
             let room = room.min(max_bytes.saturating_sub(size));
             if room == 0 || is_full {
                 slot.session.lock().put_back(ready[i..].iter().map(|left| left.id));
@@ -313,6 +306,10 @@ impl ReplicaService {
                 left_out = left_out.or((!is_copy).then_some(asked.id));
                 is_full = answer_budget::is_full(size, max_bytes);
                 continue;
+            }
+            let is_limited_by_others = size > 0 && !is_copy && max_bytes - size < share.min(asked.max_bytes as usize);
+            if is_limited_by_others && left_out.is_none() && self.leaves_records(&answer) {
+                left_out = Some(asked.id);
             }
             if slot.session.lock().is_news(&answer) {
                 size += answer.size();
@@ -368,6 +365,13 @@ impl ReplicaService {
         }
     }
 
+    /// Whether the log has records after the batches of this read.
+    fn leaves_records(&self, read: &FetchedPartition) -> bool {
+        let last = read.batches.last().and_then(|batch| RecordBatchHeader::parse(batch).ok());
+        let log_end = || Some(self.replicas.replica(read.id)?.log().offsets().log_end);
+        last.is_some_and(|last| Some(last.next_offset()) < log_end())
+    }
+
     fn has_more(&self, slot: &SessionSlot, asked: FetchPartition) -> bool {
         let replica = self.replicas.replica(asked.id);
         replica.is_some_and(|replica| {
@@ -397,14 +401,6 @@ impl ReplicaService {
             let session = slot.session.lock();
             session.refusal(asked.id).map_or(Ok((session.reported(asked.id), session.is_uncounted(asked.id))), Err)?
         };
-        if !is_uncounted
-            && reported == CompactionState::default()
-            && let Some(replica) = self.replicas.replica(asked.id)
-            && let Some(status) = replica.status_at_log_end(slot.broker, slot.broker_epoch, &asked)
-        {
-            slot.session.lock().set_read_in(asked.id, CompactionState::default());
-            return Ok(Some(status));
-        }
         let mut error = 0;
         let read = self.read_checked(slot, asked, reported, |replica, read| {
             if is_uncounted {

@@ -16,8 +16,8 @@ use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId};
 use rookery_storage::{
-    AppendError, AppendInfo, AppendOrigin, CheckedAppendError, LeaderAppend, LeaderRecords, OffsetAndEpoch,
-    PartitionLog, ReadLimit, StorageError, TimestampType, TransactionCheck,
+    AppendError, AppendInfo, AppendOrigin, CheckedAppendError, LeaderAppend, LeaderRecords, PartitionLog, ReadLimit,
+    StorageError, TimestampType, TransactionCheck,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -383,32 +383,6 @@ impl Partition {
             batches: Vec::new(),
         };
         Ok(FollowerRead { log: Arc::clone(&role.log), asked, answer, upper_bound: offsets.log_end })
-    }
-
-    /// The response for a follower that has all records of an uncompacted log, or `None` if it
-    /// needs a [read](Self::follower_read). `replica_service` has the invariants.
-    pub(crate) fn status_at_log_end(
-        &self,
-        from: NodeId,
-        broker_epoch: BrokerEpoch,
-        asked: &FetchPartition,
-    ) -> Option<FetchedPartition> {
-        let role = self.role.read();
-        // Without an epoch, two positions cannot be compared.
-        let end = OffsetAndEpoch { offset: asked.wanted, epoch: asked.last_fetched_epoch };
-        let log_start = role.log.log_start_if_plain_and_at(end).filter(|_| end.epoch != LeaderEpoch::NONE)?;
-        if !planted!(SkipFollowerCheckAtLogEnd) {
-            self.check_follower(&role, from, broker_epoch, asked.leader_epoch).ok()?;
-        }
-        Some(FetchedPartition {
-            id: self.id(),
-            error: 0,
-            leader_epoch: role.leader_epoch,
-            high_watermark: self.high_watermark(),
-            log_start,
-            diverging: None,
-            batches: Vec::new(),
-        })
     }
 
     /// Records the offset that a follower has synced while its fetch is parked.

@@ -54,12 +54,12 @@ mod events;
 #[cfg(test)]
 mod follower_read_tests;
 #[cfg(test)]
+mod full_response_tests;
+#[cfg(test)]
 mod idle_tests;
 pub(super) mod leader_epochs;
 pub(super) mod links;
 pub(super) mod local_store;
-#[cfg(test)]
-mod log_end_tests;
 pub(super) mod log_mover;
 mod logs;
 mod maintenance;

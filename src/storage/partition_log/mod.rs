@@ -111,7 +111,6 @@ mod truncate;
 pub mod version;
 
 use super::aborted_index::AbortedCache;
-use super::cleaner_meta::CompactionState;
 use super::error::{AppendError, StorageError};
 use super::leader_epoch_cache::{EpochEndOffset, EpochEntry, LeaderEpochCache, OffsetAndEpoch};
 use super::log_class::LogClass;
@@ -128,7 +127,6 @@ use super::time_index::OpenChunk;
 use super::verification::GuardFences;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rookery_base::planted::planted;
 use rookery_raft::ids::{DirectoryId, LeaderEpoch, TopicIdPartition};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
@@ -402,14 +400,6 @@ impl PartitionLog {
     pub fn position(&self) -> (LogOffsets, OffsetAndEpoch) {
         let state = self.state.lock();
         (state.offsets(), state.end())
-    }
-
-    /// The log start offset, if the log ends at `end` and compaction has never touched it.
-    pub fn log_start_if_plain_and_at(&self, end: OffsetAndEpoch) -> Option<i64> {
-        let state = self.state.lock();
-        let is_plain = state.compaction_state() == CompactionState::default() || planted!(SkipCompactionAtLogEnd);
-        let is_at_end = if planted!(SkipDivergenceAtLogEnd) { state.log_end == end.offset } else { state.end() == end };
-        (is_plain && is_at_end).then_some(state.log_start)
     }
 
     /// The checkpointed high watermark when the log was loaded, clamped to the log's offsets.

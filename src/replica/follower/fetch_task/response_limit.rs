@@ -7,12 +7,12 @@ use std::time::Duration;
 
 const BYTES_MIN: u32 = 1 << 20;
 
-/// Falls to its minimum after a failed fetch, and doubles with each large response that is fast.
+/// Starts at its minimum, also after a failed fetch, and doubles with each large, fast response.
 pub(super) struct ResponseLimit(AtomicU32);
 
 impl ResponseLimit {
     pub fn new() -> Self {
-        Self(AtomicU32::new(u32::MAX))
+        Self(AtomicU32::new(BYTES_MIN))
     }
 
     pub fn bytes(&self) -> u32 {
@@ -38,10 +38,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn after_one_timeout_responses_grow_only_as_far_as_the_link_allows() {
+    fn responses_grow_only_as_far_as_the_link_allows() {
         for (bytes_per_second, expected_mib) in [(1e6, 1), (3e6, 2), (1e9, 10)] {
             let limit = ResponseLimit::new();
-            limit.failed();
             let size = || limit.bytes().min(10 << 20);
             for _ in 0..10 {
                 let took = Duration::from_secs_f64(f64::from(size()) / bytes_per_second);
@@ -49,6 +48,8 @@ mod tests {
                 limit.received(size() as usize, took);
             }
             assert_eq!(size() >> 20, expected_mib);
+            limit.failed();
+            assert_eq!(limit.bytes(), BYTES_MIN);
         }
     }
 }
