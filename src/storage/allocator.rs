@@ -73,7 +73,7 @@ pub async fn trim_regularly() {
 }
 
 /// Returns how long it took. **Blocks.**
-fn trim() -> Duration {
+pub(crate) fn trim() -> Duration {
     buffer::trim();
     let began = Instant::now();
     // SAFETY: `malloc_trim` takes no pointers, and discards only pages that are free.

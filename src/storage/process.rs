@@ -21,10 +21,9 @@ pub fn user_processes_max() -> Option<u64> {
 pub(crate) struct MemoryUse {
     /// The anonymous memory of this process.
     pub resident: u64,
-    /// What the machine has left, or this process's control group if that is less.
-    pub available: u64,
-    /// The size of the machine, or the group's limit if that is less.
-    pub total: u64,
+    /// What this process can still take before the machine, or one of its control groups, has less
+    /// than a quarter of its memory available. Negative once one has.
+    pub surplus: i64,
 }
 
 impl MemoryUse {
@@ -36,12 +35,10 @@ impl MemoryUse {
         };
         let resident = field(&std::fs::read_to_string("/proc/self/status").ok()?, "RssAnon:")?;
         let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-        let machine = Self { resident, available: field(&text, "MemAvailable:")?, total: field(&text, "MemTotal:")? };
-        let limit = control_group::limit("memory", "memory.max", "memory.limit_in_bytes");
-        let Some(total) = limit.filter(|limit| *limit < machine.total) else { return Some(machine) };
-        // This includes the group's page cache, so it errs towards too little.
-        let used = control_group::limit("memory", "memory.current", "memory.usage_in_bytes").unwrap_or(resident);
-        Some(Self { resident, available: machine.available.min(total.saturating_sub(used)), total })
+        let machine = (field(&text, "MemTotal:")?, field(&text, "MemAvailable:")?);
+        let limits = control_group::memory_limits().into_iter().chain([machine]);
+        let surplus = limits.map(|(total, available)| available.cast_signed() - (total / 4).cast_signed()).min()?;
+        Some(Self { resident, surplus })
     }
 }
 
@@ -82,8 +79,7 @@ mod tests {
     #[test]
     fn resident_memory_counts_what_the_process_has_written() {
         let written = std::hint::black_box(vec![1_u8; 32 << 20]);
-        let used = MemoryUse::now().unwrap();
-        assert!(used.resident >= written.len() as u64 && used.available < used.total);
+        assert!(MemoryUse::now().unwrap().resident >= written.len() as u64);
     }
 
     #[test]

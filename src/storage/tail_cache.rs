@@ -16,6 +16,7 @@
 mod loan;
 mod reads;
 
+pub(crate) use loan::KEPT;
 pub(crate) use reads::ReadVersion;
 
 use crate::partition_log::LogRead;
@@ -24,8 +25,9 @@ use parking_lot::Mutex;
 use reads::CachedReads;
 use rookery_base::telemetry::cached;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Weak;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// The cache borrows nothing for more appends than this. Each costs about 150 bytes that the budget
 /// does not count.
@@ -126,10 +128,26 @@ pub struct TailCache {
     budget_bytes: usize,
     /// Bytes that the cache may hold beyond `budget_bytes`.
     loan: AtomicUsize,
+    /// Whether a consumer has missed the tail since `loan` last checked.
+    has_demand: AtomicBool,
     charges: Mutex<Charges>,
     reads: Mutex<CachedReads>,
     /// The size of `reads`, for appends, which do not take its lock.
     read_bytes: AtomicUsize,
+    /// The bytes of all [`ReservedRead`]s.
+    reserved_bytes: AtomicUsize,
+}
+
+/// Space in the cache for a read that is in progress.
+pub(crate) struct ReservedRead<'a> {
+    cache: &'a TailCache,
+    bytes: usize,
+}
+
+impl Drop for ReservedRead<'_> {
+    fn drop(&mut self) {
+        self.cache.reserved_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 impl TailCache {
@@ -139,9 +157,11 @@ impl TailCache {
         Self {
             budget_bytes,
             loan: AtomicUsize::new(0),
+            has_demand: AtomicBool::new(false),
             charges: Mutex::default(),
             reads: Mutex::default(),
             read_bytes: AtomicUsize::new(0),
+            reserved_bytes: AtomicUsize::new(0),
         }
     }
 
@@ -186,14 +206,16 @@ impl TailCache {
         self.read_bytes_max(self.loan.load(Ordering::Relaxed))
     }
 
-    /// Whether a read of `bytes` would evict no other read.
-    pub(crate) fn can_add_read(&self, bytes: usize) -> bool {
-        self.read_bytes.load(Ordering::Relaxed) + bytes <= self.read_capacity()
+    /// Reserves space for a read of `bytes` that is about to start, if it would evict no other.
+    pub(crate) fn reserve_read(&self, bytes: usize) -> Option<ReservedRead<'_>> {
+        let reserved = self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let reservation = ReservedRead { cache: self, bytes };
+        (self.read_bytes.load(Ordering::Relaxed) + reserved <= self.read_capacity()).then_some(reservation)
     }
 
-    /// Caches a read that began at `from`. Call without the log's lock.
-    pub(crate) fn add_read(&self, version: ReadVersion, from: i64, read: &LogRead) {
-        self.with_reads(|reads| reads.add(version, from, read, self.read_capacity()));
+    /// Caches the batches of a read that end within `offsets`. Call without the log's lock.
+    pub(crate) fn add_read(&self, version: ReadVersion, offsets: Range<i64>, read: &LogRead) {
+        self.with_reads(|reads| reads.add(version, offsets, read, self.read_capacity()));
         self.evict_down_to(&mut self.charges.lock(), self.tail_bytes_max());
     }
 

@@ -7,7 +7,7 @@
 //!
 //! So a single consumer that catches up evicts almost nothing, and ten consumers that are near each
 //! other read the disk and check each batch once. A log counts as shared once a response repeats
-//! offsets, until it has served as many new bytes as the cache could hold without another
+//! recent offsets, until it has served as many new bytes as the cache could hold without another
 //! repetition.
 //!
 //! # Invariants
@@ -19,10 +19,11 @@
 
 use super::{LogRead, LogState, PartitionLog, ReadLimit};
 use crate::error::StorageError;
-use crate::tail_cache::ReadVersion;
+use crate::tail_cache::{KEPT, ReadVersion};
 use rookery_base::planted::planted;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::time::Instant;
 
 /// One read of this size costs a fifth less than four of 1 MiB.
 const AHEAD_BYTES: usize = 4 << 20;
@@ -33,8 +34,9 @@ const BULK_FETCH_BYTES: usize = 256 << 10;
 pub(super) struct DiskConsumers {
     /// Names the log in the cache. Unique in the process.
     log: u64,
-    /// Spans all offsets that have been served.
+    /// Spans all offsets that have been served since the last pause of [`KEPT`].
     served: Range<i64>,
+    served_at: Option<Instant>,
     /// The log is shared while this is above zero.
     shared_bytes: usize,
 }
@@ -42,7 +44,27 @@ pub(super) struct DiskConsumers {
 impl DiskConsumers {
     pub fn new() -> Self {
         static NEXT_LOG: AtomicU64 = AtomicU64::new(0);
-        Self { log: NEXT_LOG.fetch_add(1, Ordering::Relaxed), served: 0..0, shared_bytes: 0 }
+        Self { log: NEXT_LOG.fetch_add(1, Ordering::Relaxed), served: 0..0, served_at: None, shared_bytes: 0 }
+    }
+
+    fn is_recent(&self) -> bool {
+        self.served_at.is_some_and(|at| at.elapsed() < KEPT)
+    }
+
+    fn is_shared_at(&self, offset: i64) -> bool {
+        (self.shared_bytes > 0 || self.served.contains(&offset)) && self.is_recent()
+    }
+
+    /// Records a response. `capacity` is what the cache can hold of reads.
+    fn record(&mut self, offsets: &Range<i64>, bytes: usize, capacity: usize) {
+        if !self.is_recent() {
+            self.served = offsets.start..offsets.start;
+            self.shared_bytes = 0;
+        }
+        let is_repeated = self.served.contains(&offsets.start);
+        self.shared_bytes = if is_repeated { capacity } else { self.shared_bytes.saturating_sub(bytes) };
+        self.served = self.served.start.min(offsets.start)..self.served.end.max(offsets.end);
+        self.served_at = Some(Instant::now());
     }
 }
 
@@ -88,16 +110,19 @@ impl PartitionLog {
         }
         let state = self.state.lock();
         let version = state.read_version();
-        let is_shared = state.disk_consumers.shared_bytes > 0 || state.disk_consumers.served.contains(&from);
+        let is_shared = state.disk_consumers.is_shared_at(from);
+        // A follower's tail has slices of large responses, which the cache would keep alive.
+        let on_disk = from..state.tail.start_offset();
         drop(state);
         let cache = &self.config.tail_cache;
-        // Otherwise a consumer of many partitions would evict its own reads before it uses them.
-        let is_enlarged =
-            is_ahead && (BULK_FETCH_BYTES..AHEAD_BYTES).contains(&limit.max_bytes) && cache.can_add_read(AHEAD_BYTES);
+        let is_bulk = is_ahead && (BULK_FETCH_BYTES..AHEAD_BYTES).contains(&limit.max_bytes);
+        // Without one, a consumer of many partitions would evict its own reads before it uses them.
+        let reservation = is_bulk.then(|| cache.reserve_read(AHEAD_BYTES)).flatten();
+        let is_enlarged = reservation.is_some();
         let max_bytes = if is_enlarged { AHEAD_BYTES } else { limit.max_bytes };
         let read = self.read(from, upper_bound, ReadLimit { max_bytes, ..limit })?;
         if is_enlarged || is_shared {
-            cache.add_read(version, from, &read);
+            cache.add_read(version, on_disk, &read);
         }
         if is_enlarged { read.part(from, limit) } else { Ok(read) }
     }
@@ -106,14 +131,11 @@ impl PartitionLog {
     /// ahead: after them, or after the cached read that follows them, unless that is cached too.
     pub fn note_served(&self, offsets: Range<i64>, bytes: usize, upper_bound: i64) -> Option<i64> {
         let cache = &self.config.tail_cache;
+        cache.note_demand();
         let mut state = self.state.lock();
         let version = state.read_version();
-        let DiskConsumers { served, shared_bytes, .. } = &mut state.disk_consumers;
-        let is_repeated = served.contains(&offsets.start);
-        *shared_bytes = if is_repeated { cache.read_capacity() } else { shared_bytes.saturating_sub(bytes) };
-        let start = if served.is_empty() { offsets.start } else { served.start.min(offsets.start) };
-        *served = start..served.end.max(offsets.end);
-        let is_shared = *shared_bytes > 0;
+        state.disk_consumers.record(&offsets, bytes, cache.read_capacity());
+        let is_shared = state.disk_consumers.shared_bytes > 0;
         drop(state);
         let next = cache.with_reads(|reads| {
             if !is_shared {
@@ -183,6 +205,17 @@ mod tests {
             assert_eq!([fetch(&rig, from).0, fetch(&rig, from).0], [from + 4; 2]);
             let is_cached = |offset: &i64| rig.log.try_read_again(*offset, i64::MAX, FETCH).unwrap().is_some();
             assert!((0..40).filter(is_cached).count() == 4 && rig.log.config.tail_cache.bytes() <= 20 * BATCH);
+        }
+    }
+
+    #[test]
+    fn reads_in_progress_count_against_the_cache() {
+        let rig = rig_with(4 * (AHEAD_BYTES + BATCH));
+        append_to_disk(&rig, 16, BATCH);
+        for is_other_read_running in [true, false] {
+            let _other = is_other_read_running.then(|| rig.log.config.tail_cache.reserve_read(AHEAD_BYTES).unwrap());
+            rig.log.read_for_consumer(0, i64::MAX, FETCH, true).unwrap();
+            assert_eq!(rig.log.try_read_again(15, i64::MAX, FETCH).unwrap().is_none(), is_other_read_running);
         }
     }
 

@@ -5,8 +5,9 @@
 //! next read, or when the writer requests it. A crash loses nothing by that, because the journal
 //! has the changes, and replay begins at the last flush in any case.
 //!
-//! The writer applies one piece at a time, after it has completed a commit's writes. A commit waits
-//! for RocksDB, or for a reader that is applying changes, only at [`PENDING_BYTES_MAX`].
+//! The writer applies one piece at a time, after it has completed a commit's writes. It waits for a
+//! reader that is applying changes only at [`PENDING_BYTES_MAX`], for a checkpoint, or to cut an
+//! extent.
 //!
 //! | state | becomes | when |
 //! |---|---|---|

@@ -494,7 +494,7 @@ impl LogStore for RocksDbStore {
         let open = self.open.read();
         let open = online(&open)?;
         let (damaged, pressure) = ((self, &**open.engine.index.current()?), self.space().pressure);
-        crate::in_background(false, || open.reclaimer.merge_tables(&damaged, pressure))
+        crate::in_background(pressure.is_short, || open.reclaimer.merge_tables(&damaged, pressure))
     }
 
     fn note_deleted(&self, bytes: u64) {

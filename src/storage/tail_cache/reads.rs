@@ -5,6 +5,7 @@ use crate::batch_header::header_of;
 use crate::partition_log::{LogRead, ReadLimit};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// The memory of an entry, and of each batch in it, besides the batches' bytes.
 const ENTRY_BYTES: usize = 512;
@@ -65,18 +66,22 @@ impl CachedReads {
         Some(read)
     }
 
-    /// Adds a read that began at `from`, and evicts the oldest entries down to `bytes_max`.
-    pub fn add(&mut self, version: ReadVersion, from: i64, read: &LogRead, bytes_max: usize) {
-        let bytes = ENTRY_BYTES + read.size + read.batches.len() * BATCH_BYTES;
+    /// Adds the batches that end within `offsets`, where the read began. Evicts the oldest entries
+    /// down to `bytes_max`.
+    pub fn add(&mut self, version: ReadVersion, offsets: Range<i64>, read: &LogRead, bytes_max: usize) {
+        let with_offset = |batch: &Bytes| {
+            let last_offset = header_of(batch).ok()?.last_offset();
+            offsets.contains(&last_offset).then(|| (last_offset, batch.clone()))
+        };
+        let batches: Vec<_> = read.batches.iter().map_while(with_offset).collect();
+        let bytes = ENTRY_BYTES + batches.iter().map(|(_, batch)| BATCH_BYTES + batch.len()).sum::<usize>();
         if bytes > bytes_max {
             return;
         }
-        let with_offset = |batch: &Bytes| Some((header_of(batch).ok()?.last_offset(), batch.clone()));
-        let batches: Vec<_> = read.batches.iter().map_while(with_offset).collect();
         let Some(key) = batches.last().map(|(last_offset, _)| (version, last_offset + 1)) else { return };
         self.remove(key);
         while self.bytes + bytes > bytes_max && self.evict_before(u64::MAX) {}
-        self.entries.insert(key, Entry { from, batches, bytes, number: self.added });
+        self.entries.insert(key, Entry { from: offsets.start, batches, bytes, number: self.added });
         self.oldest_first.insert(self.added, key);
         self.added += 1;
         self.bytes += bytes;
