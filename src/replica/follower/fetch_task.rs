@@ -18,7 +18,8 @@
 //! synced them, and request the next ones. The next fetch waits up to `SYNC_WAIT` for the sync, so
 //! that it can do both. This saves a progress round trip, and a tenth of the CPU under a load of
 //! single records. With a slower disk, or after a large response, the fetch goes first, and network
-//! and disks work in parallel.
+//! and disks work in parallel. It then waits for the large response before the last, so that a fast
+//! link does not fill the commit queue.
 //!
 //! **One thread.** In a server, the task runs on a thread together with its connection, and commits
 //! small responses itself. A record then costs one wake-up, one read, one commit and one write. If
@@ -41,6 +42,7 @@ use crate::partition::Partition;
 use crate::partition::hold::REMOVAL_DEFERRED;
 use crate::replicas::Replicas;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use response_limit::ResponseLimit;
 use rookery_base::scheduling;
@@ -68,6 +70,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 const SYNC_WAIT: Duration = Duration::from_millis(1);
 /// It does not wait after a response of this size, whose write takes about as long.
 const LARGE_RESPONSE_BYTES: usize = 512 << 10;
+/// The longest wait for the large response before the last. The stream may serve other disks too.
+const EARLIER_WRITE_WAIT: Duration = Duration::from_millis(250);
 
 /// How often a diverged replica that is on hold, or is saving its tail, compares its log with the
 /// leader's.
@@ -251,6 +255,7 @@ impl Stream {
         let mut log_starts = None;
         let mut copy = None;
         let mut copy_writes = Vec::new();
+        let mut large_writes = Vec::new();
         let work = Work::new(Kind::Replication, format!("fetch from broker {}", self.source));
         let mut stall = self.stalls().guard(work.with_peer(self.source));
         loop {
@@ -284,7 +289,7 @@ impl Stream {
                 response = wait_for(&mut fetch) => {
                     fetch = None;
                     self.report_refusals(&response, &mut stall);
-                    self.answered(response.ok()).await;
+                    self.answered(response.ok(), &mut large_writes).await;
                 }
                 lost = wait_for(&mut progress) => {
                     progress = None;
@@ -387,7 +392,8 @@ impl Stream {
         }
     }
 
-    async fn answered(&self, response: Option<Fetched>) {
+    /// `large_writes` are those of the last large response.
+    async fn answered(&self, response: Option<Fetched>, large_writes: &mut Vec<Written>) {
         let now = self.surroundings.clock.now();
         let Some(fetched) = response else { return self.fetcher.lock().on_failure(now) };
         let is_large = fetched.bytes() >= LARGE_RESPONSE_BYTES;
@@ -396,10 +402,12 @@ impl Stream {
         let has_records =
             |event: &FetchEvent| matches!(event, FetchEvent::Records { batches, .. } if !batches.is_empty());
         let awaits_sync = !is_large && events.iter().any(has_records);
+        let earlier_writes = if is_large { std::mem::take(large_writes) } else { Vec::new() };
         let mut writing = Vec::new();
         let apply_all = async {
             for event in events {
-                writing.extend(self.apply(event, &states, &producers).await);
+                let queued = is_large.then_some(&mut *large_writes);
+                writing.extend(self.apply(event, &states, &producers, queued).await);
             }
         };
         if self.may_block {
@@ -413,6 +421,9 @@ impl Stream {
         for written in writing {
             let _failed = written.await;
         }
+        if !earlier_writes.is_empty() {
+            let _is_slow = tokio::time::timeout(EARLIER_WRITE_WAIT, join_all(earlier_writes)).await;
+        }
         if awaits_sync {
             // Any other wake-up also ends the wait.
             let _is_slow = tokio::time::timeout(SYNC_WAIT, self.wake.notified()).await;
@@ -420,11 +431,13 @@ impl Stream {
     }
 
     /// Applies one event. Returns the write, if any, that must complete before the next fetch.
+    /// Adds any other write of records to `queued`.
     async fn apply(
         &self,
         event: FetchEvent,
         states: &CompactionStates,
         producers: &FetchedProducers,
+        queued: Option<&mut Vec<Written>>,
     ) -> Option<Written> {
         let (id, leader_epoch) = match &event {
             FetchEvent::Records { id, leader_epoch, .. }
@@ -465,6 +478,8 @@ impl Stream {
                 }
                 if copied > 0 && partition.lag() > 0 {
                     written = Some(partition.log().when_written());
+                } else if let Some(queued) = queued.filter(|_| copied > 0 && appended.is_ok()) {
+                    queued.push(partition.log().when_written());
                 }
                 appended
             }

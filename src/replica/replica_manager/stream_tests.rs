@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_base::planted::{Mistake, plant};
 use rookery_peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, PeerService, ProbeOutcome, kind};
+use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_raft::record::{FeatureLevel, MetadataRecord};
 use rookery_storage::tail_cache::EvictTail;
 use rookery_storage::{LogOffsets, MemoryStore};
@@ -129,6 +130,24 @@ async fn the_fetch_stream_serves_in_sync_replicas_and_all_replicas_before_finali
         pair.until(|| pair.copy().synced_end == 3).await;
         assert!(!pair.has_used_copy_stream());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_fetches_one_large_response_ahead_of_its_disk() {
+    let pair = Pair::new(FeatureLevel::METADATA_7, topic("p", TOPIC, ME));
+    let mut batch = RecordBatchBuilder::new();
+    batch.push(1000, None, Some(&vec![7; 600_000]), &[]);
+    let batch = batch.build().unwrap().into_bytes();
+    let led = pair.leader.partition(Q).unwrap();
+    for _ in 0..12 {
+        led.append_as_leader(batch.clone(), acks_of_leader(LeaderEpoch(0))).unwrap();
+    }
+    let followed = || pair.follower.partition(Q).unwrap().log().offsets();
+    sleep(Duration::from_millis(100)).await;
+    assert_eq!((followed().log_end, followed().synced_end), (4, 0), "responses of 1 MiB and 2 MiB");
+    sleep(Duration::from_millis(200)).await;
+    assert_eq!(followed().log_end, 10, "a hung disk does not stop the stream");
+    pair.until(|| followed().synced_end == 12).await;
 }
 
 #[tokio::test]

@@ -52,7 +52,7 @@ impl Stream {
                 log.io_budget().expect_copy(bytes);
                 announced = Some((log.offsets().log_end, log, bytes));
             }
-            self.apply(event, &states, &producers).await;
+            self.apply(event, &states, &producers, None).await;
             if let Some((end, log, bytes)) = announced
                 && log.offsets().log_end <= end
             {
