@@ -19,6 +19,7 @@ sys.dont_write_bytecode = True
 import bulk
 import clusters
 import keyed
+import processes
 
 SCRIPT = str(Path(__file__).resolve().parents[1] / "bench")
 
@@ -93,6 +94,20 @@ class ColdReads(unittest.TestCase):
             suite = bulk.Suite(self.load, [], [bulk.Kind(1024, 1, "none", bulk.LIBRARY)], 10, mock.Mock())
             with self.assertRaisesRegex(clusters.LoadError, "read 5 of 10 MB"):
                 next(suite.cold())
+
+
+class SystemCalls(unittest.TestCase):
+    def test_the_load_runs_once_perf_has_attached(self) -> None:
+        folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        perf = folder / "perf"
+        perf.write_text("""#!/bin/sh
+            if mkdir "$0.tried" 2>/dev/null; then echo 'No such process' >&2; exit 255; fi
+            echo; cat; printf '%s,,event\\n' 20 40 2 4 >&2""")
+        perf.chmod(0o755)
+        load = mock.Mock(return_value={"records": 2})
+        with mock.patch.dict(os.environ, PATH=f"{folder}:{os.environ['PATH']}"):
+            self.assertEqual(list(processes.system_calls([1], load).values()), [10, 20, 3])
+        load.assert_called_once()
 
 
 class KeyedLoad(unittest.TestCase):

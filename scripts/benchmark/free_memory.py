@@ -7,6 +7,7 @@ enough to touch and free memory before a load: the pages must be freed just befo
 import contextlib
 import mmap
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,12 +16,19 @@ RESERVE_MB_MAX = 2000
 LEAD = 64 << 20
 POLL_SECONDS = 0.02
 HUGE_PAGE = 2 << 20
+# Linux reports free pages to the host in rounds that are 2 s apart.
+RECLAIM_SECONDS = 10
 
 
 def cached_bytes() -> int:
     """The page cache, which includes tmpfs, and the memory of processes, which has Rookery's cache."""
     text = Path("/proc/meminfo").read_text()
     return sum(int(text.split(f"\n{name}:")[1].split()[0]) << 10 for name in ("Cached", "AnonPages"))
+
+
+def until_reclaimed() -> None:
+    """Waits for the host to take back what a bulk load has freed, which stalls the virtual disk."""
+    time.sleep(RECLAIM_SECONDS)
 
 
 @contextlib.contextmanager

@@ -12,6 +12,8 @@ from pathlib import Path
 
 # /proc would omit the context switches of threads that end during the load.
 EVENTS = ("context-switches", "raw_syscalls:sys_enter", "syscalls:sys_enter_fsync", "syscalls:sys_enter_fdatasync")
+# perf fails if a thread exits while it attaches.
+ATTACH_ATTEMPTS = 3
 
 
 def cpu_seconds(*pids: int) -> float:
@@ -78,11 +80,13 @@ def system_calls(pids: list[int], load: Callable[[], dict[str, float]]) -> dict[
     command = ["perf", "stat", "-x,", "-e", ",".join(EVENTS), "-p", ",".join(map(str, pids))]
     command += ["sh", "-c", "echo; cat"]
     pipe = subprocess.PIPE
-    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as perf:
-        assert perf.stdout
-        perf.stdout.readline()
-        records = load()["records"]
-        report = perf.communicate()[1]
+    for _ in range(ATTACH_ATTEMPTS):
+        with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as perf:
+            assert perf.stdout
+            records = load()["records"] if perf.stdout.readline() else 0
+            report = perf.communicate()[1]
+        if records:
+            break
     counts = [int(count) for line in report.splitlines() if (count := line.split(",")[0]).isdigit()]
     if len(counts) != len(EVENTS):
         raise subprocess.CalledProcessError(perf.returncode, command, stderr=report)
