@@ -10,7 +10,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | this one | all unsafe code: mappings, access to a buffer's bytes, and vectored writes |
+//! | this one | all unsafe code: mappings, and access to a buffer's bytes |
 //! | `pool` | which ranges are free, and when they return to the kernel |
 //! | `shared` | turns the last slices of a buffer back into buffers |
 //!
@@ -31,13 +31,10 @@ mod tests;
 
 pub use shared::{SHARED_BYTES_MIN, separate};
 
+use memmap2::{Advice, MmapMut, MmapRaw, UncheckedAdvice};
 use pool::Pool;
 use std::alloc::{Layout, handle_alloc_error};
-use std::fs::File;
-use std::io;
-use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut, Range};
-use std::os::fd::AsRawFd;
 
 /// Direct reads and writes begin and end at multiples of it, in the file and in memory.
 pub const BLOCK: usize = 4096;
@@ -61,7 +58,7 @@ pub fn trim() {
 
 /// Anonymous memory. The heap will not do: its pages may already be mapped as small ones.
 struct Mapping {
-    address: usize,
+    memory: MmapRaw,
     bytes: usize,
 }
 
@@ -69,49 +66,38 @@ impl Mapping {
     /// Aborts like any failed allocation. The [`range`](Self::range) touches no other mapping's.
     fn new(bytes: usize) -> Self {
         let layout = Layout::from_size_align(bytes, HUGE_PAGE).expect("a buffer is smaller than 4 GiB");
-        let access = libc::PROT_READ | libc::PROT_WRITE;
-        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
-        // SAFETY: the kernel chooses an unused address.
-        let mapped = unsafe { libc::mmap(std::ptr::null_mut(), bytes + HUGE_PAGE, access, flags, -1, 0) };
-        if mapped == libc::MAP_FAILED {
-            handle_alloc_error(layout);
-        }
-        let mapping = Self { address: mapped.expose_provenance(), bytes };
+        let Ok(memory) = MmapMut::map_anon(bytes + HUGE_PAGE) else { handle_alloc_error(layout) };
+        let mapping = Self { memory: memory.into(), bytes };
         mapping.use_huge_pages(true);
         mapping
     }
 
+    fn address(&self) -> usize {
+        self.memory.as_mut_ptr().expose_provenance()
+    }
+
     /// The usable addresses, which begin at a huge page.
     fn range(&self) -> Range<usize> {
-        let start = self.address.next_multiple_of(HUGE_PAGE);
+        let start = self.address().next_multiple_of(HUGE_PAGE);
         start..start + self.bytes
     }
 
     /// If the kernel refuses, small pages are used.
     fn use_huge_pages(&self, uses: bool) {
-        let advice = if uses { libc::MADV_HUGEPAGE } else { libc::MADV_NOHUGEPAGE };
-        // SAFETY: the range is mapped, and this advice changes no content.
-        unsafe { libc::madvise(pointer(self.range().start).cast(), self.bytes, advice) };
+        let advice = if uses { Advice::HugePage } else { Advice::NoHugePage };
+        let _refused = self.memory.advise_range(advice, self.range().start - self.address(), self.bytes);
     }
 
-    /// Returns the whole pages of a free range of this retired slab to the kernel.
+    /// Returns a free range of this retired slab to the kernel, in whole units of [`PAGE_MAX`].
     fn discard(&self, free: Range<usize>) {
         assert!(self.range().start <= free.start && free.end <= self.range().end);
-        // SAFETY: `sysconf` takes no pointers.
-        let page = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(PAGE_MAX);
-        let pages = free.start.next_multiple_of(page)..free.end / page * page;
+        let pages = free.start.next_multiple_of(PAGE_MAX)..free.end / PAGE_MAX * PAGE_MAX;
         // The first advice splits huge pages. Without it, one that is partly in use stays whole.
-        for advice in [libc::MADV_FREE, libc::MADV_DONTNEED].into_iter().filter(|_| !pages.is_empty()) {
-            // SAFETY: the pages are mapped, and nothing uses them now or later (invariant 2).
-            unsafe { libc::madvise(pointer(pages.start).cast(), pages.len(), advice) };
+        for advice in [UncheckedAdvice::Free, UncheckedAdvice::DontNeed].into_iter().filter(|_| !pages.is_empty()) {
+            // SAFETY: these are whole pages, and nothing uses them now or later (invariant 2).
+            let _refused =
+                unsafe { self.memory.unchecked_advise_range(advice, pages.start - self.address(), pages.len()) };
         }
-    }
-}
-
-impl Drop for Mapping {
-    fn drop(&mut self) {
-        // SAFETY: this is the range that `new` mapped, and no buffer is in it (invariant 1).
-        unsafe { libc::munmap(pointer(self.address).cast(), self.bytes + HUGE_PAGE) };
     }
 }
 
@@ -196,53 +182,5 @@ impl AsRef<[u8]> for Buffer {
 impl Drop for Buffer {
     fn drop(&mut self) {
         self.pool.release(self.range.clone());
-    }
-}
-
-/// The slices of one vectored write. Those that are adjacent in memory become one, so only the ends
-/// of their union need the alignment of direct I/O.
-#[derive(Default)]
-pub struct Gather<'a> {
-    vectors: Vec<libc::iovec>,
-    borrowed: PhantomData<&'a [u8]>,
-}
-
-impl<'a> Gather<'a> {
-    /// Appends a slice.
-    pub fn push(&mut self, slice: &'a [u8]) {
-        let address = slice.as_ptr().expose_provenance();
-        match self.vectors.last_mut() {
-            _ if slice.is_empty() => {}
-            Some(last) if last.iov_base.addr() + last.iov_len == address => last.iov_len += slice.len(),
-            _ => self.vectors.push(libc::iovec { iov_base: pointer(address).cast(), iov_len: slice.len() }),
-        }
-    }
-
-    /// Writes all slices, one after another, from byte `offset` of the file on. **Blocks.**
-    pub fn write_all_at(mut self, file: &File, mut offset: u64) -> io::Result<()> {
-        let mut rest = &mut self.vectors[..];
-        while !rest.is_empty() {
-            let count = rest.len().min(libc::UIO_MAXIOV as usize) as libc::c_int;
-            let position = offset.try_into().map_err(io::Error::other)?;
-            // SAFETY: `rest` has `count` vectors. The kernel only reads their bytes, all of which
-            // belong to slices that are borrowed for `'a`.
-            let result = unsafe { libc::pwritev(file.as_raw_fd(), rest.as_ptr(), count, position) };
-            let mut written = match usize::try_from(result).map_err(|_| io::Error::last_os_error()) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => 0,
-                written => written?,
-            };
-            offset += written as u64;
-            while let Some(first) = rest.first_mut() {
-                if written < first.iov_len {
-                    first.iov_base = first.iov_base.wrapping_byte_add(written);
-                    first.iov_len -= written;
-                    break;
-                }
-                written -= first.iov_len;
-                rest = &mut rest[1..];
-            }
-        }
-        Ok(())
     }
 }

@@ -1,6 +1,7 @@
 use super::pool::{SLAB_BYTES, SPARE_BYTES_MIN};
 use super::*;
 use bytes::Bytes;
+use std::os::unix::fs::FileExt;
 
 const MIB: usize = 1 << 20;
 
@@ -19,13 +20,14 @@ fn is_filled(bytes: &[u8], mark: u8) -> bool {
 }
 
 fn resident_bytes(pool: &Pool) -> usize {
-    // SAFETY: `sysconf` takes no pointers.
-    let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+    let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
+    let kib = maps.split_whitespace().skip_while(|word| *word != "KernelPageSize:").nth(1).unwrap();
+    let page = kib.parse::<usize>().unwrap() << 10;
+    let page_map = std::fs::File::open("/proc/self/pagemap").unwrap();
     let of_slab = |slab: Range<usize>| {
-        let mut pages = vec![0; slab.len().div_ceil(page)];
-        // SAFETY: `pages` has a byte for each page of the slab.
-        assert_eq!(unsafe { libc::mincore(pointer(slab.start).cast(), slab.len(), pages.as_mut_ptr()) }, 0);
-        pages.iter().filter(|state| *state & 1 == 1).count() * page
+        let mut entries = vec![0; slab.len().div_ceil(page) * 8];
+        page_map.read_exact_at(&mut entries, (slab.start / page * 8) as u64).unwrap();
+        entries.as_chunks().0.iter().filter(|entry| u64::from_ne_bytes(**entry) >> 63 == 1).count() * page
     };
     pool.mapped().into_iter().map(of_slab).sum()
 }
@@ -144,16 +146,4 @@ fn separated_slices_are_taken_and_freed_one_by_one() {
     first.fill(0);
     let _others = (filled(pool, 9 * MIB, 0), filled(pool, MIB - 5, 0));
     assert!(pool.mapped().len() == 1 && is_filled(&small, 7) && is_filled(&last, 7));
-}
-
-#[test]
-fn a_gathered_write_joins_adjacent_slices_and_has_no_limit_on_their_number() {
-    let bytes: Vec<u8> = (0..30_000_u32).map(|n| (n % 251) as u8).collect();
-    let slices = bytes.chunks(3).enumerate().filter(|(n, _)| n % 3 != 0).map(|(_, slice)| slice);
-    let mut gather = Gather::default();
-    slices.clone().for_each(|slice| gather.push(slice));
-    assert_eq!(gather.vectors.len(), 3333);
-    let file = tempfile::NamedTempFile::new().unwrap();
-    gather.write_all_at(file.as_file(), 5).unwrap();
-    assert!(std::fs::read(file.path()).unwrap()[5..] == slices.collect::<Vec<_>>().concat());
 }

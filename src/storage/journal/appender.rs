@@ -29,8 +29,9 @@
 //! 2. **An O_DSYNC write never extends the file.** Before Linux 6.7, ext4 could acknowledge such a
 //!    direct write without having synced the new size.
 
+use super::gather::Gather;
 use crate::log_store::Durability;
-use rookery_base::buffer::{BLOCK, Buffer, Gather};
+use rookery_base::buffer::{BLOCK, Buffer};
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags};
 use rustix::io::Errno;
 use smallvec::SmallVec;

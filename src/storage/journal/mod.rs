@@ -15,7 +15,7 @@
 //! | `reader`, `running_reads` | reads batches by location; removals wait for that |
 //! | `scattered` | parallel reads with Linux AIO |
 //! | `uncached` | reads a file with direct I/O, for a backup |
-//! | `appender` | writes with direct I/O |
+//! | `appender`, `gather` | writes with direct I/O; vectored writes |
 //!
 //! | a segment | becomes | when |
 //! |---|---|---|
@@ -34,6 +34,7 @@
 mod appender;
 mod commit_numbers;
 pub mod extent;
+mod gather;
 mod location;
 mod reader;
 mod record;
