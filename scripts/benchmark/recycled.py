@@ -40,12 +40,14 @@ def write(load: Loads, topic: str, megabytes: float) -> None:
 
 
 def free_segments(load: Loads, directories: list[Path], count: int) -> None:
-    """Writes and expires a topic, and waits until each node has `count` spares."""
+    """Writes and expires a topic, and waits until each node has `count` new spares."""
     topic = create(load, 1)
     write(load, topic, (count + UNFREED_SEGMENTS) * SEGMENT_MB)
+    # The files that an earlier load has left may be too old for reuse.
+    old = {path for directory in directories for path in directory.glob("*.deleted")}
     load.command("config", "set", "topic", topic, "retention.ms=1")
     end = time.monotonic() + FREED_WITHIN_SECONDS
-    while (fewest := min(len(list(directory.glob("*.deleted"))) for directory in directories)) < count:
+    while (fewest := min(len(set(directory.glob("*.deleted")) - old) for directory in directories)) < count:
         if time.monotonic() > end:
             raise LoadError(f"retention freed {fewest} segments of a node, and the load needs {count}")
         time.sleep(0.1)
