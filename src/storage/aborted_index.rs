@@ -120,7 +120,8 @@ impl AbortedCache {
         self.entries.retain(|entry| entry.marker_offset >= log_start);
     }
 
-    /// Local retention has removed entries, which a backfill may bring back during a read.
+    /// Local retention has removed entries, which a backfill may bring back during a read. Or
+    /// compaction has removed a commit marker, which a reader of a damaged index looks for.
     pub fn change_version(&mut self) {
         self.version += 1;
     }

@@ -162,6 +162,8 @@ pub enum ExtendedOp {
     PutAborted(AbortedTransaction),
     /// Removes the entries of that index whose marker offset is in the range.
     DeleteAborted(Range<i64>),
+    /// Removes the producer snapshots whose offset is in the range, even unreadable ones.
+    DeleteProducerSnapshots(Range<i64>),
     /// Like [`StoreOp::PutBatch`], for a result of [`LogStore::stage_batches`].
     PutStaged {
         /// The column family of its class range.
@@ -228,7 +230,8 @@ pub struct StoredPartition {
     pub id: LocalPartitionId,
     /// The newest [`StoreOp::PutMeta`].
     pub meta: Bytes,
-    /// Producer snapshots by offset, ascending.
+    /// Producer snapshots by offset, ascending. If damage may hide some, the first is empty and has
+    /// offset -1.
     pub producer_snapshots: Vec<(i64, Bytes)>,
 }
 

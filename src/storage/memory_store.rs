@@ -410,6 +410,7 @@ impl Inner {
                 ExtendedOp::RaiseFormat | ExtendedOp::IgnoreQueueLimit | ExtendedOp::PutStamp(_) => {}
                 ExtendedOp::PutStaged { .. } => unreachable!("this store stages no batches"),
                 ExtendedOp::DeleteBatch { class, last_offset } => drop(data.batches.remove(&(class, last_offset))),
+                ExtendedOp::DeleteProducerSnapshots(range) => data.snapshots.retain(|at, _| !range.contains(at)),
                 ExtendedOp::PutAborted(entry) => _ = data.aborted.insert(entry.marker_offset, entry),
                 ExtendedOp::DeleteAborted(range) => data.aborted.retain(|marker, _| !range.contains(marker)),
             }

@@ -111,12 +111,17 @@ impl OpenChunk {
             ..0 => now_ms,
             timestamp => timestamp,
         };
-        self.bytes += batch.size() as u64;
-        self.position += batch.size() as u64;
+        self.extend_by(batch.size(), batch.last_offset(), timestamp);
+    }
+
+    /// [`extend`](Self::extend) for a batch whose header is unknown.
+    pub(super) fn extend_by(&mut self, bytes: usize, last_offset: i64, timestamp: i64) {
+        self.bytes += bytes as u64;
+        self.position += bytes as u64;
         self.max_timestamp = self.max_timestamp.max(timestamp);
         if timestamp > self.running_max_timestamp {
             self.running_max_timestamp = timestamp;
-            self.running_max_offset = batch.last_offset();
+            self.running_max_offset = last_offset;
         }
     }
 

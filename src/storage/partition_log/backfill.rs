@@ -15,6 +15,7 @@
 //!    (`cleaner_meta`) adds some.
 //! 5. **Producer state does not change**, and a snapshot keeps a load from replaying the piece.
 
+use super::time_lookup::end_of_entries_below;
 use super::version::LogVersion;
 use super::{LogState, PartitionLog};
 use crate::batch_header::checked;
@@ -177,12 +178,14 @@ impl LogBackfill {
     }
 
     /// The last entries that invariant 3 has to raise. In this order, the index always ascends.
+    /// An unreadable entry fails the step, because a later read may return it unraised.
     fn raised_entries(&self) -> Result<SmallVec<[StoreOp; 4]>, StorageError> {
         let log = &self.log;
-        let mut end = log.end_of_entries_below(self.time_bound, self.offsets.end..log.offsets().log_end)?;
+        let first_in = |last_offsets| log.store.time_entries(log.id, last_offsets, 1);
+        let mut end = end_of_entries_below(self.time_bound, self.offsets.end..log.offsets().log_end, first_in)?;
         let mut ops = SmallVec::new();
         while ops.len() < ENTRIES_MAX
-            && let Some(entry) = log.noted(log.store.last_time_entry_before(log.id, end))?
+            && let Some(entry) = log.store.last_time_entry_before(log.id, end)?
             && entry.last_offset >= self.offsets.end
         {
             ops.push(self.put_bounded(entry));

@@ -5,12 +5,15 @@
 //! 1. **A store never holds part of a log under its partition.** Until the last write, the copy's
 //!    metadata names [`UNFINISHED_COPY`]. It is deleted when it is dropped, or by the next open.
 //! 2. **The finished copy is what a restart would load from the source**: its batches, time index,
-//!    aborted transactions, producer snapshots and metadata.
+//!    aborted transactions, producer snapshots and metadata. Index entries that are unreadable
+//!    in the source are derived from its batches.
 //! 3. The source may grow and advance its start meanwhile. After a truncation or a cleaner's write,
 //!    every step fails, and the caller begins again.
 
+use super::abort_replay::AbortReplay;
 use super::version::LogVersion;
 use super::{PartitionLog, ReadLimit};
+use crate::aborted_index::AbortedTransaction;
 use crate::batch_header::header_of;
 use crate::error::StorageError;
 use crate::log_class::LogClass;
@@ -19,6 +22,8 @@ use crate::log_store::{
     StoredPartition, WriteCompletion,
 };
 use crate::partition_meta::UNFINISHED_COPY;
+use crate::producer_state::ProducerState;
+use crate::time_index::TimeIndexEntry;
 use smallvec::{SmallVec, smallvec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,12 +41,22 @@ pub struct LogCopy {
     classes: BTreeSet<LogClass>,
     first_offset: i64,
     next_offset: i64,
-    next_time_entry: i64,
+    last_time_entry: Option<TimeIndexEntry>,
     next_aborted: i64,
+    /// Where the last step that met damaged aborted transactions has ended.
+    abort_replay: Option<AbortReplay>,
     is_caught_up: bool,
     bytes: u64,
     sealed: Option<StoredPartition>,
     is_loaded: bool,
+}
+
+/// The index entries of one step.
+struct StepEntries {
+    time: Vec<TimeIndexEntry>,
+    aborted: Vec<AbortedTransaction>,
+    abort_replay: Option<AbortReplay>,
+    is_derived: bool,
 }
 
 impl PartitionLog {
@@ -65,8 +80,9 @@ impl LogCopy {
             classes: BTreeSet::new(),
             first_offset: start,
             next_offset: start,
-            next_time_entry: start,
+            last_time_entry: None,
             next_aborted: start,
+            abort_replay: None,
             is_caught_up: false,
             bytes: 0,
             sealed: None,
@@ -97,7 +113,8 @@ impl LogCopy {
     pub fn step(&mut self, max_bytes: usize) -> Result<bool, StorageError> {
         let source = &self.source;
         let offsets = source.offsets();
-        let from = self.next_offset.max(source.local_start());
+        let local_start = source.local_start();
+        let from = self.next_offset.max(local_start);
         let read = source.read(from, offsets.synced_end, ReadLimit { max_bytes, at_least_one: true });
         self.check_unchanged()?;
         if read.is_err() && source.local_start() > from {
@@ -106,8 +123,14 @@ impl LogCopy {
         }
         let read = read?;
         let end = read.next_offset;
-        let entries = source.store.time_entries(source.id, self.next_time_entry..end, ENTRIES_MAX)?;
-        let aborted = source.store.aborted_transactions(source.id, self.next_aborted..end, ENTRIES_MAX)?;
+        let entries = self.entries_below(end);
+        self.check_unchanged()?;
+        // A deletion may have removed the batches from which entries were derived.
+        if source.local_start() != local_start && !entries.as_ref().is_ok_and(|entries| !entries.is_derived) {
+            self.is_caught_up = false;
+            return Ok(false);
+        }
+        let StepEntries { time: entries, aborted, abort_replay, .. } = entries?;
         let class_ranges = source.state.lock().class_ranges.clone();
         let mut ops = SmallVec::new();
         for batch in read.batches {
@@ -128,10 +151,41 @@ impl LogCopy {
         submitted.inspect_err(|_| budget.withdraw_copy(read.size))?;
         self.bytes += read.size as u64;
         self.next_offset = end;
-        self.next_time_entry = entries.last().map_or(self.next_time_entry, |entry| entry.last_offset + 1);
+        self.last_time_entry = entries.last().copied().or(self.last_time_entry);
+        self.abort_replay = abort_replay.or(self.abort_replay.take());
         self.next_aborted = aborted.last().map_or(self.next_aborted, |entry| entry.marker_offset + 1);
         self.is_caught_up = end >= offsets.synced_end && entries.len().max(aborted.len()) < ENTRIES_MAX;
         Ok(self.is_caught_up)
+    }
+
+    /// The next entries of both indexes. **Blocks.**
+    fn entries_below(&self, end: i64) -> Result<StepEntries, StorageError> {
+        let source = &self.source;
+        let from = self.last_time_entry.map_or(self.first_offset, |entry| entry.last_offset + 1);
+        let mut chunks = source.chunk_reader(self.last_time_entry, from..end, ENTRIES_MAX);
+        let mut time = Vec::new();
+        while time.len() < ENTRIES_MAX
+            && let Some(entry) = chunks.next_entry()?
+        {
+            time.push(entry);
+        }
+        let state = source.state.lock();
+        let local_start = state.local_start;
+        // Only remote storage knows where a transaction below the local start begins.
+        let has_all_records = local_start == state.log_start;
+        drop(state);
+        let mut abort_replay = None;
+        let aborted = match source.store.aborted_transactions(source.id, self.next_aborted..end, ENTRIES_MAX) {
+            Err(StorageError::Corrupt(what)) if has_all_records => {
+                source.note_damaged_aborted_index(&what);
+                let earlier = self.abort_replay.clone().filter(|replay| replay.next_offset() >= local_start);
+                let replay = earlier.unwrap_or_else(|| AbortReplay::new(local_start, ProducerState::default()));
+                abort_replay.insert(replay).ended_in(source, self.next_aborted..end)?
+            }
+            stored => stored?,
+        };
+        let is_derived = chunks.has_derived() || abort_replay.is_some();
+        Ok(StepEntries { time, aborted, abort_replay, is_derived })
     }
 
     /// Queues the last write. Fails unless the copy has all of the source.
@@ -140,7 +194,12 @@ impl LogCopy {
         let (meta, producer_snapshots, log_end) = {
             let state = self.source.state.lock();
             state.check_online()?;
-            (self.source.meta(&state), Vec::from(state.snapshots.clone()), state.log_end)
+            let mut snapshots = Vec::from(state.snapshots.clone());
+            // Without a snapshot, the copy would count as a log without transactions.
+            if state.has_lost_snapshots() {
+                snapshots.push((state.log_end, state.producers.encode()));
+            }
+            (self.source.meta(&state), snapshots, state.log_end)
         };
         self.check_unchanged()?;
         if !self.is_caught_up || self.next_offset != log_end {

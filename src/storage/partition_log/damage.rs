@@ -293,7 +293,7 @@ impl PartitionLog {
         told.iter().for_each(|what| self.tell_damage(what));
         // Reading the markers' entries in the aborted-transaction index verifies their blocks.
         if let Some((&first, &last)) = markers.first().zip(markers.last()) {
-            self.noted(self.store.aborted_transactions(self.id, first..last + 1, usize::MAX))?;
+            self.scrub_aborted_index(first..last + 1)?;
         }
         Ok(step)
     }

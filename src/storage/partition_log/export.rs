@@ -80,7 +80,9 @@ impl PartitionLog {
             return Ok(None);
         }
         let end_offset = read.next_offset;
-        let aborted = self.aborted_transactions(from..end_offset)?;
+        let previous = previous.filter(|previous| previous.end_offset == from);
+        let aborted =
+            self.aborted_transactions_after(from..end_offset, previous.map(|previous| &previous.producers))?;
 
         let state = self.state.lock();
         state.check_range(from)?;
@@ -95,7 +97,6 @@ impl PartitionLog {
         drop(state);
 
         epochs.truncate_from_end(end_offset);
-        let previous = previous.filter(|previous| previous.end_offset == from);
         if let Some(previous) = previous.filter(|_| !may_be_cleaned) {
             compaction = CompactionState { lineage: compaction.lineage, ..previous.compaction };
         }

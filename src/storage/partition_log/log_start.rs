@@ -156,8 +156,9 @@ impl PartitionLog {
         let spent = meta.class_ranges.partition_point(|e| e.from_offset <= offset).saturating_sub(1);
         meta.class_ranges.drain(..spent);
         ops.push(StoreOp::PutMeta(meta.encode()));
-        let aborted = state.delete_aborted(state.local_start..offset);
-        self.submit_extended(&mut state, ops, aborted, None, None)?;
+        let mut extended = state.delete_aborted(state.local_start..offset);
+        extended.extend(state.delete_unknown_snapshots(0..offset));
+        self.submit_extended(&mut state, ops, extended, None, None)?;
 
         state.raise_log_start(log_start);
         let size_before = state.size_bytes();
@@ -210,7 +211,8 @@ impl PartitionLog {
         } else {
             if reads.last_entry.is_none() {
                 let replay = state.replay_to(offset);
-                reads.last_entry = Some(state.unlocked(|| self.last_entry_before(&replay, offset))?);
+                let last_entry = || self.extend_over_damage(self.last_entry_before(&replay, offset)?, offset);
+                reads.last_entry = Some(state.unlocked(last_entry)?);
             }
             reads
                 .last_entry

@@ -51,7 +51,8 @@
 //!
 //! `transactions.rs` has the invariants of the last stable offset and of aborted transactions,
 //! `compaction` those of the log cleaner, and `mirrored.rs` those of batches from another cluster.
-//! `backfill.rs` lowers the local start.
+//! `backfill.rs` lowers the local start. `time_entries.rs`, `stored_snapshots.rs` and
+//! `abort_replay.rs` derive from the batches what damage has made unreadable.
 //!
 //! # Locks
 //!
@@ -65,6 +66,7 @@
 //! commits continue meanwhile. A fetch does not take `removal`: it checks after each disk read that
 //! its records are still in the log. Checksums, copies and callbacks run without `state`.
 
+mod abort_replay;
 mod append;
 mod arrivals;
 mod backfill;
@@ -99,10 +101,12 @@ mod retention;
 #[cfg(test)]
 mod retention_tests;
 mod state_lock;
+mod stored_snapshots;
 #[cfg(test)]
 pub(crate) mod tests;
 #[cfg(test)]
 mod tiered_tests;
+mod time_entries;
 mod time_lookup;
 #[cfg(test)]
 mod transaction_tests;
@@ -200,6 +204,14 @@ struct InFlight {
     waiters: Vec<Waiter>,
 }
 
+/// The kinds of derived data in which a read has found damage since the log was loaded.
+#[derive(Default)]
+struct DerivedDamage {
+    time_entries: bool,
+    snapshots: bool,
+    aborted: bool,
+}
+
 /// The mutable state of a log, guarded by its `state` lock.
 struct LogState {
     log_start: i64,
@@ -245,6 +257,7 @@ struct LogState {
     damaged: BTreeMap<i64, damage::Note>,
     /// Damage to the index, which makes it impossible to list the affected batches.
     unreadable: Option<damage::Unreadable>,
+    derived_damage: DerivedDamage,
     failed: Option<StorageError>,
     /// Only `give_up` has failed the log, so this state still matches the store.
     is_resumable: bool,
@@ -308,6 +321,7 @@ impl LogState {
             truncations: 0,
             damaged: BTreeMap::new(),
             unreadable: None,
+            derived_damage: DerivedDamage::default(),
             failed: None,
             is_resumable: false,
         }

@@ -1,6 +1,7 @@
 //! Byte positions of offsets between the entries of the time index.
 //!
-//! Each function reads about one chunk of batches and **blocks**. The caller holds `removal`.
+//! Each function reads about one chunk of batches, or all whose entries are unreadable, and
+//! **blocks**. The caller holds `removal`.
 
 use super::super::error::StorageError;
 use super::PartitionLog;
@@ -28,7 +29,7 @@ impl PartitionLog {
     /// Bytes of the batches that end below `offset`.
     pub(super) fn bytes_below(&self, offset: i64) -> Result<u64, StorageError> {
         let replay = self.state.lock().replay_to(offset);
-        let entry = self.noted(self.last_entry_before(&replay, offset))?;
+        let entry = self.last_entry_before(&replay, offset)?;
         let state = self.state.lock();
         let from = entry.map_or(state.local_start, |entry| entry.last_offset + 1);
         let position =

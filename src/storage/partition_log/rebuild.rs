@@ -4,6 +4,7 @@
 //! above its last checkpoint, and its last key agrees with its batch. A shorter log would hide
 //! acknowledged records and reuse their offsets.
 
+use super::super::aborted_index::AbortedTransaction;
 use super::super::cleaner_meta::CleanerMeta;
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
@@ -47,22 +48,25 @@ pub(super) struct Replay {
     mirror: MirrorMeta,
 }
 
-/// Applies a stored batch to `producers`. `intact` has its bytes, unless it is damaged.
+/// Applies a stored batch to `producers`. `intact` has its bytes, unless it is damaged. Returns the
+/// transaction that it aborts, if any.
 pub(super) fn replay_batch(
     mirror: &MirrorMeta,
     producers: &mut ProducerState,
     header: &RecordBatchHeader,
     intact: Option<&[u8]>,
     now_ms: i64,
-) {
+) -> Option<AbortedTransaction> {
+    let mut update = producers.begin();
     if mirror.covers(LeaderEpoch(header.partition_leader_epoch)) {
-        let mut update = producers.begin();
         update.add_mirrored(header, intact, now_ms);
-        let changed = update.finish();
-        producers.apply(changed);
     } else {
-        producers.replay_batch(header, intact.and_then(TransactionMarker::parse), now_ms);
+        update.add_batch(header, intact.and_then(TransactionMarker::parse), now_ms);
     }
+    let mut changed = update.finish();
+    let aborted = changed.aborted.pop();
+    producers.apply(changed);
+    aborted
 }
 
 /// The in-memory state of a log at a given end offset.
@@ -177,20 +181,26 @@ impl PartitionLog {
         let damaged = || StorageError::corrupt(format!("the metadata of the log with local id {}", stored.id.0));
         let meta = PartitionMeta::decode(&stored.meta).ok_or_else(damaged)?;
         let partition = meta.partition;
-        let (log_end, failure) = match stored_end(&*store, stored, &meta, summary) {
+        let (log_end, mut failure) = match stored_end(&*store, stored, &meta, summary) {
             Err(error @ StorageError::Corrupt(_)) => (checkpointed_end(stored, &meta), Some(error)),
             end => (end?, None),
         };
         let mut state = LogState::new(meta, log_end);
         state.high_watermark = state.high_watermark.clamp(state.local_start, log_end);
-        state.snapshots = stored.producer_snapshots.clone().into();
-        state.snapshots.retain(|s| s.0 <= log_end);
+        state.load_snapshots(&stored.producer_snapshots);
+        if state.has_lost_snapshots() && state.local_start > state.log_start {
+            let what = format!("{partition}: the producer snapshots, which remote records may depend on");
+            failure.get_or_insert(StorageError::corrupt(what));
+        } else if state.derived_damage.snapshots {
+            tracing::warn!(%partition, "a producer snapshot may be damaged; replaying batches instead");
+        }
         state.arrivals.record(log_end, now_ms);
         if summary.is_none_or(|summary| summary.aborted.contains_key(&stored.id)) {
             state.aborted = load_aborted(&*store, stored.id, state.local_start..log_end);
         }
         let may_have_entries = summary.is_none_or(|summary| summary.time_entries.contains_key(&stored.id));
-        let replay = Replay { may_have_entries, ..state.replay_to(log_end) };
+        let mut replay = Replay { may_have_entries, ..state.replay_to(log_end) };
+        replay.has_transactions |= state.has_lost_snapshots();
         let log = Self::with_state(store, stored.id, config, state, partition);
         // No other thread has the log yet, so nothing removes batches.
         let rebuilt = failure.map_or_else(|| log.rebuilt(&replay, now_ms), Err);
@@ -300,7 +310,7 @@ impl PartitionLog {
         for stored in self.batches(from..replay.end, REPLAY_READ_BYTES) {
             let stored = stored?;
             match stored.header {
-                Ok(header) => replay_batch(&replay.mirror, &mut producers, &header, Some(&stored.batch[..]), 0),
+                Ok(header) => _ = replay_batch(&replay.mirror, &mut producers, &header, Some(&stored.batch[..]), 0),
                 Err(what) => {
                     tracing::warn!(%what, "the producer snapshot skips a damaged batch");
                     // It may be a marker. All earlier records are being deleted, so their
@@ -312,8 +322,8 @@ impl PartitionLog {
         Ok(producers)
     }
 
-    /// The newest entry of the time index that lies in the log and below `offset`. Entries still
-    /// queued are not seen, so the caller reads their batches instead, with the same result.
+    /// The newest entry of the time index that lies in the log and below `offset`. Queued and
+    /// unreadable entries are not seen, so the caller reads their batches, with the same result.
     pub(super) fn last_entry_before(
         &self,
         replay: &Replay,
@@ -322,14 +332,14 @@ impl PartitionLog {
         if !replay.may_have_entries {
             return Ok(None);
         }
-        let mut entry = self.store.last_time_entry_before(self.id, offset.min(replay.settled_end))?;
+        let mut entry = self.readable_entry_before(offset.min(replay.settled_end))?;
         // The log's sizes already assume the entries of a queued compaction step.
         if let Some(step) = &replay.step_in_flight
             && entry.is_none_or(|e| e.last_offset < step.last_offsets.end)
         {
             entry = match step.entries.iter().rfind(|e| e.last_offset < offset) {
                 Some(queued) => Some(*queued),
-                None => self.store.last_time_entry_before(self.id, offset.min(step.last_offsets.start))?,
+                None => self.readable_entry_before(offset.min(step.last_offsets.start))?,
             };
         }
         Ok(entry.filter(|e| e.last_offset >= replay.local_start))

@@ -13,7 +13,7 @@
 
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
-use super::super::time_index::TimeIndexEntry;
+use super::super::time_index::{CHUNK_BYTES, TimeIndexEntry};
 use super::PartitionLog;
 use super::arrivals::RECENT_MS;
 use super::read::DiskBatch;
@@ -147,26 +147,27 @@ impl PartitionLog {
             expiry.is_some_and(|expiry| expiry.covers(BatchAge { last_offset, max_timestamp: Some(timestamp) }))
         };
         let end_position = cleaner.net_position(open_chunk.position(), i64::MAX);
-        let is_spare = |entry: &TimeIndexEntry| {
+        let is_spare = |entry: &TimeIndexEntry, margin: u64| {
             let rest = end_position.saturating_sub(cleaner.net_position(entry.end_position, entry.last_offset));
-            u64::try_from(retention_bytes).is_ok_and(|keep| rest >= keep) && !being_cleaned.contains(&entry.last_offset)
+            u64::try_from(retention_bytes).is_ok_and(|keep| rest >= keep + margin)
+                && !being_cleaned.contains(&entry.last_offset)
         };
         let mut start = local_start;
-        let kept_chunk_end = 'chunks: loop {
-            let page = self.index_entries(start..bound, PAGE)?;
-            for entry in &page {
-                if !is_expired(entry.last_offset, entry.chunk_max_timestamp) && !is_spare(entry) {
-                    break 'chunks entry.last_offset + 1;
-                }
-                start = entry.last_offset + 1;
-            }
-            if page.len() < PAGE {
+        let mut chunks = self.chunk_reader(None, local_start..bound, PAGE);
+        let kept_chunk_end = loop {
+            let Some(entry) = chunks.next_entry()? else {
                 let newest = open_chunk.max_timestamp();
-                if bound == log_end && newest >= 0 && is_expired(log_end - 1, newest) {
+                if !chunks.has_derived() && bound == log_end && newest >= 0 && is_expired(log_end - 1, newest) {
                     start = log_end;
                 }
                 break bound;
+            };
+            // A derived position may be too low, and a derived timestamp too high.
+            let margin = if chunks.has_derived() { CHUNK_BYTES } else { 0 };
+            if !is_expired(entry.last_offset, entry.chunk_max_timestamp) && !is_spare(&entry, margin) {
+                break if chunks.has_derived() { bound } else { entry.last_offset + 1 };
             }
+            start = entry.last_offset + 1;
         };
         if let Some(expiry) = expiry.filter(|_| start == local_start) {
             let overdue_ms = (retention_ms / 10).min(OVERDUE_MS_MAX);

@@ -5,7 +5,7 @@
 use super::super::batch_header::header_of;
 use super::super::error::StorageError;
 use super::super::time_index::TimeIndexEntry;
-use super::{PartitionLog, ReadLimit};
+use super::{LogState, PartitionLog, ReadLimit};
 use bytes::Bytes;
 use rookery_protocol::batch::RecordBatchHeader;
 use std::cmp::Reverse;
@@ -31,6 +31,32 @@ struct Bounds {
     /// A queued truncation may remove time index entries at or above this offset.
     settled: i64,
     upper: i64,
+}
+
+impl LogState {
+    /// The size of the log after `entry`, or without it of the whole log.
+    fn bytes_after(&self, entry: Option<TimeIndexEntry>) -> u64 {
+        let position = entry.map_or(0, |entry| self.cleaner.stored.net_position(entry.end_position, entry.last_offset));
+        self.size_bytes().saturating_sub(position.saturating_sub(self.start_position))
+    }
+}
+
+/// The offset after the entries whose running maximum is below the timestamp. That maximum never
+/// decreases, so this is a binary search. `first_in` returns the first entry of a range, if any.
+pub(super) fn end_of_entries_below(
+    timestamp_ms: i64,
+    offsets: Range<i64>,
+    first_in: impl Fn(Range<i64>) -> Result<Vec<TimeIndexEntry>, StorageError>,
+) -> Result<i64, StorageError> {
+    let Range { start: mut low, end: mut high } = offsets;
+    while low < high {
+        let middle = low + (high - low) / 2;
+        match first_in(middle..high)?.first() {
+            Some(entry) if entry.running_max_timestamp < timestamp_ms => low = entry.last_offset + 1,
+            _ => high = middle,
+        }
+    }
+    Ok(low)
 }
 
 impl PartitionLog {
@@ -98,13 +124,25 @@ impl PartitionLog {
         Ok(found)
     }
 
-    /// The size of the log from the chunk with `offset` on. Reads no batch. **Blocks.**
+    /// The size of the log from the chunk with `offset` on. Reads no batch, so the result is an
+    /// estimate where the time index is damaged. **Blocks.**
     pub fn bytes_from(&self, offset: i64) -> Result<u64, StorageError> {
-        let before = self.noted(self.store.last_time_entry_before(self.id, offset))?;
+        let before = self.readable_entry_before(offset)?;
         let state = self.state.lock();
-        let position =
-            before.map_or(0, |entry| state.cleaner.stored.net_position(entry.end_position, entry.last_offset));
-        Ok(state.size_bytes().saturating_sub(position.saturating_sub(state.start_position)))
+        let bytes = state.bytes_after(before);
+        if !state.derived_damage.time_entries {
+            return Ok(bytes);
+        }
+        let start = before.map_or(0, |entry| entry.last_offset + 1).max(state.local_start);
+        let settled_end = state.settled_end();
+        drop(state);
+        let offset = offset.max(start);
+        let after = self.index_entries(offset..settled_end, 1)?.pop();
+        let state = self.state.lock();
+        let end = after.map_or(state.log_end, |entry| entry.last_offset + 1);
+        let later_bytes = if after.is_some() { state.bytes_after(after) } else { 0 };
+        let share = (end - offset).max(0) as f64 / (end - start).max(1) as f64;
+        Ok(later_bytes + (bytes.saturating_sub(later_bytes) as f64 * share) as u64)
     }
 
     /// The first batch below `upper_bound` with the largest timestamp (KIP-734). **Blocks.**
@@ -143,14 +181,6 @@ impl PartitionLog {
         })
     }
 
-    pub(super) fn index_entries(
-        &self,
-        last_offsets: Range<i64>,
-        max_entries: usize,
-    ) -> Result<Vec<TimeIndexEntry>, StorageError> {
-        self.noted(self.store.time_entries(self.id, last_offsets, max_entries))
-    }
-
     fn bounds(&self, offsets: Range<i64>) -> Result<Bounds, StorageError> {
         let state = self.state.lock();
         state.check_online()?;
@@ -158,27 +188,14 @@ impl PartitionLog {
         Ok(Bounds { start, settled: state.settled_end(), upper })
     }
 
-    /// The offset after the entries whose running maximum is below the timestamp. That maximum
-    /// never decreases, so this is a binary search.
-    pub(super) fn end_of_entries_below(&self, timestamp_ms: i64, offsets: Range<i64>) -> Result<i64, StorageError> {
-        let Range { start: mut low, end: mut high } = offsets;
-        while low < high {
-            let middle = low + (high - low) / 2;
-            match self.index_entries(middle..high, 1)?.first() {
-                Some(entry) if entry.running_max_timestamp < timestamp_ms => low = entry.last_offset + 1,
-                _ => high = middle,
-            }
-        }
-        Ok(low)
-    }
-
     /// Offset where the first chunk with a timestamp at or after the given one begins; where no
     /// closed chunk has one, the beginning of what the index does not cover.
     fn first_chunk_reaching(&self, timestamp_ms: i64, bounds: Bounds) -> Result<i64, StorageError> {
-        let low = self.end_of_entries_below(timestamp_ms, bounds.start..bounds.settled)?;
+        let low =
+            end_of_entries_below(timestamp_ms, bounds.start..bounds.settled, |range| self.index_entries(range, 1))?;
         // The running maximum may come from a chunk that retention has removed. Continue to a chunk
         // whose own maximum reaches the timestamp.
-        let mut before = self.noted(self.store.last_time_entry_before(self.id, low))?;
+        let mut before = self.readable_entry_before(low)?;
         loop {
             let from = before.map_or(bounds.start, |e| e.last_offset + 1).max(bounds.start);
             let page = self.index_entries(from..bounds.settled, PAGE)?;

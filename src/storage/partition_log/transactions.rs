@@ -8,7 +8,7 @@
 //!    index entry, on every replica. So an entry stays while any of its batches does.
 //! 3. An aborted batch is never served without its entry. A reader notes the index's version, reads
 //!    batches, reads entries, and checks that the version is the same and the log start has not
-//!    passed it.
+//!    passed it. Entries that are unreadable are derived from the batches (`abort_replay.rs`).
 //! 4. A marker counts as written only after an fsync, whatever the topic's durability: its
 //!    coordinator never sends it again.
 //! 5. A log with transactional state has a producer snapshot, so an open loses no transaction.
@@ -16,7 +16,9 @@
 use super::super::aborted_index::{AbortedCache, AbortedTransaction, cached_entries};
 use super::super::error::{AppendError, StorageError};
 use super::super::log_store::{ExtendedOp, LocalPartitionId, LogStore};
+use super::super::producer_state::ProducerState;
 use super::super::verification::VerificationGuard;
+use super::abort_replay::AbortReplay;
 use super::{LogRead, LogState, PartitionLog};
 use rookery_base::planted::planted;
 use rookery_protocol::batch::RecordBatchHeader;
@@ -106,49 +108,91 @@ impl PartitionLog {
         if producers.is_empty() {
             return Ok(Some(Vec::new()));
         }
-        self.scan_aborted(from..read.next_offset, version, may_block, |producer_id| producers.contains(&producer_id))
+        let replay = || {
+            let mut replay = AbortReplay::new(from, ProducerState::default());
+            replay.add(self, read).map(|()| replay)
+        };
+        self.scan_aborted(from..read.next_offset, version, may_block, |id| producers.contains(&id), replay)
     }
 
-    /// The aborted transactions that overlap `offsets`, ascending by marker offset. **Blocks.**
+    /// The aborted transactions that overlap `offsets`, ascending by marker offset. If the index is
+    /// damaged, batches below `offsets` may not count as part of them. **Blocks.**
     pub fn aborted_transactions(&self, offsets: Range<i64>) -> Result<Vec<AbortedTransaction>, StorageError> {
+        self.aborted_transactions_after(offsets, None)
+    }
+
+    /// The same, and exact in spite of damage if `earlier` has the producers at the range's start.
+    pub(super) fn aborted_transactions_after(
+        &self,
+        offsets: Range<i64>,
+        earlier: Option<&ProducerState>,
+    ) -> Result<Vec<AbortedTransaction>, StorageError> {
+        let replay = || Ok(AbortReplay::new(offsets.start, earlier.cloned().unwrap_or_default()));
         loop {
-            if let Some(found) = self.scan_aborted(offsets.clone(), self.aborted_index_version(), true, |_| true)? {
+            if let Some(found) =
+                self.scan_aborted(offsets.clone(), self.aborted_index_version(), true, |_| true, replay)?
+            {
                 return Ok(found);
             }
         }
     }
 
+    /// `replay` is called if the index is damaged, and begins at the start of `offsets`.
     fn scan_aborted(
         &self,
         offsets: Range<i64>,
         version: u64,
         may_block: bool,
         wants_producer: impl Fn(i64) -> bool,
+        replay: impl FnOnce() -> Result<AbortReplay, StorageError>,
     ) -> Result<Option<Vec<AbortedTransaction>>, StorageError> {
         let is_wanted = |entry: &AbortedTransaction| entry.overlaps(&offsets) && wants_producer(entry.producer_id);
         let state = self.state.lock();
         let cached: Vec<_> = state.aborted.overlapping(&offsets).filter(is_wanted).collect();
-        let mut on_disk = offsets.start..state.aborted.start();
+        let on_disk = offsets.start..state.aborted.start();
         drop(state);
         if !on_disk.is_empty() && !may_block {
             return Ok(None);
         }
+        let found = match self.stored_aborted(on_disk.clone(), offsets.end, is_wanted) {
+            Err(StorageError::Corrupt(what)) => {
+                self.note_damaged_aborted_index(&what);
+                let derived = replay().and_then(|replay| replay.begun_below(self, offsets.end, on_disk.end));
+                derived.map(|derived| derived.into_iter().filter(is_wanted).collect())
+            }
+            stored => Ok(stored?),
+        };
+        // A truncation or a deletion can fail the replay, so these checks come first.
+        let state = self.state.lock();
+        if !planted!(ServeBatchesOfDeletedEntries) {
+            state.check_range(offsets.start)?;
+            if state.aborted.version() != version {
+                return Ok(None);
+            }
+        }
+        drop(state);
+        let mut found = found?;
+        found.extend(cached);
+        Ok(Some(found))
+    }
+
+    /// The wanted entries in the store, until no later transaction can begin below `end`.
+    fn stored_aborted(
+        &self,
+        mut marker_offsets: Range<i64>,
+        end: i64,
+        is_wanted: impl Fn(&AbortedTransaction) -> bool,
+    ) -> Result<Vec<AbortedTransaction>, StorageError> {
         let mut found = Vec::new();
-        while !on_disk.is_empty() {
+        while !marker_offsets.is_empty() {
             let limit = cached_entries();
-            let page = self.noted(self.store.aborted_transactions(self.id, on_disk.clone(), limit))?;
-            found.extend(page.iter().copied().filter(is_wanted));
+            let page = self.store.aborted_transactions(self.id, marker_offsets.clone(), limit)?;
+            found.extend(page.iter().copied().filter(&is_wanted));
             match page.get(limit - 1) {
-                Some(last) if last.last_stable_offset < offsets.end => on_disk.start = last.marker_offset + 1,
+                Some(last) if last.last_stable_offset < end => marker_offsets.start = last.marker_offset + 1,
                 _ => break,
             }
         }
-        found.extend(cached);
-        let state = self.state.lock();
-        if planted!(ServeBatchesOfDeletedEntries) {
-            return Ok(Some(found));
-        }
-        state.check_range(offsets.start)?;
-        Ok((state.aborted.version() == version).then_some(found))
+        Ok(found)
     }
 }

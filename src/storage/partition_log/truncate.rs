@@ -115,9 +115,10 @@ impl PartitionLog {
         let needs_snapshot = rebuilt.producers.has_transactions() && state.snapshots.iter().all(|s| s.0 > end);
         let snapshot = needs_snapshot.then(|| rebuilt.producers.encode());
         ops.extend(snapshot.clone().map(|snapshot| StoreOp::PutProducerSnapshot { offset: end, snapshot }));
-        let aborted =
+        let mut extended =
             if planted!(TruncationKeepsAbortedEntries) { Vec::new() } else { state.delete_aborted(end..i64::MAX) };
-        self.submit_extended(&mut state, ops, aborted, Some(end), Some(end))?;
+        extended.extend(state.delete_unknown_snapshots(end + 1..i64::MAX));
+        self.submit_extended(&mut state, ops, extended, Some(end), Some(end))?;
 
         state.epochs = meta.epochs;
         state.class_ranges = meta.class_ranges;
@@ -180,6 +181,9 @@ impl PartitionLog {
         meta.class_ranges = vec![ClassRange { from_offset: offset, class: state.class() }];
         ops.push(StoreOp::PutMeta(meta.encode()));
         let mut extended = state.delete_aborted(0..i64::MAX);
+        // Extended operations come last, so these must spare the new snapshot.
+        extended.extend(state.delete_unknown_snapshots(0..offset));
+        extended.extend(state.delete_unknown_snapshots(offset.saturating_add(needs_snapshot.into())..i64::MAX));
         if producers.has_transactions() || meta.cleaner != CleanerMeta::default() {
             extended.push(ExtendedOp::RaiseFormat);
         }

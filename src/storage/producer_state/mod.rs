@@ -25,7 +25,7 @@ pub use update::{ChangedProducers, ProducerUpdate};
 
 use expiry::ExpiryQueues;
 use rookery_base::state_budget::{allocation_bytes, map_entry_bytes};
-use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
+use rookery_protocol::batch::RecordBatchHeader;
 use snapshot::{SNAPSHOT_BATCH_BYTES, SNAPSHOT_PRODUCER_BYTES};
 use std::collections::{BTreeMap, VecDeque};
 use transactions::{NO_COORDINATOR_EPOCH, Transactions};
@@ -160,14 +160,9 @@ impl ProducerState {
 
     /// Applies a batch that is already in the log, without validating it.
     pub fn replay(&mut self, header: &RecordBatchHeader, now_ms: i64) {
-        self.replay_batch(header, None, now_ms);
-    }
-
-    /// The same with the content of a marker, which gives its coordinator epoch.
-    pub(super) fn replay_batch(&mut self, header: &RecordBatchHeader, marker: Option<TransactionMarker>, now_ms: i64) {
         if header.has_producer_id() {
             let mut update = self.begin();
-            update.add_batch(header, marker, now_ms);
+            update.add(header, now_ms);
             let changed = update.finish();
             self.apply(changed);
         }

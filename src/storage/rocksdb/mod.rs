@@ -74,6 +74,8 @@ mod damage_tests;
 mod damaged_block;
 mod data_directory;
 mod database;
+#[cfg(test)]
+mod derived_damage_tests;
 mod edits;
 mod errors;
 mod ffi;

@@ -304,7 +304,7 @@ impl LogStore for RocksDbStore {
     }
 
     fn partitions(&self) -> Result<Vec<StoredPartition>, StorageError> {
-        self.read(reads::partitions)
+        self.read(|db| reads::partitions(db, |what| self.note_damaged_table(db, keys::DEFAULT, what)))
     }
 
     fn stamp(&self) -> Result<Option<Stamp>, StorageError> {

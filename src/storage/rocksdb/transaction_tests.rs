@@ -1,12 +1,10 @@
 //! The aborted-transaction index and the directory format on a real disk.
 
 use super::super::batch_header::testing::TestBatch;
-use super::super::{LocalPartitionId, LogClass, LogStore, PartitionLog, StorageError};
+use super::super::{LocalPartitionId, LogClass, LogStore, PartitionLog};
 use super::data_directory::PROPERTIES;
-use super::keys::DEFAULT;
-use super::tests::{EVERYTHING, append, copy, leader, logs, new_partition, open, synced};
+use super::tests::{append, copy, leader, logs, new_partition, open, synced};
 use rookery_protocol::batch::TransactionMarker;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -63,36 +61,4 @@ fn index_entries_survive_a_kill_and_leave_with_their_markers() {
     assert_eq!(stored(0), []);
     assert_eq!(stored(1), [(7, 2, 3), (7, 4, 5)]);
     assert_eq!(logs(&store).logs()[0].last_stable_offset(8), 6);
-}
-
-/// Checks that `find` reports a damaged block of the index, and marks the log unreadable.
-fn assert_finds_index_damage<T>(find: impl FnOnce(&PartitionLog) -> Result<T, StorageError>) {
-    let directory = tempfile::tempdir().unwrap();
-    let store = open(directory.path());
-    append_aborted(&logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap(), 3000);
-    store.reopen().unwrap();
-    let log = logs(&store).logs().remove(0);
-    let tables = store.with_engine(|engine| Ok(engine.index.live_files().unwrap())).unwrap();
-    let table =
-        tables.iter().filter(|table| table.column_family_name == DEFAULT).max_by_key(|table| table.size).unwrap();
-    let path = directory.path().join(format!("log{}", table.name));
-    let file = std::fs::File::options().write(true).open(path).unwrap();
-    file.write_all_at(b"damage", table.size as u64 / 3).unwrap();
-
-    assert!(matches!(find(&log), Err(StorageError::Corrupt(_))));
-    assert!(log.unreadable().is_some());
-}
-
-#[test]
-fn a_damaged_index_block_fails_read_committed_and_marks_the_log_unreadable() {
-    assert_finds_index_damage(|log| {
-        let read = log.read(0, i64::MAX, EVERYTHING).unwrap();
-        assert_eq!(read.next_offset, 6000);
-        log.aborted_in(0, &read, log.aborted_index_version(), true)
-    });
-}
-
-#[test]
-fn the_scrub_finds_a_damaged_index_block() {
-    assert_finds_index_damage(|log| log.scrub(0, usize::MAX));
 }

@@ -86,6 +86,9 @@ pub fn add<'a>(engine: &Engine, batch: &mut Changes, record: &mut Record<'a>, ex
             ExtendedOp::DeleteBatch { class, last_offset } => {
                 batch.delete(index.class_id(*class), &offset_key(id, *last_offset));
             }
+            ExtendedOp::DeleteProducerSnapshots(range) => {
+                batch.delete_range(FamilyId::DEFAULT, &snapshot_key(id, range.start), &snapshot_key(id, range.end))
+            }
             ExtendedOp::PutAborted(entry) => {
                 batch.put(FamilyId::DEFAULT, &aborted_key(id, entry.marker_offset), &entry.encode())
             }

@@ -37,13 +37,16 @@ pub(super) struct Cursor {
     /// The survivors from `chunk_start` on.
     chunk: OpenChunk,
     chunk_start: i64,
+    /// The position of `offset` as the entries above it count, once a step has ended there.
+    position: Option<u64>,
     seen: Seen,
 }
 
 impl Cursor {
     pub fn at_local_start(state: &LogState) -> Self {
         let chunk = OpenChunk::at_position(state.start_position);
-        Self { offset: state.local_start, chunk, chunk_start: state.local_start, seen: Seen::default() }
+        let offset = state.local_start;
+        Self { offset, chunk, chunk_start: offset, position: None, seen: Seen::default() }
     }
 
     /// Retention may overtake a pass.
@@ -70,6 +73,7 @@ struct Changes {
     deleted: Vec<i64>,
     /// The deleted batches that are abort markers.
     abort_markers: Vec<i64>,
+    removes_marker: bool,
     survivors: Vec<Survivor>,
     entries: Vec<TimeIndexEntry>,
     step: CleanerStep,
@@ -88,7 +92,9 @@ impl CleanerPass {
         let span = log.read_span(from.offset..self.filter.end, max_bytes)?;
         let mut cursor = from.clone();
         let mut changes = self.filter_span(&span, &mut cursor, max_bytes, limits, now_ms)?;
-        let shift = log.position_of(cursor.offset)?.wrapping_sub(cursor.chunk.position()).cast_signed();
+        let position = self.position_after(&from, &span, cursor.offset)?;
+        cursor.position = Some(position);
+        let shift = position.wrapping_sub(cursor.chunk.position()).cast_signed();
         let (mut ops, extended) = self.batch_ops(from.offset..cursor.offset, &mut changes)?;
         let last_offsets = from.chunk_start..cursor.offset;
         if !last_offsets.is_empty() {
@@ -124,6 +130,9 @@ impl CleanerPass {
         for marker in changes.abort_markers {
             state.aborted.remove(marker);
         }
+        if changes.removes_marker {
+            state.aborted.change_version();
+        }
         if !planted!(ServeCleanedFromTail) {
             let synced_end = state.synced_end;
             state.tail.evict(cursor.offset - 1, synced_end);
@@ -139,6 +148,20 @@ impl CleanerPass {
         }
         self.phase = if is_last { Phase::Done } else { Phase::Rewriting(cursor) };
         Ok(changes.step)
+    }
+
+    /// The position of `offset`, which ends a batch of `span`. If the time index is damaged, it is
+    /// counted from the previous step, because the next readable entry may be far away.
+    fn position_after(&self, from: &Cursor, span: &Span, offset: i64) -> Result<u64, StorageError> {
+        let state = self.log.state.lock();
+        let Some(position) = from.position.filter(|_| state.derived_damage.time_entries) else {
+            drop(state);
+            return self.log.position_of(offset);
+        };
+        let passed = span.batches.iter().filter(|batch| batch.last_offset() < offset);
+        let bytes: u64 = passed.map(|batch| batch.size() as u64).sum();
+        let shifts = state.cleaner.stored.shift_at(offset) - state.cleaner.stored.shift_at(from.offset);
+        Ok(position.wrapping_add(bytes).wrapping_add_signed(shifts))
     }
 
     /// Stops early once the survivors take `max_bytes`: a batch can grow when it is compressed
@@ -178,6 +201,7 @@ impl CleanerPass {
                 }
                 None => {
                     changes.deleted.push(batch.last_offset());
+                    changes.removes_marker |= batch.header().is_control();
                     let is_abort = TransactionMarker::parse(batch.bytes()).is_some_and(|marker| !marker.committed);
                     if is_abort && !planted!(KeepEntryOfRemovedMarker) {
                         changes.abort_markers.push(batch.last_offset());

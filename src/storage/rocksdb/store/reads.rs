@@ -280,19 +280,28 @@ pub(super) fn aborted_transactions(
     Ok(found)
 }
 
-pub(super) fn partitions(db: &Database) -> Result<Vec<StoredPartition>, StorageError> {
+/// Damage to producer snapshots is no error: it is passed to `on_damage`, and marked in the result.
+pub(super) fn partitions(db: &Database, on_damage: impl Fn(&str)) -> Result<Vec<StoredPartition>, StorageError> {
+    // Without a bound, an iterator also reads the blocks of the keys that follow.
+    let below = |end: &[u8]| {
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(end);
+        options
+    };
     let mut found = Vec::new();
-    for item in db.iterator(IteratorMode::From(&[META_PREFIX], Direction::Forward)) {
+    for item in db.iterator_opt(IteratorMode::From(&[META_PREFIX], Direction::Forward), below(&[META_PREFIX + 1])) {
         let (key, value) = item.map_err(store_error)?;
-        if key.first() != Some(&META_PREFIX) {
-            break;
-        }
         let id = keys::partition_of_meta(&key).ok_or_else(|| damaged("a partition's key"))?;
         found.push(StoredPartition { id, meta: Bytes::from(value), producer_snapshots: Vec::new() });
     }
-    let mut at = db.raw_iterator();
-    at.seek(keys::snapshot_key(LocalPartitionId(0), 0));
+    let snapshots_from = |id| {
+        let mut at = db.raw_iterator_opt(below(&keys::snapshot_key(LocalPartitionId(u32::MAX), i64::MAX)));
+        at.seek(keys::snapshot_key(id, 0));
+        at
+    };
+    let mut snapshots = None;
     for stored in &mut found {
+        let at = snapshots.get_or_insert_with(|| snapshots_from(stored.id));
         let first = keys::snapshot_key(stored.id, 0);
         if at.key().is_some_and(|key| key < &first[..]) {
             at.seek(first);
@@ -303,7 +312,14 @@ pub(super) fn partitions(db: &Database) -> Result<Vec<StoredPartition>, StorageE
             stored.producer_snapshots.push((offset, Bytes::copy_from_slice(value)));
             at.next();
         }
-        at.status().map_err(store_error)?;
+        match at.status().map_err(store_error) {
+            Err(StorageError::Corrupt(what)) => {
+                on_damage(&what);
+                stored.producer_snapshots.insert(0, (-1, Bytes::new()));
+                snapshots = None;
+            }
+            status => status?,
+        }
     }
     Ok(found)
 }
