@@ -169,6 +169,9 @@ fn damage_near_the_last_key_never_moves_the_end_of_a_log_that_stays_online() {
 fn a_table_that_compaction_cannot_read_leaves_the_directory_online() {
     let image = Image::new();
     let Damaged { temp, store, directory, log } = image.flipped(image.bytes() / 2);
+    // Reclaim would correct a single bit, and clear the mark.
+    let table = File::options().write(true).open(temp.path().join(&image.table)).unwrap();
+    table.write_all_at(&[0xee; 512], image.bytes() as u64 / 2).unwrap();
     // The deleted batches are in the damaged table, so the compaction is the first to read it.
     log.advance_log_start(10).unwrap();
     log.when_written().blocking_recv().unwrap().unwrap();
