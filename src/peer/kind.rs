@@ -26,6 +26,7 @@ pub const PROGRESS: u16 = 2;
 pub const BATCH: u16 = 3;
 pub const DIVERGENCE: u16 = 4;
 pub const COPY: u16 = 5;
+pub const BATCH_RUN: u16 = 6;
 pub const VERIFY: u16 = 0x100;
 pub const MARKER: u16 = 0x101;
 pub const SHARE_GROUPS: std::ops::RangeInclusive<u16> = 0x200..=0x2ff;

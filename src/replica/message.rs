@@ -3,7 +3,7 @@
 //! They are a follower's **fetch**, the leader's **response**, and a follower's **progress**
 //! message, which reports what it has synced while its fetch is parked at the leader. They
 //! correspond to Kafka's Fetch (KIP-227, KIP-320, KIP-595, KIP-903), but add the synced offset and
-//! use only topic ids. A [`BatchRequest`] fetches one batch for a repair.
+//! use only topic ids. A [`BatchRequest`] fetches one batch for a repair, and `batch_run` several.
 //!
 //! Integers are big-endian and of fixed size. A message starts with its format version, and a
 //! reader rejects an unknown one; the connection's handshake has already agreed on a range. A
@@ -11,10 +11,12 @@
 //! without a copy. A reader checks every count against the remaining bytes, so a hostile peer
 //! cannot force a large allocation.
 
+mod batch_run;
 mod compaction;
 mod consumed;
 mod producer_ages;
 
+pub(crate) use batch_run::{BatchCopy, RUN_BATCHES_MAX, RUN_BYTES_MAX, RunRequest, RunResponse};
 pub(crate) use compaction::CompactionStates;
 pub(crate) use consumed::ConsumedPartitions;
 pub(crate) use producer_ages::FetchedProducers;

@@ -3,7 +3,7 @@
 use super::error::ReplicaError;
 use super::message::{
     BatchRequest, BatchResponse, CompactionStates, ConsumedPartitions, ReplicaFetchRequest, ReplicaFetchResponse,
-    ReplicaProgress,
+    ReplicaProgress, RunRequest, RunResponse,
 };
 use super::replica_manager::ReplicaManager;
 use super::replica_manager::leader_epochs;
@@ -70,6 +70,13 @@ impl PeerService for ReplicaLane {
                         Ok(states.encode(response.encode()))
                     }
                     _ => Ok(BatchResponse::refused(&ReplicaError::InconsistentClusterId).encode()),
+                },
+                kind::BATCH_RUN => match (CompactionStates::decode(body, RunRequest::decode), self.manager.get()) {
+                    (Ok((request, states)), Some(manager)) if request.broker == from.node_id => {
+                        let (response, states) = manager.run_for(request, states).await;
+                        Ok(states.encode(response.encode()))
+                    }
+                    _ => Ok(RunResponse::refused(&ReplicaError::InconsistentClusterId).encode()),
                 },
                 kind::DIVERGENCE => Ok(leader_epochs::serve(self.manager.get().map(|it| &**it), &body)),
                 _ => Err(PeerError::UnknownKind(kind)),

@@ -139,8 +139,8 @@ pub use partition_log::{
 };
 pub use partition_log::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
 pub use partition_log::{
-    CleanerPause, DownloadedRange, LeaderRecords, LogBackfill, LogCopy, PeerBatch, Repaired, TailCopy, TailCopyError,
-    gap_batch,
+    CleanerPause, DownloadedRange, LeaderRecords, LogBackfill, LogCopy, PeerBatch, Rechecked, Repaired, TailCopy,
+    TailCopyError, gap_batch,
 };
 pub use shared_gauge::SharedGauge;
 pub use store_config::RocksDbConfig;

@@ -2,13 +2,23 @@
 
 use super::{Partition, Role};
 use crate::error::ReplicaError;
+use crate::message::RUN_BYTES_MAX;
+use bytes::Bytes;
 use rookery_base::planted::planted;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_storage::{
-    CleanerBacklog, CleanerBounds, CleanerPass, CleanerPolicy, PartitionLog, PeerBatch, RepairError, Repaired,
-    StorageError,
+    CleanerBacklog, CleanerBounds, CleanerPass, CleanerPolicy, CompactionState, PartitionLog, PeerBatch, RepairError,
+    Repaired, StorageError,
 };
+use std::collections::BTreeMap;
+
+/// A replica's versions of some batches, as [`PartitionLog::read_for_repair`] returns them.
+pub(crate) struct BatchVersions {
+    /// Never empty.
+    pub batches: Vec<Result<Option<Bytes>, StorageError>>,
+    pub state: CompactionState,
+}
 
 impl Partition {
     /// How much there is to clean. **Blocks** (may read).
@@ -79,17 +89,38 @@ impl Partition {
         Ok(PeerBatch { batch: (!is_removed).then_some(found), state })
     }
 
-    /// Queues a peer's version of a damaged batch, fetched in `leader_epoch`. **Blocks** (reads).
-    pub(crate) fn repair_from(
+    /// This replica's versions of the committed batches at the first of `last_offsets`. **Blocks.**
+    pub(crate) fn run_for_peer(
         &self,
         leader_epoch: LeaderEpoch,
-        last_offset: i64,
-        peer: &PeerBatch,
-    ) -> Result<Repaired, RepairError> {
+        last_offsets: &[i64],
+    ) -> Result<BatchVersions, ReplicaError> {
+        let log = self.log_in(leader_epoch)?;
+        let state = log.compaction_state();
+        let batches = match log.read_for_repair(last_offsets, self.high_watermark(), RUN_BYTES_MAX) {
+            // The damage may concern only the first batch.
+            Err(error @ (StorageError::Corrupt(_) | StorageError::NowhereSound(_))) => vec![Err(error)],
+            read => read?,
+        };
+        // The leader epoch may have changed during the read, and with it the log's content.
+        if self.log_in(leader_epoch)?.compaction_state() != state || batches.is_empty() {
+            return Err(ReplicaError::OffsetNotAvailable);
+        }
+        Ok(BatchVersions { batches, state })
+    }
+
+    /// [`PartitionLog::repair_run`] for copies that were fetched in `leader_epoch`. **Blocks**
+    /// (reads).
+    pub(crate) fn repair_run(
+        &self,
+        leader_epoch: LeaderEpoch,
+        copies: &BTreeMap<i64, Option<Bytes>>,
+        peer_state: Option<CompactionState>,
+    ) -> Result<Vec<Result<Repaired, RepairError>>, RepairError> {
         let role = self.role.read();
         if role.role == Role::Offline || role.leader_epoch != leader_epoch {
             return Err(RepairError::NotDamaged);
         }
-        role.log.repair_from(last_offset, self.high_watermark(), peer)
+        role.log.repair_run(copies, self.high_watermark(), peer_state)
     }
 }

@@ -113,7 +113,7 @@ use super::follower::streams::FollowerStreams;
 use super::leader::isr_task::IsrChannel;
 use super::leader::replica_service::ReplicaService;
 use super::load::{BrokerLoad, LatencyMeter};
-use super::message::{BatchRequest, BatchResponse, CompactionStates};
+use super::message::{BatchRequest, BatchResponse, CompactionStates, RunRequest, RunResponse};
 use super::named_topic::NamedTopic;
 use super::partition::Partition;
 use super::partition::consumer_read::IsolationLevel;
@@ -601,6 +601,15 @@ impl ReplicaManager {
         states: CompactionStates,
     ) -> (BatchResponse, CompactionStates) {
         self.maintenance.repair.batch_for(request, states).await
+    }
+
+    /// Reads committed batches for a replica whose own copies are damaged.
+    pub(crate) async fn run_for(
+        &self,
+        request: RunRequest,
+        states: CompactionStates,
+    ) -> (RunResponse, CompactionStates) {
+        self.maintenance.repair.run_for(request, states).await
     }
 
     /// Lets [`run`](Self::run) compact logs, with `memory_bytes` for key maps and buffers.

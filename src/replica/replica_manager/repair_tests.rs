@@ -1,10 +1,10 @@
 //! Two brokers with the same three batches on disk, some of which get damaged.
 
-use super::repair::{ROUND_ATTEMPTS_MAX, Waiting};
+use super::repair::Waiting;
 use super::*;
 use crate::consumer::fetch_session::ConsumerFetch;
 use crate::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR};
-use crate::message::{BatchRequest, DivergingEpoch, FetchPartition};
+use crate::message::{BatchRequest, DivergingEpoch, FetchPartition, RUN_BATCHES_MAX, RunRequest};
 use crate::partition::{FollowerState, Role};
 use crate::replica_manager::repair::{DamageCounts, LogNews};
 use crate::testing::*;
@@ -58,9 +58,15 @@ impl Broker {
         self.manager.scrub_status().found.damaged
     }
 
-    async fn mend(&mut self) {
-        self.manager.maintenance.repair.mend(&mut self.waiting).await;
-        self.store.commit();
+    /// Runs a round, and returns the number of its writes.
+    async fn mend(&mut self) -> usize {
+        self.round().await;
+        self.store.commit()
+    }
+
+    /// Runs a round without a commit, and returns the pause before the next.
+    async fn round(&mut self) -> Option<Duration> {
+        self.manager.maintenance.repair.mend(&mut self.waiting).await
     }
 
     /// Applies a fetch response with these batches and this high watermark.
@@ -185,40 +191,117 @@ async fn one_failed_read_starts_the_repair_of_the_following_batches_too() {
 }
 
 #[tokio::test]
-async fn extensive_damage_is_repaired_in_short_rounds_even_if_commits_stall() {
-    // More than a log notes at once.
-    const BATCHES: i64 = 1200;
-    let mut pair = Pair::with_batches(BATCHES);
-    (0..BATCHES).for_each(|offset| pair.leader.corrupt(offset));
-    pair.leader.scrub().await;
-    for _ in 0..20 {
-        let before = pair.leader.manager.damage().batches;
-        let pause = pair.leader.manager.maintenance.repair.mend(&mut pair.leader.waiting).await;
-        assert_eq!(pair.leader.manager.damage().batches, before.saturating_sub(ROUND_ATTEMPTS_MAX));
-        assert!(pause.is_some(), "damage remains, so another round must follow");
-    }
-    for _ in 0..5 {
-        pair.leader.mend().await;
-    }
+async fn a_run_of_damaged_batches_takes_one_request_and_one_write() {
+    let mut pair = Pair::with_batches(600);
+    (50..550).for_each(|offset| pair.leader.corrupt(offset));
+    assert_eq!(pair.leader.consume(50), Err(KAFKA_STORAGE_ERROR));
+    assert_eq!((pair.leader.mend().await, pair.wire.requests()), (1, 1));
     assert!(stored(&pair.leader.store) == stored(&pair.follower.store));
-    assert_eq!(pair.leader.manager.maintenance.repair.mend(&mut pair.leader.waiting).await, None);
+    assert_eq!(pair.leader.round().await, None);
 }
 
 #[tokio::test]
-async fn failing_attempts_are_limited_per_round_and_do_not_starve_other_batches() {
-    const LAST: i64 = ROUND_ATTEMPTS_MAX as i64 + 50;
-    let mut pair = Pair::with_batches(LAST + 1);
-    (0..=LAST).for_each(|offset| pair.leader.corrupt(offset));
-    (0..LAST).for_each(|offset| pair.follower.corrupt(offset));
+async fn a_mebibyte_of_small_batches_is_repaired_in_one_round_without_waiting_for_a_commit() {
+    let count = (1 << 20) / batch(&[1000]).len();
+    let mut pair = Pair::with_batches(count as i64);
+    (0..count as i64).for_each(|offset| pair.leader.corrupt(offset));
+    assert_eq!(pair.leader.consume(0), Err(KAFKA_STORAGE_ERROR));
+    let writes = pair.leader.mend().await;
+    assert!(writes <= count / RUN_BATCHES_MAX + 2, "{writes} writes for {count} batches");
+    assert_eq!(pair.wire.requests(), writes as u64);
+    assert!(stored(&pair.leader.store) == stored(&pair.follower.store));
+}
+
+#[tokio::test]
+async fn stalled_commits_limit_the_queued_repairs() {
+    const BATCHES: i64 = 24_000;
+    let mut pair = Pair::with_batches(BATCHES);
+    (0..BATCHES).for_each(|offset| pair.leader.corrupt(offset));
+    assert_eq!(pair.leader.consume(0), Err(KAFKA_STORAGE_ERROR));
+    assert_eq!(pair.leader.round().await, Some(Duration::from_secs(1)));
+    let queued = pair.leader.store.queued();
+    assert_eq!(pair.leader.round().await, Some(Duration::from_secs(1)));
+    assert_eq!(pair.leader.store.commit(), queued);
+    assert_ne!(pair.leader.mend().await, 0);
+    assert!(stored(&pair.leader.store) == stored(&pair.follower.store));
+    assert_eq!(pair.leader.round().await, None);
+}
+
+#[tokio::test]
+async fn a_released_version_serves_a_run_with_one_request_per_batch() {
+    let mut pair = Pair::with_batches(150);
+    pair.wire.refuse_runs();
+    (0..150).for_each(|offset| pair.leader.corrupt(offset));
+    pair.follower.corrupt(120);
+    assert_eq!(pair.leader.consume(0), Err(KAFKA_STORAGE_ERROR));
+    assert_eq!((pair.leader.mend().await, pair.wire.requests()), (2, 150));
+    assert_eq!([0, 120, 121].map(|offset| pair.leader.consume(offset)), [Ok(120), Err(CORRUPT_MESSAGE), Ok(29)]);
+}
+
+#[tokio::test]
+async fn a_round_leaves_the_rest_of_a_slow_repair_to_the_next() {
+    const BATCHES: i64 = 10_100;
+    let mut pair = Pair::with_batches(BATCHES);
+    pair.wire.refuse_runs();
+    (0..BATCHES).for_each(|offset| pair.leader.corrupt(offset));
+    assert_eq!(pair.leader.consume(0), Err(KAFKA_STORAGE_ERROR));
+    assert_eq!(pair.leader.round().await, Some(Duration::ZERO));
+    assert!(pair.leader.store.commit() <= 100);
+    pair.leader.mend().await;
+    assert!(stored(&pair.leader.store) == stored(&pair.follower.store));
+}
+
+#[tokio::test]
+async fn batches_without_a_copy_do_not_hold_up_the_rest_of_their_run() {
+    let mut pair = Pair::with_batches(200);
+    (0..200).for_each(|offset| pair.leader.corrupt(offset));
+    (0..150).for_each(|offset| pair.follower.corrupt(offset));
     pair.leader.scrub().await;
-    pair.leader.mend().await;
-    assert_eq!(pair.leader.manager.damage().nowhere_sound, ROUND_ATTEMPTS_MAX);
-    pair.leader.clock.advance(Duration::from_secs(30));
-    pair.leader.manager.heartbeat_answered(Duration::from_secs(30));
-    pair.leader.mend().await;
-    assert_eq!(pair.leader.consume(LAST), Ok(1));
-    let pause = pair.leader.manager.maintenance.repair.mend(&mut pair.leader.waiting).await;
-    assert_eq!(pause, Some(Duration::from_secs(30)));
+    assert_eq!((pair.leader.mend().await, pair.wire.requests()), (1, 1));
+    assert_eq!(pair.leader.manager.damage().nowhere_sound, 150);
+    assert_eq!(pair.leader.consume(150), Ok(50));
+    assert_eq!(pair.leader.round().await, Some(Duration::from_secs(30)));
+}
+
+#[tokio::test]
+async fn a_run_is_read_once_however_often_its_repair_is_retried() {
+    let mut pair = Pair::with_batches(100);
+    (0..100).for_each(|offset| pair.leader.corrupt(offset));
+    assert_eq!(pair.leader.consume(0), Err(KAFKA_STORAGE_ERROR));
+    pair.leader.store.set_reads_left(Some(1));
+    pair.wire.cut(OTHER);
+    assert_eq!(pair.leader.mend().await, 0);
+    let lane = crate::ReplicaLane::default();
+    lane.open(pair.follower.manager.clone());
+    pair.wire.join(OTHER, lane);
+    pair.leader.clock.advance(Duration::from_secs(1));
+    assert_eq!(pair.leader.mend().await, 1);
+    pair.leader.store.set_reads_left(None);
+    assert_eq!(pair.leader.consume(0), Ok(100));
+}
+
+#[tokio::test]
+async fn a_run_is_fenced_and_ends_at_the_high_watermark() {
+    let pair = Pair::new();
+    append(&pair.leader.manager, P, 0).unwrap();
+    pair.leader.store.commit();
+    let right = RunRequest {
+        cluster: pair.log.0.cluster.cluster_id().unwrap(),
+        broker: OTHER,
+        broker_epoch: BrokerEpoch(EPOCHS[1]),
+        id: P,
+        leader_epoch: LeaderEpoch(0),
+        last_offsets: vec![0, 2, 3, i64::MAX],
+    };
+    let fetch = async |request| {
+        let response = pair.leader.manager.run_for(request, CompactionStates::default()).await.0;
+        (response.error, response.batches.len())
+    };
+    assert_eq!(fetch(right.clone()).await, (0, 2));
+    assert_eq!(fetch(RunRequest { last_offsets: vec![i64::MAX], ..right.clone() }).await, (78, 0));
+    assert_eq!(fetch(RunRequest { leader_epoch: LeaderEpoch(1), ..right.clone() }).await, (75, 0));
+    assert_eq!(fetch(RunRequest { broker_epoch: BrokerEpoch(4), ..right.clone() }).await, (77, 0));
+    assert_eq!(fetch(RunRequest { broker: NodeId(3), ..right.clone() }).await, (77, 0));
 }
 
 #[tokio::test]
@@ -295,6 +378,7 @@ async fn a_copy_that_comes_after_a_change_of_leaders_is_not_written() {
     let partition = pair.follower.partition();
     pair.tell(&[change_of(1, ME)]);
     assert!(partition.repair(LeaderEpoch(0), 1, &copy).is_err());
+    assert!(partition.repair_run(LeaderEpoch(0), &[(1, Some(copy.clone()))].into(), None).is_err());
     assert_eq!(pair.follower.store.queued(), 0);
     partition.repair(LeaderEpoch(1), 1, &copy).unwrap();
 }

@@ -14,7 +14,6 @@ use super::named_topic::{NamedPartition, NamedTopic};
 use super::partition::leader_ops::{AppendRequest, RequiredAcks};
 use super::partition::{Clock, ReplicaConfig};
 use super::replica_lane::ReplicaLane;
-use super::replica_manager::repair::KIND_BATCH;
 use super::replica_manager::scrub::ScrubConfig;
 use super::replica_manager::{ReplicaManager, ReplicaManagerConfig};
 use bytes::Bytes;
@@ -22,7 +21,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_peer::{
     AddressBook, Carrier, Lane, LocalIdentity, PeerConfig, PeerError, PeerEvents, PeerIdentity, PeerPool, PeerService,
-    ProbeOutcome,
+    ProbeOutcome, kind,
 };
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
@@ -41,7 +40,7 @@ use rookery_storage::tail_cache::TailCache;
 use rookery_storage::{AppendOrigin, CleanerPolicy, LogConfig, LogDirectory, MemoryStore, TimestampType};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -124,17 +123,25 @@ pub fn peer(node_id: NodeId) -> PeerIdentity {
 
 /// A network between brokers that carries only batch requests.
 #[derive(Clone, Default)]
-pub struct Wire(Arc<Mutex<BTreeMap<NodeId, ReplicaLane>>>);
+pub struct Wire {
+    lanes: Arc<Mutex<BTreeMap<NodeId, ReplicaLane>>>,
+    requests: Arc<AtomicU64>,
+    refuses_runs: Arc<AtomicBool>,
+}
 
 struct End(NodeId, Wire);
 
 impl Carrier for End {
     fn call(&self, node: NodeId, _: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Result<Bytes, PeerError>> {
-        let (from, lane) = (peer(self.0), self.1.0.lock().get(&node).cloned());
+        let (from, lane) = (peer(self.0), self.1.lanes.lock().get(&node).cloned());
+        let is_run = kind == kind::BATCH_RUN && !self.1.refuses_runs.load(Ordering::Relaxed);
+        let is_supported = is_run || kind == kind::BATCH;
+        self.1.requests.fetch_add(u64::from(is_supported), Ordering::Relaxed);
         Box::pin(async move {
-            match lane.filter(|_| kind == KIND_BATCH) {
+            match lane {
+                _ if !is_supported => Err(PeerError::UnknownKind(kind)),
                 Some(lane) => Ok(lane.call(from, kind, body).await?.concat().into()),
-                None => Err(PeerError::UnknownKind(kind)),
+                None => Err(PeerError::Closed(node)),
             }
         })
     }
@@ -160,12 +167,22 @@ impl Wire {
 
     /// Makes `node` reachable.
     pub fn join(&self, node: NodeId, lane: ReplicaLane) {
-        self.0.lock().insert(node, lane);
+        self.lanes.lock().insert(node, lane);
     }
 
     /// Makes `node` unreachable.
     pub fn cut(&self, node: NodeId) {
-        self.0.lock().remove(&node);
+        self.lanes.lock().remove(&node);
+    }
+
+    /// Makes all brokers serve only single batches, as released versions do.
+    pub fn refuse_runs(&self) {
+        self.refuses_runs.store(true, Ordering::Relaxed);
+    }
+
+    /// The number of supported requests so far.
+    pub fn requests(&self) -> u64 {
+        self.requests.load(Ordering::Relaxed)
     }
 }
 

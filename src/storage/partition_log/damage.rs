@@ -1,4 +1,4 @@
-//! Tracks a log's damaged batches, and repairs them.
+//! Tracks a log's damaged batches. `recheck.rs` confirms them, and `repair.rs` replaces them.
 //!
 //! A stored batch is damaged if it disagrees with its CRC, its key or the leader epoch cache. The
 //! last two cover the header fields outside the CRC. When a read or the scrub finds such a batch,
@@ -18,41 +18,21 @@
 //! Loading and truncation rebuild the producer state and the time index from batch headers. A
 //! damaged batch does not fail the log then, if its header can be recovered
 //! ([`LogState::salvaged_header`]). It is noted like damage that a later read finds.
-//!
-//! # Invariants
-//!
-//! 1. **A repair writes only what the log held before.** The copy must be intact, end at the offset
-//!    in the key, have the leader epoch that the cache has for that offset, and begin after the
-//!    previous batch. An epoch and an offset identify the same record on every replica, and records
-//!    below the high watermarks of both replicas are not truncated. So the copy is the original
-//!    batch. Compaction can make copies differ; `peer_repair.rs` decides which of them are safe.
-//! 2. **A repair never revives a removed batch.** The batch must be noted and within [log start,
-//!    synced end). The log checks that and queues the write under one lock. An earlier truncation,
-//!    new log start or deletion makes the check fail. A later one is queued after the repair, and
-//!    removes the copy.
-//! 3. Like every write, a repair goes through the commit queue with the log's store generation, so
-//!    it never reaches a reopened store.
-//! 4. A note is stale if the batch was repaired between the read and the note.
-//!    [`PartitionLog::is_still_damaged`] rechecks before the replica requests a copy. Repairing an
-//!    intact batch would only write the same bytes again.
-//! 5. A repair reads the disk under `removal`, not under `state`, which appends and commits need.
 
-use super::super::batch_header::checked;
 use super::super::checksum::{self, BATCH_PREFIX};
 use super::super::error::StorageError;
-use super::super::log_store::{ExtendedOp, StoreOp};
-use super::super::partition_meta::ClassRange;
+use super::super::log_store::StoreOp;
 use super::super::producer_state::ProducerState;
 use super::read::DiskBatch;
 use super::{AppendOrigin, LogState, PartitionLog};
-use bytes::Bytes;
-use rookery_base::planted::planted;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatchHeader};
-use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 
 /// The most damaged batches that one log tracks. Others are found again after these are repaired.
-const NOTED_MAX: usize = 1000;
+pub(super) const NOTED_MAX: usize = 1000;
+/// Up to this number of notes with a queued repair do not count, so a repair rarely waits for a
+/// commit. It exceeds the number of batches in 1 MiB.
+const QUEUED_MAX: usize = 20_000;
 
 /// A damaged batch of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +49,10 @@ pub struct Damage {
 pub(super) struct Note {
     what: Arc<str>,
     nowhere_sound: bool,
-    mending: bool,
+    /// A copy is queued.
+    pub mending: bool,
+    /// A recheck has found no key from this offset up to the batch's own.
+    pub keyless_from: Option<i64>,
 }
 
 /// Damage to a log's index.
@@ -134,12 +117,23 @@ pub enum RepairError {
 impl LogState {
     /// Notes a damaged batch, unless it is outside the log. Returns whether a note was added.
     pub(super) fn note(&mut self, last_offset: i64, what: &str) -> bool {
+        self.note_within(NOTED_MAX, last_offset, what)
+    }
+
+    /// [`note`](Self::note) with another limit on the number of notes.
+    pub(super) fn note_within(&mut self, limit: usize, last_offset: i64, what: &str) -> bool {
         let outside = last_offset < self.local_start || last_offset >= self.log_end;
-        if outside || self.damaged.len() >= NOTED_MAX || self.damaged.contains_key(&last_offset) {
+        if outside || self.damaged.contains_key(&last_offset) || !self.can_note(limit) {
             return false;
         }
-        self.damaged.insert(last_offset, Note { what: what.into(), nowhere_sound: false, mending: false });
+        let note = Note { what: what.into(), nowhere_sound: false, mending: false, keyless_from: None };
+        self.damaged.insert(last_offset, note);
         true
+    }
+
+    pub(super) fn can_note(&self, limit: usize) -> bool {
+        let queued = || self.in_flight.iter().map(|write| write.repairs.len()).sum::<usize>();
+        self.damaged.len() < limit || self.damaged.len() < limit + queued().min(QUEUED_MAX)
     }
 
     /// The header of a damaged batch that is stored under `last_offset` and should begin at
@@ -170,13 +164,6 @@ impl LogState {
             let fits = header.last_offset() == last_offset && counts.contains(&header.records_count.into());
             fits.then_some(SalvagedHeader { header, is_verified })
         })
-    }
-
-    fn check_repairable(&self, last_offset: i64, committed_end: i64) -> Result<(), RepairError> {
-        self.check_online()?;
-        let is_noted = self.damaged.get(&last_offset).is_some_and(|note| !note.mending);
-        let is_committed = (self.local_start..committed_end.min(self.synced_end)).contains(&last_offset);
-        if is_noted && is_committed { Ok(()) } else { Err(RepairError::NotDamaged) }
     }
 
     /// The error of a read that meets this batch first.
@@ -247,8 +234,14 @@ impl PartitionLog {
     /// Logs and counts new damage, and notifies the store and the listener. The caller must not
     /// hold `state`.
     pub(super) fn tell_damage(&self, what: &str) {
-        tracing::error!(partition = %self.partition, %what, "a stored batch is damaged");
-        metrics::counter!("rookery_storage_damage_found_total").increment(1);
+        self.report_damage(&[what]);
+    }
+
+    /// [`tell_damage`](Self::tell_damage) for any number of batches. Logs only the first.
+    pub(super) fn report_damage(&self, causes: &[impl AsRef<str>]) {
+        let Some(what) = causes.first().map(AsRef::as_ref) else { return };
+        tracing::error!(partition = %self.partition, %what, batches = causes.len(), "a stored batch is damaged");
+        metrics::counter!("rookery_storage_damage_found_total").increment(causes.len() as u64);
         self.store.note_damaged_batch();
         let listener = self.listener.lock().clone();
         if let Some(listener) = listener {
@@ -290,93 +283,12 @@ impl PartitionLog {
             }
         }
         drop(state);
-        told.iter().for_each(|what| self.tell_damage(what));
+        self.report_damage(&told);
         // Reading the markers' entries in the aborted-transaction index verifies their blocks.
         if let Some((&first, &last)) = markers.first().zip(markers.last()) {
             self.scrub_aborted_index(first..last + 1)?;
         }
         Ok(step)
-    }
-
-    /// Whether a noted batch is damaged now; it is forgotten if it is not. **Blocks.**
-    pub fn is_still_damaged(&self, last_offset: i64) -> Result<bool, StorageError> {
-        let pass = {
-            let state = self.state.lock();
-            state.check_online()?;
-            if !state.damaged.contains_key(&last_offset) {
-                return Ok(false);
-            }
-            state.disk_pass(last_offset, last_offset + 1)
-        };
-        let found = self.read_disk(&pass, 0)?.into_iter().next();
-        let mut state = self.state.lock();
-        if state.truncations != pass.truncations {
-            return Ok(state.damaged.contains_key(&last_offset));
-        }
-        let is_sound = |found: DiskBatch| found.header.and_then(|header| self.check_epoch(&state, &header)).is_ok();
-        // A batch that is gone needs no repair either.
-        let is_sound = found.is_none_or(is_sound);
-        if is_sound {
-            state.damaged.remove(&last_offset);
-        }
-        Ok(!is_sound)
-    }
-
-    /// Queues an intact copy of a damaged batch under its own key. Everything below `committed_end`
-    /// is committed, as far as this replica knows. **Blocks** (reads).
-    pub fn repair(self: &Arc<Self>, last_offset: i64, committed_end: i64, copy: &Bytes) -> Result<(), RepairError> {
-        let _removal = self.removal.lock();
-        self.queue_repair(last_offset, committed_end, copy, false)
-    }
-
-    /// With `drops_marker`, the same write removes any aborted index entry at `last_offset`. The
-    /// caller holds `removal`.
-    pub(super) fn queue_repair(
-        self: &Arc<Self>,
-        last_offset: i64,
-        committed_end: i64,
-        copy: &Bytes,
-        drops_marker: bool,
-    ) -> Result<(), RepairError> {
-        let wrong = |what: &str| RepairError::WrongCopy(what.to_owned());
-        let header = checked(copy).map_err(|error| RepairError::WrongCopy(error.to_string()))?;
-        let mut state = self.state.lock();
-        state.check_repairable(last_offset, committed_end)?;
-        if header.last_offset() != last_offset {
-            return Err(wrong("its last offset differs"));
-        }
-        let epoch = state.epochs.epoch_of(last_offset).map(|epoch| epoch.0);
-        if epoch != Some(header.partition_leader_epoch) && !planted!(RepairFromAnotherEpoch) {
-            return Err(wrong("its leader epoch differs"));
-        }
-        let class_range =
-            state.class_ranges.iter().rposition(|class_range| class_range.from_offset <= last_offset).unwrap_or(0);
-        // The log start is no lower bound for the copy, because the first batch may span it.
-        let class_ranges = state.class_ranges[..=class_range].to_vec();
-        let before = state.unlocked(|| self.last_offset_below(&class_ranges, last_offset))?;
-        if before.is_some_and(|before| header.base_offset <= before) {
-            return Err(wrong("it overlaps the previous batch"));
-        }
-        let class = class_ranges[class_range].class;
-        let write: SmallVec<[StoreOp; 4]> = smallvec![
-            StoreOp::DeleteBatches { class, last_offsets: last_offset..last_offset + 1 },
-            StoreOp::PutBatch { class, last_offset, batch: Bytes::copy_from_slice(copy) }
-        ];
-        state.unlocked(|| self.check_cuts(&write))?;
-        // `removal` does not prevent a deletion or a failure of the log.
-        state.check_repairable(last_offset, committed_end)?;
-        if drops_marker {
-            let entry = vec![ExtendedOp::DeleteAborted(last_offset..last_offset + 1)];
-            self.submit_extended(&mut state, write, entry, None, None)?;
-            state.aborted.remove(last_offset);
-        } else {
-            self.submit(&mut state, write, None, None)?;
-        }
-        state.in_flight.back_mut().expect("just submitted").mends = Some(last_offset);
-        if let Some(note) = state.damaged.get_mut(&last_offset) {
-            note.mending = true;
-        }
-        Ok(())
     }
 
     /// Whether a batch is in memory.
@@ -391,15 +303,5 @@ impl PartitionLog {
         if let Some(note) = self.state.lock().damaged.get_mut(&last_offset) {
             note.nowhere_sound = nowhere_sound;
         }
-    }
-
-    fn last_offset_below(&self, class_ranges: &[ClassRange], mut end: i64) -> Result<Option<i64>, StorageError> {
-        for range in class_ranges.iter().rev() {
-            if let Some(found) = self.store.last_offset_in(self.id, range.class, range.from_offset..end)? {
-                return Ok(Some(found));
-            }
-            end = range.from_offset;
-        }
-        Ok(None)
     }
 }

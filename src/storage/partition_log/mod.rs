@@ -94,8 +94,12 @@ mod producer_memory;
 mod producer_tests;
 mod read;
 mod rebuild;
+mod recheck;
 #[cfg(test)]
 mod removal_tests;
+mod repair;
+#[cfg(test)]
+mod repair_tests;
 mod restart;
 mod retention;
 #[cfg(test)]
@@ -152,6 +156,7 @@ pub use mirrored::gap_batch;
 pub use peer_repair::{PeerBatch, Repaired};
 pub use producer_memory::ProducerAges;
 pub use read::{LogRead, ReadLimit};
+pub use recheck::Rechecked;
 pub use rookery_protocol::batch::TimestampType;
 pub(super) use state_lock::ProducerTotal;
 
@@ -194,8 +199,8 @@ struct InFlight {
     synced_end: Option<i64>,
     /// For a truncation, the new log end offset.
     truncates_to: Option<i64>,
-    /// For a repair, the last offset of the damaged batch.
-    mends: Option<i64>,
+    /// For a repair, the last offsets of the damaged batches.
+    repairs: Box<[i64]>,
     /// Its batches came from the leader, and leave the tail once they are on disk.
     is_fetched: bool,
     /// Once this write completes, appends use [`Durability::Os`].
@@ -616,7 +621,7 @@ impl PartitionLog {
             ticket,
             synced_end,
             truncates_to,
-            mends: None,
+            repairs: Box::default(),
             is_fetched: false,
             allows_cache: false,
             waiters: Vec::new(),
@@ -643,12 +648,7 @@ impl PartitionLog {
         if write.allows_cache {
             state.counts_from = Durability::Os;
         }
-        if let Some(mended) = write.mends
-            && state.damaged.remove(&mended).is_some()
-        {
-            metrics::counter!("rookery_storage_damage_mended_total").increment(1);
-            tracing::info!(partition = %self.partition, last_offset = mended, "repaired a damaged batch from another replica");
-        }
+        self.settle_repairs(&mut state, &write.repairs);
         let Some(synced_end) = write.synced_end.filter(|end| *end > state.synced_end) else {
             return Settled { waiters, moved: None };
         };

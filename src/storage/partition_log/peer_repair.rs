@@ -1,4 +1,5 @@
-//! Repairs a damaged batch from a replica that may have compacted its log differently.
+//! Repairs damaged batches from a replica that may have compacted its log differently, and reads
+//! the copies on that replica.
 //!
 //! | the peer's version | is taken if |
 //! |---|---|
@@ -8,15 +9,20 @@
 //!
 //! This log takes over the peer's basis and horizon first. An empty batch stands in for a removed
 //! one until the next pass. A running pass ends, because it may already have filtered the batch.
+//! The batches of a run are judged in ascending order, each as if it were repaired alone.
 
 use super::damage::RepairError;
+use super::read::DiskBatch;
+use super::recheck::PIECE_BYTES;
+use super::repair::RepairWrite;
 use super::{LogState, PartitionLog, gap_batch};
-use crate::CompactionState;
 use crate::checksum::{BATCH_PREFIX, batch_crc};
+use crate::{CompactionState, StorageError};
 use bytes::Bytes;
 use rookery_base::planted::planted;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::LeaderEpoch;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Another replica's version of a committed batch.
@@ -88,20 +94,54 @@ impl PartitionLog {
         committed_end: i64,
         peer: &PeerBatch,
     ) -> Result<Repaired, RepairError> {
+        let copies = BTreeMap::from([(last_offset, peer.batch.clone())]);
+        self.repair_run(&copies, committed_end, Some(peer.state))?.remove(0)
+    }
+
+    /// Queues the usable `copies` in one write, and returns a result for each, in order. They are
+    /// keyed by last offset; `None` is a batch that the peer's compaction has removed. Without a
+    /// `peer_state`, they must be the original batches. **Blocks** (reads).
+    pub fn repair_run(
+        self: &Arc<Self>,
+        copies: &BTreeMap<i64, Option<Bytes>>,
+        committed_end: i64,
+        peer_state: Option<CompactionState>,
+    ) -> Result<Vec<Result<Repaired, RepairError>>, RepairError> {
         let _removal = self.removal.lock();
+        let mut run = Run {
+            write: RepairWrite::new(committed_end),
+            end: copies.last_key_value().map_or(0, |(last_offset, _)| last_offset.saturating_add(1)),
+            is_step_in_flight: self.state.lock().step_in_flight().is_some(),
+            stored: Vec::new(),
+        };
+        let add = |(&last_offset, batch): (&i64, &Option<Bytes>)| match (peer_state, batch) {
+            (Some(state), _) => self.add_version(&mut run, last_offset, &PeerBatch { batch: batch.clone(), state }),
+            (None, Some(copy)) => self.add_copy(&mut run.write, last_offset, copy).map(|()| Repaired::Queued),
+            (None, None) => Err(RepairError::WrongCopy("it is missing".to_owned())),
+        };
+        let results = copies.iter().map(add).collect();
+        self.queue_repairs(run.write)?;
+        Ok(results)
+    }
+
+    fn add_version(
+        self: &Arc<Self>,
+        run: &mut Run,
+        last_offset: i64,
+        peer: &PeerBatch,
+    ) -> Result<Repaired, RepairError> {
         let state = self.state.lock();
         let is_compacted = last_offset < state.compaction_state().basis_offset.max(peer.state.basis_offset);
-        if is_compacted && state.step_in_flight().is_some() {
+        if is_compacted && run.is_step_in_flight {
             return Ok(Repaired::Incompatible);
         }
         let can_take = state.can_take(peer, last_offset);
         let epoch = state.epochs.epoch_of(last_offset).ok_or(RepairError::NotDamaged)?;
-        let place = state.disk_pass(last_offset, last_offset + 1);
         drop(state);
         if let Some(copy) = &peer.batch
-            && (!is_compacted || self.read_disk(&place, 0)?.iter().any(|stored| is_same(&stored.batch, copy)))
+            && (!is_compacted || self.stored_batch(run, last_offset)?.is_some_and(|stored| is_same(&stored, copy)))
         {
-            return self.queue_repair(last_offset, committed_end, copy, false).map(|()| Repaired::Queued);
+            return self.add_copy(&mut run.write, last_offset, copy).map(|()| Repaired::Queued);
         }
         if !can_take {
             return Ok(Repaired::Incompatible);
@@ -116,11 +156,92 @@ impl PartitionLog {
         })?;
         self.state.lock().truncations += u64::from(!planted!(ContinuePassAfterRepair));
         let copy = peer.batch.clone().map_or_else(|| empty_batch(last_offset, epoch), Ok)?;
+        self.add_copy(&mut run.write, last_offset, &copy)?;
         // If the damaged batch was an abort marker, its index entry must not outlive it.
-        let is_marker = RecordBatchHeader::parse(&copy).is_ok_and(|header| header.is_control());
-        self.queue_repair(last_offset, committed_end, &copy, !is_marker)?;
+        if !RecordBatchHeader::parse(&copy).is_ok_and(|header| header.is_control()) {
+            run.write.dropped_markers.push(last_offset);
+        }
         Ok(Repaired::Queued)
     }
+
+    /// The bytes on disk under `last_offset`. One read serves the following batches of the run too.
+    fn stored_batch(&self, run: &mut Run, last_offset: i64) -> Result<Option<Bytes>, StorageError> {
+        if run.stored.last().is_none_or(|last| last.last_offset < last_offset) {
+            let pass = self.state.lock().disk_pass(last_offset, run.end);
+            run.stored = self.read_disk(&pass, PIECE_BYTES)?;
+        }
+        let found = run.stored.binary_search_by_key(&last_offset, |stored| stored.last_offset);
+        Ok(found.ok().map(|index| run.stored[index].batch.clone()))
+    }
+
+    /// This log's versions of the batches that end at the ascending `last_offsets`, for another
+    /// replica's repair: `None` if compaction has removed one, or an error if it is damaged or
+    /// below the local start. **Blocks.**
+    ///
+    /// Returns a prefix. It ends where no batch below `committed_end` follows, and before a further
+    /// batch takes the bytes that were returned or skipped above `max_bytes`.
+    pub fn read_for_repair(
+        &self,
+        last_offsets: &[i64],
+        committed_end: i64,
+        max_bytes: usize,
+    ) -> Result<Vec<Result<Option<Bytes>, StorageError>>, StorageError> {
+        let _removal = self.removal.lock();
+        let state = self.state.lock();
+        state.check_online()?;
+        let log_start = state.local_start;
+        let basis_offset = state.compaction_state().basis_offset;
+        drop(state);
+        let (deleted, wanted) = last_offsets.split_at(last_offsets.partition_point(|offset| *offset < log_start));
+        let out_of_range = |&offset| Err(StorageError::OffsetOutOfRange { offset, log_start, log_end: committed_end });
+        let mut versions: Vec<_> = deleted.iter().map(out_of_range).collect();
+        let Some((&first, &last)) = wanted.first().zip(wanted.last()) else { return Ok(versions) };
+        let end = last.saturating_add(1).min(committed_end);
+        // A batch after the last offset shows that the ones before it are removed.
+        let mut batches = self.batches(first..end, PIECE_BYTES).chain(self.batches(end.max(first)..committed_end, 0));
+        let mut current: Option<DiskBatch> = None;
+        let mut bytes = 0;
+        let mut new_damage = Vec::new();
+        'offsets: for &last_offset in wanted.iter().take_while(|offset| **offset < committed_end) {
+            let stored = loop {
+                if let Some(stored) = current.take_if(|stored| stored.last_offset >= last_offset) {
+                    break stored;
+                }
+                current = match self.noted(batches.next().transpose()) {
+                    Err(error) if versions.is_empty() => return Err(error),
+                    Ok(Some(next)) if versions.is_empty() || bytes + next.batch.len() <= max_bytes => Some(next),
+                    _ => break 'offsets,
+                };
+                bytes += current.as_ref().map_or(0, |next| next.batch.len());
+            };
+            versions.push(match &stored.header {
+                Ok(header) if header.base_offset > last_offset && last_offset < basis_offset => Ok(None),
+                Ok(_) => Ok(Some(stored.batch.clone())),
+                Err(what) => {
+                    new_damage.extend(self.state.lock().note(stored.last_offset, what).then(|| what.clone()));
+                    Err(StorageError::corrupt(what.as_str()))
+                }
+            });
+            // A batch that ends elsewhere is no copy, and must not be returned for many offsets.
+            if stored.last_offset != last_offset && matches!(versions.last(), Some(Ok(Some(_)))) {
+                break;
+            }
+            current = Some(stored);
+        }
+        self.report_damage(&new_damage);
+        Ok(versions)
+    }
+}
+
+/// A repair of several batches in progress. It is valid while `removal` is held.
+struct Run {
+    write: RepairWrite,
+    /// The offset after the last batch.
+    end: i64,
+    /// Whether a step of the cleaner was queued before the repair began.
+    is_step_in_flight: bool,
+    /// The result of the latest disk read.
+    stored: Vec<DiskBatch>,
 }
 
 fn is_same(damaged: &[u8], copy: &[u8]) -> bool {

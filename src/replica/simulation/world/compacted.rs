@@ -198,7 +198,10 @@ impl Compacted {
         let offset = damaged.last_offset();
         node.store.rot(PARTITION, offset, DAMAGED_BYTE);
         assert_eq!(log.scrub(offset, 0).map(|step| step.damaged), Ok(1));
-        if node.partition.repair_from(epoch, offset, &peer) == Ok(Repaired::Queued) {
+        let run = self.world.nodes[source].partition.run_for_peer(epoch, &[offset]).expect("it served one batch");
+        assert_eq!((run.batches, run.state), (vec![Ok(peer.batch.clone())], peer.state));
+        let copies = [(offset, peer.batch.clone())].into();
+        if node.partition.repair_run(epoch, &copies, Some(peer.state)) == Ok(vec![Ok(Repaired::Queued)]) {
             node.store.commit();
         } else {
             node.store.rot(PARTITION, offset, DAMAGED_BYTE);

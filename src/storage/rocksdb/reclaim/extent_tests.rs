@@ -266,6 +266,29 @@ fn damage_before_or_after_sorting_costs_one_batch_which_is_repaired() {
 }
 
 #[test]
+fn a_zeroed_mebibyte_of_small_batches_is_repaired_in_a_few_writes() {
+    const BATCHES: usize = 8000;
+    let node = Node::new(1);
+    node.write(BATCHES, 100);
+    node.sort();
+    let written = node.contents();
+    let log = &node.logs[0];
+    overwrite(node.moved().first().unwrap(), 100_000, &vec![0; 1 << 20]);
+    let mut runs = Vec::new();
+    let mut next = Some(0);
+    while let Some(from) = next {
+        let rechecked = log.recheck(from, 1 << 20).unwrap();
+        let copies = rechecked.damaged.iter().map(|&at| (at, Some(written[0][at as usize].clone()))).collect();
+        runs.push(log.repair_run(&copies, BATCHES as i64, None).unwrap().iter().flatten().count());
+        next = rechecked.next;
+    }
+    log.when_written().blocking_recv().unwrap().unwrap();
+    assert!(runs.len() <= 8 && runs.iter().sum::<usize>() > 6000, "{runs:?}");
+    assert!(node.contents() == written);
+    node.sort();
+}
+
+#[test]
 fn a_damaged_extent_is_never_served_with_a_gap_and_space_is_still_freed() {
     let node = Node::new(2);
     node.write(20, 1000);
