@@ -31,7 +31,7 @@ use rookery_storage::{
 };
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -46,11 +46,27 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Locks and identifies the data directory.
 pub async fn open_directory(config: &ServerConfig) -> Result<DataDirectory, StartError> {
+    if !config.allows_empty_log_dirs() {
+        let paths = config.log_dirs();
+        blocking(move || check_none_is_empty(&paths)).await??;
+    }
     let path = config.data_dir.clone();
     let node_id = config.node_id;
     let directory = blocking(move || DataDirectory::open(&path, node_id)).await?;
     let directory = directory.map_err(|e| unusable_directory(&config.data_dir, &e))?;
     if config.is_broker { blocking(move || with_complete_logs(directory)).await? } else { Ok(directory) }
+}
+
+/// An empty directory may be the mount point of a disk that is not mounted.
+fn check_none_is_empty(paths: &[PathBuf]) -> Result<(), StartError> {
+    match DataDirectory::find_empty(paths).map_err(|error| StartError::Directory(error.to_string()))? {
+        None => Ok(()),
+        Some(path) => Err(StartError::Directory(format!(
+            "{} is empty or missing, and log.dirs.allow.empty is false: mount its disk or, if the node or the disk \
+             is new, start once with log.dirs.allow.empty=true",
+            path.display()
+        ))),
+    }
 }
 
 /// The locked directories of `log.dirs` after the first.

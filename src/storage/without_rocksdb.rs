@@ -44,6 +44,10 @@ impl DataDirectory {
         Err(io::Error::other(NO_ENGINE))
     }
 
+    pub fn find_empty(_: &[PathBuf]) -> io::Result<Option<&Path>> {
+        Err(io::Error::other(NO_ENGINE))
+    }
+
     pub fn other_paths(_: &Path) -> Vec<PathBuf> {
         Vec::new()
     }

@@ -99,6 +99,34 @@ fn a_directory_that_is_not_this_nodes() {
 }
 
 #[test]
+fn an_empty_directory_is_refused_unless_the_setting_allows_it() {
+    const NOT_EMPTY: &str = "--set=log.dirs.allow.empty=false";
+    let mut cluster = Cluster::start(1);
+    cluster.rookery(&["topic", "create", "t"], "");
+    cluster.produce("t", 0..10);
+    assert!(cluster.terminate(0).success());
+    let node = &cluster.nodes[0];
+    let data = cluster.data_dir(0);
+    let mut args = server_args(1, Role::Both, &data, [node.kafka, node.peer, node.http], &cluster.voters());
+    args.push(NOT_EMPTY.to_owned());
+    let refusal = format!("{} is empty or missing, and log.dirs.allow.empty is false", data.display());
+
+    let unmounted = cluster.data_dir(8);
+    std::fs::rename(&data, &unmounted).unwrap();
+    assert_refused(&args, &refusal, 1);
+    assert!(!data.exists());
+    std::fs::create_dir_all(data.join("lost+found")).unwrap();
+    assert_refused(&args, &refusal, 1);
+    assert_eq!(std::fs::read_dir(&data).unwrap().count(), 1);
+
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(&unmounted, &data).unwrap();
+    cluster.launch_with(0, &[NOT_EMPTY]);
+    cluster.wait_ready(0);
+    assert_eq!(cluster.consume("t"), expected(10));
+}
+
+#[test]
 fn a_metadata_log_that_was_damaged_or_removed() {
     let mut cluster = Cluster::start(1);
     cluster.rookery(&["topic", "create", "t"], "");

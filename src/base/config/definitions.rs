@@ -312,6 +312,13 @@ pub const OWN: &[ConfigDef] = &[
          also borrows unused memory)",
     ),
     ConfigDef::setting(
+        "log.dirs.allow.empty",
+        Boolean,
+        "true",
+        "whether a node starts with an empty or missing log directory; set it to false after the first start, so that \
+         a node whose disk is not mounted does not form a new cluster",
+    ),
+    ConfigDef::setting(
         "log.dirs.free.bytes.soft",
         Long(0, 1 << 50),
         "1073741824",

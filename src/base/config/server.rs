@@ -191,6 +191,7 @@ impl ServerConfig {
             remote.restore_keys()?;
         }
         schema_registry_listener(s)?;
+        boolean(s, "log.dirs.allow.empty")?;
         let topic_defaults = topic_defaults(s)?;
         config_def::validate_together(|name| Some(s.text(name).to_owned()))
             .map_err(|refusal| ConfigError::Conflict(refusal.to_string()))?;
@@ -232,6 +233,12 @@ impl ServerConfig {
         let others = self.settings.list("log.dirs").skip(1).filter(|_| self.is_broker).map(PathBuf::from);
         let paths = std::iter::once(self.data_dir.clone()).chain(others);
         paths.map(|path| std::path::absolute(&path).unwrap_or(path)).collect()
+    }
+
+    /// `log.dirs.allow.empty`.
+    #[doc(hidden)]
+    pub fn allows_empty_log_dirs(&self) -> bool {
+        boolean(&self.settings, "log.dirs.allow.empty") == Ok(true)
     }
 
     /// `controller.quorum.bootstrap.servers`, unless the voters are known without it.
@@ -603,6 +610,7 @@ mod tests {
             (&[("process.roles", "zookeeper")], "`broker`, `controller`"),
             (&[("process.roles", "broker"), ("controller.quorum.voters", "1@a:1")], "has no `controller`"),
             (&[("log.dirs", "/a/c,/b,/a")], "none inside another"),
+            (&[("log.dirs.allow.empty", "no")], "`true` or `false`"),
             (&[("num.partitions", "0")], "from 1 to 100000"),
             (&[("leader.imbalance.per.broker.percentage", "101")], "from 0 to 100"),
             (&[("leader.imbalance.check.interval.seconds", "0")], "from 1 to"),

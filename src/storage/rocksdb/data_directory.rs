@@ -150,6 +150,21 @@ impl DataDirectory {
         Ok(directory)
     }
 
+    /// The first of a node's `log.dirs` that is missing or empty, and so would be formatted. Skips
+    /// those that the first directory has recorded: they stay offline instead. Creates nothing.
+    /// Blocks.
+    #[doc(hidden)]
+    pub fn find_empty(paths: &[PathBuf]) -> Result<Option<&Path>, DirectoryError> {
+        let recorded = paths.first().map(|first| Self::other_paths(first)).unwrap_or_default();
+        for path in paths.iter().filter(|path| !recorded.contains(path)) {
+            let found = if_present(holds_something(path));
+            if found.map_err(|source| DirectoryError::Io { path: path.clone(), source })? != Some(true) {
+                return Ok(Some(path));
+            }
+        }
+        Ok(None)
+    }
+
     fn open_or_create(path: &Path, node_id: NodeId) -> Result<Self, DirectoryError> {
         let io_error = |source| DirectoryError::Io { path: path.to_owned(), source };
         if !path.exists() {
@@ -362,6 +377,26 @@ mod tests {
         let mut found = DataDirectory::open(temp.path(), NODE).unwrap();
         assert_eq!((found.directory_id(), found.cluster_id()), (id, Some(cluster)));
         assert!(matches!(found.bind_cluster(ClusterId::random()), Err(DirectoryError::OtherCluster { .. })));
+    }
+
+    #[test]
+    fn a_directory_is_empty_until_it_is_formatted_or_recorded() {
+        let temp = tempfile::tempdir().unwrap();
+        let paths = ["first", "second"].map(|name| temp.path().join(name));
+        let find_empty = || DataDirectory::find_empty(&paths).unwrap();
+        assert_eq!(find_empty(), Some(&*paths[0]));
+        assert!(!paths[0].exists());
+        fs::create_dir_all(paths[0].join("lost+found")).unwrap();
+        fs::write(paths[0].join(LOCK), b"").unwrap();
+        assert_eq!(find_empty(), Some(&*paths[0]));
+
+        let mut first = DataDirectory::open(&paths[0], NODE).unwrap();
+        assert_eq!(find_empty(), Some(&*paths[1]));
+        drop(first.open_others(&paths[1..]).unwrap());
+        assert_eq!(find_empty(), None);
+        fs::remove_dir_all(&paths[1]).unwrap();
+        assert_eq!(find_empty(), None);
+        assert!(first.open_others(&paths[1..]).unwrap()[0].is_err(), "it is offline, not formatted");
     }
 
     #[test]
