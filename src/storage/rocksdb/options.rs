@@ -13,6 +13,8 @@ use std::sync::Arc;
 const MIB: usize = 1 << 20;
 /// Memtables per column family: the active one, and those that are being flushed.
 pub const WRITE_BUFFERS: usize = 6;
+/// RocksDB begins a new manifest at this size. In tests it does so often.
+const MANIFEST_BYTES: usize = if cfg!(test) { 8 << 10 } else { 2 * MIB };
 
 /// Options of the database at `path`, in a directory that exists.
 pub fn database(path: &Path, write_buffers: &WriteBufferManager) -> Options {
@@ -40,6 +42,9 @@ pub fn database(path: &Path, write_buffers: &WriteBufferManager) -> Options {
     options.set_max_file_opening_threads(1);
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(4);
+    // Every flush appends to the manifest, and an open reads all of it. RocksDB raises this limit
+    // to six times the size of a new manifest.
+    options.set_max_manifest_file_size(MANIFEST_BYTES);
     delete_pace::delete_in_pieces(&mut options);
     // After an error, the node itself reopens the store under a new generation.
     unwrapped::switch_off_automatic_resume(&mut options);

@@ -88,6 +88,32 @@ fn a_backup_keeps_what_the_node_deletes_during_the_copy() {
 }
 
 #[test]
+fn backups_are_complete_while_rocksdb_begins_new_manifests() {
+    let node = OpenNode::new();
+    let written = node.batches();
+    let manifest = || fs::read_to_string(node.path("node/log/CURRENT")).unwrap();
+    std::thread::scope(|scope| {
+        let checkpoints = scope.spawn(|| {
+            let mut manifests = std::collections::BTreeSet::new();
+            for _ in 0..1000 {
+                append(&node.log, 1, 10);
+                node.store.reclaim().unwrap();
+                if manifests.insert(manifest()) && manifests.len() > 3 {
+                    return;
+                }
+            }
+            panic!("the manifest only grows");
+        });
+        for number in (0..).take_while(|number| *number == 0 || !checkpoints.is_finished()) {
+            let [backup, restored] = ["backup", "restored"].map(|name| format!("{name}{number}"));
+            node.back_up(&backup, &mut |_| {}).unwrap();
+            assert!(node.restored_batches(&backup, &restored).starts_with(&written));
+            [backup, restored].iter().for_each(|name| fs::remove_dir_all(node.path(name)).unwrap());
+        }
+    });
+}
+
+#[test]
 fn the_journal_is_cut_before_later_commits_in_zero_filled_space() {
     let node = OpenNode::new();
     // Until the file is longer than its commits.
