@@ -107,29 +107,48 @@ impl Changes {
     }
 }
 
-/// Whether bytes are encoded [`Changes`] in which every small batch and extent matches its CRC.
-pub fn is_well_formed(changes: &[u8]) -> bool {
-    let Some((header, mut rest)) = changes.split_first_chunk::<OPERATIONS_AT>() else { return false };
-    let count = u32::from_le_bytes([header[8], header[9], header[10], header[11]]);
-    (0..count).all(|_| skip_operation(&mut rest).is_some()) && rest.is_empty()
+/// One decoded operation.
+pub enum Operation<'a> {
+    Put { key: &'a [u8], value: &'a [u8] },
+    Delete { key: &'a [u8] },
+    DeleteRange { from: &'a [u8], to: &'a [u8] },
 }
 
-fn skip_operation(rest: &mut &[u8]) -> Option<()> {
-    let tag = *rest.split_off_first()?;
-    if matches!(tag, FAMILY_DELETE | FAMILY_PUT | FAMILY_DELETE_RANGE) {
-        get_varint(rest)?;
-    }
-    let mut string = || get_varint(rest).and_then(|length| rest.split_off(..length));
-    string()?;
-    match tag {
-        DELETE | FAMILY_DELETE => Some(()),
-        PUT | DELETE_RANGE | FAMILY_DELETE_RANGE => string().map(drop),
+/// The operations of encoded [`Changes`], in order. `None` if the bytes are anything else.
+pub fn operations(changes: &[u8]) -> Option<Vec<(FamilyId, Operation<'_>)>> {
+    let (header, mut rest) = changes.split_first_chunk::<OPERATIONS_AT>()?;
+    let count = u32::from_le_bytes([header[8], header[9], header[10], header[11]]);
+    let operations = (0..count).map(|_| get_operation(&mut rest)).collect::<Option<_>>()?;
+    rest.is_empty().then_some(operations)
+}
+
+/// Whether bytes are encoded [`Changes`] in which every small batch and extent matches its CRC.
+pub fn is_well_formed(changes: &[u8]) -> bool {
+    let is_intact = |(family, operation): &(FamilyId, Operation<'_>)| match operation {
         // Locations and time index entries are shorter than a batch header.
-        FAMILY_PUT => string()
-            .filter(|value| value.len() < HEADER_BYTES || matches_its_crc(value) || extent::decode(value).is_some())
-            .map(drop),
-        _ => None,
-    }
+        Operation::Put { value, .. } if *family != FamilyId::DEFAULT => {
+            value.len() < HEADER_BYTES || matches_its_crc(value) || extent::decode(value).is_some()
+        }
+        _ => true,
+    };
+    operations(changes).is_some_and(|operations| operations.iter().all(is_intact))
+}
+
+fn get_operation<'a>(rest: &mut &'a [u8]) -> Option<(FamilyId, Operation<'a>)> {
+    let tag = *rest.split_off_first()?;
+    let family = match tag {
+        FAMILY_DELETE | FAMILY_PUT | FAMILY_DELETE_RANGE => FamilyId(get_varint(rest).filter(|id| *id > 0)?),
+        _ => FamilyId::DEFAULT,
+    };
+    let mut string = || get_varint(rest).and_then(|length| rest.split_off(..length));
+    let key = string()?;
+    let operation = match tag {
+        DELETE | FAMILY_DELETE => Operation::Delete { key },
+        PUT | FAMILY_PUT => Operation::Put { key, value: string()? },
+        DELETE_RANGE | FAMILY_DELETE_RANGE => Operation::DeleteRange { from: key, to: string()? },
+        _ => return None,
+    };
+    Some((family, operation))
 }
 
 fn get_varint(rest: &mut &[u8]) -> Option<usize> {

@@ -11,13 +11,14 @@ use rookery_base::varint;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const KEY_BYTES: usize = 12;
 /// A key, with RocksDB's type and sequence number.
 const INTERNAL_KEY_BYTES: usize = KEY_BYTES + 8;
 /// A deletion and a put.
-const ENTRY_TYPES: [u8; 2] = [0, 1];
+const ENTRY_TYPES: [u8; 2] = [0, PUT];
+const PUT: u8 = 1;
 /// The upper four bits of the count are flags.
 const RESTART_COUNT_MASK: u32 = (1 << 28) - 1;
 /// Blocks have about 4 KiB.
@@ -44,14 +45,57 @@ pub fn is_well_formed(directory: &Path, error: &str) -> bool {
     read(directory, error).is_some_and(|bytes| Block::parse(&bytes).is_some_and(|block| block.is_well_formed()))
 }
 
-/// The block, and the byte after it, which names its compression.
+/// The value of a put.
+pub struct StoredValue<'a> {
+    pub key: [u8; KEY_BYTES],
+    /// RocksDB's sequence number.
+    pub sequence: u64,
+    pub value: &'a [u8],
+}
+
+/// The puts of a block with its compression byte. `None` unless it is well formed, and only puts
+/// have values.
+pub fn values(bytes: &[u8]) -> Option<Vec<StoredValue<'_>>> {
+    let block = Block::parse(bytes).filter(Block::is_well_formed)?;
+    let mut key = [0; INTERNAL_KEY_BYTES];
+    let mut values = Vec::new();
+    for BlockEntry { key_end, value, .. } in block.entries {
+        key[INTERNAL_KEY_BYTES - key_end.len()..].copy_from_slice(key_end);
+        if key[KEY_BYTES] == PUT {
+            let sequence = u64::from_le_bytes(*key.last_chunk()?) >> 8;
+            values.push(StoredValue { key: *key.first_chunk()?, sequence, value });
+        } else if !value.is_empty() {
+            return None;
+        }
+    }
+    Some(values)
+}
+
+/// Where the block lies that a checksum error refers to.
+pub struct BlockPlace {
+    pub table: PathBuf,
+    pub offset: u64,
+    size: usize,
+}
+
+impl BlockPlace {
+    pub fn of(directory: &Path, error: &str) -> Option<Self> {
+        let (offset, rest) = error.rsplit_once(".sst offset ")?.1.split_once(" size ")?;
+        let size = rest.split(',').next()?.parse().ok().filter(|size| *size <= BLOCK_BYTES_MAX)?;
+        let table = directory.join(format!("{:06}.sst", table_number(error)?));
+        Some(Self { table, offset: offset.parse().ok()?, size })
+    }
+
+    /// The block, the byte after it, which names its compression, and `extra` more bytes.
+    pub fn read(&self, extra: usize) -> Option<Vec<u8>> {
+        let mut block = vec![0; self.size + 1 + extra];
+        File::open(&self.table).ok()?.read_exact_at(&mut block, self.offset).ok()?;
+        Some(block)
+    }
+}
+
 fn read(directory: &Path, error: &str) -> Option<Vec<u8>> {
-    let (offset, rest) = error.rsplit_once(".sst offset ")?.1.split_once(" size ")?;
-    let size: usize = rest.split(',').next()?.parse().ok().filter(|size| *size <= BLOCK_BYTES_MAX)?;
-    let mut block = vec![0; size + 1];
-    let table = File::open(directory.join(format!("{:06}.sst", table_number(error)?))).ok()?;
-    table.read_exact_at(&mut block, offset.parse().ok()?).ok()?;
-    Some(block)
+    BlockPlace::of(directory, error)?.read(0)
 }
 
 struct Block<'a> {

@@ -15,6 +15,7 @@ use bytes::{Buf, BufMut};
 use smallvec::SmallVec;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
+use std::sync::mpsc;
 
 /// A log's further ranges widen the last one.
 const RANGES_MAX: usize = 16;
@@ -29,6 +30,13 @@ pub struct LogRange {
 impl LogRange {
     pub fn is_followed_by(&self, next: &Self) -> bool {
         self.log == next.log && self.offsets.end == next.offsets.start
+    }
+
+    /// Appends the range to an edit log value.
+    pub fn encode(&self, value: &mut Vec<u8>) {
+        value.extend(self.log.encode());
+        value.put_i64(self.offsets.start);
+        value.put_i64(self.offsets.end);
     }
 
     /// Reads one range of an edit log value.
@@ -47,12 +55,20 @@ pub struct Edits {
     pub cut_segments: BTreeSet<SegmentId>,
     /// Whether batches were deleted or replaced. The reclaim pass clears it.
     pub has_deletions: bool,
+    subscriber: Option<mpsc::Sender<Vec<u8>>>,
 }
 
 impl Edits {
     pub fn reset(&mut self) {
         self.noted.clear();
         self.cut_segments.clear();
+    }
+
+    /// Returns a channel with the encoded [`Changes`] of all later commits. Ends any earlier one.
+    pub fn subscribe(&mut self) -> mpsc::Receiver<Vec<u8>> {
+        let (sender, receiver) = mpsc::channel();
+        self.subscriber = Some(sender);
+        receiver
     }
 
     pub fn note(&mut self, log: LogKey, mut offsets: Range<i64>) {
@@ -71,9 +87,7 @@ impl Edits {
 
     /// For a rewrite's own changes, which must not invalidate its other input.
     pub fn log_only(&mut self, range: &LogRange) {
-        self.uncommitted.extend(range.log.encode());
-        self.uncommitted.put_i64(range.offsets.start);
-        self.uncommitted.put_i64(range.offsets.end);
+        range.encode(&mut self.uncommitted);
     }
 
     pub fn has_changed(&self, range: &LogRange) -> bool {
@@ -87,5 +101,6 @@ impl Edits {
             changes.put(FamilyId::DEFAULT, &keys::edits_key(number), &self.uncommitted);
         }
         self.uncommitted.clear();
+        self.subscriber.take_if(|subscriber| subscriber.send(changes.bytes().to_vec()).is_err());
     }
 }

@@ -2,12 +2,15 @@
 //!
 //! 1. **counts** the bytes that the index points to in each segment (`census`, or else `walk`), and
 //!    **removes** the sealed segments that have none.
-//! 2. **compacts the index**, which also holds the small batches (`tables`).
+//! 2. **compacts the index**, which also holds the small batches (`tables`). It does not wait for
+//!    a long compaction (`jobs`).
 //! 3. **relocates** live batches out of segments that also hold garbage, into files of one
 //!    retention class each. `selection` chooses the segments and `rewrite` copies. Those that a
 //!    busy log cleaner or the balancer is emptying anyway wait (`draining`), unless space is short.
 //! 4. **sorts** or merges a chunk (`sorter`) instead. The two take turns, unless the relocation is
 //!    urgent.
+//!
+//! Before that, it tries to return each column family with a damaged table to normal (`recovery`).
 //!
 //! A pass tolerates some garbage to avoid copying, and less of it as free space falls. While the
 //! disk is short of space ([`SpacePressure`]), it copies much more, in steps that fit.
@@ -28,10 +31,14 @@
 //! bound, and all nodes begin one when a leader applies retention, so it [pauses](Pauses) for
 //! appends.
 
+mod block_repair;
 mod census;
 mod draining;
 mod illegible;
+mod jobs;
 mod moved_files;
+mod rebuild;
+mod recovery;
 mod relocation;
 mod rewrite;
 mod runs;
@@ -47,10 +54,12 @@ use super::super::disk_space::SpacePressure;
 use super::super::error::StorageError;
 use super::super::log_store::StagedBatch;
 use super::commit::CommitQueue;
+use super::damaged_block::table_number;
 use super::writer::Engine;
 use crate::fs::io_error;
 use crate::io_budget::IoClass;
 use crate::journal::SegmentId;
+use crate::log_class::LogClass;
 use crate::shared_gauge::SharedGauge;
 use ::rocksdb::BoundColumnFamily;
 use bytes::Bytes;
@@ -99,6 +108,8 @@ pub trait DamagedTables {
     fn contains(&self, family: &str) -> bool;
     /// Records that a read of `family` failed with the corruption message `what`.
     fn note(&self, family: &str, what: &str);
+    /// Records that `family` has no damaged table any more, and enables its compaction.
+    fn clear(&self, family: &str) -> Result<(), StorageError>;
 }
 
 /// Reclaims space during one store generation.
@@ -116,6 +127,9 @@ pub struct Reclaimer {
     idle_buffer: Mutex<Option<(Buffer, Instant)>>,
     /// Whether the next slice of the conversion is due, or will be with the first stamp.
     is_converting: AtomicBool,
+    has_finished_job: Arc<AtomicBool>,
+    /// When a pass is due if a table is damaged. Held only briefly.
+    recovery_at: Mutex<Instant>,
     pinned_bytes: AtomicU64,
     garbage_bytes: SharedGauge,
     unsorted_bytes: SharedGauge,
@@ -133,8 +147,10 @@ struct History {
     draining: Draining,
     /// The result of the last census, which equals the stored usages.
     usages: Option<Usages>,
-    /// Whether damage has stopped a census. Passes then walk.
+    /// Whether damage outside the tables' blocks has stopped a census. Passes then walk.
     has_unreadable_entry: bool,
+    /// When the runs were last discarded for that reason.
+    relisted_at: Option<Instant>,
     is_converted: bool,
     /// What the running flush has finished.
     flushed: BTreeSet<sorter::Group>,
@@ -151,6 +167,8 @@ struct History {
     /// For each column family, the inputs of recent purges. An output that equals its input is not
     /// purged again.
     purged: HashMap<&'static str, HashSet<tables::Contents>>,
+    jobs: jobs::Jobs,
+    recovery: recovery::Recovery,
 }
 
 impl Reclaimer {
@@ -164,6 +182,8 @@ impl Reclaimer {
             history: Mutex::default(),
             moved_files: Mutex::default(),
             idle_buffer: Mutex::default(),
+            has_finished_job: Arc::default(),
+            recovery_at: Mutex::new(Instant::now()),
             pinned_bytes: AtomicU64::new(0),
             garbage_bytes: SharedGauge::sum("garbage", metrics::gauge!("rookery_storage_garbage_bytes")),
             unsorted_bytes: SharedGauge::sum("unsorted", metrics::gauge!("rookery_storage_unsorted_bytes")),
@@ -174,6 +194,12 @@ impl Reclaimer {
 
     pub fn is_due(&self, space: SpaceState) -> bool {
         self.schedule.lock().is_due(space, self.engine.changes_written.load(Ordering::Relaxed), Instant::now())
+    }
+
+    /// Whether a pass should collect a job, or start one to recover from damage.
+    pub fn is_job_due(&self, has_damaged_table: bool) -> bool {
+        self.has_finished_job.load(Ordering::Relaxed)
+            || (has_damaged_table && *self.recovery_at.lock() <= Instant::now())
     }
 
     /// Frees the buffer of rewrites if none has used it lately. Call this regularly.
@@ -234,6 +260,10 @@ impl Reclaimer {
         let mut history = self.history.lock();
         let pressure = space.pressure;
         let mut pass = Pass::new(self, &mut history, damaged, pressure);
+        if let Err(error) = pass.recover().and_then(|()| pass.relist_if_due()) {
+            pass.go_on()?;
+            tracing::warn!(%error, "failed to begin the recovery of a damaged index");
+        }
         pass.begins_flush = self.sort_schedule(SortSchedule::begin_pass);
         if pass.begins_flush {
             pass.history.flushed.clear();
@@ -244,7 +274,7 @@ impl Reclaimer {
                 && pass.convert().unwrap_or_else(|error| {
                     tracing::warn!(%error, "failed to list the contents of segments");
                     pass.note_failed_census(&error);
-                    !matches!(error, StorageError::Corrupt(_) | StorageError::DiskFull(_))
+                    pass.can_have_runs() && !matches!(error, StorageError::DiskFull(_))
                 });
             self.is_converting.store(goes_on, Ordering::Relaxed);
         }
@@ -323,6 +353,8 @@ struct Pass<'a> {
     repeats: bool,
     /// The result of this pass's census. `None` if it walks.
     usages: Option<Usages>,
+    /// The classes that its census leaves out because of a damaged table. It walks those.
+    damaged_classes: Vec<LogClass>,
     /// Bytes of changes to runs that it has committed.
     counted_bytes: u64,
     /// See `schedule`.
@@ -353,6 +385,7 @@ impl<'a> Pass<'a> {
             garbage: 0,
             repeats: false,
             usages: None,
+            damaged_classes: Vec::new(),
             counted_bytes: 0,
             begins_flush: false,
             flushes: false,
@@ -362,6 +395,12 @@ impl<'a> Pass<'a> {
     /// Has the writer note the changes from now on (`edits`). Returns the last commit's number.
     fn watch(&self) -> Result<u64, StorageError> {
         self.reclaimer.queue.run(|writer| Ok(writer.watch()))
+    }
+
+    /// Records that a read of `family` failed with the corruption message `what`.
+    fn note_damage(&mut self, family: &str, what: &str) {
+        self.damaged.note(family, what);
+        self.history.damaged_tables.extend(table_number(what));
     }
 
     fn free(&self) -> Result<u64, StorageError> {
@@ -382,18 +421,13 @@ impl<'a> Pass<'a> {
         self.engine.index.property(family, property)
     }
 
-    /// Runs `work`, which may flush the index, while every commit is synced (`writer`, invariant
-    /// 2).
-    fn while_all_is_synced(&self, work: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
+    /// Flushes the index while every commit is synced (`writer`, invariant 2).
+    fn checkpoint(&self) -> Result<(), StorageError> {
         self.reclaimer.queue.run(|writer| writer.sync_all(true))?;
         // Until the next commit, there are no appends for the rate limit to protect.
         self.engine.pace.hurry();
-        let done = work();
+        let done = self.engine.checkpoint();
         self.reclaimer.queue.run(|writer| writer.sync_all(false)).and(done)
-    }
-
-    fn checkpoint(&self) -> Result<(), StorageError> {
-        self.while_all_is_synced(|| self.engine.checkpoint())
     }
 
     /// An error if the store is being closed, or has failed.
@@ -417,5 +451,7 @@ mod damage_tests;
 pub(super) mod extent_model;
 #[cfg(test)]
 mod extent_tests;
+#[cfg(test)]
+mod recovery_tests;
 #[cfg(test)]
 mod tests;

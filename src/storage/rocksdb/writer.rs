@@ -160,7 +160,8 @@ pub struct Writer {
     numbers: CommitNumbers,
     /// When the oldest unsynced commit was written.
     unsynced_since: Option<Instant>,
-    syncs_all: bool,
+    /// The number of callers that need every commit synced.
+    syncs_all: u32,
     /// The next unused partition id, as on disk.
     next_partition: u32,
     /// Bytes added to the index since the last checkpoint.
@@ -196,7 +197,7 @@ impl Writer {
             mark,
             numbers,
             unsynced_since: None,
-            syncs_all: false,
+            syncs_all: 0,
             next_partition,
             unflushed: 0,
             checkpointed: Instant::now(),
@@ -322,7 +323,7 @@ impl Writer {
         mut changes: Changes,
         asked: Durability,
     ) -> Result<Duration, StorageError> {
-        let durability = if self.syncs_all { Durability::Fsync } else { asked };
+        let durability = if self.syncs_all > 0 { Durability::Fsync } else { asked };
         let numbers = CommitNumbers { commit: self.numbers.commit + 1, ..self.numbers };
         self.edits.commit(numbers.commit, &mut changes, self.engine.has_extents());
         let begin = Instant::now();
@@ -371,9 +372,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Syncs the journal. While `all` is set, every commit is synced, whatever its durability.
+    /// Syncs the journal. Until each call with `all` is matched by one without, every commit is
+    /// synced, whatever its durability.
     pub fn sync_all(&mut self, all: bool) -> Result<(), StorageError> {
-        self.syncs_all = all;
+        self.syncs_all = self.syncs_all.saturating_add_signed(if all { 1 } else { -1 });
         self.sync()
     }
 

@@ -5,7 +5,7 @@
 //! | `delete_pace` | makes RocksDB delete files in pieces |
 //! | `flush_pace` | adjusts the rate limiter of flushes and compactions |
 //! | `unwrapped` | disables automatic error recovery, the flush at close, and manual compactions |
-//! | `tables` | iterates over chosen tables, and compacts them |
+//! | `tables` | iterates over chosen tables, compacts or replaces them, and computes block checksums |
 //! | `exit` | ends the process without running RocksDB's static destructors |
 //! | `c_handles.h` | the private structs of RocksDB's C interface that the glue looks into |
 //!

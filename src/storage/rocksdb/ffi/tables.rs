@@ -1,5 +1,5 @@
-//! RocksDB calls that the `rocksdb` crate does not wrap: iteration over chosen tables, and
-//! compaction of chosen tables.
+//! RocksDB calls that the `rocksdb` crate does not wrap: iteration over chosen tables, their
+//! compaction and replacement, and the checksum of a block.
 #![allow(unsafe_code)]
 
 use super::super::super::error::StorageError;
@@ -7,13 +7,26 @@ use crate::rocksdb::database::Database;
 use ::rocksdb::{AsColumnFamilyRef, AsRawPtr, Options};
 use librocksdb_sys as sys;
 use parking_lot::Mutex;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::fs::DirEntry;
 use std::marker::PhantomData;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{ptr, slice};
+
+unsafe extern "C" {
+    /// `tables.cc`.
+    fn rookery_block_checksum(data: *const c_char, size: usize) -> u32;
+    /// `tables.cc`. Returns null, or an error message.
+    fn rookery_replace_tables(
+        db: *mut sys::rocksdb_t,
+        family: *mut sys::rocksdb_column_family_handle_t,
+        paths: *const *const c_char,
+        count: usize,
+    ) -> *mut c_char;
+}
 
 /// Largest output table of [`compact_tables`]: RocksDB's default target size.
 const TABLE_BYTES_MAX: u64 = 64 << 20;
@@ -140,9 +153,12 @@ pub type DropKey = Box<dyn Fn(&[u8]) -> bool>;
 thread_local! {
     /// Set while this thread is in [`compact_tables`], which RocksDB runs on the calling thread.
     static DROP_KEY: RefCell<Option<DropKey>> = const { RefCell::new(None) };
+    /// Whether this thread is in [`compact_tables`].
+    static COMPACTS_TABLES: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Taken and called when a manual compaction begins to merge tables, which is after its flush.
+/// [`compact_tables`] leaves it alone.
 pub type CompactionHook = Mutex<Option<Box<dyn FnOnce() + Send>>>;
 
 /// The state of a filter factory.
@@ -193,7 +209,10 @@ unsafe extern "C" fn new_filter(
     let factory = unsafe { &*state.cast::<Factory>() };
     // SAFETY: RocksDB passes a context that is valid during the call.
     let is_manual = unsafe { sys::rocksdb_compactionfiltercontext_is_manual_compaction(context) } != 0;
-    if is_manual && let Some(hook) = factory.hook.lock().take() {
+    if is_manual
+        && !COMPACTS_TABLES.get()
+        && let Some(hook) = factory.hook.lock().take()
+    {
         hook();
     }
     if DROP_KEY.with_borrow(Option::is_none) && factory.may_have_blobs() {
@@ -234,6 +253,7 @@ pub fn compact_tables(
     let names: Vec<CString> = numbers.iter().map(name).collect();
     let names: Vec<*const c_char> = names.iter().map(|name| name.as_ptr()).collect();
     DROP_KEY.set(drop_key);
+    COMPACTS_TABLES.set(true);
     // SAFETY: all handles and names outlive the call. The null pointers are optional outputs.
     let compacted = unsafe {
         let options = sys::rocksdb_compaction_options_create();
@@ -256,5 +276,23 @@ pub fn compact_tables(
         take_error(error)
     };
     DROP_KEY.set(None);
+    COMPACTS_TABLES.set(false);
     compacted
+}
+
+/// Atomically replaces all tables of a column family with the files of an `SstFileWriter`. Later
+/// files override earlier ones. Fails without effect if the column family has a running compaction,
+/// or changes in its active memtable. **Blocks.**
+pub fn replace_tables(db: &Database, family: &impl AsColumnFamilyRef, files: &[&Path]) -> Result<(), StorageError> {
+    let path = |file: &&Path| CString::new(file.as_os_str().as_bytes()).expect("the path of a file has no NUL");
+    let paths: Vec<CString> = files.iter().map(path).collect();
+    let paths: Vec<*const c_char> = paths.iter().map(|path| path.as_ptr()).collect();
+    // SAFETY: all handles and paths outlive the call, whose message comes from `malloc`.
+    unsafe { take_error(rookery_replace_tables(db.as_raw_ptr(), family.inner(), paths.as_ptr(), paths.len())) }
+}
+
+/// RocksDB's checksum of a block with its compression byte.
+pub fn block_checksum(block: &[u8]) -> u32 {
+    // SAFETY: the function only reads the slice.
+    unsafe { rookery_block_checksum(block.as_ptr().cast(), block.len()) }
 }

@@ -6,9 +6,13 @@
 //! | without extents | converting | its first metadata stamp is committed |
 //! | converting: the runs exist up to a stored position | listed | passes have read the rest of the index, a slice each |
 //! | converting, listed | converting, from the start | the disk has no space for the changes to runs |
-//! | converting, listed | damaged: the runs are discarded | a table of the index is damaged |
+//! | converting, listed | damaged: the runs are discarded | a table of the default column family is damaged, or an entry cannot be decoded |
+//! | damaged | converting, from the start | `recovery` has cleared that table; for an entry at once, but at most every ten minutes |
 //!
 //! Only a listed store is sorted. In all others, passes `walk` the index to free space.
+//!
+//! A retention class with a damaged table is left out: it is walked and not sorted, and its ranges
+//! stay in the edit log. So its runs are outdated until a census follows its recovery.
 //!
 //! # Invariants
 //!
@@ -17,6 +21,8 @@
 //! 2. **A run is replaced only by what a read of its whole range finds.**
 //! 3. The runs of a log do not overlap, and the usages are their sums.
 
+use super::recovery::stored_logs;
+use super::rewrite::RETRY_AFTER;
 use super::runs::{self, KEY_BYTES, Run, RunChanges, Usages};
 use super::walk::LiveKeys;
 use super::{FamilyKeys, MIB, Pass, REPEAT_FOR, Step, reach};
@@ -37,7 +43,7 @@ use ::rocksdb::ReadOptions;
 use rookery_base::planted::planted;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Runs that one step replaces or adds. Tests take few, so that ranges need several steps.
 const STEP_RUNS: usize = if cfg!(test) { 3 } else { 128 };
@@ -52,9 +58,42 @@ const KEYS_PER_SEEK: u64 = 64;
 
 impl Pass<'_> {
     pub(super) fn can_have_runs(&self) -> bool {
-        self.engine.has_extents()
-            && !self.history.has_unreadable_entry
-            && !family_names().any(|family| family != keys::TIME && self.damaged.contains(family))
+        self.engine.has_extents() && !self.history.has_unreadable_entry && !self.damaged.contains(keys::DEFAULT)
+    }
+
+    /// Fixes the classes that the following steps leave out.
+    pub(super) fn find_damaged_classes(&mut self) {
+        self.damaged_classes = LogClass::ALL.into();
+        self.damaged_classes.retain(|class| self.damaged.contains(class.column_family()));
+    }
+
+    /// Records the damage that has stopped a step that uses the runs.
+    pub(super) fn note_failed_census(&mut self, error: &StorageError) {
+        let StorageError::Corrupt(cause) = error else { return };
+        let tables = self.engine.index.live_files().unwrap_or_default();
+        let is_left_out = |family: &str| self.damaged_classes.iter().any(|class| class.column_family() == family);
+        match tables.iter().find(|table| cause.contains(&table.name) && !is_left_out(&table.column_family_name)) {
+            Some(table) => self.note_damage(&table.column_family_name, cause),
+            None => {
+                tracing::warn!(%cause, "the index is damaged; sorting stops until the segments are listed again");
+                self.history.has_unreadable_entry = true;
+            }
+        }
+    }
+
+    /// How soon the runs are derived again, after an entry could not be decoded.
+    pub(super) fn relists_in(&self) -> Option<Duration> {
+        let wait = self.history.relisted_at.map_or(Duration::ZERO, |at| RETRY_AFTER.saturating_sub(at.elapsed()));
+        self.history.has_unreadable_entry.then_some(wait)
+    }
+
+    pub(super) fn relist_if_due(&mut self) -> Result<(), StorageError> {
+        if self.relists_in() == Some(Duration::ZERO) {
+            self.discard_runs()?;
+            self.history.has_unreadable_entry = false;
+            self.history.relisted_at = Some(Instant::now());
+        }
+        Ok(())
     }
 
     pub(super) fn uses_runs(&self) -> bool {
@@ -105,6 +144,10 @@ impl Pass<'_> {
         }
         // Notes from before the edit log began would keep later appends out of it.
         self.watch()?;
+        self.find_damaged_classes();
+        if position != CONVERTED {
+            self.defer_damaged_classes()?;
+        }
         let mut usages = self.take_usages()?;
         let mut pending = RunChanges::default();
         let deadline = Instant::now() + REPEAT_FOR;
@@ -136,11 +179,28 @@ impl Pass<'_> {
         Ok(!self.history.is_converted)
     }
 
+    /// Puts all logs of the damaged classes into the edit log, so that a conversion can pass them.
+    fn defer_damaged_classes(&self) -> Result<(), StorageError> {
+        if self.damaged_classes.is_empty() {
+            return Ok(());
+        }
+        let (logs, classes) = (stored_logs(self.engine.index.current()?)?, self.damaged_classes.clone());
+        self.reclaimer.queue.run(move |writer| {
+            for log in
+                logs.iter().flat_map(|&(partition, _)| classes.iter().map(move |&class| LogKey { class, partition }))
+            {
+                writer.edits.log_only(&LogRange { log, offsets: 0..i64::MAX });
+            }
+            writer.commit_changes(Changes::default())
+        })
+    }
+
     /// The rest of the first log that has entries at or after a position of the conversion.
     fn first_log_from(&self, position: &[u8]) -> Result<Option<LogRange>, StorageError> {
         let db = self.engine.index.current()?;
         let (&first_class, first_key) = position.split_first().unwrap_or((&0, &[]));
-        for class in LogClass::ALL.into_iter().filter(|class| *class as u8 >= first_class) {
+        let is_due = |class: &LogClass| *class as u8 >= first_class && !self.damaged_classes.contains(class);
+        for class in LogClass::ALL.into_iter().filter(is_due) {
             let from = if class as u8 == first_class { first_key } else { &[] };
             let mut at = db.raw_iterator_cf(&class_family(db, class));
             at.seek(from);
@@ -157,6 +217,7 @@ impl Pass<'_> {
     /// Counts the oldest ranges of the edit log, and removes them. Returns whether more may follow.
     fn count_edits(&mut self, last: u64, usages: &mut Usages) -> Result<bool, StorageError> {
         let mut edited = BTreeMap::<LogKey, Vec<Range<i64>>>::new();
+        let mut deferred = BTreeMap::<LogKey, Range<i64>>::new();
         let mut count = 0;
         let end_of_log = edits_key(last + 1).to_vec();
         let mut at = runs::iterator(self.engine.index.current()?, edits_key(0).to_vec()..end_of_log.clone());
@@ -165,8 +226,13 @@ impl Pass<'_> {
         while let Some(mut value) = at.value().filter(|_| count < EDITS_MAX) {
             while !value.is_empty() {
                 let range = LogRange::decode(&mut value).ok_or_else(|| damaged("the edit log"))?;
-                edited.entry(range.log).or_default().push(range.offsets);
-                count += 1;
+                if self.damaged_classes.contains(&range.log.class) {
+                    let hull = deferred.entry(range.log).or_insert(range.offsets.clone());
+                    *hull = hull.start.min(range.offsets.start)..hull.end.max(range.offsets.end);
+                } else {
+                    edited.entry(range.log).or_default().push(range.offsets);
+                    count += 1;
+                }
             }
             at.next();
         }
@@ -177,7 +243,7 @@ impl Pass<'_> {
         edited.values_mut().for_each(|ranges| merge_ranges(ranges, NEAR_OFFSETS));
 
         // A round takes one step in each log, because the next step has to read its result.
-        while !edited.is_empty() {
+        loop {
             let mut pending = RunChanges::default();
             for (&log, ranges) in &mut edited {
                 let counted = self.count_range(&LogRange { log, offsets: ranges[0].clone() }, &mut pending, usages)?;
@@ -193,10 +259,15 @@ impl Pass<'_> {
             let mut changes = pending.take();
             if edited.is_empty() {
                 changes.delete_range(FamilyId::DEFAULT, &first, &end);
+                let mut value = Vec::new();
+                deferred.into_iter().for_each(|(log, offsets)| LogRange { log, offsets }.encode(&mut value));
+                if !value.is_empty() {
+                    changes.put(FamilyId::DEFAULT, &first, &value);
+                }
+                return self.commit(changes).map(|()| count >= EDITS_MAX);
             }
             self.commit(changes)?;
         }
-        Ok(count >= EDITS_MAX)
     }
 
     /// Replaces the runs at the start of a range. Returns the offset up to which they are current.

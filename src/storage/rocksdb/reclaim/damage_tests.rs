@@ -68,8 +68,9 @@ impl Indexed {
         fs::File::options().write(true).open(&self.table).unwrap().write_all_at(bytes, at).unwrap();
     }
 
+    /// Two bits, because a pass would correct one.
     fn flip(&self, at: u64) {
-        self.overwrite(at, &[self.intact[at as usize] ^ 0x40]);
+        self.overwrite(at, &[self.intact[at as usize] ^ 0x60]);
     }
 
     /// Deletes `old`, and a new log that shares a segment with `later`. Checks that the new
@@ -120,7 +121,7 @@ fn the_walk_finds_the_keys_between_and_after_damaged_blocks() {
 }
 
 #[test]
-fn wherever_a_bit_flips_each_live_batch_is_visited_once_or_pinned() {
+fn wherever_bits_flip_each_live_batch_is_visited_once_or_pinned() {
     let indexed = Indexed::new();
     // Tombstones and keys of a newer table, and of the memtable, within the table's range.
     indexed.hit.advance_log_start(60).unwrap();
@@ -157,7 +158,7 @@ fn wherever_a_bit_flips_each_live_batch_is_visited_once_or_pinned() {
 
 #[test]
 fn an_illegible_block_pins_the_segments_that_existed_when_it_was_found() {
-    for (at, bytes) in [(FIRST_LENGTH, &[21][..]), (0, &[0; 8192])] {
+    for (at, bytes) in [(FIRST_LENGTH, &[23][..]), (0, &[0; 8192])] {
         let indexed = Indexed::new();
         indexed.overwrite(at, bytes);
         assert!(!indexed.reclaim_beside_damage());
@@ -180,9 +181,8 @@ fn an_illegible_block_pins_nothing_once_its_records_are_deleted() {
         }
         indexed.store.reclaim().unwrap();
         assert!(!indexed.old_segment.exists());
-        assert_eq!(indexed.store.table_damage().unwrap().pinned_bytes, 0);
+        assert_eq!(indexed.store.table_damage(), None);
         if !is_log_deleted {
-            indexed.overwrite(0, &indexed.intact);
             assert!(indexed.hit.read(300, i64::MAX, EVERYTHING).unwrap().batches == indexed.written[300..]);
         }
     }

@@ -5,13 +5,14 @@ use super::super::RocksDbStore;
 use super::super::tests::{copy, files_ending, open};
 use super::super::writer::journal_end;
 use super::extent_tests::{assert_runs_match_index, stamp, sweep};
-use super::tests::{SHORT, seal};
+use super::tests::{SHORT, seal, with_pass};
 use super::*;
 use crate::LogClass;
 use crate::batch_header::checked;
 use crate::batch_header::testing::TestBatch;
 use crate::log_store::{ExtendedOp, ExtendedWrite, StoreOp, StoreWrite, WriteCompletion};
 use crate::partition_meta::PartitionMeta;
+use crate::rocksdb::keys::DEFAULT;
 use crate::rocksdb::tests::{logs, new_partition};
 use crate::{Durability, LocalPartitionId, LogStore};
 use rand::rngs::StdRng;
@@ -230,9 +231,8 @@ fn lose_journal_after_checkpoint(image: &Path) {
     }
 }
 
-pub(crate) fn simulate(seed: u64) -> Result<(), Violation> {
-    let temp = tempfile::tempdir().unwrap();
-    let store = open(temp.path());
+fn new_model(path: &Path, seed: u64) -> (Arc<RocksDbStore>, Rc<RefCell<Model>>) {
+    let store = open(path);
     let directory = logs(&store);
     for class in CLASSES {
         directory.get_or_create(new_partition(), class).unwrap();
@@ -240,9 +240,29 @@ pub(crate) fn simulate(seed: u64) -> Result<(), Violation> {
     store.reclaim().unwrap();
     let metas = store.partitions().unwrap().into_iter().map(|stored| PartitionMeta::decode(&stored.meta).unwrap());
     let logs = metas.map(|meta| Log { meta, end: 0, batches: BTreeMap::new() }).collect();
+    let model = Model { store: store.clone(), path: path.into(), logs, random: StdRng::seed_from_u64(!seed) };
+    (store, Rc::new(RefCell::new(model)))
+}
+
+/// A hook that edits logs up to `edits_max` times, and checks crash images.
+fn interruption(model: &Rc<RefCell<Model>>, edits_max: usize) -> impl FnMut(Step) + 'static {
+    let hooked = model.clone();
+    let mut edits = 0..edits_max;
+    move |step| {
+        let mut model = hooked.borrow_mut();
+        if model.random.random_ratio(1, if step == Step::Copied { 2 } else { 6 }) && edits.next().is_some() {
+            model.edit_together(3);
+        }
+        if model.random.random_ratio(1, if step == Step::Removed { 10 } else { 30 }) {
+            model.check_crash();
+        }
+    }
+}
+
+pub(crate) fn simulate(seed: u64) -> Result<(), Violation> {
+    let temp = tempfile::tempdir().unwrap();
+    let (store, model) = new_model(temp.path(), seed);
     let mut random = StdRng::seed_from_u64(seed);
-    let model = Model { store: store.clone(), path: temp.path().into(), logs, random: StdRng::seed_from_u64(!seed) };
-    let model = Rc::new(RefCell::new(model));
     let finalized_in = random.random_range(0..8);
     for round in 0..16 {
         if round == finalized_in {
@@ -254,18 +274,7 @@ pub(crate) fn simulate(seed: u64) -> Result<(), Violation> {
             store.reopen().unwrap();
         }
         store.set_space_pressure(if random.random_ratio(1, 4) { SHORT } else { SpacePressure::default() });
-        let hooked = model.clone();
-        let mut edits = 0..3;
-        let interrupt = move |step| {
-            let mut model = hooked.borrow_mut();
-            if model.random.random_ratio(1, if step == Step::Copied { 2 } else { 6 }) && edits.next().is_some() {
-                model.edit_together(3);
-            }
-            if model.random.random_ratio(1, if step == Step::Removed { 10 } else { 30 }) {
-                model.check_crash();
-            }
-        };
-        with_hook(interrupt, || sweep(&store));
+        with_hook(interruption(&model, 3), || sweep(&store));
         model.borrow_mut().check(&store);
         assert_runs_match_index(&store);
     }
@@ -275,4 +284,75 @@ pub(crate) fn simulate(seed: u64) -> Result<(), Violation> {
 #[test]
 fn the_store_equals_a_map_whatever_interrupts_a_pass() {
     every_seed(seeds(6, 200), simulate);
+}
+
+#[test]
+fn a_rebuild_keeps_every_change_that_is_committed_during_it() {
+    every_seed(seeds(2, 100), |seed| {
+        let temp = tempfile::tempdir().unwrap();
+        let (store, model) = new_model(temp.path(), seed);
+        stamp(&store);
+        for family in [CLASSES[0].column_family(), DEFAULT, CLASSES[2].column_family()].repeat(2) {
+            model.borrow_mut().edit_together(20);
+            let job = with_pass(&store, |pass| pass.job(family));
+            // RocksDB's own compaction is off in a marked column family.
+            let set_compaction = |is_disabled| {
+                let db = job.engine.index.current().unwrap();
+                db.set_options_cf(&job.engine.index.family(family), &[("disable_auto_compactions", is_disabled)])
+                    .unwrap();
+                db.wait_for_compact(&Default::default()).unwrap();
+            };
+            set_compaction("true");
+            let hooked = model.clone();
+            let mut edits = 0..8;
+            let interrupt = move |step| {
+                let mut model = hooked.borrow_mut();
+                if step == Step::Swapped {
+                    let store = model.store.clone();
+                    model.check(&store);
+                    model.check_crash();
+                } else if step == Step::Copied || edits.next().is_some() {
+                    model.edit_together(4);
+                }
+            };
+            with_hook(interrupt, || assert!(matches!(recovery::recover(&job, None), Ok(jobs::Outcome::Recovered))));
+            set_compaction("false");
+            model.borrow_mut().check(&store);
+            seal(&store);
+            assert_runs_match_index(&store);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn passes_beside_a_marked_class_lose_no_batch_and_list_it_afterwards() {
+    every_seed(seeds(3, 100), |seed| {
+        let temp = tempfile::tempdir().unwrap();
+        let (store, model) = new_model(temp.path(), seed);
+        let family = CLASSES[0].column_family();
+        let postpone_recovery = |by| {
+            let at = Instant::now() + by;
+            store.with_reclaimer(|reclaimer| reclaimer.history.lock().recovery.retry_at.insert(family, at));
+        };
+        model.borrow_mut().edit_together(20);
+        stamp(&store);
+        // The first mark precedes the conversion.
+        for _ in 0..2 {
+            postpone_recovery(Duration::from_secs(3600));
+            with_pass(&store, |pass| pass.note_damage(family, "000001.sst"));
+            for pressure in [SpacePressure::default(), SHORT, SHORT, SpacePressure::default()] {
+                model.borrow_mut().edit_together(10);
+                seal(&store);
+                store.set_space_pressure(pressure);
+                with_hook(interruption(&model, 3), || sweep(&store));
+                model.borrow_mut().check(&store);
+                store.with_reclaimer(|reclaimer| assert!(reclaimer.history.lock().usages.is_some()));
+            }
+            postpone_recovery(Duration::ZERO);
+            assert_runs_match_index(&store);
+            assert_eq!(store.damaged_tables(), 0);
+        }
+        Ok(())
+    });
 }

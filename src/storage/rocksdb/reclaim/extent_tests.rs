@@ -320,7 +320,7 @@ fn a_damaged_extent_is_never_served_with_a_gap_and_space_is_still_freed() {
     kept.truncate_to(10, kept.end(), 0).unwrap();
     sweep(&node.disk.0);
     assert!(contents(&kept) == written[0][..10]);
-    assert!(node.sorting_problem().unwrap().contains("damaged"));
+    assert_eq!(node.sorting_problem(), None, "the table is intact again");
     node.logs.iter().for_each(|log| directory.delete(&log.topic_id_partition()).unwrap());
     sweep(&node.disk.0);
     assert_eq!(node.moved().len(), 0);

@@ -11,10 +11,8 @@
 //! it. If it is lost, the next discovery pins more; so does a segment number that is used again.
 
 use super::super::super::error::StorageError;
-use super::super::super::log_store::LocalPartitionId;
-use super::super::super::partition_meta::PartitionMeta;
-use super::super::keys::{META_PREFIX, offset_key, partition_of_meta};
 use super::Pass;
+use super::recovery::needed_keys;
 use super::walk::key_of;
 use crate::journal::{Location, SegmentId};
 use crate::rocksdb::damaged_block::table_number;
@@ -31,27 +29,8 @@ impl Pass<'_> {
         let table = tables.into_iter().find(|file| table_number(&file.name) == Some(table));
         let Some((first, last)) = table.and_then(|table| table.start_key.zip(table.end_key)) else { return true };
         let (first, last) = (first.max(key_of(gap.start).into()), last.min(key_of(gap.end - 1).into()));
-        let overlaps = |id: LocalPartitionId, offsets: Range<i64>| {
-            !offsets.is_empty()
-                && offset_key(id, offsets.start)[..] <= last[..]
-                && first[..] < offset_key(id, offsets.end)[..]
-        };
-        let Ok(db) = self.engine.index.current() else { return true };
-        let mut entries = db.raw_iterator();
-        entries.seek([META_PREFIX]);
-        while let Some((key, value)) = entries.item().filter(|(key, _)| key.starts_with(&[META_PREFIX])) {
-            let Some((id, meta)) = partition_of_meta(key).zip(PartitionMeta::decode(value)) else { return true };
-            let mut end = i64::MAX;
-            for class_range in meta.class_ranges.iter().rev() {
-                let offsets = class_range.from_offset.max(meta.local_start)..end;
-                if class_range.class.column_family() == family && overlaps(id, offsets) {
-                    return true;
-                }
-                end = class_range.from_offset;
-            }
-            entries.next();
-        }
-        entries.status().is_err()
+        let Ok(needed) = self.engine.index.current().and_then(|db| needed_keys(db, family)) else { return true };
+        needed.iter().any(|keys| keys.start <= last && first < keys.end)
     }
 
     /// The segments that existed when a table was first found to have an illegible block.

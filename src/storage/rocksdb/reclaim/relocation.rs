@@ -20,11 +20,12 @@ impl Pass<'_> {
     /// Returns `false` if the budget does not fit the segment's last entry.
     pub(super) fn relocate(&mut self, mut portion: Portion) -> Result<bool, StorageError> {
         self.watch()?;
-        let mut parts = if self.usages.is_some() {
-            self.listed_entries(&portion)?
-        } else {
-            vec![self.walked_entries(&mut portion)?]
-        };
+        let mut parts = Vec::new();
+        // First, because a walk may take segments out of the portion.
+        if !self.walked_classes().is_empty() {
+            parts.push(self.walked_entries(&mut portion)?);
+        }
+        parts.extend(self.listed_entries(&portion)?);
         let kept_end = if portion.segments.len() == 1 { keep_to_budget(&mut parts, portion.budget) } else { None };
         if kept_end.is_some() && parts.iter().all(|part| part.list.is_empty()) {
             tracing::warn!(budget = portion.budget, "too little free space to relocate records: free some on the disk");
@@ -49,11 +50,12 @@ impl Pass<'_> {
         Ok(true)
     }
 
-    /// The entries of a portion, in parts of one class and at most a chunk. A larger part would
-    /// read each journal segment once per chunk.
+    /// The entries of a portion that runs list, in parts of one class and at most a chunk. A larger
+    /// part would read each journal segment once per chunk.
     fn listed_entries(&mut self, portion: &Portion) -> Result<Vec<Entries>, StorageError> {
         let mut parts: Vec<Vec<LogRange>> = Vec::new();
-        for class in LogClass::ALL {
+        let walked = self.walked_classes();
+        for class in LogClass::ALL.into_iter().filter(|class| !walked.contains(class)) {
             let mut room = 0;
             for &segment in &portion.segments {
                 let runs = runs::of_segment(self.engine.index.current()?, segment, Some(class), |_| true)?;
@@ -75,10 +77,10 @@ impl Pass<'_> {
         parts.into_iter().map(|ranges| self.gather(ranges, inline_max, wanted)).collect()
     }
 
-    /// The entries of a portion. Drops the segments that a damaged table holds in place.
+    /// The other entries of a portion. Drops the segments that a damaged table holds in place.
     fn walked_entries(&mut self, portion: &mut Portion) -> Result<Entries, StorageError> {
         let mut list = Vec::new();
-        for class in LogClass::ALL {
+        for class in self.walked_classes() {
             let family = class.column_family();
             let mut found = Vec::new();
             self.walk(family, |partition, batches| {

@@ -86,6 +86,9 @@ impl Pass<'_> {
         let late_bytes: u64 = late.map(|one| one.usage.unsorted_bytes).sum();
         *self.reclaimer.sorting_problem.lock() = if self.engine.has_extents() && !self.can_have_runs() {
             Some("sorting has stopped because the index is damaged".into())
+        } else if self.engine.has_extents() && !self.damaged_classes.is_empty() {
+            let families = Vec::from_iter(self.damaged_classes.iter().map(|class| class.column_family())).join(", ");
+            Some(format!("sorting has stopped for the topics in {families} because their index is damaged"))
         } else {
             (late_bytes >= LATE_MIN)
                 .then(|| format!("{} MiB of small batches have waited for over an hour to be sorted", late_bytes / MIB))
@@ -158,7 +161,7 @@ impl Pass<'_> {
     fn candidates(&self, files: &[File]) -> Vec<Candidate> {
         let mut ages: BTreeMap<SegmentId, Duration> = files.iter().map(|file| (file.id, file.age)).collect();
         ages.insert(SegmentId::INDEX, Duration::ZERO);
-        let usages = self.usages.iter().flatten();
+        let usages = self.usages.iter().flatten().filter(|((_, class), _)| !self.damaged_classes.contains(class));
         usages
             .filter_map(|(&(segment, class), &usage)| {
                 Some(Candidate { segment, class, usage, age: *ages.get(&segment)? })
@@ -216,7 +219,9 @@ impl Pass<'_> {
         bytes_max: u64,
         total_max: u64,
     ) -> Result<Vec<Run>, StorageError> {
-        if self.history.merge.remaining.is_empty() {
+        let next = self.history.merge.remaining.front();
+        if next.is_none_or(|run| self.damaged_classes.contains(&run.range.log.class)) {
+            self.history.merge.remaining.clear();
             self.plan_merge(candidates, total_max)?;
         }
         let remaining = &mut self.history.merge.remaining;

@@ -49,23 +49,15 @@ impl Pass<'_> {
     /// Returns how soon there is more to do.
     pub(super) fn run(&mut self) -> Result<Option<Duration>, StorageError> {
         let used_runs = self.uses_runs();
-        let outcome = self.run_steps();
+        let mut outcome = self.run_steps();
         self.history.usages = self.usages.take();
-        if let (true, Err(error)) = (used_runs, &outcome) {
+        if let (true, Err(error @ StorageError::Corrupt(_))) = (used_runs, &outcome) {
+            // The next attempt walks what the damage affects.
             self.note_failed_census(error);
-            if !self.uses_runs() {
-                return self.run_steps();
-            }
+            outcome = self.run_steps();
+            self.history.usages = self.usages.take();
         }
-        outcome
-    }
-
-    /// After damage, a walk finds out which table it is in.
-    pub(super) fn note_failed_census(&mut self, error: &StorageError) {
-        if let StorageError::Corrupt(cause) = error {
-            tracing::warn!(%cause, "the index is damaged; new batches are not grouped by partition, so replays get slower");
-            self.history.has_unreadable_entry = true;
-        }
+        outcome.map(|next| next.into_iter().chain(self.relists_in()).min())
     }
 
     fn run_steps(&mut self) -> Result<Option<Duration>, StorageError> {
@@ -169,7 +161,7 @@ impl Pass<'_> {
             && files.sealed.iter().any(|file| file.is_remnant() && file.age < AGE_MIN))
             || files.has_too_much(Duration::ZERO)
             || (crowds(garbage, usable) && garbage - files.garbage(AGE_MIN) >= GARBAGE_MIN);
-        let was_cut = pinned > 0 && self.usages.is_some();
+        let was_cut = pinned > 0 && self.walked_classes().is_empty();
         Ok(RewritePlan { portion, sortable, is_waiting: was_cut || awaits_draining || awaits_age || is_blocked })
     }
 
@@ -205,6 +197,11 @@ impl Pass<'_> {
         Ok((active, seals_later))
     }
 
+    /// The classes whose batches this pass does not find through runs.
+    pub(super) fn walked_classes(&self) -> Vec<LogClass> {
+        if self.usages.is_some() { self.damaged_classes.clone() } else { LogClass::ALL.into() }
+    }
+
     /// Counts what is live in each sealed segment and in each column family.
     pub(super) fn count(&mut self, active: SegmentId) -> Result<(Files, FamilyKeys), StorageError> {
         let mut sealed = self.engine.segments.list().map_err(io_error)?;
@@ -216,13 +213,14 @@ impl Pass<'_> {
         );
         let mut live = HashMap::<SegmentId, u64>::new();
         let mut keys = FamilyKeys::new();
-        let uses_runs = self.uses_runs();
+        self.find_damaged_classes();
         // After the leases, so that the edit log has every location in a sealed segment.
         let last_commit = self.watch()?;
-        if uses_runs {
+        if self.uses_runs() {
             let usages = self.census(last_commit)?;
-            for ((segment, _), usage) in usages.iter().filter(|((segment, _), _)| *segment != SegmentId::INDEX) {
-                *live.entry(*segment).or_default() += usage.bytes.max(1);
+            for ((segment, class), usage) in usages.iter().filter(|((segment, _), _)| *segment != SegmentId::INDEX) {
+                let bytes = if self.damaged_classes.contains(class) { 0 } else { usage.bytes.max(1) };
+                *live.entry(*segment).or_default() += bytes;
             }
             for unused in sealed.iter().filter(|segment| !live.contains_key(&segment.id)) {
                 if !runs::of_segment(self.engine.index.current()?, unused.id, None, |_| true)?.is_empty() {
@@ -235,17 +233,19 @@ impl Pass<'_> {
             if self.engine.has_extents() && !self.reclaimer.is_converting.load(Ordering::Relaxed) {
                 self.discard_runs()?;
             }
-            for family in LogClass::ALL.map(LogClass::column_family) {
-                let add = |_, batches: extent::Extent| {
-                    *live.entry(batches[0].location.segment).or_default() += extent::bytes_of(&batches);
-                };
-                keys.insert(family, self.walk(family, add)?);
-            }
             keys.insert(keys::TIME, self.count_keys(keys::TIME)?);
+        }
+        for family in self.walked_classes().into_iter().map(LogClass::column_family) {
+            let add = |_, batches: extent::Extent| {
+                *live.entry(batches[0].location.segment).or_default() += extent::bytes_of(&batches);
+            };
+            keys.insert(family, self.walk(family, add)?);
         }
         self.pin_cut_segments()?;
         self.reclaimer.moved_files.lock().set_taken(newest_moved, live.keys().chain(&self.pinned).copied());
         let index: u64 = keys.keys().map(|family| self.number(family, TABLE_BYTES)).sum();
+        let walked = keys.iter().filter(|(_, live)| !live.is_estimate);
+        let walked_index = walked.map(|(family, _)| self.number(family, TABLE_BYTES)).sum();
         let sealed = sealed.iter().map(|segment| File {
             id: segment.id,
             bytes: segment.bytes,
@@ -253,13 +253,6 @@ impl Pass<'_> {
             age: segment.age,
             is_linked: segment.is_linked,
         });
-        Ok((
-            Files {
-                sealed: sealed.collect(),
-                live: index + live.values().sum::<u64>(),
-                index: if uses_runs { 0 } else { index },
-            },
-            keys,
-        ))
+        Ok((Files { sealed: sealed.collect(), live: index + live.values().sum::<u64>(), index: walked_index }, keys))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! | when | what |
 //! |---|---|
-//! | a fifth of a column family's keys is deleted, or a 17th if they exceed an eighth of the usable space | the column family is compacted |
+//! | a fifth of a column family's keys is deleted, or a 17th if they exceed an eighth of the usable space | a job compacts the column family |
 //! | the same, but the disk has no space for that, or one of its tables is damaged | each table of which a 17th is deleted is purged |
 //! | the disk is short of space | each table with deleted keys is purged |
 //! | many small tables lie side by side | they are merged |
@@ -20,20 +20,20 @@
 //! Small tables accumulate because RocksDB moves a table that overlaps no other to the next level
 //! unchanged, and the keys and tombstones of a log only ascend.
 //!
-//! A compaction that meets a damaged block takes the store offline, so purges and merges read their
+//! A compaction that meets a damaged block takes the store offline, so all of these read their
 //! input first and leave damaged tables alone.
 
 use super::super::super::error::StorageError;
+use super::jobs::Job;
 use super::selection::{AGE_MIN, FILE_GARBAGE_MIN, GARBAGE_MIN, LIVE_PER_GARBAGE, RECOVERED_LIVE_PER_GARBAGE, crowds};
 use super::walk::LiveKeys;
 use super::{MIB, PORTION, Pass, TABLE_BYTES};
 use crate::rocksdb::damaged_block::table_number;
 use crate::rocksdb::database::family_names;
 use crate::rocksdb::ffi::tables::{DropKey, Scope, TableFilter, compact_tables};
-use ::rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, ReadOptions, ReadTier};
+use ::rocksdb::{LiveFile, ReadOptions, ReadTier};
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Smaller tables are merged.
@@ -135,30 +135,19 @@ impl Pass<'_> {
         let cost_max = if crowds(garbage, usable) { RECOVERED_LIVE_PER_GARBAGE } else { LIVE_PER_GARBAGE };
         let is_worthwhile = deleted * cost_max > kept;
         let fits = live.bytes.min(bytes) <= usable / 2;
-        if is_worthwhile && fits && live.is_estimate {
-            // No walk has checked the tables for damage.
-            self.count_keys(family)?;
+        if self.history.jobs.family() == Some(family) {
+            return Ok(None);
         }
         if is_worthwhile && fits && !self.damaged.contains(family) && !self.has_linked_table(family)? {
-            let mut options = CompactOptions::default();
-            // With a compaction filter, the default is to rewrite the whole last level.
-            options.set_bottommost_level_compaction(BottommostLevelCompaction::Skip);
-            let queue = Arc::downgrade(&self.reclaimer.queue);
-            // Only the flush at the start needs synced commits. A closed queue refuses this.
-            let stop_syncing = move || drop(queue.upgrade().map(|queue| queue.post(|writer| writer.sync_all(false))));
-            *self.engine.compaction_hook.lock() = Some(Box::new(stop_syncing));
-            let compacted = self.while_all_is_synced(|| {
-                // An error takes the store offline, and is logged then.
-                self.engine.index.current()?.compact_range_cf_opt(
-                    &self.family(family),
-                    None::<&[u8]>,
-                    None::<&[u8]>,
-                    &options,
-                );
-                Ok(())
-            });
-            *self.engine.compaction_hook.lock() = None;
-            return compacted.map(|()| None);
+            if self.history.jobs.family().is_none() {
+                self.start_job(family, Job::check_and_compact)?;
+                if !self.damaged.contains(family) || self.history.jobs.family().is_some() {
+                    return Ok(None);
+                }
+            } else if !self.pressure.is_short {
+                // The end of the running job makes a pass due.
+                return Ok(None);
+            }
         }
         if is_worthwhile || self.pressure.is_short { self.purge(family) } else { Ok(None) }
     }
@@ -228,7 +217,8 @@ impl Pass<'_> {
     /// Merges each long run of small tables, as far as the free space allows.
     pub(super) fn merge_tables(&mut self) -> Result<(), StorageError> {
         let tables = self.engine.index.live_files()?;
-        for family in family_names() {
+        let busy = self.history.jobs.family();
+        for family in family_names().filter(|family| busy != Some(*family)) {
             let units = compaction_units(&tables, family);
             let runs = units.split(|unit| !unit.is_mergeable() || self.is_damaged(unit) || self.is_held_by_link(unit));
             let runs: Vec<&[TableRun]> =

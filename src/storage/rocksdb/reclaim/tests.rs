@@ -252,6 +252,34 @@ fn an_index_is_rewritten_once_a_fifth_of_it_is_deleted() {
     }
 }
 
+#[test]
+fn segments_are_freed_while_a_compaction_of_the_index_runs() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let directory = logs(&store);
+    let [small, large] = [(); 2].map(|()| directory.get_or_create(new_partition(), LogClass::Hours1).unwrap());
+    append(&small, 200, 100);
+    append(&large, 10, 100_000);
+    store.reclaim().unwrap();
+    let before = table_names(&store);
+    small.advance_log_start(100).unwrap();
+    store.with_reclaimer(|reclaimer| reclaimer.history.lock().jobs.wait = Duration::ZERO);
+    let hook = store.with_engine(|engine| Ok(engine.compaction_hook.clone())).unwrap();
+    // The compaction cannot begin without this lock.
+    let held = hook.lock();
+    store.reclaim().unwrap();
+    directory.delete(&large.topic_id_partition()).unwrap();
+    store.reclaim().unwrap();
+    assert!(stored(temp.path()) < 100_000 && table_names(&store).is_superset(&before));
+
+    drop(held);
+    while !store.wants_to_reclaim() {
+        std::thread::yield_now();
+    }
+    assert!(table_names(&store).is_disjoint(&before));
+    assert_eq!(small.read(100, 200, EVERYTHING).unwrap().batches.len(), 100);
+}
+
 /// A separate reclaimer, for tests that run single steps of a pass.
 fn reclaimer(store: &RocksDbStore) -> Reclaimer {
     let queue = store.commit_queue(store.generation()).unwrap();

@@ -138,8 +138,7 @@ impl Pass<'_> {
                 Ok(Some((key, value))) => visit(key, value),
                 Ok(None) => return Ok(None),
                 Err(StorageError::Corrupt(damage)) => {
-                    self.damaged.note(family, &damage);
-                    self.history.damaged_tables.extend(damaged_block::table_number(&damage));
+                    self.note_damage(family, &damage);
                     return Ok(Some(damage.to_string()));
                 }
                 Err(error) => return Err(error),

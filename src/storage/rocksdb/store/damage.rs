@@ -2,8 +2,9 @@
 
 use super::RocksDbStore;
 use crate::error::StorageError;
-use crate::fs::{if_present, io_error, write_durably};
+use crate::fs::{if_present, io_error, remove_durably, write_durably};
 use crate::rocksdb::database::{Database, family_names};
+use crate::rocksdb::errors::store_error;
 use crate::rocksdb::index::Index;
 use crate::rocksdb::reclaim::DamagedTables;
 use std::path::PathBuf;
@@ -21,17 +22,16 @@ impl RocksDbStore {
         self.path.join("log.damaged")
     }
 
-    /// Disables RocksDB's compaction of a column family with a damaged table, also across restarts.
-    /// A compaction that read the table would take the whole store offline.
+    /// Disables RocksDB's compaction of a column family with a damaged table, also across restarts,
+    /// until `reclaim` has recovered it. A compaction that read the table would take the whole
+    /// store offline.
     pub(super) fn note_damaged_table(&self, db: &Database, family: &str, what: &str) {
         // Only damage in a table makes a compaction fail.
         if !what.contains(".sst") || !self.damaged.lock().insert(family.to_owned()) {
             return;
         }
         tracing::error!(family, %what, "a RocksDB table is damaged; compaction of its column family is disabled");
-        if let Some(handle) = db.cf_handle(family)
-            && let Err(error) = db.set_options_cf(&handle, &[("disable_auto_compactions", "true")])
-        {
+        if let Err(error) = set_compaction(db, family, false) {
             tracing::warn!(family, %error, "failed to disable compaction");
         }
         self.write_down_damage();
@@ -55,7 +55,11 @@ impl RocksDbStore {
     /// Persists the damaged column families. If that fails, a compaction finds the damage again.
     fn write_down_damage(&self) {
         let names: Vec<String> = self.damaged.lock().iter().cloned().collect();
-        if let Err(error) = write_durably(&self.damaged_file(), names.join("\n").as_bytes()) {
+        let written = match names.is_empty() {
+            true => remove_durably(&self.damaged_file()),
+            false => write_durably(&self.damaged_file(), names.join("\n").as_bytes()),
+        };
+        if let Err(error) = written {
             tracing::warn!(%error, "failed to persist the list of damaged tables");
         }
     }
@@ -88,4 +92,19 @@ impl DamagedTables for (&RocksDbStore, &Database) {
     fn note(&self, family: &str, what: &str) {
         self.0.note_damaged_table(self.1, family, what);
     }
+
+    fn clear(&self, family: &str) -> Result<(), StorageError> {
+        // In this order, a concurrent note cannot leave a marked column family with compaction.
+        set_compaction(self.1, family, true)?;
+        self.0.damaged.lock().remove(family);
+        self.0.write_down_damage();
+        tracing::info!(family, "the column family has no damaged table any more; compaction is enabled");
+        Ok(())
+    }
+}
+
+fn set_compaction(db: &Database, family: &str, is_enabled: bool) -> Result<(), StorageError> {
+    let Some(handle) = db.cf_handle(family) else { return Ok(()) };
+    let is_disabled = if is_enabled { "false" } else { "true" };
+    db.set_options_cf(&handle, &[("disable_auto_compactions", is_disabled)]).map_err(store_error)
 }

@@ -147,10 +147,9 @@ fn last_copy(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
             world.held.remove(&dead);
             ledger.account(world, NO_DAMAGE)?;
             ledger.delete(world)?;
-            // The damaged table would stop the node's sorting for the rest of the run.
+            // The survivor drops the damaged table with the topic.
             world.nodes.await_well(&world.stop)?;
-            wiped::stop(world, survivor)?;
-            wiped::replace(world, survivor)
+            Ok(())
         },
     ))
 }
