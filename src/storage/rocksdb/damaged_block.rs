@@ -17,8 +17,7 @@ const KEY_BYTES: usize = 12;
 /// A key, with RocksDB's type and sequence number.
 const INTERNAL_KEY_BYTES: usize = KEY_BYTES + 8;
 /// A deletion and a put.
-const ENTRY_TYPES: [u8; 2] = [0, PUT];
-const PUT: u8 = 1;
+const ENTRY_TYPES: [u8; 2] = [0, 1];
 /// The upper four bits of the count are flags.
 const RESTART_COUNT_MASK: u32 = (1 << 28) - 1;
 /// Blocks have about 4 KiB.
@@ -43,32 +42,6 @@ pub fn segments(directory: &Path, error: &str) -> Option<BTreeSet<SegmentId>> {
 /// Whether RocksDB can safely read the block that a checksum error refers to.
 pub fn is_well_formed(directory: &Path, error: &str) -> bool {
     read(directory, error).is_some_and(|bytes| Block::parse(&bytes).is_some_and(|block| block.is_well_formed()))
-}
-
-/// The value of a put.
-pub struct StoredValue<'a> {
-    pub key: [u8; KEY_BYTES],
-    /// RocksDB's sequence number.
-    pub sequence: u64,
-    pub value: &'a [u8],
-}
-
-/// The puts of a block with its compression byte. `None` unless it is well formed, and only puts
-/// have values.
-pub fn values(bytes: &[u8]) -> Option<Vec<StoredValue<'_>>> {
-    let block = Block::parse(bytes).filter(Block::is_well_formed)?;
-    let mut key = [0; INTERNAL_KEY_BYTES];
-    let mut values = Vec::new();
-    for BlockEntry { key_end, value, .. } in block.entries {
-        key[INTERNAL_KEY_BYTES - key_end.len()..].copy_from_slice(key_end);
-        if key[KEY_BYTES] == PUT {
-            let sequence = u64::from_le_bytes(*key.last_chunk()?) >> 8;
-            values.push(StoredValue { key: *key.first_chunk()?, sequence, value });
-        } else if !value.is_empty() {
-            return None;
-        }
-    }
-    Some(values)
 }
 
 /// Where the block lies that a checksum error refers to.

@@ -1,12 +1,7 @@
-//! Restores a block that fails its checksum, in its table's file.
+//! Corrects one flipped bit in a block or its checksum, in the table's file.
 //!
-//! | damage | evidence | change |
-//! |---|---|---|
-//! | one flipped bit, in any block or its checksum | with that bit flipped back, the block matches its checksum | that bit |
-//! | within one batch or extent that has been replaced or deleted | all keys and lengths are well formed, and that value alone fails its own CRC | the block gets the checksum of its present bytes |
-//!
-//! One stretch of damage cannot reach beyond a value without destroying the lengths next to it. So
-//! in the second case, the other entries are intact, and no read returns the damaged one.
+//! Evidence: with that bit flipped back, the block matches its checksum. Other damage is left as it
+//! is, because nothing can prove that the block's keys are intact.
 //!
 //! A block ends with a byte that names its compression, and a checksum (u32, little-endian) to
 //! which RocksDB adds a number that depends on the block's place. The error message has the stored
@@ -15,11 +10,8 @@
 use super::jobs::Job;
 use crate::error::StorageError;
 use crate::fs::io_error;
-use crate::journal::{Location, extent};
-use crate::log_class::LogClass;
-use crate::rocksdb::damaged_block::{self, BlockPlace, StoredValue};
+use crate::rocksdb::damaged_block::BlockPlace;
 use crate::rocksdb::ffi::tables::block_checksum;
-use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -66,7 +58,7 @@ impl BlockRepair {
         let is_new = self.searched.insert(what.clone());
         let (at, bytes) = if let Some(at) = is_new.then(|| block.correct_bit()).flatten() {
             (at, vec![block.bytes[at]])
-        } else if (block.field ^ block.matching_field).is_power_of_two() || has_one_replaced_value(job, &block.bytes)? {
+        } else if (block.field ^ block.matching_field).is_power_of_two() {
             (block.bytes.len(), block.matching_field.to_le_bytes().into())
         } else {
             return Ok(false);
@@ -109,31 +101,4 @@ impl RejectedBlock {
         }
         None
     }
-}
-
-/// Whether a block has exactly one damaged value, whose key a newer table decides.
-fn has_one_replaced_value(job: &Job, block: &[u8]) -> Result<bool, StorageError> {
-    let holds_batches = LogClass::ALL.iter().any(|class| class.column_family() == job.family);
-    let Some(values) = damaged_block::values(block).filter(|_| holds_batches) else { return Ok(false) };
-    let db = job.engine.index.current()?;
-    let [damaged] = Vec::from_iter(values.iter().filter(|stored| !is_intact(stored)))[..] else { return Ok(false) };
-    // With a larger sequence number, it would prevail over its replacement. A lookup that succeeds
-    // has ended before this block.
-    let is_replaced = damaged.sequence <= db.latest_sequence_number()
-        && db.get_pinned_cf(&job.engine.index.family(job.family), damaged.key).is_ok();
-    if is_replaced {
-        // No crash may undo the replacement.
-        let _synced = job.sync_commits()?;
-        job.engine.checkpoint()?;
-    }
-    Ok(is_replaced)
-}
-
-/// A location has no CRC of its own. Each read checks it against its batch.
-fn is_intact(stored: &StoredValue<'_>) -> bool {
-    let [_, _, _, _, offset @ ..] = stored.key;
-    let last_offset = i64::from_be_bytes(offset);
-    stored.value.len() == Location::BYTES
-        || extent::located(last_offset, stored.value).is_some()
-        || extent::checked_batch(&Bytes::copy_from_slice(stored.value), last_offset).is_ok()
 }

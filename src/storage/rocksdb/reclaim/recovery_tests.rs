@@ -219,7 +219,7 @@ fn a_flipped_bit_in_any_block_is_corrected_in_its_table() {
 }
 
 #[test]
-fn a_table_is_intact_again_once_its_damaged_batch_is_repaired() {
+fn a_block_with_more_than_a_flipped_bit_stays_unchanged_until_its_records_are_deleted() {
     let node = Node::new();
     let log = node.log(CLASS);
     write(&log, 100, 100);
@@ -234,9 +234,15 @@ fn a_table_is_intact_again_once_its_damaged_batch_is_repaired() {
     sweep(&node.store);
     assert_eq!(node.marked(), [CLASS.column_family()]);
 
+    let damaged = fs::read(&table).unwrap();
     log.repair(40, 100, &written[40]).unwrap();
+    sweep(&node.store);
+    assert_eq!(node.marked(), [CLASS.column_family()]);
+    assert!(fs::read(&table).unwrap() == damaged);
+
+    log.advance_log_start(80).unwrap();
     node.assert_is_normal();
-    assert!(node.read(&log).unwrap() == written);
+    assert!(node.read(&log).unwrap() == written[80..]);
 }
 
 #[test]
