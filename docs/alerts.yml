@@ -113,6 +113,12 @@ groups:
         annotations:
           summary: "A disk write on {{ $labels.instance }} has been pending for {{ $value }} s; leadership is moving away"
           what_to_do: "Check the disk's health, and whether other processes write to it"
+      - alert: RookeryUnreadableSectors
+        expr: increase(rookery_storage_unreadable_sectors_total[1d]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A disk of {{ $labels.instance }} has unreadable sectors"
+          what_to_do: "The node's log names the files; check the disk, and replace it if more sectors fail"
       - alert: RookerySlowDisk
         expr: rookery_broker_slow_disk == 1
         labels: { severity: warning }

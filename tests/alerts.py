@@ -138,6 +138,7 @@ threshold("DiskFull", NODE, "storage_space_level")
 threshold("DiskFullSoon", NODE, "storage_available_bytes", "1400-1x40", "1500-1x40")
 threshold("DirectoryOffline", NODE, "storage_offline", good=BLIP, beside=["quorum_offline 0x40"])
 threshold("DirectoryOffline", NODE, "quorum_offline", good=BLIP, beside=["storage_offline 0x40"])
+threshold("UnreadableSectors", NODE, "storage_unreadable_sectors_total", "0x10 1x30", "1x40")
 threshold("SlowDisk", NODE, "broker_slow_disk", "1x40", "0x40")
 threshold("DiskHangs", NODE, "storage_oldest_unfinished_commit_seconds", "2x40", "1x40")
 for gauge in "writes_stopped", "delayed_write_bytes_per_second":

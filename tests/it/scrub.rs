@@ -4,6 +4,8 @@
 use crate::harness::Cluster;
 use serde_json::Value;
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::process::Command;
 
 const RECORDS: usize = 4000;
 
@@ -12,30 +14,34 @@ pub fn lines() -> Vec<String> {
     (0..RECORDS).map(|n| format!("record-{n:06}-{}", "x".repeat(1000))).collect()
 }
 
-/// Flips one bit in the largest segment of a stopped node, in an early record of the only topic
-/// with data.
-pub fn flip(cluster: &Cluster, i: usize) {
+/// The largest segment of a stopped node, and the position in it of an early record of the only
+/// topic with data.
+fn early_record(cluster: &Cluster, i: usize) -> (PathBuf, u64) {
     let files = std::fs::read_dir(cluster.data_dir(i).join("log")).unwrap().map(|file| file.unwrap().path());
     let segments = files.filter(|path| path.extension().is_some_and(|extension| extension == "journal"));
     let path = segments.max_by_key(|path| path.metadata().unwrap().len()).expect("a segment");
-    let file = std::fs::File::options().read(true).write(true).open(&path).unwrap();
     let bytes = std::fs::read(&path).unwrap();
-    let at = (bytes.len() / 4..).find(|at| bytes[*at..].starts_with(b"record-")).unwrap() as u64;
+    (path, (bytes.len() / 4..).find(|at| bytes[*at..].starts_with(b"record-")).unwrap() as u64)
+}
+
+/// Flips one bit in an early record of a stopped node.
+pub fn flip(cluster: &Cluster, i: usize) {
+    let (path, at) = early_record(cluster, i);
+    let file = std::fs::File::options().read(true).write(true).open(&path).unwrap();
     let mut byte = [0];
     file.read_exact_at(&mut byte, at).unwrap();
     file.write_all_at(&[byte[0] ^ 0x10], at).unwrap();
     file.sync_all().unwrap();
 }
 
-/// Flips bits all over the largest table of a node that is down: in values, and in keys.
-fn flip_in_table(cluster: &Cluster, i: usize) {
+/// Zeroes a sector in the middle of the largest table of a node that is down.
+fn damage_table(cluster: &Cluster, i: usize) {
     let files = std::fs::read_dir(cluster.data_dir(i).join("log")).unwrap().map(|file| file.unwrap().path());
     let tables = files.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));
     let path = tables.max_by_key(|path| path.metadata().unwrap().len()).expect("a table");
     let mut bytes = std::fs::read(&path).unwrap();
-    // Not its own index and footer, at its end.
-    let end = bytes.len() / 10 * 8;
-    (1..20).for_each(|n| bytes[end * n / 20] ^= 0x10);
+    let middle = bytes.len() / 2;
+    bytes[middle..][..512].fill(0);
     std::fs::write(&path, bytes).unwrap();
 }
 
@@ -82,6 +88,34 @@ fn a_flipped_bit_is_mended_from_the_leader_and_on_the_leader_from_a_follower() {
     }
 }
 
+#[test]
+fn an_unreadable_sector_on_a_leader_is_repaired_while_a_consumer_waits() {
+    let mut cluster = Cluster::start(3);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "3"], "");
+    let leader = cluster.leader("t", "0");
+    cluster.rookery(&["produce", "t"], &(lines().join("\n") + "\n"));
+    cluster.wait_in_sync(0);
+    assert!(cluster.terminate(leader).success());
+
+    let [library, control] = ["so", "sectors"].map(|extension| cluster.log(leader).with_extension(extension));
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/faults/clients/sectors.c");
+    assert!(Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status().unwrap().success());
+    let (segment, position) = early_record(&cluster, leader);
+    let numbers = [1, 0, position / 4096, position / 4096 + 1, 1].map(u64::to_ne_bytes).concat();
+    std::fs::write(&control, [&numbers, segment.to_str().unwrap().as_bytes(), &[0]].concat()).unwrap();
+    let environment = [("LD_PRELOAD", library.to_str().unwrap()), ("FAULTS_SECTORS", control.to_str().unwrap())];
+    cluster.launch_in(leader, &[], &environment);
+    cluster.wait_ready(leader);
+    cluster.wait_in_sync((leader + 1) % 3);
+    cluster.until("the preferred leader leads", || (cluster.leader("t", "0") == leader).then_some(()));
+
+    assert_eq!(cluster.consume("t"), lines());
+    assert_eq!(metric(&cluster, leader, "rookery_storage_unreadable_sectors_total"), Some(1.0));
+    assert!(metric(&cluster, leader, "rookery_storage_damage_mended_total") >= Some(1.0));
+    let status = scrub(&cluster, leader);
+    assert_eq!((&status["damaged"], &status["logs_unread"]), (&0.into(), &0.into()), "{status}");
+}
+
 /// Of one small record each: they lie in the tables.
 const SMALL: usize = 400;
 
@@ -99,7 +133,7 @@ fn a_damaged_table_costs_no_more_than_the_replicas_that_lie_in_it() {
     assert!(written >= SMALL);
     for bad in [(leader + 1) % 3, leader] {
         assert!(cluster.terminate(bad).success());
-        flip_in_table(&cluster, bad);
+        damage_table(&cluster, bad);
         cluster.launch(bad);
         cluster.wait_ready(bad);
         cluster.until("the scrub ends", || {
@@ -117,14 +151,7 @@ fn a_damaged_table_costs_no_more_than_the_replicas_that_lie_in_it() {
         let status = scrub(&cluster, bad);
         assert_eq!((&status["damaged"], &status["logs_unread"]), (&0.into(), &0.into()), "{status}");
         assert_eq!(cluster.consume("t").len(), written);
-        assert!(warnings(&cluster, bad).contains("damaged table"), "{}", warnings(&cluster, bad));
-
-        // What a person does about the table.
-        assert!(cluster.terminate(bad).success());
-        std::fs::remove_dir_all(cluster.data_dir(bad).join("log")).unwrap();
-        cluster.launch(bad);
-        cluster.wait_ready(bad);
-        cluster.wait_in_sync((bad + 1) % 3);
+        cluster.until("the table is dropped", || (!cluster.data_dir(bad).join("log.damaged").exists()).then_some(()));
         assert!(!warnings(&cluster, bad).contains("damaged table"), "{}", warnings(&cluster, bad));
         cluster.until("the preferred leader leads", || (cluster.leader("t", "0") == leader).then_some(()));
     }

@@ -245,6 +245,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_storage_sync_seconds", Histogram, "", "time that a commit spent in the disk's write and fsync"),
     metric("rookery_storage_tail_bytes", Gauge, "", "size of the cache of recently written or read batches"),
     metric("rookery_storage_unflushed_bytes", Gauge, "", "bytes of index entries and small batches that are in memory and in the journal, but not yet flushed to RocksDB tables"),
+    metric("rookery_storage_unreadable_sectors_total", Counter, "", "sectors of 4 KiB that the disk has failed to read"),
     metric("rookery_storage_unsorted_bytes", Gauge, "", "bytes of small batches that are not sorted by partition yet"),
     metric("rookery_storage_writes_stopped", Gauge, "store", "1 while RocksDB has stopped writes because flushes cannot keep up"),
     metric("rookery_tiering_bucket_failed", Gauge, "", "1 while the bucket is unreachable, denies access or belongs to another cluster"),

@@ -5,12 +5,12 @@
 //! | a batch below the high watermark | any read, the scrub | fetch it from another replica and overwrite it |
 //! | an uncommitted batch on a follower | the same | wait until it is committed or truncated; removing it would retract a synced offset that the leader may have counted |
 //! | an uncommitted batch on a leader, not in memory | the same | **fail the log** after `replica.lag.time.max.ms`: followers cannot fetch past it, so a member of the ISR or ELR must lead |
-//! | the last chunk, a producer snapshot, or the batch at a truncation point | opening or truncating the log | fail the log |
+//! | the last chunk, or the batch at a truncation point | opening or truncating the log | fail the log |
 //! | the same, on the only replica | the same | the replica stays offline until an operator acts |
 //! | an I/O error in a truncation or a change of log start, with the store still online | the follower's fetch, which is retried | fail the log after `replica.lag.time.max.ms`; until then it is unchanged and can be elected |
 //! | a batch of which no replica has an intact copy | requests to all replicas | report it in the log, health and metrics, and retry periodically; readers get CORRUPT_MESSAGE and can seek past it |
 //! | the keys or the structure of a table block | any read, the scrub | fail the log; without another replica in sync, readers get CORRUPT_MESSAGE |
-//! | any table block | the same, or a RocksDB compaction | the store stops compacting that column family, and reports it |
+//! | any table block | the same, or a RocksDB compaction | the store stops compacting that column family until it has recovered it, and reports it |
 //! | a table's index or footer, or partition metadata | opening the store | none: the open fails, an operator moves the store away, and its replicas are copied again |
 //!
 //! # Fetching batches

@@ -451,6 +451,15 @@ async fn a_log_that_cannot_be_opened_is_reported_and_copied_again() {
 }
 
 #[tokio::test]
+async fn the_scrub_continues_behind_an_unreadable_range() {
+    let pair = Pair::with_batches(40);
+    (5..18).for_each(|offset| pair.follower.store.corrupt_key(LocalPartitionId(0), LogClass::Hours256, offset));
+    [18, 39].into_iter().for_each(|offset| pair.follower.corrupt(offset));
+    assert_eq!(pair.follower.scrub().await, 2);
+    assert_eq!(pair.follower.manager.scrub_status().last.unwrap().logs_unread, 1);
+}
+
+#[tokio::test]
 async fn a_log_with_an_unreadable_key_is_replaced() {
     let mut pair = Pair::new();
     pair.follower.store.corrupt_key(LocalPartitionId(0), LogClass::Hours256, 1);

@@ -8,9 +8,9 @@
 //!
 //! It reads at most `log.scrub.io.max.bytes.per.second`, ranks last in the I/O budget, and pauses
 //! while the disk is short of space. It only records damage
-//! ([`rookery_storage::PartitionLog::scrub`]); [`super::repair`] acts on it. It
-//! saves its position periodically, so that a pass completes even on a node that restarts often.
-//! That file is only a hint: without it, the pass starts over.
+//! ([`rookery_storage::PartitionLog::scrub`]); [`super::repair`] acts on it. It continues behind an
+//! unreadable range. It saves its position periodically, so that a pass completes even on a node
+//! that restarts often. That file is only a hint: without it, the pass starts over.
 //!
 //! `GET /admin/v1/scrub` and the metrics `rookery_storage_scrub_*` show its progress, why it is
 //! paused, and the result of the last complete pass.
@@ -41,6 +41,8 @@ pub struct ScrubConfig {
 }
 
 const STEP_BYTES: usize = 1 << 20;
+/// The first step after an error is short, because the cause may still lie ahead.
+const RESUMED_STEP_BYTES: usize = 4 << 10;
 /// A longer wait for the I/O budget shows in the status.
 const BUSY: Duration = Duration::from_millis(100);
 /// How often a paused scrub checks the disk.
@@ -60,7 +62,7 @@ pub struct ScrubFound {
     pub bytes: u64,
     /// Damaged batches found.
     pub damaged: u64,
-    /// Logs that could not be read to their end.
+    /// Logs that could not be read completely.
     pub logs_unread: u64,
 }
 
@@ -187,20 +189,28 @@ impl Scrub {
         let logs: Vec<TopicIdPartition> = self.logs.all().iter().map(|log| log.topic_id_partition()).collect();
         for id in logs.into_iter().filter(|id| from.is_none_or(|(at, _)| *id >= at)) {
             let mut next = Some(from.filter(|(at, _)| *at == id).map_or(0, |(_, offset)| offset));
+            let mut max_bytes = STEP_BYTES;
+            let mut has_skipped = false;
             while let Some(offset) = next {
                 let Some(log) = self.logs.get(&id) else { break };
                 self.wait_for_turn(&log).await;
                 let Some(log) = self.logs.get(&id) else { break };
-                let step_bytes = log.io_budget().step_bytes(IoClass::Scrub, STEP_BYTES);
-                let step = match storage::blocking(move || IoClass::Scrub.run(|| log.scrub(offset, step_bytes))).await {
+                let step_bytes = log.io_budget().step_bytes(IoClass::Scrub, STEP_BYTES).min(max_bytes);
+                let read = move || log.scrub(offset, step_bytes).map_err(|error| (error, next_readable(&log, offset)));
+                let step = match storage::blocking(move || IoClass::Scrub.run(read)).await {
                     Some(Ok(step)) => step,
-                    Some(Err(error)) => {
-                        tracing::warn!(partition = %id, offset, %error, "the scrub skipped this log");
-                        self.status.lock().found.logs_unread += 1;
-                        break;
+                    Some(Err((error, resume_at))) => {
+                        if !std::mem::replace(&mut has_skipped, true) {
+                            tracing::warn!(partition = %id, offset, resume_at, %error, "the scrub cannot read a part of this log");
+                            self.status.lock().found.logs_unread += 1;
+                        }
+                        next = resume_at;
+                        max_bytes = RESUMED_STEP_BYTES;
+                        continue;
                     }
                     None => return,
                 };
+                max_bytes = STEP_BYTES.min(2 * max_bytes);
                 next = step.next;
                 self.count(id, &step);
                 unwritten += step.bytes;
@@ -260,6 +270,24 @@ impl Scrub {
             metrics::gauge!("rookery_storage_scrub_last_logs_unread").set(last.logs_unread as f64);
         }
     }
+}
+
+/// Searches for the end of the unreadable range at `unreadable`, in a logarithmic number of reads.
+/// `None` if it lasts to the log end. **Blocks.**
+fn next_readable(log: &storage::PartitionLog, mut unreadable: i64) -> Option<i64> {
+    let end = log.offsets().log_end;
+    let mut readable = end;
+    let mut distance = 1_i64;
+    while readable - unreadable > 1 {
+        let offset = unreadable + distance.min((readable - unreadable) / 2);
+        if log.scrub(offset, 0).is_ok() {
+            readable = offset;
+        } else {
+            unreadable = offset;
+            distance = distance.saturating_mul(2);
+        }
+    }
+    (readable < end).then_some(readable)
 }
 
 fn read_progress(path: &Path) -> Option<ScrubStatus> {

@@ -13,6 +13,7 @@
 //! | `trash` | recycles removed files, or deletes them in pieces |
 //! | `location`, `extent` | what the index stores in place of one batch, and of many |
 //! | `reader`, `running_reads` | reads batches by location; removals wait for that |
+//! | `bad_sectors` | reads around unreadable sectors; detects a disk that keeps failing |
 //! | `scattered` | parallel reads with Linux AIO |
 //! | `uncached` | reads a file with direct I/O, for a backup |
 //! | `appender`, `gather` | writes with direct I/O; vectored writes |
@@ -32,6 +33,7 @@
 //! keeps the two consistent, and `rocksdb/journal_tests` tests crash recovery through both.
 
 mod appender;
+pub mod bad_sectors;
 mod commit_numbers;
 pub mod extent;
 mod gather;

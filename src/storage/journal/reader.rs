@@ -6,6 +6,7 @@
 //! consumer. Logs are interleaved, so a read consists of several pieces, which are requested from
 //! the disk together.
 
+use super::bad_sectors;
 use super::location::Location;
 use super::running_reads::RunningRead;
 use super::scattered::{self, Piece};
@@ -19,6 +20,7 @@ use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 
 /// The largest gap between two batches of one contiguous read.
 const GAP_MAX: u64 = 16 << 10;
@@ -67,7 +69,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns one batch per location. If the file is missing or too short, or holds other data
-    /// there, the batch is empty. The caller's validation then treats it as damaged.
+    /// there, the batch is empty. Unreadable sectors read as zeros. The caller's validation treats
+    /// both as damage.
     pub fn read(&self, locations: &[Location]) -> io::Result<Vec<Bytes>> {
         let mut batches = Vec::with_capacity(locations.len());
         for of_one in locations.chunk_by(|one, other| one.segment == other.segment) {
@@ -99,6 +102,7 @@ fn run_length(locations: &[Location]) -> usize {
 }
 
 pub(super) struct OpenSegment {
+    pub path: PathBuf,
     pub file: File,
     pub bytes: u64,
     /// Reads begin and end at multiples of it.
@@ -113,7 +117,28 @@ impl OpenSegment {
         (begin, end.saturating_sub(begin) as usize)
     }
 
-    fn read(&self, buffer: &mut [u8], pieces: &[Piece]) -> io::Result<()> {
+    /// Reads the pieces, and returns the unreadable sectors among them, which it fills with zeros.
+    pub fn read(&self, buffer: &mut [u8], pieces: &[Piece]) -> io::Result<Vec<Range<u64>>> {
+        let in_file = |piece: &Piece| piece.offset..piece.offset + piece.place.len() as u64;
+        if !pieces.iter().any(|piece| bad_sectors::is_known(&self.path, &in_file(piece))) {
+            match self.read_whole(buffer, pieces) {
+                Err(error) if bad_sectors::is_damage(&error) => {}
+                read => return read.map(|()| Vec::new()),
+            }
+        }
+        let mut unreadable = Vec::new();
+        for piece in pieces {
+            let found = bad_sectors::read(&self.path, in_file(piece))?;
+            if found.bytes.len() != piece.place.len() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            buffer[piece.place.clone()].copy_from_slice(&found.bytes);
+            unreadable.extend(found.unreadable);
+        }
+        Ok(unreadable)
+    }
+
+    fn read_whole(&self, buffer: &mut [u8], pieces: &[Piece]) -> io::Result<()> {
         if self.block > 1 {
             return scattered::read(&self.file, buffer, pieces);
         }

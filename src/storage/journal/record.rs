@@ -22,6 +22,9 @@
 //! | the same, but the commit is not known to be synced | ends here: this is what a torn write leaves |
 //! | anything else | ends here |
 //!
+//! **An unreadable sector** reads as zeros. If it lies where the next commit would, replay reports
+//! a loss, because that commit may have been synced.
+//!
 //! **Detecting loss.** After damage, replay keeps searching for headers. Each header names the last
 //! commit that was synced before it was written. If replay has not reached that commit, synced data
 //! is lost. Each store generation has a random salt that never leaves the directory. So replay
@@ -35,6 +38,7 @@
 //! recycled file has its full length from the start. So if the disk drops synced commits from
 //! before a checkpoint, only a read of their batches detects it.
 
+use super::bad_sectors;
 use super::commit_numbers::CommitNumbers;
 use super::location::Location;
 use super::salvage::{Body, LENGTH_END, append_by_crc_field};
@@ -49,6 +53,7 @@ use rookery_base::buffer::BLOCK;
 use rookery_protocol::checksum::{crc32c, crc32c_append};
 use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::path::Path;
 
 const HEADER: usize = 40;
@@ -295,7 +300,8 @@ pub fn written_end(directory: &Path, from: Position, commit: u64) -> std::io::Re
 /// correction.
 ///
 /// Returns the last commit that is known to have been synced. If the journal ends before `from`,
-/// the result exceeds the last recovered commit, so that the caller detects the loss.
+/// or at an unreadable sector, the result exceeds the last recovered commit, so that the caller
+/// detects the loss.
 pub fn replay(
     segments: &Segments,
     from: Position,
@@ -306,7 +312,16 @@ pub fn replay(
     let mut later = segments.list().map_err(io_error)?;
     later.retain(|segment| segment.id.is_journal() && segment.id >= from.segment);
     let reaches = later.first().is_some_and(|first| first.id == from.segment && first.bytes >= from.offset);
-    let mut replay = Replay { segments, last: known.commit, synced: known.synced, is_well_formed, undecided: None };
+    let mut replay = Replay {
+        segments,
+        last: known.commit,
+        end: from,
+        synced: known.synced,
+        is_well_formed,
+        undecided: None,
+        hidden: None,
+        unreadable: Vec::new(),
+    };
     loop {
         for segment in &later {
             let offset = if segment.id == from.segment { from.offset } else { 0 };
@@ -314,7 +329,8 @@ pub fn replay(
         }
         // Only later headers prove that a commit was synced, so damaged batches need a second pass.
         if replay.undecided.take().is_none_or(|commit| commit > replay.synced) {
-            return Ok(if reaches { replay.synced } else { replay.synced.max(replay.last + 1) });
+            let is_complete = reaches && !replay.ends_at_unreadable_sector();
+            return Ok(if is_complete { replay.synced } else { replay.synced.max(replay.last + 1) });
         }
     }
 }
@@ -323,11 +339,16 @@ struct Replay<'a> {
     segments: &'a Segments,
     /// The last commit applied.
     last: u64,
+    /// Where its record ends.
+    end: Position,
     /// The last commit known to be synced.
     synced: u64,
     is_well_formed: fn(&[u8]) -> bool,
     /// The next commit, if it has intact changes but damaged batches: torn, unless it was synced.
     undecided: Option<u64>,
+    /// A commit that could not be applied, and has an unreadable sector.
+    hidden: Option<u64>,
+    unreadable: Vec<(SegmentId, Range<u64>)>,
 }
 
 impl Replay<'_> {
@@ -338,16 +359,35 @@ impl Replay<'_> {
     ) -> Result<(), StorageError> {
         let content = self.segments.read_what_is_on_disk(from.segment, from.offset).map_err(io_error)?;
         let mut at = 0;
-        while let Some(found) = next_record(&content, &mut at, from.salt) {
+        while let Some(found) = next_record(&content.bytes, &mut at, from.salt) {
             self.synced = self.synced.max(found.numbers.synced);
-            if found.numbers.commit == self.last + 1
-                && let Some(changes) = self.changes(&found, from)?
-            {
+            if found.numbers.commit != self.last + 1 {
+                continue;
+            }
+            let body_at = from.offset + found.body_at as u64;
+            let body = body_at..body_at + found.body.map_or(0, |body| body.bytes.len() as u64);
+            if let Some(changes) = self.changes(&found, from)? {
                 apply(found.numbers, &changes)?;
                 self.last = found.numbers.commit;
+                self.end = Position { offset: body.end, ..from };
+            } else if content.lacks(&body) {
+                self.hidden = Some(found.numbers.commit);
             }
         }
+        self.unreadable.extend(content.unreadable.into_iter().map(|sector| (from.segment, sector)));
         Ok(())
+    }
+
+    /// Whether the next commit is unusable because of an unreadable sector, or one lies where its
+    /// header would: after the padding of the last record, or at the start of the next segment.
+    fn ends_at_unreadable_sector(&self) -> bool {
+        let Position { segment, offset, .. } = self.end;
+        let header = HEADER as u64;
+        let places = [(segment, offset..offset.next_multiple_of(BLOCK as u64) + header), (segment.next(), 0..header)];
+        let hides_header = |(id, sector): &(SegmentId, Range<u64>)| {
+            places.iter().any(|(segment, place)| id == segment && bad_sectors::overlap(sector, place))
+        };
+        self.hidden == Some(self.last + 1) || self.unreadable.iter().any(hides_header)
     }
 
     /// The changes to apply for a record found after `from`, or `None` if it is unusable.

@@ -5,9 +5,11 @@
 //! has copied or compaction has rewritten. A number is reused only if nothing points to it.
 
 use super::appender::{Appender, takes_direct_io};
+use super::bad_sectors::{self, Readable};
 use super::location::Location;
 use super::reader::{OpenSegment, Reader, is_small};
 use super::running_reads::RunningReads;
+use super::scattered::Piece;
 use super::segment_id::SegmentId;
 use super::trash::{Trash, is_linked};
 use crate::fs::{PIECE, RATE, sync_parent};
@@ -134,14 +136,16 @@ impl Segments {
 
     /// Syncs a segment and reads it from `offset` on. Drops its cached pages first: after a failed
     /// sync, they may hold data that never reached the disk.
-    pub(super) fn read_what_is_on_disk(&self, id: SegmentId, offset: u64) -> io::Result<Vec<u8>> {
+    pub(super) fn read_what_is_on_disk(&self, id: SegmentId, offset: u64) -> io::Result<Readable> {
         let mut file = File::open(self.path(id))?;
         file.sync_data()?;
         rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
         file.seek(SeekFrom::Start(offset))?;
-        let mut content = Vec::new();
-        file.read_to_end(&mut content)?;
-        Ok(content)
+        let mut bytes = Vec::new();
+        match file.read_to_end(&mut bytes) {
+            Err(error) if bad_sectors::is_damage(&error) => bad_sectors::read(&self.path(id), offset..u64::MAX),
+            read => read.map(|_| Readable { bytes, unreadable: Vec::new() }),
+        }
     }
 
     /// Durably writes the correct value of a byte in which a bit has flipped.
@@ -172,22 +176,35 @@ impl Segments {
 
     /// Reads as much of a range as the file has, past the page cache if possible. Nothing keeps the
     /// segment from being removed meanwhile. Fails if the file is too short but was modified
-    /// `recently`, because an operator may be copying it back. **Blocks.**
-    pub fn read_uncached(&self, id: SegmentId, range: Range<u64>, recently: Duration) -> io::Result<Bytes> {
-        let OpenSegment { file, bytes, block } = self.open_file(id, false)?;
+    /// `recently`, because an operator may be copying it back. Fails too if an unreadable sector
+    /// overlaps a `needed` range. Others read as zeros. **Blocks.**
+    pub fn read_uncached(
+        &self,
+        id: SegmentId,
+        range: Range<u64>,
+        needed: &[Range<u64>],
+        recently: Duration,
+    ) -> io::Result<Bytes> {
+        let segment = self.open_file(id, false)?;
+        let OpenSegment { ref file, bytes, block, .. } = segment;
         if bytes < range.end && age_of(&file.metadata()?)? < recently {
             return Err(io::Error::other(format!("{} is shorter than its batches need", id.name())));
         }
         let start = range.start / block * block;
         let length = range.end.next_multiple_of(block).min(bytes).saturating_sub(start) as usize;
         let mut buffer = Buffer::aligned(length);
-        file.read_exact_at(&mut buffer[..length], start)?;
+        let unreadable = segment.read(&mut buffer, &[Piece { offset: start, place: 0..length }])?;
+        let is_needed = |sector: &&Range<u64>| needed.iter().any(|range| bad_sectors::overlap(range, sector));
+        if let Some(sector) = unreadable.iter().find(is_needed) {
+            return Err(io::Error::other(format!("{} is unreadable at byte {}", id.name(), sector.start)));
+        }
         let in_buffer = |position: u64| length.min((position - start) as usize);
         Ok(Bytes::from_owner(buffer).slice(in_buffer(range.start)..in_buffer(range.end)))
     }
 
     fn open_file(&self, id: SegmentId, uses_page_cache: bool) -> io::Result<OpenSegment> {
-        let file = File::open(self.path(id))?;
+        let path = self.path(id);
+        let file = File::open(&path)?;
         let bytes = file.metadata()?.len();
         // A direct read cannot return the partial last block of a truncated file.
         let can_be_direct = self.takes_direct_io && bytes.is_multiple_of(BLOCK as u64);
@@ -195,7 +212,7 @@ impl Segments {
         if is_direct {
             rustix::fs::fcntl_setfl(&file, OFlags::DIRECT)?;
         }
-        Ok(OpenSegment { file, bytes, block: if is_direct { BLOCK as u64 } else { 1 } })
+        Ok(OpenSegment { path, file, bytes, block: if is_direct { BLOCK as u64 } else { 1 } })
     }
 
     /// Removes a segment that the index no longer points into, after waiting for current readers.
@@ -204,6 +221,7 @@ impl Segments {
         self.reading.wait();
         // Only a hint. It saves the commit thread from dropping the pages when it reuses the file.
         let _ = File::open(self.path(id)).map(|file| rustix::fs::fadvise(file, 0, None, Advice::DontNeed));
+        bad_sectors::forget(&self.path(id));
         self.trash.put(&self.path(id))
     }
 }

@@ -120,10 +120,9 @@ fn a_flipped_bit_in_a_table_is_detected_and_spares_the_other_logs() {
         match read_all(&log, &image.written) {
             Ok(0) => sound += 1,
             Ok(_) => {
-                for damage in log.damaged() {
-                    let offset = damage.last_offset;
-                    log.repair(offset, BATCHES as i64, &image.written[offset as usize]).unwrap();
-                }
+                let offsets = log.damaged().into_iter().map(|damage| damage.last_offset);
+                let copies = offsets.map(|offset| (offset, Some(image.written[offset as usize].clone()))).collect();
+                assert!(log.repair_run(&copies, BATCHES as i64, None).unwrap().iter().all(Result::is_ok));
                 append(&log, 1, 100);
                 assert_eq!(read_all(&log, &image.written), Ok(0), "mended");
                 mendable += 1;

@@ -3,7 +3,11 @@
 use super::data_directory::DirectoryError;
 use crate::error::StorageError;
 use crate::fs::io_error;
+use crate::journal::bad_sectors;
 use ::rocksdb::ErrorKind;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
 
 /// How ENOSPC and EDQUOT read in glibc and musl. RocksDB has no code for the second.
 const NO_SPACE: [&str; 3] = ["No space left", "Disk quota exceeded", "Quota exceeded"];
@@ -40,9 +44,43 @@ pub fn store_error(error: rocksdb::Error) -> StorageError {
         ErrorKind::IOError if NO_SPACE.iter().any(|reason| text.contains(reason)) => {
             StorageError::DiskFull(text.into())
         }
+        ErrorKind::IOError if is_unreadable_sector(&text) => StorageError::Corrupt(text.into()),
         ErrorKind::Corruption => StorageError::Corrupt(text.into()),
         _ => StorageError::Offline(text.into()),
     }
+}
+
+/// Converts the error of reading a small file. An unreadable sector in it is damage.
+pub fn read_error(path: &Path, error: io::Error) -> StorageError {
+    if bad_sectors::is_damage(&error) && has_bad_sector(path, 0..u64::MAX) {
+        return StorageError::corrupt(format!("{} has an unreadable sector", path.display()));
+    }
+    io_error(io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+}
+
+/// Whether an error message of RocksDB reports a sector that stays unreadable.
+pub fn is_unreadable_sector(text: &str) -> bool {
+    failed_read(text).is_some_and(|(path, range)| has_bad_sector(path, range))
+}
+
+/// Evidence of damage: another read fails too, while the disk serves other files.
+fn has_bad_sector(path: &Path, range: Range<u64>) -> bool {
+    bad_sectors::is_known(path, &range) || bad_sectors::read(path, range).is_ok_and(|read| !read.unreadable.is_empty())
+}
+
+/// The file and range in RocksDB's error for a failed read, if its cause may be damage. RocksDB has
+/// no error code for that.
+fn failed_read(text: &str) -> Option<(&Path, Range<u64>)> {
+    let (request, cause) = text.rsplit_once(": ")?;
+    let is_cause = |code| io::Error::from_raw_os_error(code).to_string().starts_with(cause);
+    bad_sectors::DAMAGE_ERRORS.into_iter().any(is_cause).then_some(())?;
+    if let Some((_, path)) = request.split_once("While reading file sequentially: ") {
+        return Some((Path::new(path), 0..u64::MAX));
+    }
+    let (offset, rest) = request.split_once("While pread offset ")?.1.split_once(" len ")?;
+    let (length, path) = rest.split_once(": ")?;
+    let offset: u64 = offset.parse().ok()?;
+    Some((Path::new(path), offset..offset.checked_add(length.parse().ok()?)?))
 }
 
 pub fn directory_error(error: DirectoryError) -> StorageError {

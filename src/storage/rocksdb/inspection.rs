@@ -7,7 +7,7 @@
 
 use super::super::error::StorageError;
 use super::database::{Database, family_names};
-use super::errors::{damaged, store_error};
+use super::errors::{damaged, read_error, store_error};
 use super::options;
 use super::wal_scan;
 use crate::fs::{if_present, io_error};
@@ -28,13 +28,13 @@ pub fn tables(database: &Path) -> Result<Option<Database>, StorageError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return if holds_data(database).map_err(io_error)? { Err(missing(&current)) } else { Ok(None) };
         }
-        content => manifest_named(&current, &content.map_err(io_error)?)?,
+        content => manifest_named(&current, &content.map_err(|error| read_error(&current, error))?)?,
     };
     match wal_scan::is_endless(&manifest) {
         Ok(false) => {}
         Ok(true) => return Err(damaged(&manifest.display().to_string())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(missing(&manifest)),
-        Err(error) => return Err(io_error(error)),
+        Err(error) => return Err(read_error(&manifest, error)),
     }
     let mut options = Options::default();
     // The parent directory has no write-ahead log.

@@ -97,6 +97,8 @@ mod quorum_log;
 pub mod quorum_rebuild;
 pub mod quorum_recover;
 mod reclaim;
+#[cfg(test)]
+mod sector_tests;
 mod store;
 mod summary;
 mod sync_mark;

@@ -9,6 +9,7 @@
 //! crash.
 
 use crate::fs::{if_present, remove_durably, write_durably};
+use crate::journal::bad_sectors;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,10 +39,12 @@ impl OpenMark {
             self.doubt()?;
             self.doubted.store(false, Ordering::Release);
         }
-        let Some(before) = if_present(fs::read_to_string(&self.path))? else {
+        let Some(before) = if_present(bad_sectors::read_file(&self.path))? else {
             self.trust()?;
             return Ok(false);
         };
+        // Damaged content names no cache, so it leaves the writes in doubt.
+        let before = String::from_utf8_lossy(&before.bytes);
         Ok(before != self.cache() || (before == UNKNOWN && !again))
     }
 

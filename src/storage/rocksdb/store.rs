@@ -2,7 +2,7 @@
 //!
 //! | state | becomes | when |
 //! |---|---|---|
-//! | open | failed | a commit fails (see `commit`) |
+//! | open | failed | a commit fails (see `commit`), or reads keep failing (`bad_sectors`) |
 //! | open, failed | closed | `close` is called, or `reopen` begins |
 //! | closed (the initial state) | open, in the next generation | `reopen` succeeds |
 //!
@@ -37,6 +37,7 @@ use crate::disk_space::SpacePressure;
 use crate::error::StorageError;
 use crate::fs::{io_error, remove_durably};
 use crate::io_budget::IoBudget;
+use crate::journal::bad_sectors;
 use crate::log_class::LogClass;
 use crate::log_store::{
     ExtendedOp, ExtendedWrite, IndexSummary, LastOffset, LocalPartitionId, LogStore, Loss, StagedBatch,
@@ -212,7 +213,16 @@ impl RocksDbStore {
         &self,
         work: impl FnOnce(&Engine) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        work(&online(&self.open.read())?.engine)
+        let open = self.open.read();
+        let open = online(&open)?;
+        work(&open.engine).inspect_err(|error| {
+            if matches!(error, StorageError::Offline(_))
+                && let Err(cause) = bad_sectors::check_disk(&self.database())
+            {
+                // Only a store that is offline already refuses this.
+                let _ = open.queue.post(move |_| Err(io_error(cause)));
+            }
+        })
     }
 
     #[cfg(test)]
@@ -512,7 +522,9 @@ impl LogStore for RocksDbStore {
         self.open.try_read().is_some_and(|open| {
             online(&open).is_ok_and(|open| {
                 open.reclaimer.release_idle_memory();
-                open.reclaimer.is_sorting_due() || open.reclaimer.is_due(self.space())
+                open.reclaimer.is_sorting_due()
+                    || open.reclaimer.is_due(self.space())
+                    || open.reclaimer.is_job_due(self.damaged_tables() > 0)
             })
         })
     }

@@ -7,7 +7,8 @@
 //! only commits that are already synced, so a delayed write is still correct. It also polls
 //! RocksDB's metrics (`properties`).
 
-use crate::fs::write_durably;
+use crate::fs::{if_present, write_durably};
+use crate::journal::bad_sectors;
 use parking_lot::{Condvar, Mutex};
 use rookery_protocol::checksum::crc32c;
 use std::fs::{File, OpenOptions};
@@ -42,18 +43,21 @@ pub struct SyncMark {
 impl SyncMark {
     /// Opens or creates the file.
     pub fn open(path: &Path) -> io::Result<Self> {
-        if path.metadata().is_ok_and(|file| file.nlink() > 1) {
-            // A hard-linked backup must keep its mark: a later one would claim that it lost data.
-            write_durably(path, &std::fs::read(path)?)?;
-        }
         if !path.try_exists()? {
             // Atomically: an empty file left by a crash would read as a damaged mark.
             // Both slots, so that later writes need no space on a full disk.
             let padding = vec![0; SLOT_DISTANCE as usize];
             write_durably(path, &[&slot(0, 0)[..], &padding].concat())?;
         }
-        let file = OpenOptions::new().read(true).write(true).open(path)?;
-        let newest = newest_slot(&file)?;
+        let content = bad_sectors::read_file(path)?;
+        // A hard-linked backup must keep its mark: a later one would claim that it lost data. And
+        // the kernel cannot write a part of a sector that it cannot read.
+        if path.metadata()?.nlink() > 1 || !content.unreadable.is_empty() {
+            write_durably(path, &content.bytes)?;
+            bad_sectors::forget(path);
+        }
+        let file = OpenOptions::new().write(true).open(path)?;
+        let newest = newest_slot(&content.bytes);
         let (counter, commit) = newest.unwrap_or((0, 0));
         let mut mark = Self { file, counter, commit };
         if newest.is_none() {
@@ -64,10 +68,8 @@ impl SyncMark {
 
     /// Reads the file without changing it.
     pub fn read(path: &Path) -> io::Result<Mark> {
-        match File::open(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Mark::Absent),
-            file => Ok(newest_slot(&file?)?.map_or(Mark::Damaged, |(_, commit)| Mark::Commit(commit))),
-        }
+        let Some(content) = if_present(bad_sectors::read_file(path))? else { return Ok(Mark::Absent) };
+        Ok(newest_slot(&content.bytes).map_or(Mark::Damaged, |(_, commit)| Mark::Commit(commit)))
     }
 
     /// The commit last written.
@@ -95,19 +97,9 @@ fn slot(counter: u64, commit: u64) -> [u8; SLOT_BYTES] {
     slot
 }
 
-fn newest_slot(file: &File) -> io::Result<Option<(u64, u64)>> {
-    Ok(read_slot(file, 0)?.max(read_slot(file, SLOT_DISTANCE)?))
-}
-
-/// Returns `None` for a missing or damaged slot. An I/O error is no evidence of loss, and is
-/// returned as an error.
-fn read_slot(file: &File, at: u64) -> io::Result<Option<(u64, u64)>> {
-    let mut slot = [0; SLOT_BYTES];
-    match file.read_exact_at(&mut slot, at) {
-        Ok(()) => Ok(parse_slot(&slot)),
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
-        Err(error) => Err(error),
-    }
+/// The counter and commit of the newest intact slot.
+fn newest_slot(content: &[u8]) -> Option<(u64, u64)> {
+    content.chunks(SLOT_DISTANCE as usize).take(2).filter_map(|slot| parse_slot(slot.first_chunk()?)).max()
 }
 
 fn parse_slot(slot: &[u8; SLOT_BYTES]) -> Option<(u64, u64)> {

@@ -27,8 +27,10 @@
 //! batch: sequence u64, count u32, then operations; in a commit, the first one puts the commit
 //! numbers under [`COMMIT`](super::keys::COMMIT) in the default column family.
 
+use super::errors::read_error;
 use super::keys::COMMIT;
-use crate::fs::if_present;
+use crate::error::StorageError;
+use crate::fs::{if_present, io_error};
 use crate::journal::{COMMIT_VALUE, CommitNumbers};
 use rookery_protocol::checksum::{crc32c, crc32c_append};
 use std::collections::BTreeMap;
@@ -81,14 +83,14 @@ pub struct Wal(BTreeMap<u64, (PathBuf, Scan)>);
 
 impl Wal {
     /// Scans every WAL file in the directory.
-    pub fn read(database: &Path) -> io::Result<Self> {
-        let Some(entries) = if_present(std::fs::read_dir(database))? else { return Ok(Self::default()) };
+    pub fn read(database: &Path) -> Result<Self, StorageError> {
+        let entries = if_present(std::fs::read_dir(database)).map_err(io_error)?;
         let mut files = BTreeMap::new();
-        for entry in entries {
-            let path = entry?.path();
+        for entry in entries.into_iter().flatten() {
+            let path = entry.map_err(io_error)?.path();
             let number = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".log")?.parse().ok());
             let Some(number) = number else { continue };
-            let scan = scan_file(&path)?;
+            let scan = scan_file(&path).map_err(|error| read_error(&path, error))?;
             if scan.start.is_some() || scan.damage.is_some() {
                 files.insert(number, (path, scan));
             }

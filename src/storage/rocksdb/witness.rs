@@ -79,7 +79,7 @@ impl<'a> Evidence<'a> {
         }
         let tables = inspection::tables(database)?;
         let flushed = tables.map(|tables| check(&tables).and_then(|()| flushed(&tables))).transpose()?;
-        let wal = Wal::read(database).map_err(io_error)?;
+        let wal = Wal::read(database)?;
         let synced = marked.max(wal.synced()).max(synced_here);
         Ok(Self { mark_path, database, mark, wal, flushed, synced })
     }

@@ -69,13 +69,13 @@ fn copy(data_dir: &Path, source: &Source, target: &Target, report: OnProgress) -
     let mut step = Step::begin("copying", total, report);
     let mut sums = FileSums::new();
     for (name, _) in others {
-        let sum = if_present(step.copy(&data_dir.join(&name), &data.join(&name), u64::MAX))?;
+        let sum = if_present(step.copy(&data_dir.join(&name), &data.join(&name)))?;
         sums.extend(sum.map(|sum| (name, sum)));
     }
     sums.remove(Path::new("log.damaged"));
     // Oldest segments first, which retention deletes next.
     for file in &captured {
-        step.copy(&source.root().join(&file.name), &data.join(&file.name), file.bytes)?;
+        step.copy_log_file(&source.root().join(&file.name), &data.join(&file.name), file.bytes)?;
         source.release(file)?;
     }
     Ok(sums)

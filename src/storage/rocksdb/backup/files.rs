@@ -2,7 +2,7 @@
 
 use crate::backup::{BackupProgress, OnProgress};
 use crate::fs::if_present;
-use crate::journal::UncachedFile;
+use crate::journal::{UncachedFile, bad_sectors};
 use rookery_protocol::checksum::crc32c_append;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -10,6 +10,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+const CHUNK_BYTES: u64 = 1 << 20;
 /// Bounds the dirty pages that a node's sync on the same disk may have to wait for.
 const SYNC_BYTES: u64 = 8 << 20;
 
@@ -37,13 +38,24 @@ impl<'a> Step<'a> {
         (self.report)(self.progress);
     }
 
-    /// Copies at most `limit` bytes into a new file, which is synced.
-    pub fn copy(&mut self, from: &Path, to: &Path, limit: u64) -> io::Result<FileSum> {
+    /// Copies a file into a new one, which is synced.
+    pub fn copy(&mut self, from: &Path, to: &Path) -> io::Result<FileSum> {
+        self.copy_part(from, to, u64::MAX, false)
+    }
+
+    /// Copies at most `limit` bytes of a file of a log. A segment's unreadable sectors become
+    /// zeros: they may hold only repaired batches, and the check of the copy finds any others.
+    pub fn copy_log_file(&mut self, from: &Path, to: &Path, limit: u64) -> io::Result<FileSum> {
+        let is_segment = from.extension().is_some_and(|extension| extension == "journal" || extension == "moved");
+        self.copy_part(from, to, limit, is_segment)
+    }
+
+    fn copy_part(&mut self, from: &Path, to: &Path, limit: u64, skips_unreadable: bool) -> io::Result<FileSum> {
         let source = UncachedFile::open(from).map_err(at(from))?;
         create_directory(to.parent().expect("a file lies in a directory"))?;
         let mut copy = File::options().write(true).create_new(true).mode(0o600).open(to).map_err(at(to))?;
         let mut unsynced = 0;
-        let sum = self.read(source, from, limit, |chunk| {
+        let sum = self.read(source, from, limit, skips_unreadable, |chunk| {
             copy.write_all(chunk).map_err(at(to))?;
             unsynced += chunk.len() as u64;
             if unsynced >= SYNC_BYTES {
@@ -60,7 +72,7 @@ impl<'a> Step<'a> {
 
     /// Reads a whole file from the disk.
     pub fn sum(&mut self, path: &Path) -> io::Result<FileSum> {
-        self.read(UncachedFile::open(path).map_err(at(path))?, path, u64::MAX, |_| Ok(()))
+        self.read(UncachedFile::open(path).map_err(at(path))?, path, u64::MAX, false, |_| Ok(()))
     }
 
     fn read(
@@ -68,11 +80,20 @@ impl<'a> Step<'a> {
         mut file: UncachedFile,
         path: &Path,
         limit: u64,
+        skips_unreadable: bool,
         mut consume: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<FileSum> {
         let mut sum = FileSum::default();
         loop {
-            let chunk = file.read_chunk(sum.bytes..limit).map_err(at(path))?;
+            let range = sum.bytes..limit.min(sum.bytes + CHUNK_BYTES);
+            let readable;
+            let chunk = match file.read_chunk(range.clone()) {
+                Err(error) if skips_unreadable && bad_sectors::is_damage(&error) => {
+                    readable = bad_sectors::read(path, range).map_err(at(path))?;
+                    &readable.bytes[..]
+                }
+                chunk => chunk.map_err(at(path))?,
+            };
             if chunk.is_empty() {
                 return Ok(sum);
             }

@@ -53,7 +53,7 @@ pub fn restore(
     target.expect_space(manifest.summary.bytes)?;
     let data = target.data();
     let mut step = Step::begin("restoring", manifest.summary.bytes, report);
-    compare_files(backup, &manifest, |file, name| step.copy(file, &data.join(name), u64::MAX))?;
+    compare_files(backup, &manifest, |file, name| step.copy(file, &data.join(name)))?;
     let node = match new_cluster {
         Some(new_cluster) => make_new_cluster(&data, new_cluster)?,
         None => keep_cluster(&data, &manifest)?,

@@ -4,6 +4,7 @@
 
 use super::super::super::error::StorageError;
 use crate::rocksdb::database::Database;
+use crate::rocksdb::errors::is_unreadable_sector;
 use ::rocksdb::{AsColumnFamilyRef, AsRawPtr, Options};
 use librocksdb_sys as sys;
 use parking_lot::Mutex;
@@ -140,7 +141,7 @@ unsafe fn take_error(error: *mut c_char) -> Result<(), StorageError> {
         sys::rocksdb_free(error.cast());
         text
     };
-    Err(if text.starts_with("Corruption") {
+    Err(if text.starts_with("Corruption") || is_unreadable_sector(&text) {
         StorageError::Corrupt(text.into())
     } else {
         StorageError::Offline(text.into())

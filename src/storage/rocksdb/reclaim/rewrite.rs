@@ -240,13 +240,14 @@ impl Pass<'_> {
                 distribute(&inline[start as usize..]);
                 continue;
             }
-            let source = self.read_piece(segment, start..end, rewrite)?;
+            let needed: Vec<_> = piece.iter().map(|(from, _)| from.location.range()).collect();
+            let source = self.read_piece(segment, start..end, &needed, rewrite)?;
             distribute(&source);
             if piece.iter().all(|(from, to)| is_intact(from, &content[*to..][..from.location.length as usize])) {
                 continue;
             }
             reach(Step::FoundDamage);
-            if self.read_piece(segment, start..end, rewrite)? != source {
+            if self.read_piece(segment, start..end, &needed, rewrite)? != source {
                 let cause = format!("two reads of {} differ; check the disk and the memory", segment.name());
                 return Err(self.postpone_segment(segment, io::Error::other(cause)));
             }
@@ -254,11 +255,18 @@ impl Pass<'_> {
         Ok(())
     }
 
-    fn read_piece(&mut self, segment: SegmentId, range: Range<u64>, rewrite: &Rewrite) -> Result<Bytes, StorageError> {
+    /// Fails if a `needed` sector is unreadable: the source stays, because the disk may recover it.
+    fn read_piece(
+        &mut self,
+        segment: SegmentId,
+        range: Range<u64>,
+        needed: &[Range<u64>],
+        rewrite: &Rewrite,
+    ) -> Result<Bytes, StorageError> {
         self.wait_for_turn(rewrite)?;
         let begin = Instant::now();
         let cost = IoCost { operations: 1, bytes: range.end - range.start };
-        let source = self.engine.segments.read_uncached(segment, range, RETRY_AFTER);
+        let source = self.engine.segments.read_uncached(segment, range, needed, RETRY_AFTER);
         let source = source.map_err(|error| self.postpone_segment(segment, error))?;
         IoClass::Reclaim.run(|| self.engine.budget.record_read(cost, source.len(), begin.elapsed()));
         Ok(source)

@@ -3,7 +3,7 @@
 use super::{Open, RocksDbStore, Threads};
 use crate::error::StorageError;
 use crate::fs::io_error;
-use crate::journal::Segments;
+use crate::journal::{Segments, bad_sectors};
 use crate::log_store::{LogStore, Loss, StoreGeneration};
 use crate::rocksdb::commit::{CommitQueue, CommitThread};
 use crate::rocksdb::data_directory::{JOURNAL_FORMAT, Part};
@@ -29,6 +29,8 @@ impl RocksDbStore {
     pub(super) fn start(&self) -> Result<(), StorageError> {
         let mut directory = self.directory.lock();
         let path = self.database();
+        bad_sectors::count(0);
+        bad_sectors::check_count(&path).map_err(io_error)?;
         let mark = self.path.join("sync.mark");
         let evidence = Evidence::gather(&mark, &path, self.synced_here.load(Ordering::Acquire), writer::check_journal)?;
         if directory.has_had(Part::PartitionLogs) && evidence.is_new() {

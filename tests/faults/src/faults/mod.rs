@@ -5,6 +5,7 @@
 //! module does not decide when faults happen ([`schedule`](crate::schedule)) or judge what clients
 //! observe ([`checkers`](crate::checkers)).
 
+mod bad_sector;
 mod balancer;
 mod clock;
 mod clone;
@@ -82,6 +83,8 @@ pub struct World {
     pub clocks: Shim,
     /// Syncs that can be made to fail.
     pub syncs: Shim,
+    /// Sectors that can be made unreadable.
+    pub sectors: Shim,
     /// Where the programs are that faults need.
     pub programs: PathBuf,
     /// Where they may keep something.
@@ -112,6 +115,8 @@ pub enum Need {
     Clocks,
     /// [`World::syncs`].
     Syncs,
+    /// [`World::sectors`].
+    Sectors,
     /// [`World::disks`].
     Disks,
     /// Those, and a kernel that limits what a process may write.
@@ -132,6 +137,9 @@ impl World {
         let needs_any = |wanted: &[Need]| wanted.iter().any(|need| needs.contains(need));
         if needs.contains(&Need::Clocks) {
             self.clocks = Shim::set_up(self, "clock");
+        }
+        if needs.contains(&Need::Sectors) {
+            self.sectors = Shim::set_up(self, "sectors");
         }
         if needs.contains(&Need::Bucket) {
             self.bucket.start(&self.lab, &self.stop)?;
@@ -172,6 +180,7 @@ impl World {
             }
             Need::Clocks => self.clocks.missing(),
             Need::Syncs => self.syncs.missing(),
+            Need::Sectors => self.sectors.missing(),
             Need::Disks | Need::LargeDisks => self.disks.missing(),
             Need::SecondDisks => self.disks.missing().or(self.second_disks.missing()).or(self.syncs.missing()),
             Need::OldCluster => self.disks.missing().or_else(|| {
@@ -299,6 +308,7 @@ pub fn catalogue() -> Vec<Kind> {
         disk_hang::kinds(),
         sync_error::kinds(),
         damage::kinds(),
+        bad_sector::kinds(),
         wiped::kinds(),
         voters::kinds(),
         reassign::kinds(),

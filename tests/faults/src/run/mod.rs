@@ -190,6 +190,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         old_binary: arguments.rookery_old.clone().unwrap_or_default(),
         clocks: Shim::none(),
         syncs: Shim::none(),
+        sectors: Shim::none(),
         programs: arguments.place.runtimes.programs.clone(),
         scratch: dir.clone(),
         held: Default::default(),
