@@ -6,7 +6,7 @@
 //!
 //! | a sector (4 KiB of a file) | becomes | when |
 //! |---|---|---|
-//! | readable | unreadable | it fails alone, and the disk serves another file before and after |
+//! | readable | unreadable | it fails alone, also after a pause, and the disk serves another file before and after |
 //! | unreadable | to be tried again | [`RETRY_AFTER`] has passed; a failing read can take seconds |
 //! | any | readable | a read succeeds, or its file is removed |
 //!
@@ -38,6 +38,8 @@ const PIECE: u64 = 256 << 10;
 const REGION: u64 = 1 << 20;
 const REGIONS_MAX: usize = 64;
 const WINDOW: Duration = Duration::from_secs(600);
+/// The pause before a read's first failing sector is tried once more. Consumers wait for it.
+const CONFIRM_AFTER: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 500 });
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// A sector that no read has met for this long leaves the list.
 const FORGET_AFTER: Duration = Duration::from_secs(86_400);
@@ -107,6 +109,12 @@ pub fn read(path: &Path, range: Range<u64>) -> io::Result<Readable> {
             if !is_known(path, &sector) {
                 if try_read(&mut file, &sector, &mut found.bytes)? {
                     continue;
+                }
+                if found.unreadable.is_empty() {
+                    std::thread::sleep(CONFIRM_AFTER);
+                    if try_read(&mut file, &sector, &mut found.bytes)? {
+                        continue;
+                    }
                 }
                 probe(directory_of(path), Some(path))?;
                 note(path, sector.start / SECTOR * SECTOR);

@@ -145,6 +145,12 @@ impl PartitionLog {
         Ok(later_bytes + (bytes.saturating_sub(later_bytes) as f64 * share) as u64)
     }
 
+    /// Whether a read has found the time index damaged, so that [`bytes_from`](Self::bytes_from)
+    /// may err in either direction.
+    pub fn has_damaged_time_index(&self) -> bool {
+        self.state.lock().derived_damage.time_entries
+    }
+
     /// The first batch below `upper_bound` with the largest timestamp (KIP-734). **Blocks.**
     pub fn find_batch_of_max_timestamp(&self, upper_bound: i64) -> Result<Option<Bytes>, StorageError> {
         let bounds = self.bounds(0..upper_bound)?;

@@ -403,8 +403,10 @@ impl<'a> Pass<'a> {
         self.history.damaged_tables.extend(table_number(what));
     }
 
+    /// The free bytes that no job needs.
     fn free(&self) -> Result<u64, StorageError> {
-        space_of(self.engine.index.path()).map(|space| space.available).map_err(io_error)
+        let space = space_of(self.engine.index.path()).map_err(io_error)?;
+        Ok(space.available.saturating_sub(self.history.jobs.reserved_bytes()))
     }
 
     /// The free bytes above twice the watermark.

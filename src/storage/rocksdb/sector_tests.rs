@@ -255,6 +255,36 @@ fn reclaim_and_backups_need_an_unreadable_sector_only_until_its_batch_is_repaire
 }
 
 #[test]
+fn a_backup_after_a_crash_fails_if_the_last_commit_is_unreadable() {
+    with_disk(|disk| {
+        let node = Node::new(5, 100_000);
+        let (image, target) = (image_of(node.temp.path()), tempfile::tempdir().unwrap());
+        disk.fail_byte(&newest_journal(image.path()), node.middle_of(4));
+        let error = backup::create(image.path(), &target.path().join("backup"), false, &mut |_| {}).err().unwrap();
+        assert!(error.to_string().contains(".journal"), "{error}");
+    });
+}
+
+#[test]
+fn a_sector_that_fails_only_briefly_is_not_damaged() {
+    with_disk(|disk| {
+        let node = Node::new(5, 100_000);
+        disk.fail_byte(&node.segment, node.middle_of(2));
+        std::thread::scope(|scope| {
+            let read = scope.spawn(|| node.read(0));
+            // The whole read, its piece and the sector fail.
+            while disk.failed_reads() < 3 {
+                std::thread::yield_now();
+            }
+            disk.heal();
+            let first = read.join().unwrap().unwrap();
+            // On a busy machine, the pause may be over before the sector heals.
+            assert!(first == node.written || disk.failed_reads() > 3);
+        });
+    });
+}
+
+#[test]
 fn an_unreadable_marker_does_not_prevent_a_start() {
     with_disk(|disk| {
         let node = Node::new(3, 5000);

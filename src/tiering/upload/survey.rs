@@ -44,8 +44,10 @@ pub struct Survey {
     pub lag_applied: Option<Instant>,
     pub cleaner_basis: i64,
     pub local_bytes: u64,
-    /// From [`Self::next_offset`] to `log_end`. Never too low.
+    /// From [`Self::next_offset`] to `log_end`. Never too low, unless it is an estimate.
     pub bytes_above: u64,
+    /// The time index is damaged, so `bytes_above` is no evidence for a deletion.
+    pub is_estimate: bool,
     /// From [`Self::next_offset`] to `ready_end`.
     pub ready_bytes: u64,
     pub compacted: bool,
@@ -73,7 +75,8 @@ impl Survey {
 
     /// The bytes above `retention.bytes`. Never too high, or retention would delete live records.
     pub fn excess_bytes(&self, remote_bytes: u64) -> u64 {
-        let total = remote_bytes.saturating_add(self.bytes_above.saturating_sub(SIZE_ERROR));
+        let local_bytes = if self.is_estimate { 0 } else { self.bytes_above.saturating_sub(SIZE_ERROR) };
+        let total = remote_bytes.saturating_add(local_bytes);
         self.retention.bytes.map_or(0, |limit| total.saturating_sub(limit))
     }
 }
@@ -144,10 +147,12 @@ pub fn take(uploader: &Uploader, leader: &TieredLeader, previous: &Survey) -> Re
 
     let position = |it: &Survey| (it.next_offset(), it.ready_end, it.log_end, it.local_bytes);
     if position(&survey) == position(previous) {
-        return Ok(Survey { bytes_above: previous.bytes_above, ready_bytes: previous.ready_bytes, ..survey });
+        let Survey { bytes_above, ready_bytes, is_estimate, .. } = *previous;
+        return Ok(Survey { bytes_above, ready_bytes, is_estimate, ..survey });
     }
     let bytes_from = |offset: i64| if offset < offsets.log_end { log.bytes_from(offset) } else { Ok(0) };
     survey.bytes_above = bytes_from(next)?;
+    survey.is_estimate = log.has_damaged_time_index();
     if survey.ready_end > next {
         survey.ready_bytes = survey.bytes_above.saturating_sub(bytes_from(survey.ready_end)?).max(1);
     }

@@ -64,6 +64,13 @@ fn a_partition_is_due_only_for_a_reason() {
         ("expired", Survey { retention: by_time(8999), ..idle }, false, 10, segments(0)),
         ("the overlap counts once", Survey { retention: by_size(500), ..idle }, false, 10, None),
         ("too large", Survey { retention: by_size(400), ..idle }, false, 10, segments(0)),
+        (
+            "estimate",
+            Survey { retention: by_size(600), bytes_above: 1 << 20, is_estimate: true, ..idle },
+            false,
+            10,
+            None,
+        ),
         ("hole", Survey { local_start: 15, ..busy }, false, 0, segments(0)),
         ("basis above the end", Survey { compacted: true, cleaner_basis: 15, ..busy }, false, 0, whole),
         ("unstable basis", Survey { compacted: true, cleaner_basis: 25, ..busy }, true, 0, None),

@@ -75,7 +75,8 @@ fn copy(data_dir: &Path, source: &Source, target: &Target, report: OnProgress) -
     sums.remove(Path::new("log.damaged"));
     // Oldest segments first, which retention deletes next.
     for file in &captured {
-        step.copy_log_file(&source.root().join(&file.name), &data.join(&file.name), file.bytes)?;
+        let from = source.root().join(&file.name);
+        step.copy_part(&from, &data.join(&file.name), file.bytes, source.can_skip_sectors(file))?;
         source.release(file)?;
     }
     Ok(sums)

@@ -43,14 +43,9 @@ impl<'a> Step<'a> {
         self.copy_part(from, to, u64::MAX, false)
     }
 
-    /// Copies at most `limit` bytes of a file of a log. A segment's unreadable sectors become
-    /// zeros: they may hold only repaired batches, and the check of the copy finds any others.
-    pub fn copy_log_file(&mut self, from: &Path, to: &Path, limit: u64) -> io::Result<FileSum> {
-        let is_segment = from.extension().is_some_and(|extension| extension == "journal" || extension == "moved");
-        self.copy_part(from, to, limit, is_segment)
-    }
-
-    fn copy_part(&mut self, from: &Path, to: &Path, limit: u64, skips_unreadable: bool) -> io::Result<FileSum> {
+    /// Copies at most `limit` bytes. With `skips_unreadable`, unreadable sectors become zeros: they
+    /// may hold only batches that were repaired.
+    pub fn copy_part(&mut self, from: &Path, to: &Path, limit: u64, skips_unreadable: bool) -> io::Result<FileSum> {
         let source = UncachedFile::open(from).map_err(at(from))?;
         create_directory(to.parent().expect("a file lies in a directory"))?;
         let mut copy = File::options().write(true).create_new(true).mode(0o600).open(to).map_err(at(to))?;

@@ -45,7 +45,8 @@ pub struct Scope<'a> {
     pub tables: TableFilter<'a>,
     /// Exclusive upper bound.
     pub end: Option<&'a [u8]>,
-    /// Also returns keys that a range tombstone covers, and therefore reads every block.
+    /// Also returns keys that a range tombstone covers, and therefore reads every block. Values in
+    /// blob files are not read, and appear empty.
     pub includes_deleted: bool,
 }
 
@@ -67,6 +68,7 @@ impl<'a> Cursor<'a> {
             let options = sys::rocksdb_readoptions_create();
             sys::rocksdb_readoptions_set_fill_cache(options, 0);
             sys::rocksdb_readoptions_set_ignore_range_deletions(options, scope.includes_deleted.into());
+            sys::rocksdb_readoptions_set_allow_unprepared_value(options, scope.includes_deleted.into());
             if let Some(end) = scope.end {
                 sys::rocksdb_readoptions_set_iterate_upper_bound(options, end.as_ptr().cast(), end.len());
             }

@@ -56,10 +56,10 @@ impl BlockRepair {
             return Ok(false);
         };
         let is_new = self.searched.insert(what.clone());
-        let (at, bytes) = if let Some(at) = is_new.then(|| block.correct_bit()).flatten() {
-            (at, vec![block.bytes[at]])
-        } else if (block.field ^ block.matching_field).is_power_of_two() {
+        let (at, bytes) = if (block.field ^ block.matching_field).is_power_of_two() {
             (block.bytes.len(), block.matching_field.to_le_bytes().into())
+        } else if let Some(at) = is_new.then(|| block.correct_bit()).flatten() {
+            (at, vec![block.bytes[at]])
         } else {
             return Ok(false);
         };

@@ -133,6 +133,8 @@ fn wherever_bits_flip_each_live_batch_is_visited_once_or_pinned() {
         let mut walk = || {
             let mut visited = BTreeMap::new();
             *pass.history = History::default();
+            // Before the first attempt to correct a bit, a walk pins more.
+            pass.postpone_recovery(CLASS.column_family());
             pass.walk(CLASS.column_family(), |id, at| {
                 assert!(visited.insert((id, at[0].last_offset), at[0].location).is_none())
             })

@@ -25,12 +25,13 @@ use crate::rocksdb::damaged_block::table_number;
 use crate::rocksdb::ffi::tables::{Cursor, Scope, TableFilter};
 use crate::rocksdb::writer::{Engine, Writer};
 use ::rocksdb::{BottommostLevelCompaction, CompactOptions};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long a pass waits for the job that it starts. Tests expect the result, also on a busy host.
 const WAIT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
@@ -61,6 +62,8 @@ pub(super) enum Outcome {
 
 struct Running {
     family: &'static str,
+    /// The disk space that passes leave to it.
+    reserved_bytes: u64,
     thread: JoinHandle<()>,
     outcome: mpsc::Receiver<Result<Outcome, StorageError>>,
 }
@@ -69,11 +72,13 @@ struct Running {
 pub(super) struct Jobs {
     running: Option<Running>,
     pub wait: Duration,
+    /// The column families whose compaction waits for the running job.
+    pub deferred: BTreeSet<&'static str>,
 }
 
 impl Default for Jobs {
     fn default() -> Self {
-        Self { running: None, wait: WAIT }
+        Self { running: None, wait: WAIT, deferred: BTreeSet::new() }
     }
 }
 
@@ -81,6 +86,10 @@ impl Jobs {
     /// The column family of the job that no pass has collected.
     pub fn family(&self) -> Option<&'static str> {
         self.running.as_ref().map(|running| running.family)
+    }
+
+    pub fn reserved_bytes(&self) -> u64 {
+        self.running.as_ref().map_or(0, |running| running.reserved_bytes)
     }
 }
 
@@ -101,6 +110,7 @@ impl Pass<'_> {
     pub(super) fn start_job(
         &mut self,
         family: &'static str,
+        reserved_bytes: u64,
         work: impl FnOnce(&Job) -> Result<Outcome, StorageError> + Send + 'static,
     ) -> Result<(), StorageError> {
         let job = self.job(family);
@@ -111,7 +121,8 @@ impl Pass<'_> {
             let _ = sender.send(crate::in_background(job.pressure.is_short, || work(&job)));
             has_finished.store(true, Ordering::Relaxed);
         });
-        self.history.jobs.running = Some(Running { family, thread: thread.map_err(io_error)?, outcome });
+        self.history.jobs.running =
+            Some(Running { family, reserved_bytes, thread: thread.map_err(io_error)?, outcome });
         self.collect_job(self.history.jobs.wait);
         Ok(())
     }
@@ -128,6 +139,9 @@ impl Pass<'_> {
         // A panic has been reported.
         let _ = self.history.jobs.running.take().map(|running| running.thread.join());
         self.reclaimer.has_finished_job.store(false, Ordering::Relaxed);
+        if !self.history.jobs.deferred.is_empty() {
+            self.reclaimer.schedule.lock().at = Some(Instant::now());
+        }
         match outcome {
             Ok(Outcome::Compacted) | Err(StorageError::Closed) => {}
             Ok(Outcome::FoundDamage(what)) => self.note_damage(family, &what),
@@ -247,12 +261,16 @@ impl Job {
     }
 
     /// Compacts the column family unless a table is damaged, which would take the store offline.
-    pub fn check_and_compact(&self) -> Result<Outcome, StorageError> {
+    /// So would a disk that has filled up meanwhile, and cannot take the `output_bytes`.
+    pub fn check_and_compact(&self, output_bytes: u64) -> Result<Outcome, StorageError> {
         // Damage in a blob file of format 1 fails no compaction.
         if let Some(what) = self.scan(&mut all_keys(), true, &mut |_, _| Ok(()))?
             && table_number(&what).is_some()
         {
             return Ok(Outcome::FoundDamage(what));
+        }
+        if output_bytes > self.usable()? / 2 {
+            return Err(StorageError::DiskFull("the disk filled up before the index was compacted".into()));
         }
         // With a compaction filter, the default is to rewrite the whole last level.
         self.compact(BottommostLevelCompaction::Skip).map(|()| Outcome::Compacted)

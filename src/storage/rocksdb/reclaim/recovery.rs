@@ -25,7 +25,7 @@ use super::selection::AGE_MIN;
 use super::{Pass, rebuild};
 use crate::error::StorageError;
 use crate::log_store::LocalPartitionId;
-use crate::partition_meta::PartitionMeta;
+use crate::partition_meta::{PartitionMeta, UNFINISHED_COPY};
 use crate::rocksdb::database::{Database, family_names};
 use crate::rocksdb::errors::{damaged, store_error};
 use crate::rocksdb::keys::{self, EDITS_PREFIX, META_PREFIX, USAGE_PREFIX, offset_key};
@@ -52,6 +52,18 @@ pub(super) struct Recovery {
     interval: Duration,
 }
 
+impl Recovery {
+    /// Whether a job on this column family has failed recently.
+    pub fn is_postponed(&self, family: &str) -> bool {
+        self.retry_at.get(family).is_some_and(|at| *at > Instant::now())
+    }
+
+    /// Whether no job has ended on this column family, so one may still correct a flipped bit.
+    pub fn is_untried(&self, family: &str) -> bool {
+        !self.obstacles.contains_key(family) && !self.retry_at.contains_key(family)
+    }
+}
+
 impl Pass<'_> {
     /// Collects a finished job, and attempts to recover each marked column family while none runs.
     pub(super) fn recover(&mut self) -> Result<(), StorageError> {
@@ -69,8 +81,7 @@ impl Pass<'_> {
     }
 
     fn attempt_recovery(&mut self, family: &'static str) -> Result<(), StorageError> {
-        let is_postponed = self.history.recovery.retry_at.get(family).is_some_and(|at| *at > Instant::now());
-        if is_postponed || self.history.jobs.family().is_some() {
+        if self.history.recovery.is_postponed(family) || self.history.jobs.family().is_some() {
             return Ok(());
         }
         if family == keys::DEFAULT && self.engine.has_extents() {
@@ -78,7 +89,7 @@ impl Pass<'_> {
             self.discard_runs()?;
         }
         let obstacle = self.history.recovery.obstacles.get(family).cloned();
-        self.start_job(family, move |job| recover(job, obstacle))
+        self.start_job(family, 0, move |job| recover(job, obstacle))
     }
 
     pub(super) fn end_recovery(&mut self, family: &'static str) {
@@ -87,6 +98,7 @@ impl Pass<'_> {
             return self.postpone_recovery(family);
         }
         self.history.recovery.obstacles.remove(family);
+        self.history.recovery.retry_at.remove(family);
         // A table keeps its number when its blocks are restored. Reads find the others again.
         self.history.damaged_tables.clear();
         self.reclaimer.schedule.lock().at = Some(Instant::now());
@@ -174,8 +186,10 @@ pub(super) fn needed_keys(db: &Database, family: &str) -> Result<Vec<KeyRange>, 
     for (id, meta) in stored_logs(db)? {
         let keys =
             |start: i64, end: i64| offset_key(id, start.max(meta.local_start)).into()..offset_key(id, end).into();
-        if family == keys::TIME {
+        // A copy stores its batches in their classes before its metadata lists those.
+        if family == keys::TIME || meta.partition == UNFINISHED_COPY {
             needed.push(keys(0, i64::MAX));
+            continue;
         }
         let ends = meta.class_ranges.iter().skip(1).map(|next| next.from_offset).chain([i64::MAX]);
         let stored = meta.class_ranges.iter().zip(ends).filter(|(range, _)| range.class.column_family() == family);

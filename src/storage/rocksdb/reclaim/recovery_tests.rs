@@ -246,6 +246,45 @@ fn a_block_with_more_than_a_flipped_bit_stays_unchanged_until_its_records_are_de
 }
 
 #[test]
+fn an_unfinished_copy_needs_its_batches_of_an_earlier_class() {
+    let (node, other) = (Node::new(), Node::new());
+    let source = other.log(CLASS);
+    write(&source, 200, 100);
+    source.set_class(LogClass::Infinite).unwrap();
+    write(&source, 1, 100);
+    let mut copy = crate::LogCopy::begin(source, node.store.clone()).unwrap();
+    while !copy.step(usize::MAX).unwrap() {}
+    node.store.commit_queue(node.store.generation()).unwrap().settle().unwrap();
+    node.checkpoint();
+    overwrite(&node.largest_table(CLASS.column_family()), 10_000, &SECTOR);
+    node.find_damage(CLASS.column_family());
+    sweep(&node.store);
+    assert_eq!(node.marked(), [CLASS.column_family()]);
+
+    drop(copy);
+    node.store.commit_queue(node.store.generation()).unwrap().settle().unwrap();
+    node.assert_is_normal();
+}
+
+#[test]
+fn a_flipped_bit_in_a_segment_number_costs_no_batch() {
+    let node = Node::new();
+    let log = node.log(CLASS);
+    write(&log, 1, 100_000);
+    let written = node.read(&log).unwrap();
+    let segment = files_ending(node.temp.path(), "journal").pop_last().unwrap();
+    let id = SegmentId::of_name(segment.file_name().unwrap().to_str().unwrap()).unwrap();
+    let location = crate::journal::Location::of(&written[0], id, position(&segment, &written[0][..21]) as u64);
+    seal(&node.store);
+    node.checkpoint();
+    let table = node.largest_table(CLASS.column_family());
+    overwrite(&table, position(&table, &location.encode()), &[0x10]);
+    sweep(&node.store);
+    node.assert_is_normal();
+    assert!(node.read(&log).unwrap() == written);
+}
+
+#[test]
 fn a_compaction_does_not_meet_damage_under_a_tombstone() {
     let node = Node::new();
     let [hit, kept] = [(); 2].map(|()| node.log(CLASS));

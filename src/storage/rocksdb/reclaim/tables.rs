@@ -24,7 +24,6 @@
 //! input first and leave damaged tables alone.
 
 use super::super::super::error::StorageError;
-use super::jobs::Job;
 use super::selection::{AGE_MIN, FILE_GARBAGE_MIN, GARBAGE_MIN, LIVE_PER_GARBAGE, RECOVERED_LIVE_PER_GARBAGE, crowds};
 use super::walk::LiveKeys;
 use super::{MIB, PORTION, Pass, TABLE_BYTES};
@@ -113,10 +112,11 @@ impl Pass<'_> {
     /// Frees the space of a column family's deleted keys. Returns how soon there is more to do.
     pub(super) fn compact(&mut self, family: &'static str, live: LiveKeys) -> Result<Option<Duration>, StorageError> {
         let bytes = self.number(family, TABLE_BYTES);
+        let was_deferred = self.history.jobs.deferred.remove(family);
         // In bytes or in keys.
         let (stored, kept) = if live.is_estimate {
             // While the sorter or the cleaner keeps writing, RocksDB compacts their garbage soon.
-            let tolerated = if (self.history.has_deletions || self.flushes) && !self.is_cleaner_busy {
+            let tolerated = if (self.history.has_deletions || self.flushes || was_deferred) && !self.is_cleaner_busy {
                 FILE_GARBAGE_MIN
             } else {
                 GARBAGE_MIN
@@ -134,18 +134,19 @@ impl Pass<'_> {
         let usable = self.pressure.usable(self.free()?);
         let cost_max = if crowds(garbage, usable) { RECOVERED_LIVE_PER_GARBAGE } else { LIVE_PER_GARBAGE };
         let is_worthwhile = deleted * cost_max > kept;
-        let fits = live.bytes.min(bytes) <= usable / 2;
+        let output_bytes = live.bytes.min(bytes);
+        let may_begin = output_bytes <= usable / 2 && !self.history.recovery.is_postponed(family);
         if self.history.jobs.family() == Some(family) {
             return Ok(None);
         }
-        if is_worthwhile && fits && !self.damaged.contains(family) && !self.has_linked_table(family)? {
+        if is_worthwhile && may_begin && !self.damaged.contains(family) && !self.has_linked_table(family)? {
             if self.history.jobs.family().is_none() {
-                self.start_job(family, Job::check_and_compact)?;
+                self.start_job(family, output_bytes, move |job| job.check_and_compact(output_bytes))?;
                 if !self.damaged.contains(family) || self.history.jobs.family().is_some() {
                     return Ok(None);
                 }
             } else if !self.pressure.is_short {
-                // The end of the running job makes a pass due.
+                self.history.jobs.deferred.insert(family);
                 return Ok(None);
             }
         }

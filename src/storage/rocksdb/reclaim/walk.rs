@@ -12,8 +12,9 @@
 //! | any other illegible block | deleted |
 //! | damage that names no table | pinned with all segments |
 //!
-//! The exception is a location whose own segment number is damaged. No read can reach that batch,
-//! so it is repaired from a replica like any other damaged batch.
+//! The exception is a location whose own segment number is damaged. While `recovery` may still
+//! correct a flipped bit, the numbers that differ in one bit are pinned too. After that, no read can
+//! reach the batch, so it is repaired from a replica like any other damaged batch.
 
 use super::super::super::error::StorageError;
 use super::Pass;
@@ -178,7 +179,14 @@ impl Pass<'_> {
                 gap.end = self.end_of_gap(family, &scope, keys.clone(), &damage)?;
             }
             match damaged_block::segments(self.engine.index.path(), &damage) {
-                Some(segments) if gaps <= GAPS_MAX => self.pinned.extend(segments),
+                Some(segments) if gaps <= GAPS_MAX => {
+                    if self.history.recovery.is_untried(family) {
+                        let is_near = |id: &SegmentId| segments.iter().any(|named| (named.0 ^ id.0).is_power_of_two());
+                        let near = self.all_segments()?.into_iter().filter(is_near);
+                        self.pinned.extend(near);
+                    }
+                    self.pinned.extend(segments);
+                }
                 _ if self.may_hold_live_keys(family, table, &gap) => {
                     let older = self.older_segments(table)?;
                     self.pinned.extend(older);
