@@ -448,6 +448,8 @@ impl<'a> Pass<'a> {
 #[cfg(test)]
 mod compaction_tests;
 #[cfg(test)]
+mod damage_campaign;
+#[cfg(test)]
 mod damage_tests;
 #[cfg(test)]
 pub(super) mod extent_model;

@@ -22,7 +22,7 @@ const SECTOR: u64 = 4096;
 const VARIABLE: &str = "FAULTS_SECTORS";
 
 /// The file that controls `tests/faults/clients/sectors.c`.
-struct Disk(File);
+pub(super) struct Disk(File);
 
 impl Disk {
     /// Fails every `stride`th of these sectors, in the files whose paths begin with `prefix`.
@@ -33,11 +33,11 @@ impl Disk {
         self.0.write_all_at(&1_u64.to_ne_bytes(), 0).unwrap();
     }
 
-    fn fail_byte(&self, path: &Path, position: u64) {
+    pub fn fail_byte(&self, path: &Path, position: u64) {
         self.fail(path, position / SECTOR..position / SECTOR + 1, 1);
     }
 
-    fn heal(&self) {
+    pub fn heal(&self) {
         self.0.write_all_at(&[0; 8], 0).unwrap();
     }
 
@@ -48,7 +48,7 @@ impl Disk {
     }
 }
 
-fn with_disk(test: impl FnOnce(&Disk)) {
+pub(super) fn with_disk(test: impl FnOnce(&Disk)) {
     if let Some(control) = std::env::var_os(VARIABLE) {
         return test(&Disk(File::options().read(true).write(true).open(control).unwrap()));
     }
@@ -58,10 +58,11 @@ fn with_disk(test: impl FnOnce(&Disk)) {
     assert!(Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status().unwrap().success());
     fs::write(&control, [0; 16]).unwrap();
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", std::thread::current().name().unwrap()]);
+    command.args(["--show-output", "--exact", std::thread::current().name().unwrap()]);
     let output = command.env("LD_PRELOAD", library).env(VARIABLE, control).output().unwrap();
     let report = String::from_utf8_lossy(&output.stdout);
-    assert!(report.contains("ok. 1 passed"), "{report}{}", String::from_utf8_lossy(&output.stderr));
+    println!("{report}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(report.contains("ok. 1 passed"));
 }
 
 struct Node {
