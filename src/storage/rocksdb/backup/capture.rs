@@ -77,8 +77,8 @@ impl Source {
         self.pins.as_ref().map_or(Ok(()), |pins| super::files::remove(&pins.path().join(&file.name)))
     }
 
-    /// Whether the check of a copy detects it if an unreadable sector of this file, copied as zeros,
-    /// held anything that is needed. After a crash, the last commit would pass for a torn write.
+    /// Whether unreadable sectors may be copied as zeros, because the check of the copy would find
+    /// any loss. After a crash, the last commit would pass for a torn write.
     pub fn can_skip_sectors(&self, file: &CapturedFile) -> bool {
         let segment = file.name.file_name().and_then(|name| SegmentId::of_name(name.to_str()?));
         let has_crashed = self.pins.is_none() && self.path.join("log.open").try_exists().unwrap_or(true);

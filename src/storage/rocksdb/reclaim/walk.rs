@@ -13,8 +13,8 @@
 //! | damage that names no table | pinned with all segments |
 //!
 //! The exception is a location whose own segment number is damaged. While `recovery` may still
-//! correct a flipped bit, the numbers that differ in one bit are pinned too. After that, no read can
-//! reach the batch, so it is repaired from a replica like any other damaged batch.
+//! correct a flipped bit, the numbers that differ in one bit are pinned too. After that, no read
+//! can reach the batch, so it is repaired from a replica like any other damaged batch.
 
 use super::super::super::error::StorageError;
 use super::Pass;
