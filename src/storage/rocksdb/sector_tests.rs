@@ -119,8 +119,15 @@ impl Node {
     }
 
     fn is_offline(&self) -> bool {
-        self.settle();
-        matches!(self.store.health(), StoreHealth::Offline(_))
+        // A read queues the failure for the commit thread, so this runs after it.
+        self.store.commit_queue(self.store.generation()).and_then(|queue| queue.run(|_| Ok(()))).is_err()
+    }
+
+    fn await_offline(&self) {
+        assert!(self.is_offline());
+        while self.store.health() == StoreHealth::Online {
+            std::thread::yield_now();
+        }
     }
 }
 
@@ -159,7 +166,8 @@ fn a_disk_that_serves_no_file_goes_offline_without_damage() {
         let node = Node::new(5, 5000);
         disk.fail(node.temp.path(), 0..u64::MAX, 1);
         assert!(matches!(node.read(0), Err(StorageError::Offline(_))));
-        assert!(node.is_offline() && node.log.damaged().is_empty() && node.log.unreadable().is_none());
+        node.await_offline();
+        assert!(node.log.damaged().is_empty() && node.log.unreadable().is_none());
         disk.heal();
         node.store.reopen().unwrap();
         let log = logs(&node.store).get(&node.log.topic_id_partition()).unwrap();
@@ -173,7 +181,8 @@ fn a_disk_with_many_new_unreadable_sectors_stays_offline() {
         let node = Node::new(80, 1 << 20);
         disk.fail(&node.temp.path().join("log/0"), 100..u64::MAX, 256);
         let error = node.scrub().unwrap_err().to_string();
-        assert!(error.contains("keeps failing") && node.is_offline(), "{error}");
+        assert!(error.contains("keeps failing"), "{error}");
+        node.await_offline();
         assert!(node.store.reopen().unwrap_err().to_string().contains("keeps failing"));
     });
 }

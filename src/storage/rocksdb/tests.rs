@@ -36,7 +36,26 @@ pub(super) fn try_open(path: &Path) -> Result<Arc<RocksDbStore>, OpenError> {
     let mut directory = DataDirectory::open(path, NODE).unwrap();
     let cluster = directory.cluster_id().unwrap_or_else(ClusterId::random);
     directory.bind_cluster(cluster).unwrap();
-    RocksDbStore::open(directory, RocksDbConfig { mark_interval: NO_MARK, ..RocksDbConfig::default() })
+    let store = RocksDbStore::open(directory, RocksDbConfig { mark_interval: NO_MARK, ..RocksDbConfig::default() });
+    #[cfg(target_env = "gnu")]
+    exit_like_a_node();
+    store
+}
+
+/// Makes the process end through [`exit_process`](super::exit_process), with its own exit code. A
+/// commit thread may hold the last handle of a store, and still be closing it when a test ends.
+#[cfg(target_env = "gnu")]
+#[allow(unsafe_code)]
+fn exit_like_a_node() {
+    use std::ffi::{c_int, c_void};
+    unsafe extern "C" {
+        fn on_exit(handler: extern "C" fn(c_int, *mut c_void), argument: *mut c_void) -> c_int;
+    }
+    extern "C" fn exit(code: c_int, _: *mut c_void) {
+        super::exit_process(code as u8)
+    }
+    // SAFETY: the handler ignores its argument. It runs before RocksDB's earlier registrations.
+    assert_eq!(unsafe { on_exit(exit, std::ptr::null_mut()) }, 0);
 }
 
 pub(super) fn logs(store: &Arc<RocksDbStore>) -> LogDirectory {
