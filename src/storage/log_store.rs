@@ -272,14 +272,6 @@ pub struct TableDamage {
     pub pinned_bytes: u64,
 }
 
-/// The last offset of the last batch in a range.
-#[derive(Debug)]
-pub struct LastOffset {
-    pub(crate) offset: Option<i64>,
-    /// Set if the lookup read a damaged index block. The offset can then be too high or too low.
-    pub(crate) damage: Option<Arc<str>>,
-}
-
 /// The largest offset of each log in each index of a store. A log without entries is absent.
 #[derive(Debug)]
 pub struct IndexSummary {
@@ -396,16 +388,6 @@ pub trait LogStore: Send + Sync + 'static {
         class: LogClass,
         last_offsets: Range<i64>,
     ) -> Result<Option<i64>, StorageError>;
-
-    /// [`Self::last_offset_in`], which also says whether the result is verified.
-    fn find_last_offset(
-        &self,
-        partition: LocalPartitionId,
-        class: LogClass,
-        last_offsets: Range<i64>,
-    ) -> Result<LastOffset, StorageError> {
-        Ok(LastOffset { offset: self.last_offset_in(partition, class, last_offsets)?, damage: None })
-    }
 
     /// Entries of the time index with a last offset in the range, ascending, at most `max_entries`.
     /// Blocks.

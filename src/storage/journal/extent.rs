@@ -17,7 +17,7 @@
 
 use super::location::Location;
 use super::segment_id::SegmentId;
-use crate::{batch_header, checksum};
+use crate::batch_header;
 use bytes::{Buf, Bytes};
 use rookery_base::varint;
 use rookery_protocol::batch::RecordBatchHeader;
@@ -131,15 +131,6 @@ pub fn decode(value: &[u8]) -> Option<Extent> {
     Some(batches.into())
 }
 
-/// A value with its one flipped bit corrected, if that is all of its damage.
-pub fn corrected(value: &[u8]) -> Option<Vec<u8>> {
-    let (body, crc) = value.split_last_chunk().filter(|_| named_segment(value).is_some())?;
-    let mut value = body.to_vec();
-    checksum::correct(&mut value, u32::from_be_bytes(*crc)).then_some(())?;
-    value.extend(crc32c(&value).to_be_bytes());
-    Some(value)
-}
-
 /// The segment of what looks like an extent, even a damaged one.
 pub fn named_segment(value: &[u8]) -> Option<SegmentId> {
     let has_tag =
@@ -165,7 +156,6 @@ mod tests {
             let mut flipped = value.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(decode(&flipped), None);
-            assert_eq!(corrected(&flipped).as_ref(), Some(&value));
             assert_eq!(decode(&value[..bit / 8]), None);
         }
     }

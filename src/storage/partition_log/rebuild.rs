@@ -1,8 +1,4 @@
 //! Rebuilds a log's in-memory state from the store, on load and for a truncation.
-//!
-//! Invariant: a log that was loaded through a damaged index block is online only if it ends at or
-//! above its last checkpoint, and its last key agrees with its batch. A shorter log would hide
-//! acknowledged records and reuse their offsets.
 
 use super::super::aborted_index::AbortedTransaction;
 use super::super::cleaner_meta::CleanerMeta;
@@ -117,7 +113,7 @@ fn checkpointed_end(stored: &StoredPartition, meta: &PartitionMeta) -> i64 {
     snapshots.chain([meta.high_watermark, meta.end_floor]).fold(meta.local_start, i64::max)
 }
 
-/// The end of a log, or `Corrupt` if damage hides it. The replay detects an end that is too high.
+/// The end of a log, or `Corrupt` if damage hides it.
 fn stored_end(
     store: &dyn LogStore,
     stored: &StoredPartition,
@@ -125,22 +121,17 @@ fn stored_end(
     summary: Option<&IndexSummary>,
 ) -> Result<i64, StorageError> {
     let mut end = meta.end_floor.max(meta.local_start);
-    let mut damage = None;
     for class_range in meta.class_ranges.iter().rev() {
         let last = match summary.and_then(|summary| summary.batches.get(&class_range.class)) {
             Some(of_class) => of_class.get(&stored.id).copied().filter(|last| *last >= class_range.from_offset),
-            None => {
-                let found = store.find_last_offset(stored.id, class_range.class, class_range.from_offset..i64::MAX)?;
-                damage = damage.or(found.damage);
-                found.offset
-            }
+            None => store.last_offset_in(stored.id, class_range.class, class_range.from_offset..i64::MAX)?,
         };
         if let Some(last) = last {
             end = end.max(last + 1);
             break;
         }
     }
-    damage.filter(|_| end < checkpointed_end(stored, meta)).map_or(Ok(end), |what| Err(StorageError::Corrupt(what)))
+    Ok(end)
 }
 
 impl PartitionLog {

@@ -134,7 +134,7 @@ impl Replacement {
         for (&class, replaced) in &self.classes {
             let log = LogKey { class, partition: self.partition };
             let family = index.class_id(class);
-            for mut batches in reads::extents_across(db, log, replaced.bounds(local_start))? {
+            for mut batches in index.repair.read(|| reads::extents_across(db, log, replaced.bounds(local_start)))? {
                 let last = batches[batches.len() - 1];
                 edits.note(log, batches[0].last_offset..last.last_offset + 1);
                 edits.cut_segments.insert(last.location.segment);

@@ -4,7 +4,7 @@
 use super::super::batch_header::testing::TestBatch;
 use super::super::error::StorageError;
 use super::super::partition_log::{PartitionLog, ReadLimit};
-use super::super::{LogClass, LogDirectory, LogStore, StoreHealth};
+use super::super::{LocalPartitionId, LogClass, LogDirectory, LogStore, StoreHealth};
 use super::RocksDbStore;
 use super::database::class_family;
 use super::tests::{append, copy, files_ending, leader, logs, new_partition, open, stored};
@@ -13,7 +13,7 @@ use rookery_raft::ids::{TopicId, TopicIdPartition};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Barrier};
 
 const BATCHES: usize = 200;
 const ONE_PASS: ReadLimit = ReadLimit { max_bytes: 1 << 20, at_least_one: true };
@@ -61,9 +61,9 @@ impl Image {
         fs::metadata(self.temp.path().join(&self.table)).unwrap().len() as usize
     }
 
-    /// Opens a copy, and then flips one bit of the table. The order matters: loading reads the end
-    /// of every log, and fails the unreadable ones.
-    fn flipped(&self, at: usize) -> Damaged {
+    /// Opens a copy, and then flips the bits of `mask` in the table. The order matters: loading
+    /// reads the end of every log, and fails the unreadable ones.
+    fn flipped(&self, at: usize, mask: u8) -> Damaged {
         let temp = tempfile::tempdir().unwrap();
         copy(self.temp.path(), temp.path());
         let store = open(temp.path());
@@ -72,8 +72,12 @@ impl Image {
         let table = File::options().read(true).write(true).open(temp.path().join(&self.table)).unwrap();
         let mut byte = [0];
         table.read_exact_at(&mut byte, at as u64).unwrap();
-        table.write_all_at(&[byte[0] ^ (1 << (at % 8))], at as u64).unwrap();
+        table.write_all_at(&[byte[0] ^ mask], at as u64).unwrap();
         Damaged { temp, store, directory, log }
+    }
+
+    fn table_in(&self, directory: &tempfile::TempDir) -> Vec<u8> {
+        fs::read(directory.path().join(&self.table)).unwrap()
     }
 
     /// Checks that the directory's other log still works.
@@ -86,53 +90,76 @@ impl Image {
     }
 }
 
-/// Reads like a consumer that skips damaged batches. Returns their number, or the error if the log
-/// is unreadable.
-fn read_all(log: &PartitionLog, written: &[Bytes]) -> Result<usize, StorageError> {
-    let (mut at, mut damaged) = (0, 0);
-    while at < BATCHES as i64 {
-        match log.read(at, BATCHES as i64, ONE_PASS) {
-            Ok(read) => {
-                assert!(!read.batches.is_empty(), "batches are skipped without a word at {at}");
-                assert_eq!(read.batches, written[at as usize..][..read.batches.len()], "not what was written");
-                at += read.batches.len() as i64;
-            }
-            Err(StorageError::Corrupt(_)) if log.damaged().iter().any(|damage| damage.last_offset == at) => {
-                damaged += 1;
-                at += 1;
-            }
-            Err(error) => {
-                assert!(log.unreadable().is_some(), "{error}");
-                return Err(error);
-            }
-        }
+/// Reads like a consumer. Returns the error if the log is unreadable.
+fn read_all(log: &PartitionLog, written: &[Bytes]) -> Result<(), StorageError> {
+    let mut at = 0;
+    while at < BATCHES {
+        let read = log.read(at as i64, BATCHES as i64, ONE_PASS);
+        let batches = read.inspect_err(|error| assert!(log.unreadable().is_some(), "{error}"))?.batches;
+        assert!(!batches.is_empty(), "batches are skipped without an error at {at}");
+        assert_eq!(batches, written[at..][..batches.len()], "not what was written");
+        at += batches.len();
     }
-    Ok(damaged)
+    Ok(())
 }
 
 #[test]
-fn a_flipped_bit_in_a_table_is_detected_and_spares_the_other_logs() {
+fn a_read_corrects_a_flipped_bit_in_a_table_and_returns_every_batch() {
     let image = Image::new();
-    let (mut sound, mut mendable, mut unreadable) = (0, 0, 0);
-    let step = image.bytes() / 60;
+    let mut corrected = 0;
+    let step = image.bytes() / 30;
     for at in (step / 2..image.bytes()).step_by(step) {
-        let Damaged { temp: _temp, store, directory, log } = image.flipped(at);
-        match read_all(&log, &image.written) {
-            Ok(0) => sound += 1,
-            Ok(_) => {
-                let offsets = log.damaged().into_iter().map(|damage| damage.last_offset);
-                let copies = offsets.map(|offset| (offset, Some(image.written[offset as usize].clone()))).collect();
-                assert!(log.repair_run(&copies, BATCHES as i64, None).unwrap().iter().all(Result::is_ok));
-                append(&log, 1, 100);
-                assert_eq!(read_all(&log, &image.written), Ok(0), "mended");
-                mendable += 1;
-            }
-            Err(_) => unreadable += 1,
-        }
+        let Damaged { temp, store, directory, log } = image.flipped(at, 1 << (at % 8));
+        assert!(log.read(0, BATCHES as i64, ONE_PASS).unwrap().batches == image.written, "byte {at}");
+        assert_eq!((log.damaged(), log.unreadable(), store.damaged_tables()), (vec![], None, 0));
+        // RocksDB reads the end of a table only when it opens it.
+        corrected += usize::from(image.table_in(&temp) == image.table_in(&image.temp));
         image.assert_others_go_on(&store, &directory);
     }
-    println!("{sound} without effect, {mendable} mendable, {unreadable} unreadable");
-    assert!(mendable > 20 && unreadable > 0, "{mendable} {unreadable}");
+    assert!(corrected >= 27, "{corrected}");
+}
+
+#[test]
+fn two_flipped_bits_in_a_table_are_detected_and_spare_the_other_logs() {
+    let image = Image::new();
+    let mut unreadable = 0;
+    let step = image.bytes() / 30;
+    for at in (step / 2..image.bytes()).step_by(step) {
+        let Damaged { temp, store, directory, log } = image.flipped(at, 3 << (at % 7));
+        let damaged = image.table_in(&temp);
+        if let Err(error) = read_all(&log, &image.written) {
+            assert!(matches!(error, StorageError::Corrupt(_)) && store.damaged_tables() == 1, "{error}");
+            unreadable += 1;
+        }
+        assert!(image.table_in(&temp) == damaged, "byte {at}");
+        image.assert_others_go_on(&store, &directory);
+    }
+    assert!(unreadable >= 27, "{unreadable}");
+}
+
+#[test]
+fn concurrent_reads_correct_a_bit_once() {
+    let image = Image::new();
+    let intact = image.table_in(&image.temp);
+    let Damaged { temp: _temp, store, .. } = image.flipped(0, 3);
+    let read_first = |store: &RocksDbStore| store.read_batches(LocalPartitionId(0), LogClass::Hours1, 0..1, 0);
+    let error = read_first(&store).unwrap_err().to_string();
+    let size: usize = error.split_once(" size ").unwrap().1.split(',').next().unwrap().parse().unwrap();
+    // The block's last bit, and its checksum's. A second correction would flip the latter again.
+    for at in [size - 1, size + 4] {
+        let Damaged { temp, store, .. } = image.flipped(at, 0x80);
+        let barrier = Barrier::new(4);
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    barrier.wait();
+                    assert_eq!(read_first(&store).unwrap()[0].batch, image.written[0]);
+                });
+            }
+        });
+        assert_eq!(store.with_engine(|engine| Ok(engine.index.repair.corrections())), Ok(1));
+        assert!(image.table_in(&temp) == intact);
+    }
 }
 
 #[test]
@@ -147,16 +174,16 @@ fn damage_near_the_last_key_never_moves_the_end_of_a_log_that_stays_online() {
     let mut offline = 0;
     // The last entry's lengths, key and value, and the restart points of its block.
     for (at, &byte) in intact.iter().enumerate().take(value + last.len() + 12).skip(value - 16) {
-        for bit in 0..8 {
-            table.write_all_at(&[byte ^ (1 << bit)], at as u64).unwrap();
+        for mask in [1 << (at % 8), 3 << (at % 7)] {
+            table.write_all_at(&[byte ^ mask], at as u64).unwrap();
             let directory = logs(&store);
             assert_eq!(directory.get(&image.other).unwrap().failure(), None);
             let log = directory.get(&image.hit).unwrap();
             if log.failure().is_some() {
-                assert!(!(value..value + last.len()).contains(&at), "one damaged batch has failed the log");
+                assert!(mask.count_ones() > 1, "one flipped bit has failed the log");
                 offline += 1;
             } else {
-                assert_eq!(log.offsets().log_end, BATCHES as i64, "bit {bit} of byte {at}, value at {value}");
+                assert_eq!(log.offsets().log_end, BATCHES as i64, "mask {mask} in byte {at}, value at {value}");
             }
         }
         table.write_all_at(&[byte], at as u64).unwrap();
@@ -167,8 +194,7 @@ fn damage_near_the_last_key_never_moves_the_end_of_a_log_that_stays_online() {
 #[test]
 fn a_table_that_compaction_cannot_read_leaves_the_directory_online() {
     let image = Image::new();
-    let Damaged { temp, store, directory, log } = image.flipped(image.bytes() / 2);
-    // Reclaim would correct a single bit, and clear the mark.
+    let Damaged { temp, store, directory, log } = image.flipped(0, 0);
     let table = File::options().write(true).open(temp.path().join(&image.table)).unwrap();
     table.write_all_at(&[0xee; 512], image.bytes() as u64 / 2).unwrap();
     // The deleted batches are in the damaged table, so the compaction is the first to read it.

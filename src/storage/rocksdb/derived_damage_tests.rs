@@ -2,11 +2,11 @@
 //! The logs must behave as they did before.
 
 use super::RocksDbStore;
-use super::tests::{EVERYTHING, files_ending, leader, logs, new_partition, open, synced};
+use super::tests::{EVERYTHING, Unobserved, files_ending, leader, logs, new_partition, open, synced};
 use crate::batch_header::header_of;
 use crate::batch_header::testing::TestBatch;
 use crate::compaction_model::{EAGER, LIMITS, memory_store};
-use crate::log_store::{StoreOp, StoreWrite, WriteCompletion};
+use crate::log_store::{StoreOp, StoreWrite};
 use crate::partition_log::LogCopy;
 use crate::time_index::CHUNK_BYTES;
 use crate::{
@@ -43,12 +43,16 @@ impl Disk {
         logs(&self.store).get_or_create(new_partition(), LogClass::Hours1).unwrap()
     }
 
-    /// Flips a bit wherever a table has `bytes`, while the store is closed. A second call with the
-    /// result undoes it.
+    /// Flips two bits, which no read can correct. A second call with the result undoes it.
     fn flip(&self, bytes: &[u8]) -> Vec<u8> {
+        self.flip_bits(bytes, 3)
+    }
+
+    /// Flips the bits of `mask` wherever a table has `bytes`, while the store is closed.
+    fn flip_bits(&self, bytes: &[u8], mask: u8) -> Vec<u8> {
         self.store.close().unwrap();
         let mut flipped = bytes.to_vec();
-        flipped[bytes.len() - 1] ^= 1;
+        flipped[bytes.len() - 1] ^= mask;
         let mut hits = 0;
         for path in files_ending(self.temp.path(), "sst") {
             let table = std::fs::read(&path).unwrap();
@@ -306,10 +310,6 @@ fn lost_snapshots_fail_only_a_log_with_remote_records() {
 
 #[test]
 fn an_undecodable_snapshot_is_replaced_by_an_older_one() {
-    struct Unobserved;
-    impl WriteCompletion for Unobserved {
-        fn complete(&self, _: u64, _: &Result<(), StorageError>) {}
-    }
     let disk = Disk::new();
     let log = disk.create();
     [data(1, 0), data(2, 0), marker(2, true)].into_iter().for_each(|batch| put(&log, batch));
@@ -385,9 +385,48 @@ fn a_damaged_marker_behind_a_damaged_index_block_fails_read_committed() {
     let (log, index) = log_with_damaged_aborted_index(&disk);
     let entry = index[index.len() / 2];
     let first = ReadLimit { max_bytes: 0, at_least_one: true };
+    // This batch shares its block with the marker.
+    let read = log.read(entry.first_offset, i64::MAX, first).unwrap();
     disk.flip(&log.read(entry.marker_offset, i64::MAX, first).unwrap().batches[0]);
     let log = disk.load(log.topic_id_partition());
-    let read = log.read(entry.first_offset, i64::MAX, first).unwrap();
     let aborted = log.aborted_in(entry.first_offset, &read, log.aborted_index_version(), true);
     assert!(matches!(aborted, Err(StorageError::Corrupt(_))), "{aborted:?}");
+}
+
+#[test]
+fn a_flipped_bit_in_the_time_index_or_in_the_last_batch_is_corrected() {
+    let disk = Disk::new();
+    let log = disk.create();
+    put_timed(&log, 0..4);
+    put(&log, data(1, 0));
+    written(&log);
+    let store = &disk.store;
+    let times = store.time_entries(FIRST, 0..i64::MAX, 10).unwrap();
+    let last = log.read(4, i64::MAX, EVERYTHING).unwrap().batches.remove(0);
+
+    disk.flip_bits(&times[0].encode(), 1);
+    assert_eq!(store.time_entries(FIRST, 0..i64::MAX, 10).unwrap(), times);
+    disk.flip_bits(&times[0].encode(), 1);
+    assert_eq!(store.last_time_entry_before(FIRST, i64::MAX).unwrap().as_ref(), times.last());
+    disk.flip_bits(&last, 1);
+    assert_eq!(store.last_offset_in(FIRST, LogClass::Hours1, 0..i64::MAX), Ok(Some(4)));
+    assert_eq!(store.damaged_tables(), 0);
+}
+
+#[test]
+fn a_flipped_bit_in_a_snapshot_or_in_the_aborted_index_is_corrected() {
+    let disk = Disk::new();
+    let _logs = logs_with_snapshots(&disk);
+    let snapshots = || Vec::from_iter(disk.store.partitions().unwrap().into_iter().map(|log| log.producer_snapshots));
+    let intact = snapshots();
+    disk.flip_bits(&intact[1].last().unwrap().1, 1);
+    assert!(snapshots() == intact && disk.store.damaged_tables() == 0);
+
+    let disk = Disk::new();
+    let (_log, index) = log_with_damaged_aborted_index(&disk);
+    let mut damaged = index[index.len() / 2].encode().to_vec();
+    *damaged.last_mut().unwrap() ^= 3;
+    // Restores one of the two bits.
+    disk.flip_bits(&damaged, 1);
+    assert!(disk.store.aborted_transactions(FIRST, 0..i64::MAX, usize::MAX).unwrap() == index);
 }

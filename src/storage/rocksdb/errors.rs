@@ -50,6 +50,11 @@ pub fn store_error(error: rocksdb::Error) -> StorageError {
     }
 }
 
+/// The file number of the table that a file name or an error message of RocksDB names.
+pub fn table_number(text: &str) -> Option<u64> {
+    text.rsplit_once(".sst")?.0.rsplit('/').next()?.parse().ok()
+}
+
 /// Converts the error of reading a small file. An unreadable sector in it is damage.
 pub fn read_error(path: &Path, error: io::Error) -> StorageError {
     if bad_sectors::is_damage(&error) && has_bad_sector(path, 0..u64::MAX) {

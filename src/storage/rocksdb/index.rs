@@ -23,6 +23,7 @@
 //!    whole commits are applied in order, atomically with both, under `applying`.
 //! 3. **A failed index is neither read nor written.** An attempt at either takes the store offline.
 
+use super::block_repair::BlockRepair;
 use super::changes::{Changes, FamilyId};
 use super::database::{Database, class_family, time_index};
 use super::errors::{StoreFailure, store_error};
@@ -66,6 +67,7 @@ struct Pending {
 /// The index of one store generation.
 pub struct Index {
     db: Arc<Database>,
+    pub repair: BlockRepair,
     classes: [(LogClass, FamilyId); LogClass::ALL.len()],
     time: FamilyId,
     /// Held during a write to RocksDB, and taken before `pending`.
@@ -81,6 +83,7 @@ impl Index {
         let classes = LogClass::ALL.map(|class| (class, FamilyId::of(&class_family(&db, class))));
         let time = FamilyId::of(&time_index(&db));
         Self {
+            repair: BlockRepair::new(db.path()),
             db,
             classes,
             time,

@@ -30,6 +30,7 @@
 //! | `commit` | the commit queue and its thread |
 //! | `writer`, `write_batch` | that thread's work: commits, checkpoints, recovery |
 //! | `index`, `changes` | applies the index changes of many commits at once; their encoding |
+//! | `block_repair` | corrects a flipped bit in a table for the read that meets it |
 //! | `cuts`, `edits` | cuts extents for a write; records which ranges have changed |
 //! | `reclaim` | sorts batches into extents, and frees the space of deleted ones |
 //! | `quorum_log` | `QuorumLog`: the metadata log, in a RocksDB of its own |
@@ -66,12 +67,12 @@
 //! such a sector is left old or new, and are protected by the mark alone where it is not.
 
 pub(super) mod backup;
+mod block_repair;
 mod changes;
 mod commit;
 mod cuts;
 #[cfg(test)]
 mod damage_tests;
-mod damaged_block;
 mod data_directory;
 mod database;
 #[cfg(test)]

@@ -31,7 +31,6 @@
 //! bound, and all nodes begin one when a leader applies retention, so it [pauses](Pauses) for
 //! appends.
 
-mod block_repair;
 mod census;
 mod draining;
 mod illegible;
@@ -54,7 +53,7 @@ use super::super::disk_space::SpacePressure;
 use super::super::error::StorageError;
 use super::super::log_store::StagedBatch;
 use super::commit::CommitQueue;
-use super::damaged_block::table_number;
+use super::errors::table_number;
 use super::writer::Engine;
 use crate::fs::io_error;
 use crate::io_budget::IoClass;

@@ -21,7 +21,6 @@ mod open;
 pub(super) mod reads;
 
 use super::commit::CommitQueue;
-use super::damaged_block::is_well_formed;
 use super::data_directory::{COMPACTION_FORMAT, DataDirectory, DirectoryError, STAMP_FORMAT};
 use super::database::{Database, class_family, family_names};
 use super::errors::{damaged, directory_error, store_error};
@@ -40,15 +39,13 @@ use crate::io_budget::IoBudget;
 use crate::journal::bad_sectors;
 use crate::log_class::LogClass;
 use crate::log_store::{
-    ExtendedOp, ExtendedWrite, IndexSummary, LastOffset, LocalPartitionId, LogStore, Loss, StagedBatch,
-    StoreGeneration, StoreHealth, StoreIdentity, StoreWrite, StoredBatch, StoredPartition, TableDamage,
-    WriteCompletion,
+    ExtendedOp, ExtendedWrite, IndexSummary, LocalPartitionId, LogStore, Loss, StagedBatch, StoreGeneration,
+    StoreHealth, StoreIdentity, StoreWrite, StoredBatch, StoredPartition, TableDamage, WriteCompletion,
 };
 use crate::saved_tails::SavedTails;
 use crate::time_index::TimeIndexEntry;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use reads::Blocks;
 use rookery_raft::history::Stamp;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -230,9 +227,10 @@ impl RocksDbStore {
         work(&online(&self.open.read()).unwrap().reclaimer)
     }
 
-    fn read<T>(&self, read: impl FnOnce(&Database) -> Result<T, StorageError>) -> Result<T, StorageError> {
+    /// Runs a query, and repeats it if a flipped bit in a table stops it.
+    fn read<T>(&self, query: impl Fn(&Database) -> Result<T, StorageError>) -> Result<T, StorageError> {
         crate::yield_cpu();
-        self.with_engine(|engine| read(engine.index.current()?))
+        self.with_engine(|engine| engine.index.repair.read(|| query(engine.index.current()?)))
     }
 }
 
@@ -314,7 +312,10 @@ impl LogStore for RocksDbStore {
     }
 
     fn partitions(&self) -> Result<Vec<StoredPartition>, StorageError> {
-        self.read(|db| reads::partitions(db, |what| self.note_damaged_table(db, keys::DEFAULT, what)))
+        self.with_engine(|engine| {
+            let db = engine.index.current()?;
+            reads::partitions(db, &engine.index.repair, |what| self.note_damaged_table(db, keys::DEFAULT, what))
+        })
     }
 
     fn stamp(&self) -> Result<Option<Stamp>, StorageError> {
@@ -336,30 +337,8 @@ impl LogStore for RocksDbStore {
         crate::yield_cpu();
         self.with_engine(|engine| {
             let db = engine.index.current()?;
-            let family = class_family(db, class);
-            let read = |start, blocks, bytes| {
-                reads::batches(engine, &family, partition, start..last_offsets.end, bytes, blocks)
-            };
-            // Only one batch, because the next block may be damaged too.
-            let salvage = |start, what: Arc<str>| {
-                self.note_damaged_table(db, class.column_family(), &what);
-                // In the cleaned range, a damaged key could expose a replaced batch.
-                if start < reads::cleaned_end(db, partition)? || !is_well_formed(db.path(), &what) {
-                    return Err(StorageError::Corrupt(what));
-                }
-                reads::check_alone(read(start, Blocks::Unchecked, 0)?, start, &what)
-            };
-            match read(last_offsets.start, Blocks::Checked, max_bytes) {
-                Err(StorageError::Corrupt(what)) => {
-                    // The next read serves an intact block, or reports an error.
-                    let next = |start| match read(start, Blocks::Checked, 0) {
-                        Err(StorageError::Corrupt(what)) => salvage(start, what).ok()?.pop(),
-                        _ => None,
-                    };
-                    Ok(reads::extend_singly(salvage(last_offsets.start, what)?, last_offsets.end, max_bytes, next))
-                }
-                read => read,
-            }
+            let found = reads::batches(engine, &class_family(db, class), partition, last_offsets, max_bytes);
+            self.noted(db, class.column_family(), found)
         })
     }
 
@@ -369,37 +348,19 @@ impl LogStore for RocksDbStore {
         class: LogClass,
         last_offsets: Range<i64>,
     ) -> Result<Option<i64>, StorageError> {
-        self.find_last_offset(partition, class, last_offsets).map(|found| found.offset)
-    }
-
-    fn find_last_offset(
-        &self,
-        partition: LocalPartitionId,
-        class: LogClass,
-        last_offsets: Range<i64>,
-    ) -> Result<LastOffset, StorageError> {
         let has_extents = self.has_extents();
-        let read = |blocks| {
-            self.read_family(class.column_family(), |db| {
-                let mut at = reads::iterator(db, &class_family(db, class), partition, last_offsets.end, blocks);
-                if !last_offsets.is_empty() {
-                    at.seek_to_last();
-                }
-                let last = at.key().and_then(|key| keys::offset_of(partition, key));
-                at.status().map_err(store_error)?;
-                let bound = (has_extents && last_offsets.end < i64::MAX).then_some(last_offsets.end);
-                let across = reads::extents_across(db, keys::LogKey { class, partition }, bound.into_iter())?;
-                let inside = across.iter().flatten().map(|batch| batch.last_offset);
-                Ok(inside.chain(last).filter(|offset| last_offsets.contains(offset)).max())
-            })
-        };
-        match read(Blocks::Checked) {
-            // Most damage is in a batch, not in a key. It must not cost the whole log.
-            Err(StorageError::Corrupt(what)) if self.read(|db| Ok(is_well_formed(db.path(), &what)))? => {
-                Ok(LastOffset { offset: read(Blocks::Unchecked)?, damage: Some(what) })
+        self.read_family(class.column_family(), |db| {
+            let mut at = reads::iterator(db, &class_family(db, class), partition, last_offsets.end);
+            if !last_offsets.is_empty() {
+                at.seek_to_last();
             }
-            read => Ok(LastOffset { offset: read?, damage: None }),
-        }
+            let last = at.key().and_then(|key| keys::offset_of(partition, key));
+            at.status().map_err(store_error)?;
+            let bound = (has_extents && last_offsets.end < i64::MAX).then_some(last_offsets.end);
+            let across = reads::extents_across(db, keys::LogKey { class, partition }, bound.into_iter())?;
+            let inside = across.iter().flatten().map(|batch| batch.last_offset);
+            Ok(inside.chain(last).filter(|offset| last_offsets.contains(offset)).max())
+        })
     }
 
     fn time_entries(
@@ -408,7 +369,7 @@ impl LogStore for RocksDbStore {
         last_offsets: Range<i64>,
         max_entries: usize,
     ) -> Result<Vec<TimeIndexEntry>, StorageError> {
-        self.read_family(keys::TIME, |db| reads::time_entries(db, partition, last_offsets, max_entries))
+        self.read_family(keys::TIME, |db| reads::time_entries(db, partition, last_offsets.clone(), max_entries))
     }
 
     fn last_time_entry_before(
@@ -425,7 +386,9 @@ impl LogStore for RocksDbStore {
         marker_offsets: Range<i64>,
         max_entries: usize,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
-        self.read_family(keys::DEFAULT, |db| reads::aborted_transactions(db, partition, marker_offsets, max_entries))
+        self.read_family(keys::DEFAULT, |db| {
+            reads::aborted_transactions(db, partition, marker_offsets.clone(), max_entries)
+        })
     }
 
     fn damaged_tables(&self) -> usize {

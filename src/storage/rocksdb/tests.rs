@@ -146,6 +146,13 @@ pub(super) fn recovered(image: &Path, partition: TopicIdPartition) -> (bool, i64
     (store.log_lost(), end)
 }
 
+/// Ignores the result of a write.
+pub(super) struct Unobserved;
+
+impl WriteCompletion for Unobserved {
+    fn complete(&self, _: u64, _: &Result<(), StorageError>) {}
+}
+
 #[test]
 fn a_kill_loses_nothing_synced() {
     let (image, partition) = killed(40);

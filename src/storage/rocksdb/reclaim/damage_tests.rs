@@ -100,16 +100,16 @@ impl Indexed {
 }
 
 #[test]
-fn a_damaged_key_or_location_pins_only_the_segments_of_its_block() {
+fn a_damaged_key_or_location_keeps_every_batch() {
     for at in [FIRST_KEY, FIRST_LOCATION + 3] {
         let indexed = Indexed::new();
         indexed.flip(at);
-        assert!(indexed.reclaim_beside_damage(), "byte {at}");
+        assert!(!indexed.reclaim_beside_damage(), "byte {at}");
     }
 }
 
 #[test]
-fn the_walk_finds_the_keys_between_and_after_damaged_blocks() {
+fn the_batches_between_and_after_damaged_blocks_are_kept() {
     let indexed = Indexed::new();
     for offset in [0, 330] {
         // A location ends with its batch's CRC, which these batches share with every fiftieth.
@@ -117,7 +117,7 @@ fn the_walk_finds_the_keys_between_and_after_damaged_blocks() {
         let mut places = (0..indexed.intact.len()).filter(|at| indexed.intact[*at..].starts_with(crc));
         indexed.flip(places.nth(offset / 50).unwrap() as u64);
     }
-    assert!(indexed.reclaim_beside_damage());
+    assert!(!indexed.reclaim_beside_damage());
 }
 
 #[test]
@@ -133,8 +133,6 @@ fn wherever_bits_flip_each_live_batch_is_visited_once_or_pinned() {
         let mut walk = || {
             let mut visited = BTreeMap::new();
             *pass.history = History::default();
-            // Before the first attempt to correct a bit, a walk pins more.
-            pass.postpone_recovery(CLASS.column_family());
             pass.walk(CLASS.column_family(), |id, at| {
                 assert!(visited.insert((id, at[0].last_offset), at[0].location).is_none())
             })
@@ -142,7 +140,6 @@ fn wherever_bits_flip_each_live_batch_is_visited_once_or_pinned() {
             (visited, std::mem::take(&mut pass.pinned))
         };
         let (live, _) = walk();
-        let mut narrow = 0;
         for at in (0..indexed.intact.len()).step_by(53) {
             indexed.flip(at as u64);
             let (visited, pinned) = walk();
@@ -152,9 +149,7 @@ fn wherever_bits_flip_each_live_batch_is_visited_once_or_pinned() {
                 live.iter().all(|(key, to)| visited.contains_key(key) || pinned.contains(&to.segment)),
                 "byte {at}"
             );
-            narrow += usize::from((1..=4).contains(&pinned.len()));
         }
-        assert!(narrow > indexed.intact.len() / 53 / 2, "{narrow}");
     });
 }
 

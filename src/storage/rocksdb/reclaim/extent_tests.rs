@@ -9,12 +9,14 @@ use super::*;
 use crate::LogClass;
 use crate::batch_header::testing::TestBatch;
 use crate::journal::extent::{self, Extent};
+use crate::log_store::{Durability, StoreOp, StoreWrite};
 use crate::model_test::{self, TestDisk};
 use crate::rocksdb::backup;
 use crate::rocksdb::database::class_family;
 use crate::rocksdb::edits::LogRange;
 use crate::rocksdb::keys::{self, LogKey};
 use crate::rocksdb::store::reads;
+use crate::rocksdb::tests::Unobserved;
 use crate::{LocalPartitionId, LogDirectory, LogStore, PartitionLog, StoreHealth, compaction_model};
 use ::rocksdb::IteratorMode;
 use proptest::prelude::*;
@@ -289,7 +291,7 @@ fn a_zeroed_mebibyte_of_small_batches_is_repaired_in_a_few_writes() {
 }
 
 #[test]
-fn a_damaged_extent_is_never_served_with_a_gap_and_space_is_still_freed() {
+fn a_flipped_bit_in_an_extent_is_corrected_by_a_read_or_a_cut() {
     let node = Node::new(2);
     node.write(20, 1000);
     node.sort();
@@ -297,30 +299,29 @@ fn a_damaged_extent_is_never_served_with_a_gap_and_space_is_still_freed() {
     let (table, start) = node.first_extent();
     node.disk.0.reopen().unwrap();
     let intact = fs::read(&table).unwrap();
-    let mut most_salvaged = 0;
     for at in start - 24..start + 200 {
         overwrite(&table, at as u64, &[intact[at] ^ 1 << (at % 8)]);
-        // From the first extent's tag to its CRC, the bit is corrected.
-        let is_in_value = (start..start + 152).contains(&at);
-        match node.disk.0.read_batches(LocalPartitionId(0), CLASS, 5..20, written[0][5].len() * 21 / 2) {
-            Ok(found) => {
-                let expected = &written[0][5..][..found.len().max(1)];
-                assert!(found.iter().map(|stored| &stored.batch).eq(expected), "byte {at}");
-                most_salvaged = most_salvaged.max(if is_in_value { found.len() } else { 0 });
-            }
-            Err(error) => assert!(!is_in_value && matches!(error, StorageError::Corrupt(_)), "byte {at}"),
-        }
-        overwrite(&table, at as u64, &intact[at..=at]);
+        let found = node.disk.0.read_batches(LocalPartitionId(0), CLASS, 5..20, written[0][5].len() * 21 / 2).unwrap();
+        assert!(found.iter().map(|stored| &stored.batch).eq(&written[0][5..15]), "byte {at}");
+        assert!(fs::read(&table).unwrap() == intact, "byte {at}");
     }
-    assert_eq!(most_salvaged, 10, "a read of a damaged block fills its byte limit");
-    assert_eq!(node.disk.0.damaged_tables(), 1);
+
+    // A log would read the index first. Here the commit thread meets the damage.
+    overwrite(&table, start as u64, &[intact[start] ^ 1]);
+    let ops = smallvec::smallvec![StoreOp::DeleteBatches { class: CLASS, last_offsets: 15..i64::MAX }];
+    let write = StoreWrite { partition: LocalPartitionId(0), durability: Durability::Fsync, ops };
+    node.disk.0.submit(node.disk.0.generation(), write, Arc::new(Unobserved), 0).unwrap();
+    node.disk.0.commit_queue(node.disk.0.generation()).unwrap().settle().unwrap();
+    assert!(fs::read(&table).unwrap() == intact);
+    assert_eq!(node.disk.0.last_offset_in(LocalPartitionId(0), CLASS, 0..i64::MAX), Ok(Some(14)));
+    assert_eq!(node.disk.0.damaged_tables(), 0);
 
     let directory = logs(&node.disk.0);
     let kept = directory.get(&node.logs[0].topic_id_partition()).unwrap();
     kept.truncate_to(10, kept.end(), 0).unwrap();
     sweep(&node.disk.0);
     assert!(contents(&kept) == written[0][..10]);
-    assert_eq!(node.sorting_problem(), None, "the table is intact again");
+    assert_eq!(node.sorting_problem(), None);
     node.logs.iter().for_each(|log| directory.delete(&log.topic_id_partition()).unwrap());
     sweep(&node.disk.0);
     assert_eq!(node.moved().len(), 0);

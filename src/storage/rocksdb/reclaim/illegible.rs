@@ -1,4 +1,4 @@
-//! Decides what an illegible table block pins.
+//! Decides what a table block pins that fails its checksum, and so is illegible.
 //!
 //! The block may point into any segment that is older than its table, but only live keys matter.
 //! The partitions' metadata says which keys may be live: those from the log start on, in the
@@ -15,8 +15,7 @@ use super::Pass;
 use super::recovery::needed_keys;
 use super::walk::key_of;
 use crate::journal::{Location, SegmentId};
-use crate::rocksdb::damaged_block::table_number;
-use crate::rocksdb::errors::store_error;
+use crate::rocksdb::errors::{store_error, table_number};
 use ::rocksdb::WriteOptions;
 use std::ops::Range;
 

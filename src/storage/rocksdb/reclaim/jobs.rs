@@ -21,7 +21,7 @@ use crate::disk_space::SpacePressure;
 use crate::error::StorageError;
 use crate::fs::io_error;
 use crate::rocksdb::commit::CommitQueue;
-use crate::rocksdb::damaged_block::table_number;
+use crate::rocksdb::errors::table_number;
 use crate::rocksdb::ffi::tables::{Cursor, Scope, TableFilter};
 use crate::rocksdb::writer::{Engine, Writer};
 use ::rocksdb::{BottommostLevelCompaction, CompactOptions};

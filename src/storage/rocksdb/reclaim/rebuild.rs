@@ -15,7 +15,6 @@
 //!    column family as it was, and the next attempt removes them.
 
 use super::jobs::{Job, KeyRange, Outcome};
-use super::recovery::RepairingReader;
 use super::walk::LiveKeys;
 use super::{MIB, Step, reach};
 use crate::error::StorageError;
@@ -53,14 +52,13 @@ pub(super) fn remove_leftovers(directory: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
-pub(super) fn rebuild(reader: &mut RepairingReader<'_>) -> Result<Outcome, StorageError> {
-    let job = reader.job;
+pub(super) fn rebuild(job: &Job) -> Result<Outcome, StorageError> {
     let mut live = LiveKeys::default();
     let mut count = |key: &[u8], value: &[u8]| {
         live.add(key, value);
         Ok(())
     };
-    if let Some(obstacle) = reader.read_needed(&[], &mut count)? {
+    if let Some(obstacle) = job.read_needed(&[], &mut count)? {
         return Ok(Outcome::Blocked(obstacle));
     }
     if live.bytes > job.usable()? / 2 {
@@ -71,7 +69,7 @@ pub(super) fn rebuild(reader: &mut RepairingReader<'_>) -> Result<Outcome, Stora
     let mut deltas = Deltas::begin(job)?;
     let mut base = Base { job, options: &options, files: NewFiles::new(job, "base"), table: None, piece_bytes: 0 };
     let mut copy = |key: &[u8], value: &[u8]| if base.add(key, value)? { deltas.receive() } else { Ok(()) };
-    if let Some(obstacle) = reader.read_needed(&[], &mut copy)? {
+    if let Some(obstacle) = job.read_needed(&[], &mut copy)? {
         return Ok(Outcome::Blocked(obstacle));
     }
     let base = base.finish()?;

@@ -2,7 +2,7 @@
 //!
 //! | a column family | becomes | when |
 //! |---|---|---|
-//! | intact | marked: RocksDB does not compact it, and its batches are not sorted | a read or a compaction meets damage |
+//! | intact | marked: RocksDB does not compact it, and its batches are not sorted | a read meets damage that it does not correct, or a compaction meets any |
 //! | marked, blocked | intact | every damaged block has been restored in place (`block_repair`) |
 //! | marked, blocked | intact | all needed keys can be read, and copies replace its tables (`rebuild`) |
 //! | marked | blocked | a needed key may be in a damaged block. Each pass checks that place again |
@@ -14,11 +14,11 @@
 //! # Invariants
 //!
 //! 1. **A mark is cleared only after a read of all tables has passed their checksums, or after all
-//!    tables were replaced.** The read counts only if a restored block explains the mark. Otherwise
-//!    damage that only a compaction detects would take the store offline again and again.
+//!    tables were replaced.** The read counts only if this store generation has restored a block,
+//!    which may explain the mark. Otherwise damage that only a compaction detects would take the
+//!    store offline again and again.
 //! 2. **Only keys that are not needed are dropped without being read.**
 
-use super::block_repair::BlockRepair;
 use super::jobs::{Job, KeyRange, Outcome, Visit, all_keys};
 use super::rewrite::RETRY_AFTER;
 use super::selection::AGE_MIN;
@@ -56,11 +56,6 @@ impl Recovery {
     /// Whether a job on this column family has failed recently.
     pub fn is_postponed(&self, family: &str) -> bool {
         self.retry_at.get(family).is_some_and(|at| *at > Instant::now())
-    }
-
-    /// Whether no job has ended on this column family, so one may still correct a flipped bit.
-    pub fn is_untried(&self, family: &str) -> bool {
-        !self.obstacles.contains_key(family) && !self.retry_at.contains_key(family)
     }
 }
 
@@ -119,34 +114,29 @@ impl Pass<'_> {
 
 pub(super) fn recover(job: &Job, obstacle: Option<Obstacle>) -> Result<Outcome, StorageError> {
     rebuild::remove_leftovers(job.engine.index.path())?;
-    let mut reader = RepairingReader { job, blocks: BlockRepair::new(obstacle.as_ref().map(|at| at.what.clone())) };
     // While the last obstacle remains, an attempt costs one read.
     if let Some(earlier) = obstacle
-        && let Some(obstacle) = reader.read_needed(&earlier.key, &mut |_, _| Ok(()))?
+        && let Some(obstacle) = job.read_needed(&earlier.key, &mut |_, _| Ok(()))?
     {
         return Ok(Outcome::Blocked(obstacle));
     }
-    if reader.read(all_keys(), true, &mut |_, _| Ok(()))?.is_none() && reader.blocks.has_restored() {
+    if job.read(all_keys(), true, &mut |_, _| Ok(()))?.is_none() && job.engine.index.repair.corrections() > 0 {
         return Ok(Outcome::Recovered);
     }
-    rebuild::rebuild(&mut reader)
+    rebuild::rebuild(job)
 }
 
-/// Reads the column family of a job, and restores the damaged blocks that it can.
-pub(super) struct RepairingReader<'a> {
-    pub job: &'a Job,
-    blocks: BlockRepair,
-}
-
-impl RepairingReader<'_> {
+impl Job {
+    /// Like [`scan`](Self::scan), but corrects flipped bits.
     fn read(
-        &mut self,
+        &self,
         mut keys: KeyRange,
         includes_deleted: bool,
         visit: &mut Visit<'_>,
     ) -> Result<Option<Obstacle>, StorageError> {
-        while let Some(what) = self.job.scan(&mut keys, includes_deleted, visit)? {
-            if !self.blocks.restore(self.job, &what)? {
+        let mut retry = self.engine.index.repair.begin_read();
+        while let Some(what) = self.scan(&mut keys, includes_deleted, visit)? {
+            if !retry.corrects(&what) {
                 return Ok(Some(Obstacle { key: keys.start, what }));
             }
         }
@@ -158,21 +148,21 @@ impl RepairingReader<'_> {
     ///
     /// Evidence: RocksDB has read each needed range to its end, with checksums and with the
     /// tombstones of all tables. A key that becomes needed later is written later.
-    pub fn read_needed(&mut self, start: &[u8], visit: &mut Visit<'_>) -> Result<Option<Obstacle>, StorageError> {
+    pub fn read_needed(&self, start: &[u8], visit: &mut Visit<'_>) -> Result<Option<Obstacle>, StorageError> {
         let mut position = start.to_vec();
-        for needed in needed_keys(self.job.engine.index.current()?, self.job.family)? {
+        for needed in needed_keys(self.engine.index.current()?, self.family)? {
             if needed.end <= position {
                 continue;
             }
             let start = needed.start.max(position.clone());
             // Damage between two needed ranges only ends that part.
-            self.job.scan(&mut (position..start.clone()), false, visit)?;
+            self.scan(&mut (position..start.clone()), false, visit)?;
             if let Some(obstacle) = self.read(start..needed.end.clone(), false, visit)? {
                 return Ok(Some(obstacle));
             }
             position = needed.end;
         }
-        self.job.scan(&mut (position..all_keys().end), false, visit).map(|_| None)
+        self.scan(&mut (position..all_keys().end), false, visit).map(|_| None)
     }
 }
 

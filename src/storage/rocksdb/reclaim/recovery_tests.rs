@@ -219,6 +219,23 @@ fn a_flipped_bit_in_any_block_is_corrected_in_its_table() {
 }
 
 #[test]
+fn a_table_is_not_rebuilt_after_a_read_has_corrected_the_bit_that_marked_it() {
+    let node = Node::new();
+    let log = node.log(CLASS);
+    write(&log, 30, 100);
+    sweep(&node.store);
+    node.compact(CLASS.column_family());
+    let table = node.largest_table(CLASS.column_family());
+    let intact = fs::read(&table).unwrap();
+    overwrite(&table, 100, &[intact[100] ^ 1]);
+    node.find_damage(CLASS.column_family());
+    node.store.read_batches(crate::LocalPartitionId(0), CLASS, 0..30, 0).unwrap();
+    assert!(fs::read(&table).unwrap() == intact);
+    node.store.reclaim().unwrap();
+    assert!(node.marked().is_empty() && node.largest_table(CLASS.column_family()) == table);
+}
+
+#[test]
 fn a_block_with_more_than_a_flipped_bit_stays_unchanged_until_its_records_are_deleted() {
     let node = Node::new();
     let log = node.log(CLASS);
@@ -227,15 +244,9 @@ fn a_block_with_more_than_a_flipped_bit_stays_unchanged_until_its_records_are_de
     let written = node.read(&log).unwrap();
     let table = node.largest_table(CLASS.column_family());
     overwrite(&table, position(&table, &written[40]) + 100, b"damage");
-    let mut next = Some(0);
-    while let Some(from) = next {
-        next = log.scrub(from, usize::MAX).unwrap().next;
-    }
-    sweep(&node.store);
-    assert_eq!(node.marked(), [CLASS.column_family()]);
-
     let damaged = fs::read(&table).unwrap();
-    log.repair(40, 100, &written[40]).unwrap();
+    assert!(matches!(log.scrub(40, usize::MAX), Err(StorageError::Corrupt(_))));
+    assert_eq!(node.marked(), [CLASS.column_family()]);
     sweep(&node.store);
     assert_eq!(node.marked(), [CLASS.column_family()]);
     assert!(fs::read(&table).unwrap() == damaged);

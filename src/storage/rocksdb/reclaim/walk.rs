@@ -7,14 +7,11 @@
 //! | a location in | is |
 //! |---|---|
 //! | another table, or a memtable | visited, by walking the gap without the damaged table |
-//! | the damaged block | pinned: `damaged_block` reads the segment numbers from the file |
-//! | an illegible block that may hold live keys (`illegible`) | pinned with all segments that existed at its discovery; the walk leaves out the rest of that table |
-//! | any other illegible block | deleted |
+//! | a damaged block that may hold live keys (`illegible`) | pinned with all segments that existed at its discovery; the walk leaves out the rest of that table |
+//! | any other damaged block | deleted |
 //! | damage that names no table | pinned with all segments |
 //!
-//! The exception is a location whose own segment number is damaged. While `recovery` may still
-//! correct a flipped bit, the numbers that differ in one bit are pinned too. After that, no read
-//! can reach the batch, so it is repaired from a replica like any other damaged batch.
+//! This holds wherever a gap ends, so another thread may correct the block during a walk.
 
 use super::super::super::error::StorageError;
 use super::Pass;
@@ -22,7 +19,7 @@ use crate::fs::io_error;
 use crate::journal::SegmentId;
 use crate::journal::extent::{self, Extent};
 use crate::log_store::LocalPartitionId;
-use crate::rocksdb::damaged_block;
+use crate::rocksdb::errors::table_number;
 use crate::rocksdb::ffi::tables::{Cursor, Scope, TableFilter};
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -35,7 +32,7 @@ const KEYS_PER_YIELD: u64 = 16;
 pub(super) const PAUSE: Duration = Duration::from_micros(500);
 /// The most that pauses delay one pass. It is enough for about three million keys.
 pub(super) const PAUSES_MAX: Duration = Duration::from_secs(2);
-/// Finding the end of a gap takes 96 seeks. Further damaged blocks count as illegible.
+/// Finding the end of a gap takes 96 seeks. After this many, a gap takes all remaining keys.
 const GAPS_MAX: usize = 64;
 /// All keys, read as big-endian numbers.
 const ALL_KEYS: Range<u128> = 0..1 << 96;
@@ -121,7 +118,7 @@ impl Pass<'_> {
         let mut live = LiveKeys::default();
         let scope = Scope { tables: TableFilter::Except(&[]), end: None, includes_deleted: false };
         let damage = self.scan(family, &scope, &[], |key, value| live.add(key, value))?;
-        Ok(LiveKeys { is_partial: damage.is_some_and(|damage| damaged_block::table_number(&damage).is_none()), ..live })
+        Ok(LiveKeys { is_partial: damage.is_some_and(|damage| table_number(&damage).is_none()), ..live })
     }
 
     /// Visits the entries of a scope from `start` on. If damage stops the scan, records the damage
@@ -167,7 +164,7 @@ impl Pass<'_> {
                 visit(key, value);
             })?;
             let Some(damage) = damage else { break };
-            let Some(table) = damaged_block::table_number(&damage).filter(|table| !skipped.contains(table)) else {
+            let Some(table) = table_number(&damage).filter(|table| !skipped.contains(table)) else {
                 tracing::warn!(family, %damage, "the index is damaged in an unknown place: no segment can be freed");
                 let all = self.all_segments()?;
                 self.pinned.extend(all);
@@ -178,21 +175,10 @@ impl Pass<'_> {
             if gaps <= GAPS_MAX {
                 gap.end = self.end_of_gap(family, &scope, keys.clone(), &damage)?;
             }
-            match damaged_block::segments(self.engine.index.path(), &damage) {
-                Some(segments) if gaps <= GAPS_MAX => {
-                    if self.history.recovery.is_untried(family) {
-                        let is_near = |id: &SegmentId| segments.iter().any(|named| (named.0 ^ id.0).is_power_of_two());
-                        let near = self.all_segments()?.into_iter().filter(is_near);
-                        self.pinned.extend(near);
-                    }
-                    self.pinned.extend(segments);
-                }
-                _ if self.may_hold_live_keys(family, table, &gap) => {
-                    let older = self.older_segments(table)?;
-                    self.pinned.extend(older);
-                    gap.end = keys.end;
-                }
-                _ => {}
+            if self.may_hold_live_keys(family, table, &gap) {
+                let older = self.older_segments(table)?;
+                self.pinned.extend(older);
+                gap.end = keys.end;
             }
             keys.start = gap.end;
             if !self.walk_range(family, gap, &[skipped, &[table]].concat(), visit)? {

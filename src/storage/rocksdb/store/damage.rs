@@ -37,19 +37,30 @@ impl RocksDbStore {
         self.write_down_damage();
     }
 
-    /// Runs a query of `family`, and records any damaged table that it finds.
+    /// Like [`read`](Self::read) for a query of `family`. Records damage that it cannot correct.
     pub(super) fn read_family<T>(
         &self,
         family: &str,
-        query: impl FnOnce(&Database) -> Result<T, StorageError>,
+        query: impl Fn(&Database) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        self.read(|db| {
-            query(db).inspect_err(|error| {
-                if let StorageError::Corrupt(what) = error {
-                    self.note_damaged_table(db, family, what);
-                }
-            })
+        crate::yield_cpu();
+        self.with_engine(|engine| {
+            let db = engine.index.current()?;
+            self.noted(db, family, engine.index.repair.read(|| query(db)))
         })
+    }
+
+    /// Passes on the result of a read of `family`, and records any damaged table that it names.
+    pub(super) fn noted<T>(
+        &self,
+        db: &Database,
+        family: &str,
+        read: Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        if let Err(StorageError::Corrupt(what)) = &read {
+            self.note_damaged_table(db, family, what);
+        }
+        read
     }
 
     /// Persists the damaged column families. If that fails, a compaction finds the damage again.
