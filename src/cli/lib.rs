@@ -45,6 +45,7 @@ mod record_input;
 mod record_json;
 mod record_output;
 mod retention;
+mod salvage;
 mod saved_tails;
 mod schema;
 mod security;
@@ -145,6 +146,7 @@ Writes one page per command, such as rookery-topic-create.1.
         directory: PathBuf,
     },
     Quorum(cluster::QuorumArguments),
+    Salvage(salvage::SalvageArguments),
     SavedTails(saved_tails::SavedTailsArguments),
     Events(events::EventsArguments),
     Why(why::WhyArguments),
@@ -203,6 +205,7 @@ pub fn execute(node: &dyn NodeRunner) -> u8 {
         Command::Completions { shell } => completions(shell),
         Command::ManPages { directory } => man_pages(&directory),
         Command::Quorum(arguments) => cluster::quorum(&arguments),
+        Command::Salvage(arguments) => salvage::run(&arguments),
         Command::SavedTails(arguments) => saved_tails::run(&arguments),
         Command::Events(arguments) => events::show(&arguments),
         Command::Why(arguments) => why::show(&arguments),

@@ -11,6 +11,7 @@ use super::free_space::FreeSpace;
 use super::hooks::{BrokerDirectories, Hooks};
 use super::log_dirs::{DirectoryMonitor, resume_moves, send_assignments};
 use super::mirrors::MirrorStarter;
+use super::old_stores::OldStores;
 use super::pulse::run_while_responsive;
 use super::settings;
 use super::state_limits::StateLimits;
@@ -114,6 +115,7 @@ impl BrokerRole {
         let transaction_config =
             TransactionConfig::new(config).map_err(|error| StartError::Refused(error.to_string()))?;
         let producers = Arc::new(ProducerAdmission::new(&producer_budget, &logs));
+        let has_real_disks = scrub_progress.is_some();
         let replica_config = settings::replicas(config, node.unpackers.clone(), scrub_progress);
         let spaces = std::iter::once(space).chain(others.iter().flatten().map(|other| other.space.clone())).collect();
         let others = others.into_iter().map(|other| other.map(|other| other.logs)).collect();
@@ -197,6 +199,9 @@ impl BrokerRole {
         tasks.spawn_vital("the link monitor", links.run(tasks.stop_token()));
         wiring.start_log_reporter(restore_marker);
         wiring.start_store_keepers(&log_config);
+        if has_real_disks {
+            wiring.start_old_store_tasks();
+        }
         let state = wiring.start_lifecycle(cluster_id, space.clone());
         let handlers = Handlers::new(broker, replicas.clone(), groups.clone())
             .with_producer_admission(producers)
@@ -400,6 +405,16 @@ impl<'a> Wiring<'a> {
                 space: space.clone(),
             };
             self.node.tasks.spawn_vital("the data directory recovery task", keeper.run(self.node.tasks.stop_token()));
+        }
+    }
+
+    fn start_old_store_tasks(&self) {
+        let NodeContext { config, tasks, pool, metadata, .. } = self.node;
+        for (path, store) in config.log_dirs().into_iter().zip(self.replicas.stores()) {
+            let Ok(store) = store.as_ref().cloned() else { continue };
+            let replicas = self.replicas.clone();
+            let old_stores = OldStores { me: config.node_id, path, store, replicas, images: metadata.images() };
+            tasks.spawn(old_stores.run(pool.stalls().clone()));
         }
     }
 

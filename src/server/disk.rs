@@ -22,6 +22,7 @@ use rookery_base::config::Source;
 use rookery_broker::log_reports::announce_start;
 use rookery_raft::ids::ClusterId;
 use rookery_raft::quorum::{QuorumError, QuorumStorageError};
+use rookery_raft::shell;
 use rookery_replica::Clock;
 use rookery_storage::disk_space::Watermarks;
 use rookery_storage::restore_marker::RestoreMarker;
@@ -178,7 +179,8 @@ impl Disk {
             ..RocksDbConfig::default()
         };
         let budget = self.budgets.lock().entry(space.device()).or_insert_with(IoBudget::for_disk).clone();
-        RocksDbStore::closed_on(directory, rocksdb, budget).map_err(|e| StartError::Directory(e.to_string()))
+        let store = RocksDbStore::closed_on(directory, rocksdb, budget);
+        store.inspect(|store| store.enable_salvage()).map_err(|e| StartError::Directory(e.to_string()))
     }
 
     async fn open_other(
@@ -343,7 +345,7 @@ pub fn cannot_open(directory: &DataDirectory, error: &QuorumError) -> StartError
 /// Refuses partition logs that lack a file before the metadata log opens, so that a refused start
 /// changes nothing on disk. Other errors are left to the open. Blocks.
 fn with_complete_logs(directory: DataDirectory) -> Result<DataDirectory, StartError> {
-    match RocksDbStore::check_complete(&directory) {
+    match RocksDbStore::check_startable(&directory) {
         Err(error @ StorageError::Corrupt(_)) => Err(damaged_logs(&directory.path().join("log"), &error)),
         _ => Ok(directory),
     }
@@ -362,9 +364,9 @@ fn unusable_directory(path: &Path, error: &dyn std::error::Error) -> StartError 
 
 fn damaged_logs(path: &Path, error: &StorageError) -> StartError {
     StartError::Directory(format!(
-        "{path}: {error}; restore the disk or, if other replicas have all the data, move {path} away so that this \
-         broker replicates it again",
-        path = path.display()
+        "{path}: {error}; restore the file, or run `{command}`, which keeps the old store and lists what is lost",
+        path = path.display(),
+        command = shell::command("rookery salvage --data-dir {}", &[&path.parent().unwrap_or(path).display()]),
     ))
 }
 

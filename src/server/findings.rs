@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn a_sorting_warning_names_the_directory_the_cause_and_its_remedy() {
-        for (is_damaged, remedy) in [(false, "a faster disk"), (true, "move `log` out")] {
+        for (is_damaged, remedy) in [(false, "a faster disk"), (true, "rookery salvage")] {
             let warning = sorting_finding(Path::new("/disk2"), "the cause", is_damaged).to_string();
             assert!(warning.starts_with("in /disk2, the cause") && warning.contains(remedy), "{warning}");
         }

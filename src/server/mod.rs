@@ -18,6 +18,7 @@
 //! | `log_repair` | rebuilds a damaged metadata log | no |
 //! | `drain` | hands leaderships over before a shutdown | yes |
 //! | `disk` | opens the data directory and its stores | no |
+//! | `old_stores` | deletes what a salvage has replaced | no |
 //! | `log_dirs` | reports on several log directories | no |
 //! | `sockets`, `endpoints` | binds the ports; serves them | no |
 //! | `first_admin`, `security_tasks` | the first admin; audit anchors and token expiry | no |
@@ -79,6 +80,7 @@ mod hooks;
 mod log_dirs;
 mod metadata_role;
 mod mirrors;
+mod old_stores;
 mod peer_services;
 mod publishers;
 mod pulse;

@@ -35,6 +35,7 @@
 //! | `saved_tails` | files with the records that a follower has truncated |
 //! | [`privacy`] | keeps directories with records from other accounts |
 //! | `backup` | backup and restore of a data directory |
+//! | `salvage` | rebuilds a damaged index, and reports what is lost |
 //! | [`disk_space`], [`disk_reserve`] | disk watermarks; space set aside for a full disk |
 //! | [`open_files`] | how many files and connections the process may have open |
 //!
@@ -101,6 +102,7 @@ mod released;
 pub mod restore_marker;
 #[cfg(feature = "rocksdb")]
 pub mod rocksdb;
+pub mod salvage;
 pub mod saved_tails;
 mod shared_gauge;
 mod stamp;

@@ -21,6 +21,7 @@ use super::aborted_index::AbortedTransaction;
 use super::error::StorageError;
 use super::io_budget::IoBudget;
 use super::log_class::LogClass;
+use super::salvage::LogLoss;
 use super::saved_tails::SavedTails;
 use super::time_index::TimeIndexEntry;
 use bytes::Bytes;
@@ -414,6 +415,16 @@ pub trait LogStore: Send + Sync + 'static {
     fn table_damage(&self) -> Option<TableDamage> {
         None
     }
+
+    /// What a salvage could not restore of a log, while that needs attention.
+    #[doc(hidden)]
+    fn salvage_loss(&self, _partition: LocalPartitionId) -> Option<LogLoss> {
+        None
+    }
+
+    /// Takes the store offline, and makes the next [`reopen`](Self::reopen) rebuild its index.
+    #[doc(hidden)]
+    fn request_salvage(&self) {}
 
     /// Reports a damaged batch: recovery after a crash should not depend on the bytes
     /// around it. Returns at once.

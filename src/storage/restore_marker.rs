@@ -12,6 +12,8 @@ use rookery_base::stalls::{Kind, Stalls, Work};
 use std::path::{Path, PathBuf};
 
 pub(super) const RESTORED: &str = "restored.json";
+/// Left by `rookery salvage` after a loss. It has the same effect on a broker, and none on a voter.
+pub(super) const SALVAGED: &str = "log.salvaged";
 
 pub struct RestoreMarker {
     paths: Vec<PathBuf>,
@@ -21,18 +23,24 @@ pub struct RestoreMarker {
 
 impl RestoreMarker {
     pub fn find(data_dir: &Path) -> Option<Self> {
-        Self::find_in(&[data_dir.to_owned()])
+        Self::of_files(&[data_dir.to_owned()], &[RESTORED])
     }
 
-    /// One marker for those of `directories` that were restored.
+    /// One marker for those of `directories` that were restored or salvaged.
     pub fn find_in(directories: &[PathBuf]) -> Option<Self> {
-        let paths: Vec<_> = directories.iter().map(|path| path.join(RESTORED)).filter(|path| path.exists()).collect();
-        let restored = directories.iter().map(|path| paths.contains(&path.join(RESTORED))).collect();
+        Self::of_files(directories, &[RESTORED, SALVAGED])
+    }
+
+    fn of_files(directories: &[PathBuf], names: &[&str]) -> Option<Self> {
+        let files = directories.iter().flat_map(|directory| names.iter().map(|name| directory.join(name)));
+        let paths: Vec<_> = files.filter(|path| path.exists()).collect();
+        let has_file = |directory: &PathBuf| names.iter().any(|name| paths.contains(&directory.join(name)));
+        let restored = directories.iter().map(has_file).collect();
         (!paths.is_empty()).then_some(Self { paths, restored })
     }
 
     pub fn directory_count(&self) -> usize {
-        self.paths.len()
+        self.restored.iter().filter(|is_restored| **is_restored).count()
     }
 
     /// Returns whether the removal is durable. A failure is reported as a stall.

@@ -103,7 +103,12 @@ impl RocksDbStore {
         match directory.0 {}
     }
 
+    pub fn check_startable(directory: &DataDirectory) -> Result<(), StorageError> {
+        match directory.0 {}
+    }
+
     uncallable! {
+        pub fn enable_salvage(&Self);
         pub fn broken(&Self) -> CancellationToken;
         pub fn set_space_pressure(&Self, SpacePressure);
         pub fn set_available_bytes(&Self, u64);
@@ -132,17 +137,29 @@ impl LogStore for RocksDbStore {
     }
 }
 
+macro_rules! refused {
+    ($(fn $name:ident($($parameter:ty),*) -> $result:ty;)*) => {
+        $(pub fn $name($(_: $parameter),*) -> io::Result<$result> {
+            Err(io::Error::other(NO_ENGINE))
+        })*
+    };
+}
+
+pub mod no_salvage {
+    use super::{NO_ENGINE, Path, io};
+    use crate::backup::OnProgress;
+    use crate::salvage::{OldStore, PreparedSalvage};
+
+    refused! {
+        fn salvage(&Path, bool, OnProgress) -> PreparedSalvage;
+        fn old_stores(&Path) -> Vec<OldStore>;
+        fn discard(&OldStore) -> ();
+    }
+}
+
 pub mod no_backup {
     use super::{NO_ENGINE, Path, io};
     use crate::backup::{BackupSummary, ClusterSeed, ExpectedOrigin, NewCluster, OnProgress, RestoredNode, StagedSeed};
-
-    macro_rules! refused {
-        ($(fn $name:ident($($parameter:ty),*) -> $result:ty;)*) => {
-            $(pub fn $name($(_: $parameter),*) -> io::Result<$result> {
-                Err(io::Error::other(NO_ENGINE))
-            })*
-        };
-    }
 
     refused! {
         fn create(&Path, &Path, bool, OnProgress) -> BackupSummary;

@@ -167,6 +167,8 @@ mod released;
 mod retention;
 #[cfg(feature = "rocksdb")]
 mod roles;
+#[cfg(feature = "rocksdb")]
+mod salvage;
 mod scale;
 #[cfg(feature = "rocksdb")]
 mod scaling;

@@ -22,8 +22,8 @@ pub struct Entry {
 /// Covers each code that has no rule with a threshold of its own.
 pub(super) const GENERAL_ALERT: &str = "RookeryFinding";
 
-const REPLACE_LOG_DIRECTORY: &str = "if other replicas have everything, stop the node, move `log` out of the named log \
-    directory and start it, one node at a time";
+const REBUILD_INDEX: &str = "if all its partitions have other in-sync replicas, the node rebuilds the index after ten \
+    minutes; otherwise stop it and run `rookery salvage`";
 
 macro_rules! catalogue {
     ($($code:ident { $($fields:tt)* })*) => {
@@ -128,7 +128,7 @@ catalogue! {
         severity: AtRisk,
         meaning: "No in-sync replica has an intact copy of some batches. Consumers get CORRUPT_MESSAGE there.",
         remedy: "start any stopped replica; otherwise look for a backup, or skip them with `rookery group reset \
-            --partition`",
+            --partition` or `rookery salvage`",
         alert: Some("RookeryRecordsLost"),
         page: "operations.md#disk-trouble",
     }
@@ -136,7 +136,7 @@ catalogue! {
         name: "logs_damaged",
         severity: AtRisk,
         meaning: "Logs are too damaged to serve, and are offline on this broker.",
-        remedy: "check the disk, and keep the other replicas running",
+        remedy: "check the disk, and keep the other replicas running; for a last copy, run `rookery salvage`",
         alert: Some(GENERAL_ALERT),
         page: "divergence.md#damaged-logs",
     }
@@ -144,7 +144,7 @@ catalogue! {
         name: "index_damaged",
         severity: AtRisk,
         meaning: "A table of the index is damaged, so the node cannot free the files that it may point to.",
-        remedy: REPLACE_LOG_DIRECTORY,
+        remedy: REBUILD_INDEX,
         alert: Some(GENERAL_ALERT),
         page: "operations.md#disk-trouble",
     }
@@ -161,7 +161,7 @@ catalogue! {
         name: "sorting_stopped",
         severity: Notice,
         meaning: "Small batches are not sorted, because the index is damaged.",
-        remedy: REPLACE_LOG_DIRECTORY,
+        remedy: REBUILD_INDEX,
         alert: None,
         page: "health.md#sorting",
     }

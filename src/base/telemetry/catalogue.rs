@@ -218,7 +218,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_storage_commit_seconds", Histogram, "durability", "time for one group commit of all queued writes, including fsync if required"),
     metric("rookery_storage_commit_writes", Histogram, "", "writes per group commit"),
     metric("rookery_storage_committed_bytes_total", Counter, "durability", "bytes written, in synced (`fsync`) or unsynced (`os`) commits"),
-    metric("rookery_storage_damage_found_total", Counter, "", "stored batches that were found damaged"),
+    metric("rookery_storage_damage_found_total", Counter, "", "stored batches and index blocks that were found damaged"),
     metric("rookery_storage_damage_mended_total", Counter, "", "damaged batches repaired from another replica"),
     metric("rookery_storage_damaged_batches", Gauge, "", "stored batches that are currently damaged"),
     metric("rookery_storage_delayed_write_bytes_per_second", Gauge, "store", "rate to which RocksDB throttles writes; 0 if not throttled"),

@@ -176,7 +176,7 @@ pub fn back_up(arguments: &BackupArguments) -> Result<()> {
     // RocksDB opens all tables. If the limit stays too low, its error says so.
     let _ = open_files::allow_most();
     let BackupArguments { data_dir, to, allow_damage, throttle, output } = arguments;
-    let summary = backup::create(data_dir, to, *allow_damage, &mut Meter::reporter(throttle))?;
+    let summary = backup::create(data_dir, to, *allow_damage, &mut progress_reporter(throttle.throttle))?;
     for other in rookery_storage::DataDirectory::other_paths(data_dir) {
         say(format_args!(
             "warning: this node also has log directory {}, which needs a backup of its own",
@@ -200,14 +200,17 @@ fn restore_node(arguments: &RestoreArguments) -> Result<()> {
     let origin = origin::expected(arguments)?;
     if arguments.dry_run {
         let from = from.as_ref().expect("--dry-run requires --from");
-        let summary = backup::verify(from, arguments.data_dir.as_deref(), origin, &mut Meter::reporter(throttle))?;
+        let summary =
+            backup::verify(from, arguments.data_dir.as_deref(), origin, &mut progress_reporter(throttle.throttle))?;
         return output.show(&summary, || format!("Verified {}.\n{}", from.display(), describe(&summary)));
     }
     let data_dir = arguments.data_dir.as_ref().expect("it is required without --dry-run");
     let founder = arguments.peer.clone().map(|peer| NewCluster::Found { peer });
     let new_cluster = founder.or(arguments.join.map(NewCluster::Join));
     let RestoredNode { node_id, cluster_id } = match from {
-        Some(from) => backup::restore(from, data_dir, origin, new_cluster.as_ref(), &mut Meter::reporter(throttle))?,
+        Some(from) => {
+            backup::restore(from, data_dir, origin, new_cluster.as_ref(), &mut progress_reporter(throttle.throttle))?
+        }
         None => {
             let loss = format!("{} leaves its cluster for good: make sure that it is a copy", data_dir.display());
             arguments.confirm.ask_for_name([loss], "convert")?;
@@ -254,28 +257,26 @@ struct Meter {
     counted: u64,
 }
 
-impl Meter {
-    /// Returns a callback that shows progress and applies the throttle.
-    fn reporter(argument: &ThrottleArgument) -> impl FnMut(BackupProgress) {
-        let mut current: Option<Self> = None;
-        let began = Instant::now();
-        let throttle = Throttle::with_credit(THROTTLE_CREDIT);
-        throttle.set_rate(argument.throttle.map_or(UNLIMITED, |rate| rate.max(1)));
-        move |BackupProgress { step, done, total }| {
-            current.take_if(|meter| meter.step != step);
-            let meter = current.get_or_insert_with(|| Self {
-                step,
-                bar: output::progress(total >> 20, format!("MiB, {step}")),
-                next_line: Instant::now(),
-                counted: 0,
-            });
-            meter.bar.set_position(done >> 20);
-            if meter.bar.is_hidden() && meter.next_line <= Instant::now() {
-                output::say(format!("{step}: {} of {}", BinaryBytes(done), BinaryBytes(total)));
-                meter.next_line = Instant::now() + LINE_INTERVAL;
-            }
-            let bytes = done.saturating_sub(std::mem::replace(&mut meter.counted, done));
-            std::thread::sleep(throttle.pause_after(bytes as usize, began.elapsed()));
+/// Returns a callback that shows progress and limits it to `rate` bytes per second.
+pub fn progress_reporter(rate: Option<u64>) -> impl FnMut(BackupProgress) {
+    let mut current: Option<Meter> = None;
+    let began = Instant::now();
+    let throttle = Throttle::with_credit(THROTTLE_CREDIT);
+    throttle.set_rate(rate.map_or(UNLIMITED, |rate| rate.max(1)));
+    move |BackupProgress { step, done, total }| {
+        current.take_if(|meter| meter.step != step);
+        let meter = current.get_or_insert_with(|| Meter {
+            step,
+            bar: output::progress(total >> 20, format!("MiB, {step}")),
+            next_line: Instant::now(),
+            counted: 0,
+        });
+        meter.bar.set_position(done >> 20);
+        if meter.bar.is_hidden() && meter.next_line <= Instant::now() {
+            output::say(format!("{step}: {} of {}", BinaryBytes(done), BinaryBytes(total)));
+            meter.next_line = Instant::now() + LINE_INTERVAL;
         }
+        let bytes = done.saturating_sub(std::mem::replace(&mut meter.counted, done));
+        std::thread::sleep(throttle.pause_after(bytes as usize, began.elapsed()));
     }
 }

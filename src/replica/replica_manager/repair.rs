@@ -11,7 +11,7 @@
 //! | a batch of which no replica has an intact copy | requests to all replicas | report it in the log, health and metrics, and retry periodically; readers get CORRUPT_MESSAGE and can seek past it |
 //! | the keys or the structure of a table block | any read, the scrub | fail the log; without another replica in sync, readers get CORRUPT_MESSAGE |
 //! | any table block | the same, or a RocksDB compaction | the store stops compacting that column family until it has recovered it, and reports it |
-//! | a table's index or footer, or partition metadata | opening the store | none: the open fails, an operator moves the store away, and its replicas are copied again |
+//! | a table's index or footer, or partition metadata | opening the store | the store salvages itself, and the logs with a loss are unreadable or failed |
 //!
 //! # Fetching batches
 //!

@@ -51,7 +51,7 @@ mod uncached;
 pub use appender::{Appender, takes_direct_io};
 pub use commit_numbers::{COMMIT_VALUE, CommitNumbers};
 pub use location::{LARGE_BATCH, Location};
-pub use record::{Position, Record, check_segments, replay, written_end};
+pub use record::{Commit, Position, Record, check_segments, commits_in, first_record, replay, written_end};
 #[cfg(test)]
 pub use salvage::Body;
 pub use salvage::matches_its_crc;

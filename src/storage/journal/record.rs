@@ -246,6 +246,32 @@ fn next_record<'a>(content: &'a [u8], at: &mut usize, salt: u64) -> Option<Found
     Some(Found { numbers, has_flipped_header: content[begin..body_at] != header, body_at, body, is_body_intact })
 }
 
+/// A commit whose changes are provably those that were written.
+pub struct Commit {
+    pub numbers: CommitNumbers,
+    pub changes: Vec<u8>,
+    pub has_intact_batches: bool,
+}
+
+/// The salt and the numbers of the record at the start of a segment, if its header is intact.
+pub fn first_record(segment: &[u8]) -> Option<(u64, CommitNumbers)> {
+    let salt = u64::from_be_bytes(*segment.first_chunk()?);
+    Some((salt, next_record(segment.get(..HEADER)?, &mut 0, salt)?.numbers))
+}
+
+/// The usable commits of one store generation in a segment. Unlike [`replay`], it writes nothing.
+pub fn commits_in(segment: &[u8], salt: u64, is_well_formed: fn(&[u8]) -> bool) -> impl Iterator<Item = Commit> {
+    let mut at = 0;
+    std::iter::from_fn(move || next_record(segment, &mut at, salt)).filter_map(move |found| {
+        let body = found.body?;
+        let corrected = || body.without_flipped_bit(is_well_formed).map(|(_, changes)| changes);
+        let exact = if found.is_body_intact { Some(body.changes().to_vec()) } else { corrected() };
+        let has_intact_batches = exact.is_some();
+        let changes = exact.or_else(|| body.has_intact_changes().then(|| body.changes().to_vec()))?;
+        Some(Commit { numbers: found.numbers, changes, has_intact_batches })
+    })
+}
+
 /// Fails if replay from `from` needs a segment that is not in `directory`, or if there is no
 /// checkpoint (`None`) although segments hold data. No crash leaves either state. Only reads.
 pub fn check_segments(directory: &Path, from: Option<Position>) -> Result<(), StorageError> {

@@ -70,7 +70,7 @@ impl Segments {
     }
 
     /// The same without opening the directory for use, which empties its trash.
-    pub(super) fn list_in(directory: &Path) -> io::Result<Vec<Segment>> {
+    pub fn list_in(directory: &Path) -> io::Result<Vec<Segment>> {
         let mut found = Vec::new();
         for entry in fs::read_dir(directory)? {
             let entry = entry?;

@@ -23,6 +23,7 @@ use super::super::checksum::{self, BATCH_PREFIX};
 use super::super::error::StorageError;
 use super::super::log_store::StoreOp;
 use super::super::producer_state::ProducerState;
+use super::super::salvage::LogLoss;
 use super::read::DiskBatch;
 use super::{AppendOrigin, LogState, PartitionLog};
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatchHeader};
@@ -33,6 +34,8 @@ pub(super) const NOTED_MAX: usize = 1000;
 /// Up to this number of notes with a queued repair do not count, so a repair rarely waits for a
 /// commit. It exceeds the number of batches in 1 MiB.
 const QUEUED_MAX: usize = 20_000;
+/// Bounds the description of a salvaged log.
+const CLAUSES_MAX: usize = 5;
 
 /// A damaged batch of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -202,6 +205,18 @@ impl PartitionLog {
             }
         }
         Ok(())
+    }
+
+    /// Marks a log that a salvage has left incomplete as unreadable, so that it is copied again.
+    pub(super) fn note_salvaged(&self, loss: &LogLoss) {
+        let clauses = Vec::from_iter(loss.clauses().take(CLAUSES_MAX)).join("; ");
+        let what: Arc<str> = format!("{}, which was salvaged: {clauses}", self.partition).into();
+        let mut state = self.state.lock();
+        if loss.keeps_offline() {
+            tracing::error!(%what, "the log stays offline until it is copied again, or `rookery salvage` accepts this");
+            state.failed = Some(StorageError::Corrupt(what.clone()));
+        }
+        state.unreadable = Some(Unreadable { what, only_copy: false });
     }
 
     /// The cause, if a read has found part of the log unreadable.

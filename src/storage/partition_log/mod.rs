@@ -156,6 +156,8 @@ pub use mirrored::gap_batch;
 pub use peer_repair::{PeerBatch, Repaired};
 pub use producer_memory::ProducerAges;
 pub use read::{LogRead, ReadLimit};
+#[cfg(feature = "rocksdb")]
+pub(crate) use rebuild::replay_batch;
 pub use recheck::Rechecked;
 pub use rookery_protocol::batch::TimestampType;
 pub(super) use state_lock::ProducerTotal;

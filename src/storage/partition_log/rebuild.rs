@@ -46,7 +46,7 @@ pub(super) struct Replay {
 
 /// Applies a stored batch to `producers`. `intact` has its bytes, unless it is damaged. Returns the
 /// transaction that it aborts, if any.
-pub(super) fn replay_batch(
+pub(crate) fn replay_batch(
     mirror: &MirrorMeta,
     producers: &mut ProducerState,
     header: &RecordBatchHeader,
@@ -207,6 +207,7 @@ impl PartitionLog {
         }
         drop(state);
         damage.iter().for_each(|what| log.tell_damage(what));
+        log.store.salvage_loss(stored.id).inspect(|loss| log.note_salvaged(loss));
         Ok(log)
     }
 

@@ -28,6 +28,10 @@ pub struct FamilyId(usize);
 impl FamilyId {
     pub const DEFAULT: Self = Self(0);
 
+    pub fn number(self) -> usize {
+        self.0
+    }
+
     /// Reads the number from an operation that RocksDB encodes: the bindings do not expose it.
     pub fn of(family: &impl AsColumnFamilyRef) -> Self {
         let mut probe = WriteBatch::default();

@@ -9,7 +9,7 @@ use super::super::error::StorageError;
 use super::database::{Database, family_names};
 use super::errors::{damaged, read_error, store_error};
 use super::options;
-use super::wal_scan;
+use super::wal_scan::{self, ManifestScan};
 use crate::fs::{if_present, io_error};
 use ::rocksdb::{ColumnFamilyDescriptor, Options};
 use std::fs;
@@ -18,34 +18,87 @@ use std::path::{Path, PathBuf};
 
 /// Extensions of files that hold data. None exists before the first `CURRENT` is durable.
 pub const DATA_FILES: [&str; 5] = ["sst", "blob", "log", "journal", "moved"];
+/// In every error for a missing file, also in those of `journal::check_segments`.
+const MISSING: &str = "is missing";
+const TOO_NEW: &str = "a newer version wrote it";
 
 /// Opens the tables of a database read-only, without its write-ahead log. `None` if the directory
 /// is absent or holds no data. Fails with `Corrupt`, naming the file, if `CURRENT`, the manifest or
 /// a table is missing.
 pub fn tables(database: &Path) -> Result<Option<Database>, StorageError> {
-    let current = database.join("CURRENT");
-    let manifest = match fs::read(&current) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return if holds_data(database).map_err(io_error)? { Err(missing(&current)) } else { Ok(None) };
-        }
-        content => manifest_named(&current, &content.map_err(|error| read_error(&current, error))?)?,
-    };
-    match wal_scan::is_endless(&manifest) {
-        Ok(false) => {}
-        Ok(true) => return Err(damaged(&manifest.display().to_string())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(missing(&manifest)),
-        Err(error) => return Err(read_error(&manifest, error)),
+    let Some(manifest) = current_manifest(database)? else { return Ok(None) };
+    if scan(&manifest)?.is_endless {
+        return Err(damaged(&manifest.display().to_string()));
+    }
+    open(database, Options::default()).map(Some)
+}
+
+/// Opens a database only to list its tables, which may be damaged or missing. Fails with `Corrupt`
+/// unless all of the manifest is intact.
+pub fn manifest(database: &Path) -> Result<Database, StorageError> {
+    let manifest = current_manifest(database)?.ok_or_else(|| io_error(io::Error::other("there is no store")))?;
+    if scan(&manifest)?.is_damaged {
+        return Err(damaged(&manifest.display().to_string()));
     }
     let mut options = Options::default();
+    options.set_paranoid_checks(false);
+    open(database, options)
+}
+
+/// Whether the `Corrupt` error of an open proves that bytes are wrong. A missing file proves that
+/// only if a damaged manifest or `CURRENT` names it: otherwise an operator may put it back.
+pub fn is_damage(database: &Path, what: &str) -> bool {
+    let has_manifest = || {
+        let is_manifest = |file: fs::DirEntry| file.file_name().as_encoded_bytes().starts_with(b"MANIFEST-");
+        fs::read_dir(database).is_ok_and(|files| files.flatten().any(is_manifest))
+    };
+    let is_named_by_damage = || match current_manifest(database) {
+        Ok(Some(manifest)) => scan(&manifest).map_or_else(|_| has_manifest(), |scan| scan.is_damaged),
+        _ => false,
+    };
+    !is_too_new(what) && (!what.contains(MISSING) || is_named_by_damage())
+}
+
+pub fn too_new(family: &str) -> StorageError {
+    StorageError::corrupt(format!("unknown column family `{family}`: {TOO_NEW}"))
+}
+
+pub fn is_too_new(what: &str) -> bool {
+    what.ends_with(TOO_NEW)
+}
+
+/// `None` if the directory is absent or holds no data.
+fn current_manifest(database: &Path) -> Result<Option<PathBuf>, StorageError> {
+    let current = database.join("CURRENT");
+    match fs::read(&current) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            if holds_data(database).map_err(io_error)? {
+                Err(missing(&current))
+            } else {
+                Ok(None)
+            }
+        }
+        content => manifest_named(&current, &content.map_err(|error| read_error(&current, error))?).map(Some),
+    }
+}
+
+fn scan(manifest: &Path) -> Result<ManifestScan, StorageError> {
+    wal_scan::scan_manifest(manifest).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => missing(manifest),
+        _ => read_error(manifest, error),
+    })
+}
+
+fn open(database: &Path, mut options: Options) -> Result<Database, StorageError> {
     // The parent directory has no write-ahead log.
     options.set_wal_dir(database.with_file_name("."));
     let names = Database::list_cf(&options, database).map_err(store_error)?;
     if let Some(name) = names.iter().find(|name| family_names().all(|known| known != *name)) {
-        return Err(StorageError::corrupt(format!("unknown column family `{name}`: a newer version wrote it")));
+        return Err(too_new(name));
     }
     let cache = options::block_cache();
     let families = names.iter().map(|name| ColumnFamilyDescriptor::new(name, options::column_family(&cache)));
-    Database::open_cf_descriptors_read_only(&options, database, families, false).map(Some).map_err(open_error)
+    Database::open_cf_descriptors_read_only(&options, database, families, false).map_err(open_error)
 }
 
 /// RocksDB reports a missing table as a manifest that may be corrupt.
@@ -56,7 +109,7 @@ fn open_error(error: rocksdb::Error) -> StorageError {
 }
 
 fn missing(file: &Path) -> StorageError {
-    StorageError::corrupt(format!("{} is missing", file.display()))
+    StorageError::corrupt(format!("{} {MISSING}", file.display()))
 }
 
 fn manifest_named(current: &Path, content: &[u8]) -> Result<PathBuf, StorageError> {

@@ -7,6 +7,7 @@
 //! | `time` | partition u32, last offset u64 | `TimeIndexEntry` |
 //! | `default` | `a`, partition u32, marker offset u64 | `AbortedTransaction` |
 //! | `default` | `c` | number of the last commit u64, last synced commit before it u64 |
+//! | `default` | `h`, partition u32 | optional: what a salvage could not restore, as the JSON of a `LogLoss` |
 //! | `default` | `j` | where that commit ends in the journal: a `Position` |
 //! | `default` | `m` | the metadata stamp: term id u64, offset u64 |
 //! | `default` | `n` | the next unused partition id u32 |
@@ -36,7 +37,8 @@ pub const STAMP: &[u8] = b"m";
 pub const NEXT_PARTITION: &[u8] = b"n";
 pub const META_PREFIX: u8 = b'p';
 pub const ABORTED_PREFIX: u8 = b'a';
-const SNAPSHOT_PREFIX: u8 = b's';
+pub const LOSS_PREFIX: u8 = b'h';
+pub const SNAPSHOT_PREFIX: u8 = b's';
 pub const CONVERSION: &[u8] = b"t";
 /// The last value of [`CONVERSION`].
 pub const CONVERTED: &[u8] = &[0xff];
@@ -95,8 +97,21 @@ pub fn meta_key(partition: LocalPartitionId) -> [u8; 5] {
 }
 
 pub fn partition_of_meta(key: &[u8]) -> Option<LocalPartitionId> {
-    let id = key.strip_prefix(&[META_PREFIX])?;
-    Some(LocalPartitionId(u32::from_be_bytes(id.try_into().ok()?)))
+    partition_after(META_PREFIX, key)
+}
+
+pub fn loss_key(partition: LocalPartitionId) -> [u8; 5] {
+    let mut key = meta_key(partition);
+    key[0] = LOSS_PREFIX;
+    key
+}
+
+pub fn partition_of_loss(key: &[u8]) -> Option<LocalPartitionId> {
+    partition_after(LOSS_PREFIX, key)
+}
+
+fn partition_after(prefix: u8, key: &[u8]) -> Option<LocalPartitionId> {
+    Some(LocalPartitionId(u32::from_be_bytes(key.strip_prefix(&[prefix])?.try_into().ok()?)))
 }
 
 pub fn snapshot_key(partition: LocalPartitionId, offset: i64) -> [u8; 13] {

@@ -22,6 +22,7 @@
 //! DIR/quorum/          the metadata quorum's log, with its own sync.mark
 //! DIR/voters.json      the voters' node ids, as last known (see `quorum_rebuild`)
 //! DIR/log/             segments (`*.journal`, `*.moved`) and RocksDB's files (see `keys`)
+//! DIR/log.old-N/       a store that a salvage has replaced
 //! ```
 //!
 //! | module | job |
@@ -37,6 +38,7 @@
 //! | `quorum_recover` | swaps in a recovered metadata log on a stopped node |
 //! | `quorum_rebuild` | replaces a damaged metadata log on a stopped node |
 //! | `backup` | copies a running or stopped directory, and restores the copy |
+//! | `salvage`, `catalog` | builds a new index from a damaged one; a second copy of the logs' metadata |
 //! | `witness` | decides before an open whether synced data is missing |
 //! | `wal_scan` | reads commit numbers from the metadata log's write-ahead log |
 //! | `sync_mark` | records the last synced commit in a file outside RocksDB |
@@ -68,6 +70,7 @@
 
 pub(super) mod backup;
 mod block_repair;
+mod catalog;
 mod changes;
 mod commit;
 mod cuts;
@@ -98,6 +101,7 @@ mod quorum_log;
 pub mod quorum_rebuild;
 pub mod quorum_recover;
 mod reclaim;
+pub(super) mod salvage;
 #[cfg(test)]
 mod sector_tests;
 mod store;

@@ -447,14 +447,12 @@ impl<'a> Pass<'a> {
 #[cfg(test)]
 mod compaction_tests;
 #[cfg(test)]
-mod damage_campaign;
-#[cfg(test)]
 mod damage_tests;
 #[cfg(test)]
 pub(super) mod extent_model;
 #[cfg(test)]
-mod extent_tests;
+pub(super) mod extent_tests;
 #[cfg(test)]
 mod recovery_tests;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -19,7 +19,11 @@
 mod damage;
 mod open;
 pub(super) mod reads;
+mod salvaged;
 
+pub(super) use salvaged::check_index;
+
+use super::catalog::Catalog;
 use super::commit::CommitQueue;
 use super::data_directory::{COMPACTION_FORMAT, DataDirectory, DirectoryError, STAMP_FORMAT};
 use super::database::{Database, class_family, family_names};
@@ -42,16 +46,17 @@ use crate::log_store::{
     ExtendedOp, ExtendedWrite, IndexSummary, LocalPartitionId, LogStore, Loss, StagedBatch, StoreGeneration,
     StoreHealth, StoreIdentity, StoreWrite, StoredBatch, StoredPartition, TableDamage, WriteCompletion,
 };
+use crate::salvage::LogLoss;
 use crate::saved_tails::SavedTails;
 use crate::time_index::TimeIndexEntry;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use rookery_raft::history::Stamp;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -80,6 +85,7 @@ struct Open {
     engine: Arc<Engine>,
     queue: Arc<CommitQueue>,
     reclaimer: Reclaimer,
+    catalog: Mutex<Catalog>,
 }
 
 struct Threads {
@@ -103,6 +109,10 @@ pub struct RocksDbStore {
     open_mark: OpenMark,
     /// Column families of which a table is damaged.
     damaged: Mutex<BTreeSet<String>>,
+    /// What a salvage could not restore.
+    losses: RwLock<BTreeMap<LocalPartitionId, LogLoss>>,
+    may_salvage: AtomicBool,
+    is_salvage_requested: AtomicBool,
     space: Mutex<SpaceState>,
     /// The last commit that an earlier open in this process has synced.
     synced_here: AtomicU64,
@@ -118,7 +128,7 @@ impl RocksDbStore {
     pub fn open(directory: DataDirectory, config: RocksDbConfig) -> Result<Arc<Self>, OpenError> {
         let store = Self::closed(directory, config)?;
         let refused = |error: StorageError| OpenError::Store { path: store.database(), reason: error.to_string() };
-        store.start().map_err(refused)?;
+        store.start_or_salvage().map_err(refused)?;
         Ok(store)
     }
 
@@ -147,6 +157,9 @@ impl RocksDbStore {
             next_partition: AtomicU32::new(0),
             loss: Mutex::new(Loss::Nothing),
             damaged: Mutex::default(),
+            losses: RwLock::default(),
+            may_salvage: false.into(),
+            is_salvage_requested: false.into(),
             space: Mutex::default(),
             synced_here: AtomicU64::new(0),
             open: RwLock::new(None),
@@ -337,8 +350,10 @@ impl LogStore for RocksDbStore {
         crate::yield_cpu();
         self.with_engine(|engine| {
             let db = engine.index.current()?;
-            let found = reads::batches(engine, &class_family(db, class), partition, last_offsets, max_bytes);
-            self.noted(db, class.column_family(), found)
+            self.read_up_to_loss(partition, last_offsets, |last_offsets| {
+                let found = reads::batches(engine, &class_family(db, class), partition, last_offsets, max_bytes);
+                self.noted(db, class.column_family(), found)
+            })
         })
     }
 
@@ -402,6 +417,17 @@ impl LogStore for RocksDbStore {
         (!families.is_empty()).then_some(TableDamage { families, pinned_bytes })
     }
 
+    fn salvage_loss(&self, partition: LocalPartitionId) -> Option<LogLoss> {
+        self.losses.read().get(&partition).cloned()
+    }
+
+    fn request_salvage(&self) {
+        self.is_salvage_requested.store(true, Ordering::Release);
+        let failure = StorageError::Offline("the damaged index is being rebuilt".into());
+        // Only a store that is offline already refuses this.
+        let _ = self.commit_queue(self.generation()).and_then(|queue| queue.post(move |_| Err(failure)));
+    }
+
     fn note_damaged_batch(&self) {
         let checkpoint = |writer: &mut Writer| {
             writer.checkpoint_soon();
@@ -451,7 +477,11 @@ impl LogStore for RocksDbStore {
         let open = self.open.read();
         let open = online(&open)?;
         let (damaged, space) = ((self, &**open.engine.index.current()?), self.space());
-        crate::in_background(space.pressure.is_short, || open.reclaimer.pass(&damaged, space, committed))
+        let passed = crate::in_background(space.pressure.is_short, || open.reclaimer.pass(&damaged, space, committed));
+        let mut catalog = open.catalog.lock();
+        catalog.is_outdated = true;
+        catalog.refresh(open.engine.index.current()?);
+        passed
     }
 
     fn reclaim_failure(&self) -> Option<String> {
@@ -467,6 +497,7 @@ impl LogStore for RocksDbStore {
         let open = self.open.read();
         let open = online(&open)?;
         let (damaged, pressure) = ((self, &**open.engine.index.current()?), self.space().pressure);
+        open.catalog.lock().refresh(damaged.1);
         crate::in_background(pressure.is_short, || open.reclaimer.merge_tables(&damaged, pressure))
     }
 
@@ -500,7 +531,7 @@ impl LogStore for RocksDbStore {
         if let Err(error) = self.stop() {
             tracing::warn!(%error, "the store had failed before it was reopened");
         }
-        self.start()?;
+        self.start_or_salvage()?;
         Ok(self.generation())
     }
 }

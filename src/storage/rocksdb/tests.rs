@@ -33,10 +33,18 @@ pub(super) fn open(path: &Path) -> Arc<RocksDbStore> {
 }
 
 pub(super) fn try_open(path: &Path) -> Result<Arc<RocksDbStore>, OpenError> {
+    with_directory(path, RocksDbStore::open)
+}
+
+pub(super) fn closed(path: &Path) -> Arc<RocksDbStore> {
+    with_directory(path, RocksDbStore::closed).unwrap()
+}
+
+fn with_directory<T>(path: &Path, store: fn(DataDirectory, RocksDbConfig) -> T) -> T {
     let mut directory = DataDirectory::open(path, NODE).unwrap();
     let cluster = directory.cluster_id().unwrap_or_else(ClusterId::random);
     directory.bind_cluster(cluster).unwrap();
-    let store = RocksDbStore::open(directory, RocksDbConfig { mark_interval: NO_MARK, ..RocksDbConfig::default() });
+    let store = store(directory, RocksDbConfig { mark_interval: NO_MARK, ..RocksDbConfig::default() });
     #[cfg(target_env = "gnu")]
     exit_like_a_node();
     store
@@ -46,7 +54,7 @@ pub(super) fn try_open(path: &Path) -> Result<Arc<RocksDbStore>, OpenError> {
 /// commit thread may hold the last handle of a store, and still be closing it when a test ends.
 #[cfg(target_env = "gnu")]
 #[allow(unsafe_code)]
-fn exit_like_a_node() {
+pub(super) fn exit_like_a_node() {
     use std::ffi::{c_int, c_void};
     unsafe extern "C" {
         fn on_exit(handler: extern "C" fn(c_int, *mut c_void), argument: *mut c_void) -> c_int;

@@ -129,10 +129,16 @@ impl Wal {
     }
 }
 
-/// Whether RocksDB would loop forever on a manifest. A manifest has the WAL's format, but cannot be
-/// repaired by truncation.
-pub fn is_endless(manifest: &Path) -> io::Result<bool> {
-    Ok(scan_file(manifest)?.is_endless)
+/// A manifest has the WAL's format, but cannot be repaired by truncation.
+pub struct ManifestScan {
+    /// A record is damaged or torn.
+    pub is_damaged: bool,
+    /// RocksDB would loop forever on it.
+    pub is_endless: bool,
+}
+
+pub fn scan_manifest(manifest: &Path) -> io::Result<ManifestScan> {
+    scan_file(manifest).map(|scan| ManifestScan { is_damaged: scan.damage.is_some(), is_endless: scan.is_endless })
 }
 
 fn scan_file(path: &Path) -> io::Result<Scan> {

@@ -189,6 +189,8 @@ impl Writer {
         let journal = Journal::begin(engine.segments.clone(), behind).map_err(io_error)?;
         let numbers = CommitNumbers { commit: last, synced: last };
         engine.index.record(Changes::default(), numbers, journal.end())?;
+        // Unlike a read, this reports the damage that a compaction has met since the open.
+        engine.index.apply()?;
         engine.checkpoint()?;
         Ok(Self {
             engine,

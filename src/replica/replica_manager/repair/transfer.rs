@@ -42,8 +42,7 @@ impl Repair {
         last_offsets: &[i64],
     ) -> Option<Copies> {
         let id = partition.id();
-        let cluster = self.table.image.load().cluster.cluster_id()?;
-        let (broker, broker_epoch) = (self.context.node, self.context.broker_epoch());
+        let (cluster, broker, broker_epoch) = self.requester()?;
         let request = RunRequest { cluster, broker, broker_epoch, id, leader_epoch, last_offsets: last_offsets.into() };
         let body = match self.call(source, partition, kind::BATCH_RUN, request.encode()).await {
             Err(PeerError::UnknownKind(_)) => {
@@ -99,8 +98,7 @@ impl Repair {
         last_offset: i64,
     ) -> Option<Result<PeerBatch, i16>> {
         let id = partition.id();
-        let cluster = self.table.image.load().cluster.cluster_id()?;
-        let (broker, broker_epoch) = (self.context.node, self.context.broker_epoch());
+        let (cluster, broker, broker_epoch) = self.requester()?;
         let request = BatchRequest { cluster, broker, broker_epoch, id, leader_epoch, last_offset };
         let body = self.call(source, partition, KIND_BATCH, request.encode()).await.ok()?;
         match CompactionStates::decode(body, BatchResponse::decode) {
@@ -115,6 +113,11 @@ impl Repair {
                 None
             }
         }
+    }
+
+    /// What identifies this broker in a request. `None` before it knows its cluster.
+    fn requester(&self) -> Option<(ClusterId, NodeId, BrokerEpoch)> {
+        Some((self.table.image.load().cluster.cluster_id()?, self.context.node, self.context.broker_epoch()))
     }
 
     /// Sends a request with this replica's compaction state.

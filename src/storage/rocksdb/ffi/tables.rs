@@ -9,6 +9,7 @@ use ::rocksdb::{AsColumnFamilyRef, AsRawPtr, Options};
 use librocksdb_sys as sys;
 use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::fs::DirEntry;
 use std::marker::PhantomData;
@@ -292,6 +293,22 @@ pub fn replace_tables(db: &Database, family: &impl AsColumnFamilyRef, files: &[&
     let paths: Vec<*const c_char> = paths.iter().map(|path| path.as_ptr()).collect();
     // SAFETY: all handles and paths outlive the call, whose message comes from `malloc`.
     unsafe { take_error(rookery_replace_tables(db.as_raw_ptr(), family.inner(), paths.as_ptr(), paths.len())) }
+}
+
+/// The lowest and highest sequence number of each live table, by its name in `live_files`.
+pub fn sequence_numbers(db: &Database) -> BTreeMap<String, (u64, u64)> {
+    // SAFETY: the indexes are below the count, and the names are copied before the list is freed.
+    unsafe {
+        let files = sys::rocksdb_livefiles(db.as_raw_ptr());
+        let of_file = |index| {
+            let name = CStr::from_ptr(sys::rocksdb_livefiles_name(files, index)).to_string_lossy().into_owned();
+            let lowest = sys::rocksdb_livefiles_smallest_seqno(files, index);
+            (name, (lowest, sys::rocksdb_livefiles_largest_seqno(files, index)))
+        };
+        let found = (0..sys::rocksdb_livefiles_count(files)).map(of_file).collect();
+        sys::rocksdb_livefiles_destroy(files);
+        found
+    }
 }
 
 /// RocksDB's checksum of a block with its compression byte.

@@ -29,14 +29,14 @@ use std::path::{Path, PathBuf};
 const CLASS: LogClass = LogClass::Hours256;
 
 /// Does what finalizing `metadata.version` 7 does to a store.
-pub(super) fn stamp(store: &Arc<RocksDbStore>) {
+pub fn stamp(store: &Arc<RocksDbStore>) {
     let stamp = crate::stamp::StoreStamp::load(store.clone(), store.generation()).unwrap();
     stamp.advance(Stamp { term_id: TermId(1), offset: MetadataOffset(1) }).unwrap();
     store.commit_queue(store.generation()).unwrap().settle().unwrap();
 }
 
 /// Runs passes until none is due, and has them sort all sealed segments.
-pub(super) fn sweep(store: &RocksDbStore) {
+pub fn sweep(store: &RocksDbStore) {
     for _ in 0..50 {
         store.with_reclaimer(|reclaimer| reclaimer.sort_schedule.lock().is_flushing = true);
         store.with_reclaimer(|reclaimer| reclaimer.history.lock().flushed.clear());

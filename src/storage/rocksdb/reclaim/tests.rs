@@ -25,7 +25,7 @@ use std::sync::atomic::AtomicBool;
 const AMPLE: SpacePressure = SpacePressure { is_short: false, refused_below: 0 };
 pub(super) const SHORT: SpacePressure = SpacePressure { is_short: true, ..AMPLE };
 
-pub(super) fn seal(store: &RocksDbStore) {
+pub fn seal(store: &RocksDbStore) {
     store.commit_queue(store.generation()).unwrap().run(|writer| writer.seal_above(0)).unwrap();
 }
 

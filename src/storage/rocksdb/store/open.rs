@@ -5,6 +5,7 @@ use crate::error::StorageError;
 use crate::fs::io_error;
 use crate::journal::{Segments, bad_sectors};
 use crate::log_store::{LogStore, Loss, StoreGeneration};
+use crate::rocksdb::catalog::Catalog;
 use crate::rocksdb::commit::{CommitQueue, CommitThread};
 use crate::rocksdb::data_directory::{JOURNAL_FORMAT, Part};
 use crate::rocksdb::database::{Database, family_names};
@@ -73,6 +74,7 @@ impl RocksDbStore {
         self.next_partition.store(next_partition, Ordering::Release);
 
         let has_extents = db.get(CONVERSION).map_err(store_error)?.is_some();
+        self.load_losses(&db)?;
 
         let db = Arc::new(db);
         let queue = Arc::new(CommitQueue::new(self.config.queued_bytes_max));
@@ -96,6 +98,7 @@ impl RocksDbStore {
             changes_written: AtomicU64::new(0),
         });
         let writer = Writer::begin(engine.clone(), mark.handle(), last_commit, next_partition)?;
+        let catalog = Catalog::begin(engine.index.current()?).into();
         let thread = CommitThread { writer, queue: queue.clone(), open_mark: self.open_mark.clone() };
         let broken = self.broken.clone();
         let commit = std::thread::Builder::new().name("log-commit".into()).spawn(move || {
@@ -109,8 +112,12 @@ impl RocksDbStore {
         *self.threads.lock() = Some(Threads { commit, mark });
         *self.loss.lock() = loss;
         let generation = StoreGeneration(self.generation.fetch_add(1, Ordering::AcqRel) + 1);
-        *self.open.write() =
-            Some(Open { reclaimer: Reclaimer::new(engine.clone(), queue.clone()), engine, queue: queue.clone() });
+        *self.open.write() = Some(Open {
+            reclaimer: Reclaimer::new(engine.clone(), queue.clone()),
+            engine,
+            queue: queue.clone(),
+            catalog,
+        });
         *self.queue.lock() = Some((generation, queue));
         Ok(())
     }

@@ -1,0 +1,118 @@
+//! Ends the damage to the index of a log directory without an operator, where other replicas allow.
+//!
+//! | the directory has | the node | when |
+//! |---|---|---|
+//! | a damaged table that reclaim cannot clear | reopens it with a salvage | after [`REBUILD_AFTER`], if every log has another replica in sync |
+//! | the old store of an automatic salvage | deletes it | each of its logs is complete and replicated, or was deleted by the reconciler |
+//! | any other old store | keeps it, and reports a stall | until an operator discards it |
+
+use rookery_base::stalls::{Kind, Stalls, Work};
+use rookery_raft::ids::{NodeId, TopicIdPartition};
+use rookery_raft::image::MetadataImage;
+use rookery_raft::shell;
+use rookery_replica::{LocalStore, ReplicaManager};
+use rookery_storage::salvage::{self, OldStore};
+use rookery_storage::{LogDirectory, Loss, blocking};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Reclaim needs no outage, so it gets this long to clear a damaged table.
+const REBUILD_AFTER: Duration = Duration::from_secs(600);
+
+pub struct OldStores {
+    pub me: NodeId,
+    pub path: PathBuf,
+    pub store: Arc<LocalStore>,
+    pub replicas: Arc<ReplicaManager>,
+    pub images: watch::Receiver<Arc<MetadataImage>>,
+}
+
+impl OldStores {
+    /// Runs until the future is dropped.
+    pub async fn run(self, stalls: Stalls) {
+        let mut stall =
+            stalls.guard(Work::new(Kind::Storage, format!("delete an old store in {}", self.path.display())));
+        let mut intact_at = Instant::now();
+        // The store generation in which the directory was found to have no old store.
+        let mut checked = None;
+        loop {
+            sleep(INTERVAL).await;
+            // Earlier metadata may show this broker in ISRs that it has left.
+            if !self.store.is_online() || !self.replicas.knows_its_life() {
+                continue;
+            }
+            let logs = self.store.logs();
+            let image = self.images.borrow().clone();
+            if logs.store().damaged_tables() == 0 {
+                intact_at = Instant::now();
+            } else if intact_at.elapsed() >= REBUILD_AFTER && self.can_spare(&logs, &image) {
+                intact_at = Instant::now();
+                logs.store().request_salvage();
+            }
+            if checked == Some(logs.generation()) {
+                continue;
+            }
+            match self.delete_old_stores(&logs, &image).await {
+                Ok(()) => {
+                    checked = Some(logs.generation());
+                    stall.succeeded();
+                }
+                Err(cause) => stall.failed(cause),
+            }
+        }
+    }
+
+    /// Whether other brokers can lead all partitions of the directory.
+    fn can_spare(&self, logs: &LogDirectory, image: &MetadataImage) -> bool {
+        let has_peer = |id| image.partition(id).is_some_and(|state| state.isr.iter().any(|node| *node != self.me));
+        logs.logs().iter().all(|log| has_peer(log.topic_id_partition()))
+    }
+
+    async fn delete_old_stores(&self, logs: &LogDirectory, image: &MetadataImage) -> Result<(), String> {
+        let path = self.path.clone();
+        let found = blocking(move || salvage::old_stores(&path)).await.ok_or("the node is stopping")?;
+        for old in found.map_err(|error| error.to_string())? {
+            if let Some(reason) = self.reason_to_keep(&old, logs, image) {
+                let command = shell::command("rookery salvage --data-dir {}", &[&self.path.display()]);
+                return Err(format!(
+                    "the index was rebuilt after damage, and {reason}; `{command}` accepts any loss while the node is \
+                     stopped, and deletes the old store with --discard"
+                ));
+            }
+            let path = old.path.clone();
+            let deleted = blocking(move || salvage::discard(&old)).await.ok_or("the node is stopping")?;
+            deleted.map_err(|error| format!("{}: {error}", path.display()))?;
+            tracing::info!(path = %path.display(), "deleted an old store, because all its logs are replicated");
+        }
+        Ok(())
+    }
+
+    fn reason_to_keep(&self, old: &OldStore, logs: &LogDirectory, image: &MetadataImage) -> Option<String> {
+        let Some(report) = old.report.as_ref().filter(|report| report.is_automatic) else {
+            return Some("only an operator can tell whether the old store is still needed".to_owned());
+        };
+        if report.may_lack_logs {
+            return Some("the old store may have logs that could not be identified".to_owned());
+        }
+        if logs.store().loss() != Loss::Nothing {
+            return Some("the controller does not know of the loss yet".to_owned());
+        }
+        let id = report.logs.iter().map(|log| log.partition).find(|id| !self.is_replaced(*id, logs, image))?;
+        let name = image.topics.by_id(id.topic_id).map(|topic| format!("{}-{}", topic.name, id.partition));
+        Some(format!("{} is not complete here and in sync on another broker", name.unwrap_or_else(|| id.to_string())))
+    }
+
+    /// Evidence that the old store has nothing of a partition that is still needed.
+    fn is_replaced(&self, id: TopicIdPartition, logs: &LogDirectory, image: &MetadataImage) -> bool {
+        let state = image.partition(id).filter(|state| state.replicas.contains(&self.me));
+        let log = logs.get(&id);
+        // The reconciler deletes a log only after its topic, or after a comparison with the leader.
+        let Some(state) = state else { return log.is_none() };
+        let is_complete = log.is_none_or(|log| log.failure().is_none() && log.unreadable().is_none());
+        is_complete && state.isr.contains(&self.me) && state.isr.len() > 1
+    }
+}

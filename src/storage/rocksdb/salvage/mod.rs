@@ -1,0 +1,195 @@
+//! Builds a new index from all that is readable of a damaged one, and keeps the old store.
+//!
+//! Segments still hold batches that were truncated, deleted or compacted, and only the index says
+//! which are live. So salvage never searches segments for batches. It reads the tables block by
+//! block, and applies the journal's recent commits on top. That works for every released format.
+//!
+//! | module | job |
+//! |---|---|
+//! | `survey`, `table` | the live tables, their intact blocks, and the doubts that damage leaves |
+//! | `recent` | the journal's commits and the catalog |
+//! | `merge` | the live keys, and which of them are suspect |
+//! | `logs`, `candidates`, `log`, `transactions` | each log's batches, derived data and loss |
+//! | `output` | the new store, the swap, and the old stores |
+//!
+//! | run by | reads the batches of | lost offsets then |
+//! |---|---|---|
+//! | the node, when the index is provably corrupt | the logs that the damage touches | fail every read |
+//! | `rookery salvage` | all logs | are skipped |
+//!
+//! Either way, a log with a loss counts as unreadable, so a replica copies it again if another is
+//! in sync. An accepted loss stops counting once the old stores are deleted.
+//!
+//! # Invariants
+//!
+//! 1. **No file of the old store is changed**, and it is deleted only by [`discard`].
+//! 2. **The new store has no batch that was truncated, deleted or compacted**, unless its log is
+//!    reported as uncertain (`log`).
+//! 3. **A crash leaves the old store or the new one** (`output`), and a loss that no log can name
+//!    is in `log.lost` before the swap.
+
+#[cfg(test)]
+mod campaign;
+mod candidates;
+#[cfg(test)]
+mod history;
+mod log;
+mod logs;
+mod merge;
+mod output;
+mod recent;
+mod survey;
+mod table;
+#[cfg(test)]
+mod tests;
+mod transactions;
+
+pub use output::{discard, finish_swap, is_unused_store, old_paths, old_stores};
+
+use super::quorum_rebuild;
+use super::sync_mark::{Mark, SyncMark};
+use crate::backup::OnProgress;
+use crate::disk_space::FileSystemSpace;
+use crate::error::StorageError;
+use crate::fs::{io_error, write_durably};
+use crate::restore_marker::SALVAGED;
+use crate::salvage::{PreparedSalvage, SalvageReport};
+use logs::Logs;
+use output::{NewStore, Output};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+use survey::Survey;
+
+/// With this many old stores, the disk needs an operator.
+const OLD_STORES_MAX: usize = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Automatic,
+    Operator,
+    DryRun,
+}
+
+/// Prepares the salvage of a stopped node's log directory, which stays locked until the result is
+/// dropped. **Blocks.**
+pub fn salvage(data_dir: &Path, is_dry_run: bool, progress: OnProgress<'_>) -> io::Result<PreparedSalvage> {
+    let directory = quorum_rebuild::lock(data_dir).map_err(|error| io::Error::other(error.to_string()))?;
+    let mode = if is_dry_run { Mode::DryRun } else { Mode::Operator };
+    let prepared = prepare(data_dir, mode, progress).map_err(|error| io::Error::other(error.to_string()))?;
+    let report = prepared.report.clone();
+    let is_needed = prepared.has_changes && !is_dry_run;
+    let replace = move || {
+        let _lock = directory;
+        prepared.swap_in()
+    };
+    Ok(PreparedSalvage { report, replace: is_needed.then(|| Box::new(replace) as _) })
+}
+
+/// Salvages the closed store of a directory that this process has locked. **Blocks.**
+pub fn salvage_automatically(data_dir: &Path) -> Result<(), StorageError> {
+    if old_paths(data_dir).map_err(io_error)?.len() >= OLD_STORES_MAX {
+        return Err(StorageError::corrupt(format!("it was salvaged {OLD_STORES_MAX} times already")));
+    }
+    let prepared = prepare(data_dir, Mode::Automatic, &mut |_| {})?;
+    let report = prepared.report.clone();
+    let old = prepared.swap_in().map_err(io_error)?;
+    for log in report.logs.iter().filter(|log| !log.loss.is_empty()) {
+        let loss = Vec::from_iter(log.loss.clauses()).join("; ");
+        tracing::error!(partition = %log.partition, %loss, "the salvaged log is incomplete");
+    }
+    let SalvageReport { damage, may_lack_logs, lacks_commits, .. } = report;
+    tracing::warn!(old_store = %old.display(), ?damage, may_lack_logs, lacks_commits, "rebuilt the index; check the disk");
+    Ok(())
+}
+
+struct Prepared {
+    data_dir: PathBuf,
+    report: SalvageReport,
+    /// `None` in a dry run.
+    store: Option<NewStore>,
+    has_changes: bool,
+}
+
+impl Prepared {
+    fn swap_in(self) -> io::Result<PathBuf> {
+        let store = self.store.ok_or_else(|| io::Error::other("a dry run writes no store"))?;
+        if self.report.may_lack_logs || self.report.lacks_commits {
+            write_durably(&self.data_dir.join("log.lost"), b"salvaged with a loss\n")?;
+        }
+        if !self.report.is_automatic && self.report.has_loss() {
+            write_durably(&self.data_dir.join(SALVAGED), b"an operator has accepted the loss\n")?;
+        }
+        store.swap_in(&self.report)
+    }
+}
+
+fn prepare(data_dir: &Path, mode: Mode, progress: OnProgress<'_>) -> Result<Prepared, StorageError> {
+    let database = data_dir.join("log");
+    if mode != Mode::DryRun {
+        finish_swap(data_dir).map_err(io_error)?;
+        check_space(&database)
+            .map_err(|error| io_error(io::Error::new(error.kind(), format!("{}: {error}", database.display()))))?;
+    }
+    let has_crashed = data_dir.join("log.open").try_exists().map_err(io_error)?;
+    let mut survey = Survey::of(&database, has_crashed, progress)?;
+    let marked = match SyncMark::read(&data_dir.join("sync.mark")).map_err(io_error)? {
+        Mark::Commit(commit) => commit,
+        Mark::Absent | Mark::Damaged => 0,
+    };
+    let recent = recent::add(&mut survey, &database, marked)?;
+    let mut report = SalvageReport {
+        is_automatic: mode == Mode::Automatic,
+        damage: survey.damage.clone(),
+        lacks_commits: recent.synced > recent.commit,
+        ..SalvageReport::default()
+    };
+    // Damage that only RocksDB's own reads meet, such as in a footer.
+    if report.damage.is_empty()
+        && let Err(StorageError::Corrupt(what)) = super::store::check_index(&database)
+    {
+        report.damage.push(what.to_string());
+    }
+
+    let store = (mode != Mode::DryRun).then(|| NewStore::begin(data_dir)).transpose().map_err(io_error)?;
+    let mut output = store.as_ref().map_or_else(|| Ok(Output::default()), Output::create)?;
+    let logs = Logs {
+        database: &database,
+        survey: &survey,
+        recent: &recent,
+        is_by_operator: mode != Mode::Automatic,
+        may_have_obsolete_tables: has_crashed && !survey.has_manifest,
+        keeps_accepted: !old_paths(data_dir).map_err(io_error)?.is_empty(),
+        now_ms: now_ms(),
+    };
+    let has_new_loss = logs.write(&mut output, &mut report, progress)?;
+    output.finish(&database, recent.commit.max(recent.synced))?;
+    let is_marked = data_dir.join("log.damaged").exists();
+    let has_changes = has_new_loss || report.lacks_commits || !report.damage.is_empty() || is_marked;
+    Ok(Prepared { data_dir: data_dir.to_owned(), report, store, has_changes })
+}
+
+/// The new index is at most as large as the old tables, apart from recent commits.
+fn check_space(database: &Path) -> io::Result<()> {
+    let mut needed = 0;
+    for entry in std::fs::read_dir(database)? {
+        let entry = entry?;
+        if entry.path().extension().is_some_and(|extension| extension == "sst") {
+            needed += entry.metadata()?.len();
+        }
+    }
+    let available = FileSystemSpace::of(database)?.available;
+    if available >= needed {
+        return Ok(());
+    }
+    let cause = format!(
+        "a second index needs {needed} bytes, but {available} are free; free some, or move the damaged store away \
+         if other replicas have everything"
+    );
+    Err(io::Error::new(io::ErrorKind::StorageFull, cause))
+}
+
+#[expect(clippy::disallowed_methods, reason = "a real store is never simulated")]
+fn now_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_millis() as i64)
+}

@@ -1,0 +1,196 @@
+//! Salvage of chosen damage. `campaign` tries random damage.
+
+use super::history::{Ending, assert_as_reported, content, open_like_a_node, run_command, template};
+use super::*;
+use crate::rocksdb::journal_tests::{image_of, overwrite};
+use crate::rocksdb::tests::{EVERYTHING, append, files_ending, logs, new_partition, open};
+use crate::salvage::Uncertainty;
+use crate::{LogClass, LogStore};
+use std::collections::BTreeMap;
+use std::fs;
+
+fn manifest(path: &Path) -> PathBuf {
+    path.join("log").join(fs::read_to_string(path.join("log/CURRENT")).unwrap().trim_end())
+}
+
+fn zero_sector(file: &Path, at: u64) {
+    overwrite(file, at, &vec![0; 512.min(file.metadata().unwrap().len() - at) as usize]);
+}
+
+fn files_of(directory: &Path) -> BTreeMap<std::ffi::OsString, Vec<u8>> {
+    let files = fs::read_dir(directory).unwrap().map(Result::unwrap).filter(|file| file.path().is_file());
+    files.map(|file| (file.file_name(), fs::read(file.path()).unwrap())).collect()
+}
+
+#[test]
+fn a_damaged_manifest_costs_no_record_and_needs_no_operator() {
+    for ending in [Ending::Killed, Ending::Restarted] {
+        let (image, written) = template(true, ending);
+        zero_sector(&manifest(image.path()), 0);
+        let before = files_of(&image.path().join("log"));
+        let store = open_like_a_node(image.path()).unwrap();
+        assert!(!store.log_lost());
+        let directory = logs(&store);
+        for (id, written) in &written {
+            let log = directory.get(id).unwrap();
+            assert_eq!(&content(&log).unwrap(), written);
+            let is_doubted = ending == Ending::Killed && log.class() == LogClass::Compacted;
+            assert_eq!(log.unreadable().is_some(), is_doubted);
+            append(&directory.get_or_create(new_partition(), log.class()).unwrap(), 1, 1000);
+        }
+        store.reclaim().unwrap();
+        let [old] = &old_stores(image.path()).unwrap()[..] else { panic!("no old store") };
+        let after = files_of(&old.path);
+        assert!(
+            before
+                .iter()
+                .all(|(name, bytes)| after.get(name) == Some(bytes) || name.to_str().unwrap().ends_with(".deleted"))
+        );
+        discard(old).unwrap();
+        store.reopen().unwrap();
+        let directory = logs(&store);
+        assert!(written.iter().all(|(id, written)| content(&directory.get(id).unwrap()).unwrap() == *written));
+        assert!(directory.logs().iter().all(|log| log.unreadable().is_none()));
+    }
+}
+
+/// The journal is of no help here, so removed batches return from older tables unless the rules of
+/// `log` keep them out.
+#[test]
+fn no_removed_batch_returns_whichever_table_is_lost() {
+    for has_extents in [false, true] {
+        let (template, written) = template(has_extents, Ending::Restarted);
+        let mut withheld = 0;
+        for table in files_ending(template.path(), "sst") {
+            let image = image_of(template.path());
+            fs::remove_file(image.path().join("log").join(table.file_name().unwrap())).unwrap();
+            let refused = open_like_a_node(image.path()).map(drop).unwrap_err();
+            assert!(refused.to_string().contains("is missing"), "an operator may put it back: {refused}");
+            let report = run_command(image.path());
+            assert!(!report.may_lack_logs && !report.lacks_commits, "{report:?}");
+            assert_as_reported(image.path(), &written, &report, &table.display().to_string());
+            withheld += report.logs.iter().filter(|log| log.loss.uncertain.contains(&Uncertainty::Withheld)).count();
+        }
+        assert!(withheld >= 2, "a truncated and a compacted log");
+    }
+}
+
+#[test]
+fn a_flipped_bit_in_a_table_costs_no_record() {
+    let (template, written) = template(true, Ending::Restarted);
+    let tables = files_ending(template.path(), "sst");
+    for (number, table) in tables.iter().enumerate() {
+        let image = image_of(template.path());
+        let bytes = fs::read(table).unwrap();
+        let at = bytes.len() * (2 * number + 1) / (2 * tables.len());
+        overwrite(&image.path().join("log").join(table.file_name().unwrap()), at as u64, &[bytes[at] ^ 4]);
+        let report = run_command(image.path());
+        assert!(!report.has_loss(), "byte {at} of {table:?}: {report:?}");
+        assert_eq!(assert_as_reported(image.path(), &written, &report, "a flipped bit"), 0);
+    }
+}
+
+/// One log of small batches, whose table has lost its second block.
+fn with_lost_block() -> tempfile::TempDir {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let log = logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap();
+    append(&log, 400, 300);
+    log.checkpoint(400).unwrap();
+    store.reopen().and_then(|_| store.close()).unwrap();
+    let table = files_ending(temp.path(), "sst").into_iter().max_by_key(|path| path.metadata().unwrap().len());
+    zero_sector(&table.unwrap(), 6144);
+    image_of(temp.path())
+}
+
+#[test]
+fn lost_offsets_fail_reads_until_an_operator_accepts_the_loss() {
+    let image = with_lost_block();
+    let store = open_like_a_node(image.path()).unwrap();
+    store.request_salvage();
+    store.reopen().unwrap();
+    let log = logs(&store).logs().remove(0);
+    let lost = store.salvage_loss(crate::LocalPartitionId(0)).unwrap().lost.remove(0);
+    assert!(lost.start > 0 && lost.end - lost.start <= 12, "one block: {lost:?}");
+    assert!(log.unreadable().is_some() && log.failure().is_none());
+    assert_eq!(log.read(0, 400, EVERYTHING).unwrap().next_offset, lost.start);
+    assert!(log.read(lost.start, 400, EVERYTHING).is_err() && log.read(lost.end - 1, 400, EVERYTHING).is_err());
+    assert_eq!(log.read(lost.end, 400, EVERYTHING).unwrap().next_offset, 400);
+    discard(&old_stores(image.path()).unwrap()[0]).unwrap();
+    drop(log);
+    store.reopen().unwrap();
+    assert!(content(&logs(&store).logs()[0]).is_err(), "a discard accepts nothing");
+    drop(store);
+
+    let report = run_command(image.path());
+    assert_eq!(report.logs[0].loss.lost, std::slice::from_ref(&lost));
+    let store = open_like_a_node(image.path()).unwrap();
+    let log = logs(&store).logs().remove(0);
+    assert_eq!(content(&log).unwrap().batches.len() as i64, 400 - (lost.end - lost.start));
+    assert!(log.unreadable().is_some(), "another replica may still have them");
+    discard(&old_stores(image.path()).unwrap()[0]).unwrap();
+    store.reopen().unwrap();
+    assert!(logs(&store).logs()[0].unreadable().is_none());
+}
+
+#[test]
+fn a_dry_run_and_a_dropped_salvage_change_nothing() {
+    let image = with_lost_block();
+    let before = (files_of(image.path()), files_of(&image.path().join("log")));
+    for is_dry_run in [true, false] {
+        let mut steps = Vec::new();
+        let prepared = salvage(image.path(), is_dry_run, &mut |progress| steps.push(progress.step)).unwrap();
+        assert!(prepared.report.has_loss() && prepared.replace.is_none() == is_dry_run);
+        steps.dedup();
+        assert_eq!(steps, ["reading the index", "checking batches"]);
+        drop(prepared);
+        assert!(before == (files_of(image.path()), files_of(&image.path().join("log"))));
+        assert!(!image.path().join("log.partial").exists());
+    }
+}
+
+#[test]
+fn an_intact_store_is_left_alone_and_a_running_one_is_refused() {
+    let (image, _) = template(true, Ending::Killed);
+    let prepared = salvage(image.path(), false, &mut |_| {}).unwrap();
+    assert!(prepared.replace.is_none() && !prepared.report.has_loss(), "{:?}", prepared.report);
+    let _store = open(image.path());
+    assert!(salvage(image.path(), false, &mut |_| {}).is_err());
+}
+
+#[test]
+fn a_crash_during_the_swap_leaves_one_whole_store() {
+    let (template, written) = template(true, Ending::Closed);
+    zero_sector(&manifest(template.path()), 0);
+    let report = run_command(template.path());
+    for renames in [&[("log", "log.new")][..], &[("log", "log.new"), ("log.old-1", "log")]] {
+        let image = image_of(template.path());
+        renames.iter().for_each(|(from, to)| fs::rename(image.path().join(from), image.path().join(to)).unwrap());
+        assert!(old_stores(image.path()).unwrap().iter().all(|old| discard(old).is_err()));
+        assert_eq!(assert_as_reported(image.path(), &written, &report, "a crash"), 0);
+        assert!(!image.path().join("log.new").exists() && !image.path().join("log.lost").exists());
+    }
+}
+
+#[test]
+fn logs_whose_metadata_is_lost_are_named_by_the_catalog_or_reported() {
+    let (template, written) = template(true, Ending::Closed);
+    let outdated = fs::read(template.path().join("log/catalog")).unwrap();
+    let store = open(template.path());
+    append(&logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap(), 1, 10);
+    store.close().unwrap();
+    drop(store);
+    let db = crate::rocksdb::inspection::manifest(&template.path().join("log")).unwrap();
+    let tables = db.live_files().unwrap().into_iter().filter(|table| table.column_family_name == "default");
+    tables.for_each(|table| fs::remove_file(template.path().join(format!("log{}", table.name))).unwrap());
+
+    let [exact, older, none] = [(); 3].map(|()| image_of(template.path()));
+    fs::write(older.path().join("log/catalog"), outdated).unwrap();
+    fs::remove_file(none.path().join("log/catalog")).unwrap();
+    let [of_exact, of_older, of_none] = [&exact, &older, &none].map(|image| run_command(image.path()));
+    assert!(!of_exact.has_loss(), "{of_exact:?}");
+    assert_eq!(assert_as_reported(exact.path(), &written, &of_exact, "exact"), 0);
+    assert!(of_older.logs.iter().take(written.len()).all(|log| log.loss.uncertain.contains(&Uncertainty::Metadata)));
+    assert_eq!(assert_as_reported(older.path(), &written, &of_older, "outdated"), 0);
+    assert!(of_none.may_lack_logs && none.path().join("log.lost").exists());
+}

@@ -1,0 +1,136 @@
+//! Salvage of a store with a damaged index: its results. `rocksdb/salvage` does the work.
+
+#[cfg(feature = "rocksdb")]
+pub use super::rocksdb::salvage::{discard, old_stores, salvage};
+#[cfg(not(feature = "rocksdb"))]
+pub use super::without_rocksdb::no_salvage::*;
+use rookery_raft::ids::TopicIdPartition;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+use std::path::PathBuf;
+
+/// What a salvage has found. It is stored as JSON in the old store.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SalvageReport {
+    /// The node ran it, so no operator has accepted its losses.
+    pub is_automatic: bool,
+    /// One line for each damaged file of the index.
+    pub damage: Vec<String>,
+    pub logs: Vec<SalvagedLog>,
+    /// Metadata is lost, and with it perhaps whole logs.
+    pub may_lack_logs: bool,
+    /// The journal lacks synced commits, so any log may lack its newest records.
+    pub lacks_commits: bool,
+}
+
+impl SalvageReport {
+    /// Whether anything is lost or uncertain.
+    pub fn has_loss(&self) -> bool {
+        self.may_lack_logs || self.lacks_commits || self.logs.iter().any(|log| !log.loss.is_empty())
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SalvagedLog {
+    pub partition: TopicIdPartition,
+    /// From the local start to the log end.
+    pub offsets: Range<i64>,
+    pub loss: LogLoss,
+}
+
+/// What a salvage could not restore of one log. Its JSON is part of the disk format (`keys`).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogLoss {
+    /// The offsets at which empty batches stand in for records, ascending.
+    pub lost: Vec<Range<i64>>,
+    pub uncertain: Vec<Uncertainty>,
+    /// Readers skip the lost offsets. Until an operator accepts the loss, they get an error there.
+    pub is_accepted: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Uncertainty {
+    End,
+    Metadata,
+    Withheld,
+    Transactions,
+    RemoteTransactions,
+    Compaction,
+}
+
+impl Uncertainty {
+    /// A clause for the operator.
+    pub fn meaning(self) -> &'static str {
+        match self {
+            Self::End => "records after its end may be lost, and their offsets will be used again",
+            Self::Metadata => "its metadata is an older version, so records just below its start may have returned",
+            Self::Withheld => "readable batches are left out, because they may have been truncated or compacted",
+            Self::Transactions => "the outcome of a transaction is lost, so it is aborted or stays open",
+            Self::RemoteTransactions => "aborted records in remote storage may be read as committed",
+            Self::Compaction => "records that were compacted just before the crash may have returned",
+        }
+    }
+}
+
+impl LogLoss {
+    pub fn is_empty(&self) -> bool {
+        self.lost.is_empty() && self.uncertain.is_empty()
+    }
+
+    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "only a real store is salvaged"))]
+    pub(crate) fn doubt(&mut self, uncertainty: Uncertainty) {
+        if !self.uncertain.contains(&uncertainty) {
+            self.uncertain.push(uncertainty);
+        }
+    }
+
+    /// Whether the log must stay offline, because no error could warn its clients.
+    pub(crate) fn keeps_offline(&self) -> bool {
+        let is_silent = |it: &Uncertainty| matches!(it, Uncertainty::End | Uncertainty::RemoteTransactions);
+        !self.is_accepted && self.uncertain.iter().any(is_silent)
+    }
+
+    /// One clause for each lost range and each uncertainty.
+    pub fn clauses(&self) -> impl Iterator<Item = String> {
+        let lost = self.lost.iter().map(|lost| format!("offsets {} to {} are lost", lost.start, lost.end - 1));
+        lost.chain(self.uncertain.iter().map(|it| it.meaning().to_owned()))
+    }
+}
+
+/// A store that a salvage has replaced.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct OldStore {
+    pub path: PathBuf,
+    /// `None` if it cannot be read.
+    pub report: Option<SalvageReport>,
+}
+
+/// A new store that is ready, but has not replaced the old one.
+#[non_exhaustive]
+pub struct PreparedSalvage {
+    pub report: SalvageReport,
+    /// Calling it replaces the store, and returns the path of the old one. Dropping it removes the
+    /// new one. `None` after a dry run, or if there is nothing to repair or accept.
+    pub replace: Option<Box<dyn FnOnce() -> std::io::Result<PathBuf>>>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_loss_keeps_its_format() {
+        let stored = r#"{"lost":[{"start":3,"end":9}],"uncertain":["end","metadata","withheld","transactions",
+            "remote_transactions","compaction"],"is_accepted":false}"#;
+        let loss: LogLoss = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&loss).unwrap(), stored.replace(char::is_whitespace, ""));
+        assert_eq!(loss.clauses().next().unwrap(), "offsets 3 to 8 are lost");
+        assert!(loss.keeps_offline());
+    }
+}

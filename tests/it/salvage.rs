@@ -1,0 +1,139 @@
+//! A damaged index: a node with replicas heals by itself, and a single node with one command.
+
+use crate::harness::{Cluster, rookery};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use serde_json::Value;
+use std::fs;
+use std::path::PathBuf;
+
+const PARTITIONS: usize = 3;
+
+/// Batches of one small record lie in the index, and the larger ones in segments.
+fn write(cluster: &Cluster, topic: &str, rounds: usize) {
+    for partition in 0..PARTITIONS {
+        for _ in 0..rounds {
+            let has_written = |node| cluster.produce_once(node, topic, partition as i32) == "NONE";
+            cluster.until("it is written", || (0..cluster.nodes.len()).any(has_written).then_some(()));
+        }
+    }
+    cluster.produce(topic, 0..1000);
+}
+
+/// The files of a store whose names contain `part`, the largest last.
+fn files(cluster: &Cluster, i: usize, part: &str) -> Vec<PathBuf> {
+    let mut found: Vec<_> =
+        fs::read_dir(cluster.data_dir(i).join("log")).unwrap().map(|it| it.unwrap().path()).collect();
+    found.retain(|path| {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        name.contains(part) && !name.ends_with(".trash") && path.metadata().unwrap().len() > 0
+    });
+    found.sort_by_key(|path| path.metadata().unwrap().len());
+    found
+}
+
+fn zero_sector(path: &PathBuf, at: usize) {
+    let mut bytes = fs::read(path).unwrap();
+    bytes.iter_mut().skip(at / 512 * 512).take(512).for_each(|byte| *byte = 0);
+    fs::write(path, bytes).unwrap();
+}
+
+fn has_old_store(cluster: &Cluster, i: usize) -> bool {
+    cluster.data_dir(i).join("log.old-1").exists()
+}
+
+fn warnings(cluster: &Cluster, i: usize) -> String {
+    cluster.get(i, "/health/ready").map_or_else(String::new, |health| health["warnings"].to_string())
+}
+
+/// Starts a node, and waits until its own copy of everything is intact and in sync.
+fn heal(cluster: &mut Cluster, i: usize) {
+    cluster.launch(i);
+    cluster.wait_ready(i);
+    cluster.until("a scrub finds nothing, and nothing is left to copy or delete", || {
+        cluster.post(i, "/admin/v1/scrub");
+        let is_over = |status: &Value| status["running"] == false;
+        let status = cluster.until("the scrub has ended", || cluster.get(i, "/admin/v1/scrub").filter(is_over));
+        let is_clean = status["damaged"] == 0 && status["logs_unread"] == 0;
+        (is_clean && !warnings(cluster, i).contains("offline") && !has_old_store(cluster, i)).then_some(())
+    });
+    cluster.wait_ready(i);
+    cluster.wait_in_sync((i + 1) % 3);
+}
+
+/// The first runs destroy each kind of file of the index, and the others choose at random.
+#[test]
+fn three_replicas_need_no_operator() {
+    let mut cluster = Cluster::start(3);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "3", "--replication-factor", "3"], "");
+    for seed in rookery_testing::seeds(3, 20) {
+        let random = &mut StdRng::seed_from_u64(seed);
+        let bad = seed as usize % 3;
+        write(&cluster, "t", 20);
+        cluster.wait_in_sync(bad);
+        let written = cluster.consume("t");
+        if seed < 3 || random.random_bool(0.5) {
+            assert!(cluster.terminate(bad).success());
+        } else {
+            cluster.kill(bad);
+        }
+        if let Some(part) = ["MANIFEST", ".sst", "CURRENT"].get(seed as usize) {
+            let path = files(&cluster, bad, part).pop().unwrap();
+            fs::write(&path, vec![0; path.metadata().unwrap().len() as usize]).unwrap();
+        } else {
+            let all =
+                [".sst", ".journal", ".moved", "MANIFEST", "catalog"].map(|part| files(&cluster, bad, part)).concat();
+            let path = &all[random.random_range(0..all.len())];
+            let mut bytes = fs::read(path).unwrap();
+            let at = random.random_range(0..=bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0));
+            println!("seed {seed}: byte {at} of {}", path.display());
+            if random.random_bool(0.3) {
+                bytes[at] ^= 1 << random.random_range(0..8);
+                fs::write(path, bytes).unwrap();
+            } else {
+                zero_sector(path, at);
+            }
+        }
+        heal(&mut cluster, bad);
+        let leads = |partition: usize| cluster.leader("t", &partition.to_string()) == bad;
+        cluster.until("it leads again", || (0..PARTITIONS).any(leads).then_some(()));
+        assert!(cluster.consume("t") == written, "seed {seed}");
+        let log = fs::read_to_string(cluster.log(bad)).unwrap();
+        assert!(seed >= 3 || log.contains("deleted an old store"), "{}", cluster.tail(bad));
+    }
+}
+
+#[test]
+fn a_single_node_serves_all_that_is_readable_after_one_command() {
+    let mut cluster = Cluster::start(1);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "3"], "");
+    write(&cluster, "t", 150);
+    let written = cluster.consume("t").len();
+    let data_dir = cluster.data_dir(0);
+    let salvage = |more: &[&str]| rookery(&[&["salvage", "--data-dir", data_dir.to_str().unwrap()], more].concat(), "");
+    let refused = salvage(&[]);
+    assert!(!refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("running"), "{refused:?}");
+
+    assert!(cluster.terminate(0).success());
+    zero_sector(&files(&cluster, 0, "MANIFEST")[0], 0);
+    cluster.launch_all();
+    assert_eq!(cluster.consume("t").len(), written);
+    cluster.until("it names the command", || warnings(&cluster, 0).contains("rookery salvage").then_some(()));
+    assert!(salvage(&["--discard"]).status.success() && !has_old_store(&cluster, 0));
+    cluster.until("the warning ends", || (!warnings(&cluster, 0).contains("rookery salvage")).then_some(()));
+
+    assert!(cluster.terminate(0).success());
+    let table = files(&cluster, 0, ".sst").pop().unwrap();
+    zero_sector(&table, 6144);
+    let dry_run = String::from_utf8(salvage(&["--dry-run"]).stdout).unwrap();
+    assert!(dry_run.contains("t-0 (end offset") && dry_run.contains("2 of 3 partitions without loss"), "{dry_run}");
+    assert!(!has_old_store(&cluster, 0));
+    let report: Value = serde_json::from_slice(&salvage(&["--output", "json"]).stdout).unwrap();
+    let ranges = report["partitions"].as_array().unwrap().iter().flat_map(|log| log["lost"].as_array().unwrap());
+    let lost: u64 = ranges.map(|lost| lost["end"].as_u64().unwrap() - lost["start"].as_u64().unwrap()).sum();
+    assert!((1..60).contains(&lost), "one block: {report}");
+    cluster.launch_all();
+    assert_eq!(cluster.consume("t").len(), written - lost as usize);
+    write(&cluster, "t", 1);
+    assert_eq!(cluster.consume("t").len(), written - lost as usize + 1003);
+}
