@@ -111,7 +111,11 @@ impl TopicNames {
             lines.extend(log.loss.clauses().map(|clause| format!("{name}-{partition} (end offset {end}): {clause}")));
         }
         lines.extend(report.may_lack_logs.then(|| "Whole logs may be lost, because their metadata is.".to_owned()));
-        lines.extend(report.lacks_commits.then(|| "The newest records of any partition may be lost.".to_owned()));
+        lines.extend(
+            report
+                .lacks_commits
+                .then(|| "Recent changes are lost: any partition may lack records, or have deleted ones.".to_owned()),
+        );
         lines
     }
 

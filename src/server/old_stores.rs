@@ -37,6 +37,7 @@ impl OldStores {
         let mut stall =
             stalls.guard(Work::new(Kind::Storage, format!("delete an old store in {}", self.path.display())));
         let mut intact_at = Instant::now();
+        let mut rebuild_after = REBUILD_AFTER;
         // The store generation in which the directory was found to have no old store.
         let mut checked = None;
         loop {
@@ -49,9 +50,14 @@ impl OldStores {
             let image = self.images.borrow().clone();
             if logs.store().damaged_tables() == 0 {
                 intact_at = Instant::now();
-            } else if intact_at.elapsed() >= REBUILD_AFTER && self.can_spare(&logs, &image) {
+            } else if intact_at.elapsed() >= rebuild_after && self.can_spare(&logs, &image) {
                 intact_at = Instant::now();
-                logs.store().request_salvage();
+                // Each attempt takes the directory offline, and may fail.
+                rebuild_after = rebuild_after.saturating_mul(4);
+                let store = logs.store().clone();
+                if let Some(Err(error)) = blocking(move || store.request_salvage()).await {
+                    tracing::warn!(path = %self.path.display(), %error, "cannot rebuild the damaged index");
+                }
             }
             if checked == Some(logs.generation()) {
                 continue;
@@ -80,7 +86,7 @@ impl OldStores {
                 let command = shell::command("rookery salvage --data-dir {}", &[&self.path.display()]);
                 return Err(format!(
                     "the index was rebuilt after damage, and {reason}; `{command}` accepts any loss while the node is \
-                     stopped, and deletes the old store with --discard"
+                     stopped, and with --discard deletes the old store, whose records retention cannot free"
                 ));
             }
             let path = old.path.clone();

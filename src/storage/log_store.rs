@@ -422,9 +422,12 @@ pub trait LogStore: Send + Sync + 'static {
         None
     }
 
-    /// Takes the store offline, and makes the next [`reopen`](Self::reopen) rebuild its index.
+    /// Takes the store offline, and makes the next [`reopen`](Self::reopen) rebuild its index. Fails
+    /// without effect if that would be refused. Blocks.
     #[doc(hidden)]
-    fn request_salvage(&self) {}
+    fn request_salvage(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
 
     /// Reports a damaged batch: recovery after a crash should not depend on the bytes
     /// around it. Returns at once.

@@ -20,7 +20,7 @@ pub struct SalvageReport {
     pub logs: Vec<SalvagedLog>,
     /// Metadata is lost, and with it perhaps whole logs.
     pub may_lack_logs: bool,
-    /// The journal lacks synced commits, so any log may lack its newest records.
+    /// The journal lacks synced commits, so any log may lack records, or have removed ones.
     pub lacks_commits: bool,
 }
 
@@ -60,7 +60,7 @@ pub enum Uncertainty {
     Withheld,
     Transactions,
     RemoteTransactions,
-    Compaction,
+    Removed,
 }
 
 impl Uncertainty {
@@ -72,7 +72,7 @@ impl Uncertainty {
             Self::Withheld => "readable batches are left out, because they may have been truncated or compacted",
             Self::Transactions => "the outcome of a transaction is lost, so it is aborted or stays open",
             Self::RemoteTransactions => "aborted records in remote storage may be read as committed",
-            Self::Compaction => "records that were compacted just before the crash may have returned",
+            Self::Removed => "records that were removed shortly before the crash may have returned",
         }
     }
 }
@@ -82,7 +82,21 @@ impl LogLoss {
         self.lost.is_empty() && self.uncertain.is_empty()
     }
 
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "only a real store is salvaged"))]
+    /// The value has passed its block's checksum, so an error means a format that is unknown here.
+    #[cfg(feature = "rocksdb")]
+    pub(crate) fn decode(json: &[u8]) -> Result<Self, crate::StorageError> {
+        let unknown =
+            |error| crate::StorageError::Offline(format!("a newer version has salvaged a log: {error}").into());
+        serde_json::from_slice(json).map_err(unknown)
+    }
+
+    /// Whether clients get errors until an operator runs `rookery salvage`.
+    #[cfg(feature = "rocksdb")]
+    pub(crate) fn needs_acceptance(&self) -> bool {
+        self.keeps_offline() || !(self.is_accepted || self.lost.is_empty())
+    }
+
+    #[cfg(feature = "rocksdb")]
     pub(crate) fn doubt(&mut self, uncertainty: Uncertainty) {
         if !self.uncertain.contains(&uncertainty) {
             self.uncertain.push(uncertainty);
@@ -127,7 +141,7 @@ mod tests {
     #[test]
     fn a_stored_loss_keeps_its_format() {
         let stored = r#"{"lost":[{"start":3,"end":9}],"uncertain":["end","metadata","withheld","transactions",
-            "remote_transactions","compaction"],"is_accepted":false}"#;
+            "remote_transactions","removed"],"is_accepted":false}"#;
         let loss: LogLoss = serde_json::from_str(stored).unwrap();
         assert_eq!(serde_json::to_string(&loss).unwrap(), stored.replace(char::is_whitespace, ""));
         assert_eq!(loss.clauses().next().unwrap(), "offsets 3 to 8 are lost");

@@ -108,7 +108,7 @@ impl RocksDbStore {
     }
 
     uncallable! {
-        pub fn enable_salvage(&Self);
+        pub fn enable_salvage(&Self, bool);
         pub fn broken(&Self) -> CancellationToken;
         pub fn set_space_pressure(&Self, SpacePressure);
         pub fn set_available_bytes(&Self, u64);

@@ -51,7 +51,9 @@ mod uncached;
 pub use appender::{Appender, takes_direct_io};
 pub use commit_numbers::{COMMIT_VALUE, CommitNumbers};
 pub use location::{LARGE_BATCH, Location};
-pub use record::{Commit, Position, Record, check_segments, commits_in, first_record, replay, written_end};
+pub use record::{
+    Commit, Position, Record, check_segments, commits_in, first_record, hides_header, replay, written_end,
+};
 #[cfg(test)]
 pub use salvage::Body;
 pub use salvage::matches_its_crc;

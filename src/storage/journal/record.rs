@@ -251,6 +251,8 @@ pub struct Commit {
     pub numbers: CommitNumbers,
     pub changes: Vec<u8>,
     pub has_intact_batches: bool,
+    /// Where its record ends in the segment.
+    pub end: u64,
 }
 
 /// The salt and the numbers of the record at the start of a segment, if its header is intact.
@@ -268,7 +270,8 @@ pub fn commits_in(segment: &[u8], salt: u64, is_well_formed: fn(&[u8]) -> bool) 
         let exact = if found.is_body_intact { Some(body.changes().to_vec()) } else { corrected() };
         let has_intact_batches = exact.is_some();
         let changes = exact.or_else(|| body.has_intact_changes().then(|| body.changes().to_vec()))?;
-        Some(Commit { numbers: found.numbers, changes, has_intact_batches })
+        let end = (found.body_at + body.bytes.len()) as u64;
+        Some(Commit { numbers: found.numbers, changes, has_intact_batches, end })
     })
 }
 
@@ -404,16 +407,9 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Whether the next commit is unusable because of an unreadable sector, or one lies where its
-    /// header would: after the padding of the last record, or at the start of the next segment.
+    /// Whether the next commit is unusable because of an unreadable sector.
     fn ends_at_unreadable_sector(&self) -> bool {
-        let Position { segment, offset, .. } = self.end;
-        let header = HEADER as u64;
-        let places = [(segment, offset..offset.next_multiple_of(BLOCK as u64) + header), (segment.next(), 0..header)];
-        let hides_header = |(id, sector): &(SegmentId, Range<u64>)| {
-            places.iter().any(|(segment, place)| id == segment && bad_sectors::overlap(sector, place))
-        };
-        self.hidden == Some(self.last + 1) || self.unreadable.iter().any(hides_header)
+        self.hidden == Some(self.last + 1) || hides_header(&self.unreadable, self.end.segment, self.end.offset)
     }
 
     /// The changes to apply for a record found after `from`, or `None` if it is unusable.
@@ -443,6 +439,16 @@ impl Replay<'_> {
         tracing::error!(segment = %from.segment.name(), commit, "a commit in the journal has damaged batches");
         Ok(Some(body.changes().into()))
     }
+}
+
+/// Whether an unreadable sector lies where the header after a record that ends at `offset` would:
+/// after its padding, or at the start of the next segment.
+pub fn hides_header(unreadable: &[(SegmentId, Range<u64>)], segment: SegmentId, offset: u64) -> bool {
+    let header = HEADER as u64;
+    let places = [(segment, offset..offset.next_multiple_of(BLOCK as u64) + header), (segment.next(), 0..header)];
+    unreadable
+        .iter()
+        .any(|(id, sector)| places.iter().any(|(segment, place)| id == segment && bad_sectors::overlap(sector, place)))
 }
 
 fn warn_of_flipped_bit(segment: SegmentId, commit: u64) {

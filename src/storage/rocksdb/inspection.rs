@@ -8,8 +8,9 @@
 use super::super::error::StorageError;
 use super::database::{Database, family_names};
 use super::errors::{damaged, read_error, store_error};
-use super::options;
+use super::keys::SALVAGED_FAMILY;
 use super::wal_scan::{self, ManifestScan};
+use super::{options, writer};
 use crate::fs::{if_present, io_error};
 use ::rocksdb::{ColumnFamilyDescriptor, Options};
 use std::fs;
@@ -34,10 +35,11 @@ pub fn tables(database: &Path) -> Result<Option<Database>, StorageError> {
 }
 
 /// Opens a database only to list its tables, which may be damaged or missing. Fails with `Corrupt`
-/// unless all of the manifest is intact.
+/// if the manifest has more damage than a torn write, which an open accepts.
 pub fn manifest(database: &Path) -> Result<Database, StorageError> {
     let manifest = current_manifest(database)?.ok_or_else(|| io_error(io::Error::other("there is no store")))?;
-    if scan(&manifest)?.is_damaged {
+    let is_accepted = || tables(database).is_ok_and(|db| db.is_some_and(|db| writer::check_journal(&db).is_ok()));
+    if scan(&manifest)?.is_damaged && !is_accepted() {
         return Err(damaged(&manifest.display().to_string()));
     }
     let mut options = Options::default();
@@ -93,7 +95,7 @@ fn open(database: &Path, mut options: Options) -> Result<Database, StorageError>
     // The parent directory has no write-ahead log.
     options.set_wal_dir(database.with_file_name("."));
     let names = Database::list_cf(&options, database).map_err(store_error)?;
-    if let Some(name) = names.iter().find(|name| family_names().all(|known| known != *name)) {
+    if let Some(name) = names.iter().find(|name| family_names().chain([SALVAGED_FAMILY]).all(|known| known != *name)) {
         return Err(too_new(name));
     }
     let cache = options::block_cache();

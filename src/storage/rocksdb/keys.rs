@@ -29,6 +29,9 @@ use rookery_raft::ids::MetadataOffset;
 pub const TIME: &str = "time";
 /// The column family of metadata, producer snapshots and aborted transactions.
 pub const DEFAULT: &str = "default";
+/// An empty column family that exists while a [`loss_key`] counts. Versions that would ignore that
+/// key, and skip the lost offsets in silence, refuse a store with an unknown column family.
+pub const SALVAGED_FAMILY: &str = "salvaged";
 /// The key of the commit numbers; in the metadata log, the first operation of every commit.
 pub const COMMIT: &[u8] = b"c";
 /// The key of the place where replay begins.

@@ -55,8 +55,8 @@ use rookery_raft::history::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -111,7 +111,8 @@ pub struct RocksDbStore {
     damaged: Mutex<BTreeSet<String>>,
     /// What a salvage could not restore.
     losses: RwLock<BTreeMap<LocalPartitionId, LogLoss>>,
-    may_salvage: AtomicBool,
+    /// Unset if an open fails instead of salvaging.
+    salvage_policy: OnceLock<salvaged::SalvagePolicy>,
     is_salvage_requested: AtomicBool,
     space: Mutex<SpaceState>,
     /// The last commit that an earlier open in this process has synced.
@@ -158,7 +159,7 @@ impl RocksDbStore {
             loss: Mutex::new(Loss::Nothing),
             damaged: Mutex::default(),
             losses: RwLock::default(),
-            may_salvage: false.into(),
+            salvage_policy: OnceLock::new(),
             is_salvage_requested: false.into(),
             space: Mutex::default(),
             synced_here: AtomicU64::new(0),
@@ -421,11 +422,11 @@ impl LogStore for RocksDbStore {
         self.losses.read().get(&partition).cloned()
     }
 
-    fn request_salvage(&self) {
+    fn request_salvage(&self) -> Result<(), StorageError> {
+        super::salvage::check_automatic(&self.path)?;
         self.is_salvage_requested.store(true, Ordering::Release);
         let failure = StorageError::Offline("the damaged index is being rebuilt".into());
-        // Only a store that is offline already refuses this.
-        let _ = self.commit_queue(self.generation()).and_then(|queue| queue.post(move |_| Err(failure)));
+        self.commit_queue(self.generation())?.post(move |_| Err(failure))
     }
 
     fn note_damaged_batch(&self) {

@@ -4,6 +4,7 @@
 
 use super::history::{Content, Contents, Ending, assert_as_reported, content, open_like_a_node, run_command, template};
 use crate::batch_header::header_of;
+use crate::journal::bad_sectors;
 use crate::rocksdb::RocksDbStore;
 use crate::rocksdb::journal_tests::{image_of, overwrite};
 use crate::rocksdb::sector_tests::{Disk, with_disk};
@@ -116,7 +117,11 @@ fn damage_in_any_file_alters_and_hides_no_record() {
             let follow_swap = || {
                 let is_segment = case.ends_with(".journal") || case.ends_with(".moved");
                 let is_replaced = !is_segment && image.path().join("log.old-1").exists();
-                is_replaced.then(|| disk.heal()).is_some()
+                if is_replaced {
+                    disk.heal();
+                    bad_sectors::forget(Path::new(case.rsplit(' ').next().unwrap()));
+                }
+                is_replaced
             };
             let opened = open_like_a_node(image.path());
             let store = if follow_swap() { opened.or_else(|_| open_like_a_node(image.path())) } else { opened };
@@ -126,7 +131,8 @@ fn damage_in_any_file_alters_and_hides_no_record() {
             store.reopen().expect(&case);
             let after = readable(&store, written, &case);
             assert!(after.is_superset(&before), "{case}: {} of {} remain", after.len(), before.len());
-            let has_lost_commits = store.log_lost() && salvage_found_no_unknown_log(image.path());
+            let lacks_logs =
+                super::old_stores(image.path()).unwrap().iter().any(|old| old.report.as_ref().unwrap().may_lack_logs);
             store.close().ok();
             drop(store);
 
@@ -138,7 +144,7 @@ fn damage_in_any_file_alters_and_hides_no_record() {
             let outcome = match lacking {
                 0 if after.len() == all => "complete",
                 0 => "complete after the command",
-                _ if has_lost_commits => "lost the commits after the damage",
+                _ if lacks_logs => "lost logs with their metadata",
                 _ => "lost what the report names",
             };
             if lacking > 0 {
@@ -149,8 +155,4 @@ fn damage_in_any_file_alters_and_hides_no_record() {
         }
         println!("{outcomes:?}");
     });
-}
-
-fn salvage_found_no_unknown_log(path: &Path) -> bool {
-    super::old_stores(path).unwrap().iter().all(|old| !old.report.as_ref().unwrap().may_lack_logs)
 }

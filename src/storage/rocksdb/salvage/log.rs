@@ -23,7 +23,7 @@ use crate::partition_log::gap_batch;
 use crate::partition_meta::{ClassRange, PartitionMeta};
 use crate::rocksdb::keys::{TIME, offset_key};
 use crate::salvage::{LogLoss, Uncertainty};
-use crate::time_index::OpenChunk;
+use crate::time_index::{OpenChunk, TimeIndexEntry};
 use bytes::Bytes;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::LeaderEpoch;
@@ -49,6 +49,7 @@ pub struct LogBuilder<'a, 'b> {
     end: i64,
     is_empty: bool,
     chunk: OpenChunk,
+    is_chunk_empty: bool,
     /// The extent that is being collected.
     extent: (LogClass, Vec<LocatedBatch>),
     /// Suspect batches that wait for evidence that the log continues after them.
@@ -68,6 +69,7 @@ impl<'a, 'b> LogBuilder<'a, 'b> {
             end: log.meta.local_start,
             is_empty: true,
             chunk: OpenChunk::at_position(log.meta.start_position),
+            is_chunk_empty: true,
             extent: (LogClass::Infinite, Vec::new()),
             waiting: Vec::new(),
             left_out: -1,
@@ -265,7 +267,12 @@ impl<'a, 'b> LogBuilder<'a, 'b> {
         self.end = header.last_offset() + 1;
         self.is_empty = false;
         self.transactions.add(&self.log.meta, header, bytes, self.now_ms);
-        let Some(entry) = self.chunk.add(header, self.now_ms) else { return Ok(()) };
+        let closed = self.chunk.add(header, self.now_ms);
+        self.is_chunk_empty = closed.is_some();
+        closed.map_or(Ok(()), |entry| self.write_time_entry(entry))
+    }
+
+    fn write_time_entry(&mut self, entry: TimeIndexEntry) -> Result<(), StorageError> {
         self.output.put(TIME, &offset_key(self.log.id, entry.last_offset), &entry.encode())
     }
 
@@ -298,6 +305,10 @@ impl<'a, 'b> LogBuilder<'a, 'b> {
             self.fill(self.end..known_end)?;
         }
         self.write_extent()?;
+        // A load reads the batches after the last entry, and would fail at lost offsets.
+        if !self.is_chunk_empty && !self.log.loss.lost.is_empty() {
+            self.write_time_entry(self.chunk.entry_at(self.end - 1))?;
+        }
         let OldLog { id, meta, loss, .. } = &mut self.log;
         let end = self.end.max(meta.end_floor);
         meta.end_floor = meta.end_floor.max(meta.local_start);

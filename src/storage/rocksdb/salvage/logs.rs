@@ -64,13 +64,16 @@ impl Logs<'_> {
         };
         let is_meta_in_doubt = self.has_doubt(&[META_PREFIX][..]..&[META_PREFIX + 1][..]);
         report.may_lack_logs = is_meta_in_doubt && self.recent.outdated_catalog.is_none();
+        // A lost commit may have created a log.
+        let is_meta_in_doubt = is_meta_in_doubt || self.recent.lacks_commits;
         let mut has_changed = false;
         let logs = self.old_logs()?;
         self.write_store_keys(logs.last().map_or(0, |last| last.id.0 + 1), output)?;
         for mut log in logs {
             let (id, earlier) = (log.id, log.loss.clone());
             report.may_lack_logs |= keys.batches.skip_to(&offset_key(id, 0))? && is_meta_in_doubt;
-            let aborted = self.stored(&mut keys.aborted, |offset| keys::aborted_key(id, offset))?;
+            let mut aborted = self.stored(&mut keys.aborted, |offset| keys::aborted_key(id, offset))?;
+            aborted.is_complete &= !self.recent.continued.contains(&id);
             let snapshots = self.stored(&mut keys.snapshots, |offset| keys::snapshot_key(id, offset))?;
             if log.meta.partition == UNFINISHED_COPY {
                 // A load would delete it too.
@@ -151,11 +154,11 @@ impl Logs<'_> {
                 return Err(StorageError::corrupt("a partition's metadata has an unknown format"));
             };
             // Evidence: a partition gets a new log only after its previous one was deleted.
-            if !partitions.insert(meta.partition) && !has_exact_meta {
+            if !partitions.insert(meta.partition) && (!has_exact_meta || self.recent.lacks_commits) {
                 continue;
             }
-            let loss = losses.get(&keys::loss_key(id)[..]).and_then(|(json, _)| serde_json::from_slice(json).ok());
-            let loss = loss.filter(|loss: &LogLoss| self.keeps_accepted || !loss.is_accepted).unwrap_or_default();
+            let loss = losses.get(&keys::loss_key(id)[..]).map(|(json, _)| LogLoss::decode(json)).transpose()?;
+            let loss = loss.filter(|loss| self.keeps_accepted || loss.needs_acceptance()).unwrap_or_default();
             let [start, end] = [0, i64::MAX].map(|offset| offset_key(id, offset));
             let is_used = |class: &LogClass| !has_exact_meta || meta.class_ranges.iter().any(|it| it.class == *class);
             let classes: Vec<LogClass> = LogClass::ALL.into_iter().filter(is_used).collect();
@@ -197,8 +200,8 @@ impl Logs<'_> {
         if !log.has_exact_meta {
             log.loss.doubt(Uncertainty::Metadata);
         }
-        if self.may_have_obsolete_tables && log.meta.cleaner.committed_end > 0 {
-            log.loss.doubt(Uncertainty::Compaction);
+        if self.may_have_obsolete_tables {
+            log.loss.doubt(Uncertainty::Removed);
         }
         merge_ranges(&mut log.loss.lost, 0);
         let is_accepted = self.is_by_operator || (earlier.is_accepted && log.loss == *earlier);

@@ -7,7 +7,7 @@
 //! | module | job |
 //! |---|---|
 //! | `survey`, `table` | the live tables, their intact blocks, and the doubts that damage leaves |
-//! | `recent` | the journal's commits and the catalog |
+//! | `generation`, `recent` | the journal's commits and the catalog |
 //! | `merge` | the live keys, and which of them are suspect |
 //! | `logs`, `candidates`, `log`, `transactions` | each log's batches, derived data and loss |
 //! | `output` | the new store, the swap, and the old stores |
@@ -22,7 +22,7 @@
 //!
 //! # Invariants
 //!
-//! 1. **No file of the old store is changed**, and it is deleted only by [`discard`].
+//! 1. **Only the trash of the old store is changed**, and it is deleted only by [`discard`].
 //! 2. **The new store has no batch that was truncated, deleted or compacted**, unless its log is
 //!    reported as uncertain (`log`).
 //! 3. **A crash leaves the old store or the new one** (`output`), and a loss that no log can name
@@ -31,6 +31,7 @@
 #[cfg(test)]
 mod campaign;
 mod candidates;
+mod generation;
 #[cfg(test)]
 mod history;
 mod log;
@@ -46,16 +47,21 @@ mod transactions;
 
 pub use output::{discard, finish_swap, is_unused_store, old_paths, old_stores};
 
-use super::quorum_rebuild;
+use super::database::Database;
 use super::sync_mark::{Mark, SyncMark};
+use super::{quorum_rebuild, writer};
 use crate::backup::OnProgress;
 use crate::disk_space::FileSystemSpace;
 use crate::error::StorageError;
 use crate::fs::{io_error, write_durably};
+use crate::journal::CommitNumbers;
 use crate::restore_marker::SALVAGED;
 use crate::salvage::{PreparedSalvage, SalvageReport};
+use ::rocksdb::ReadTier;
+use generation::{Checkpoint, Generation};
 use logs::Logs;
 use output::{NewStore, Output};
+use recent::Replay;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -66,7 +72,7 @@ const OLD_STORES_MAX: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    Automatic,
+    Automatic { skips_lost_commits: bool },
     Operator,
     DryRun,
 }
@@ -86,12 +92,25 @@ pub fn salvage(data_dir: &Path, is_dry_run: bool, progress: OnProgress<'_>) -> i
     Ok(PreparedSalvage { report, replace: is_needed.then(|| Box::new(replace) as _) })
 }
 
-/// Salvages the closed store of a directory that this process has locked. **Blocks.**
-pub fn salvage_automatically(data_dir: &Path) -> Result<(), StorageError> {
+/// Fails if the node should not try a salvage by itself. **Blocks.**
+pub fn check_automatic(data_dir: &Path) -> Result<(), StorageError> {
     if old_paths(data_dir).map_err(io_error)?.len() >= OLD_STORES_MAX {
         return Err(StorageError::corrupt(format!("it was salvaged {OLD_STORES_MAX} times already")));
     }
-    let prepared = prepare(data_dir, Mode::Automatic, &mut |_| {})?;
+    check_space(&data_dir.join("log"))
+}
+
+/// Whether the journal has intact commits after the lost one that follows `recovered`. **Blocks.**
+pub fn has_later_commits(db: &Database, recovered: u64) -> Result<bool, StorageError> {
+    let numbers = CommitNumbers { commit: recovered, synced: recovered };
+    let checkpoint = Checkpoint { numbers, end: writer::journal_end(db, ReadTier::All)? };
+    Ok(Generation::read(db.path(), checkpoint, true)?.commits.range(recovered + 2..).next().is_some())
+}
+
+/// Salvages the closed store of a directory that this process has locked. **Blocks.**
+pub fn salvage_automatically(data_dir: &Path, skips_lost_commits: bool) -> Result<(), StorageError> {
+    check_automatic(data_dir)?;
+    let prepared = prepare(data_dir, Mode::Automatic { skips_lost_commits }, &mut |_| {})?;
     let report = prepared.report.clone();
     let old = prepared.swap_in().map_err(io_error)?;
     for log in report.logs.iter().filter(|log| !log.loss.is_empty()) {
@@ -128,20 +147,21 @@ fn prepare(data_dir: &Path, mode: Mode, progress: OnProgress<'_>) -> Result<Prep
     let database = data_dir.join("log");
     if mode != Mode::DryRun {
         finish_swap(data_dir).map_err(io_error)?;
-        check_space(&database)
-            .map_err(|error| io_error(io::Error::new(error.kind(), format!("{}: {error}", database.display()))))?;
+        check_space(&database)?;
     }
+    let is_automatic = matches!(mode, Mode::Automatic { .. });
     let has_crashed = data_dir.join("log.open").try_exists().map_err(io_error)?;
     let mut survey = Survey::of(&database, has_crashed, progress)?;
     let marked = match SyncMark::read(&data_dir.join("sync.mark")).map_err(io_error)? {
         Mark::Commit(commit) => commit,
         Mark::Absent | Mark::Damaged => 0,
     };
-    let recent = recent::add(&mut survey, &database, marked)?;
+    let skips_lost_commits = mode != Mode::Automatic { skips_lost_commits: false };
+    let recent = recent::add(&mut survey, &database, Replay { marked, has_crashed, skips_lost_commits })?;
     let mut report = SalvageReport {
-        is_automatic: mode == Mode::Automatic,
+        is_automatic,
         damage: survey.damage.clone(),
-        lacks_commits: recent.synced > recent.commit,
+        lacks_commits: recent.lacks_commits,
         ..SalvageReport::default()
     };
     // Damage that only RocksDB's own reads meet, such as in a footer.
@@ -157,36 +177,36 @@ fn prepare(data_dir: &Path, mode: Mode, progress: OnProgress<'_>) -> Result<Prep
         database: &database,
         survey: &survey,
         recent: &recent,
-        is_by_operator: mode != Mode::Automatic,
+        is_by_operator: !is_automatic,
         may_have_obsolete_tables: has_crashed && !survey.has_manifest,
         keeps_accepted: !old_paths(data_dir).map_err(io_error)?.is_empty(),
         now_ms: now_ms(),
     };
     let has_new_loss = logs.write(&mut output, &mut report, progress)?;
-    output.finish(&database, recent.commit.max(recent.synced))?;
+    output.finish(&database, recent.commit, report.logs.iter().any(|log| !log.loss.is_empty()))?;
     let is_marked = data_dir.join("log.damaged").exists();
     let has_changes = has_new_loss || report.lacks_commits || !report.damage.is_empty() || is_marked;
     Ok(Prepared { data_dir: data_dir.to_owned(), report, store, has_changes })
 }
 
 /// The new index is at most as large as the old tables, apart from recent commits.
-fn check_space(database: &Path) -> io::Result<()> {
+fn check_space(database: &Path) -> Result<(), StorageError> {
+    let at_path = |error| StorageError::Offline(format!("{}: {error}", database.display()).into());
     let mut needed = 0;
-    for entry in std::fs::read_dir(database)? {
-        let entry = entry?;
+    for entry in std::fs::read_dir(database).map_err(at_path)?.flatten() {
         if entry.path().extension().is_some_and(|extension| extension == "sst") {
-            needed += entry.metadata()?.len();
+            needed += entry.metadata().map_or(0, |table| table.len());
         }
     }
-    let available = FileSystemSpace::of(database)?.available;
+    let available = FileSystemSpace::of(database).map_err(at_path)?.available;
     if available >= needed {
         return Ok(());
     }
     let cause = format!(
-        "a second index needs {needed} bytes, but {available} are free; free some, or move the damaged store away \
-         if other replicas have everything"
+        "rebuilding the damaged index needs {needed} bytes, but {available} are free; `rookery salvage --dry-run` \
+         shows what the store has"
     );
-    Err(io::Error::new(io::ErrorKind::StorageFull, cause))
+    Err(StorageError::DiskFull(cause.into()))
 }
 
 #[expect(clippy::disallowed_methods, reason = "a real store is never simulated")]

@@ -12,9 +12,10 @@ use super::merge::Family;
 use crate::error::StorageError;
 use crate::fs::{if_present, io_error, remove_durably, sync_parent, write_durably};
 use crate::journal::{CommitNumbers, Position, SegmentId, Segments, bad_sectors};
+use crate::restore_marker::SALVAGED;
 use crate::rocksdb::database::{Database, families, family_names};
 use crate::rocksdb::errors::store_error;
-use crate::rocksdb::keys::{COMMIT, DEFAULT, JOURNAL_END};
+use crate::rocksdb::keys::{COMMIT, DEFAULT, JOURNAL_END, SALVAGED_FAMILY};
 use crate::rocksdb::options;
 use crate::salvage::{OldStore, SalvageReport};
 use ::rocksdb::{ColumnFamilyDescriptor, FlushOptions, WriteBatch, WriteBufferManager, WriteOptions};
@@ -116,8 +117,11 @@ pub fn old_paths(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Deletes an old store, also while the node runs. **Blocks.**
 pub fn discard(old: &OldStore) -> io::Result<()> {
-    if !old.path.with_file_name("log").join("CURRENT").try_exists()? {
-        return Err(io::Error::other("no other store has replaced it: start the node first"));
+    // Evidence that the node has used the new store, and has been in every ISR since a loss.
+    if !old.path.with_file_name("log").join("CURRENT").try_exists()?
+        || old.path.with_file_name(SALVAGED).try_exists()?
+    {
+        return Err(io::Error::other("start the node first, and wait until its replicas are in sync"));
     }
     // The report goes last, so that the node resumes after a crash.
     for entry in fs::read_dir(&old.path)? {
@@ -163,7 +167,7 @@ impl Output {
     }
 
     /// Adds the segments of `old`, and a checkpoint at `commit` after them. **Blocks.**
-    pub fn finish(mut self, old: &Path, commit: u64) -> Result<(), StorageError> {
+    pub fn finish(mut self, old: &Path, commit: u64, has_loss: bool) -> Result<(), StorageError> {
         let Some(path) = self.db.as_ref().map(|db| db.path().to_owned()) else { return Ok(()) };
         let mut next = SegmentId::FIRST_JOURNAL;
         for segment in Segments::list_in(old).map_err(io_error)? {
@@ -179,6 +183,9 @@ impl Output {
         self.put(DEFAULT, JOURNAL_END, &end.encode())?;
         self.write()?;
         if let Some(db) = self.db.take() {
+            if has_loss {
+                db.create_cf(SALVAGED_FAMILY, &options::column_family(&options::block_cache())).map_err(store_error)?;
+            }
             let all: Vec<_> = families(&db).collect();
             db.flush_cfs_opt(&all.iter().collect::<Vec<_>>(), &FlushOptions::default()).map_err(store_error)?;
         }

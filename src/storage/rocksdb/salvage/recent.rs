@@ -4,105 +4,147 @@
 //! reaches the last checkpoint can be applied on top of the tables, also if it begins earlier. The
 //! further back it goes, the more lost blocks it replaces.
 //!
+//! An open ends its replay at a lost commit. Salvage can go on, because it checks each log that the
+//! later commits touch. What the lost commit had deleted then returns, so that is reported.
+//!
 //! # Invariants
 //!
-//! 1. **The run has one store generation.** An earlier one may have commits that an open discarded.
-//! 2. **The run does not end before the checkpoint**, or it would undo later changes.
+//! 1. **The run does not end before the checkpoint**, or it would undo later changes.
+//! 2. **If a synced commit after the checkpoint may be missing, `lacks_commits` is set.**
 
+use super::generation::{Checkpoint, Generation};
 use super::merge::{Family, Key, Piece, Source, Tombstone, Version};
 use super::survey::{Survey, after};
 use crate::error::StorageError;
-use crate::fs::io_error;
-use crate::journal::{self, CommitNumbers, Position, SegmentId, Segments, bad_sectors};
+use crate::log_store::LocalPartitionId;
 use crate::rocksdb::catalog;
 use crate::rocksdb::changes::{self, Operation};
 use crate::rocksdb::errors::damaged;
 use crate::rocksdb::keys::{COMMIT, CONVERSION, DEFAULT, JOURNAL_END, META_PREFIX};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// The first sequence number of these changes. RocksDB's own have 56 bits.
 pub const JOURNAL_SEQUENCE: u64 = 1 << 56;
-/// Limits on the segments before the checkpoint's, and on the memory for their changes.
-const OLDER_SEGMENTS_MAX: u32 = 8;
-const CHANGES_BYTES_MAX: usize = 32 << 20;
+
+/// How the store's last run ended, and what to do about it.
+#[derive(Clone, Copy)]
+pub struct Replay {
+    /// The commit in `sync.mark`.
+    pub marked: u64,
+    pub has_crashed: bool,
+    pub skips_lost_commits: bool,
+}
 
 /// The state of the store once the run is applied.
 pub struct Recent {
+    /// At least the number of every commit that is applied or known to be synced.
     pub commit: u64,
-    /// The last commit that anything shows to be synced.
-    pub synced: u64,
+    pub lacks_commits: bool,
+    /// The logs whose batches were changed after a lost commit.
+    pub continued: BTreeSet<LocalPartitionId>,
     /// The keys of a catalog that the run does not connect to.
     pub outdated_catalog: Option<BTreeMap<Key, Bytes>>,
     /// The catalog has replaced whatever the tables had lost of its keys.
     pub has_exact_catalog: bool,
 }
 
-/// A commit, and where the journal continues after it.
-#[derive(Clone, Copy)]
-struct Checkpoint {
-    commit: u64,
-    end: Option<Position>,
+/// The commits to apply, of which some may be lost.
+struct Run {
+    first: u64,
+    /// Below `first` if there are none: then the commit that the tables are at.
+    last: u64,
+    synced: u64,
+    lacks_commits: bool,
 }
 
-impl Checkpoint {
-    fn decode(commit: Option<&Bytes>, end: Option<&Bytes>) -> Self {
-        let commit = commit.and_then(|value| CommitNumbers::decode(value)).map_or(0, |numbers| numbers.commit);
-        Self { commit, end: end.and_then(|value| Position::decode(value)) }
-    }
-
-    fn age(&self) -> (Option<SegmentId>, u64) {
-        (self.end.map(|end| end.segment), self.commit)
-    }
-}
-
-/// `marked` is the commit in `sync.mark`. **Blocks.**
-pub fn add(survey: &mut Survey, database: &Path, marked: u64) -> Result<Recent, StorageError> {
-    let (commit, end) = (survey.get(COMMIT)?, survey.get(JOURNAL_END)?);
-    let is_certain = [(&commit, COMMIT), (&end, JOURNAL_END)].into_iter().all(|(entry, key)| match entry {
-        Some(entry) => !entry.is_suspect,
-        None => !survey.has_doubt(DEFAULT, key..&after(key)),
-    });
-    let mut checkpoint = Checkpoint::decode(commit.as_ref().map(|it| &it.value), end.as_ref().map(|it| &it.value));
+/// **Blocks.**
+pub fn add(survey: &mut Survey, database: &Path, replay: Replay) -> Result<Recent, StorageError> {
     let catalog = catalog::read_file(database).and_then(|keys| decode_catalog(&keys));
     let of_catalog = catalog.as_ref().map(|keys| Checkpoint::decode(keys.get(COMMIT), keys.get(JOURNAL_END)));
-    let in_tables = checkpoint.commit;
-    if let Some(newer) = of_catalog.filter(|of_catalog| !is_certain && of_catalog.age() > checkpoint.age()) {
-        checkpoint = newer;
-    }
+    let (generation, run) = find_run(survey, database, of_catalog, replay)?;
+    let first_lost = (run.first..=run.last).find(|number| !generation.commits.contains_key(number));
 
-    let mut commits = read_generation(database, checkpoint, is_certain)?;
-    let synced = commits.values().map(|commit| commit.numbers.synced).fold(marked, u64::max);
-    // Damaged batches in a commit that is not known to be synced are a torn write.
-    commits.retain(|number, commit| commit.has_intact_batches || *number <= synced.max(in_tables));
-    // An unknown checkpoint is near the last synced commit.
-    let anchor = if is_certain { checkpoint.commit } else { checkpoint.commit.max(synced) };
-    let last = (anchor..).find(|number| !commits.contains_key(&(number + 1))).unwrap_or(anchor);
-    let first = (0..=last).rev().find(|number| !commits.contains_key(number)).map_or(1, |missing| missing + 1);
-    // Without a commit at the anchor, nothing proves that the tables reach it.
-    let commit = if first <= last { last } else { checkpoint.commit };
-
-    let is_needed = survey.has_doubt(DEFAULT, COMMIT..&after(CONVERSION));
-    let catalog = catalog.filter(|_| is_needed);
-    let is_connected = |it: Checkpoint| (first.min(commit + 1)..=commit + 1).contains(&(it.commit + 1));
-    let has_exact_catalog = catalog.is_some() && of_catalog.is_some_and(is_connected);
+    let catalog = catalog.filter(|_| survey.has_doubt(DEFAULT, COMMIT..&after(CONVERSION)));
+    let is_connected = |it: Checkpoint| (run.first - 1..=run.last).contains(&it.numbers.commit);
+    let has_exact_catalog = catalog.is_some() && first_lost.is_none() && of_catalog.is_some_and(is_connected);
     let mut overlay = Overlay::default();
     if let Some(keys) = catalog.as_ref().filter(|_| has_exact_catalog) {
         overlay.apply(DEFAULT, &Operation::DeleteRange { from: COMMIT, to: &[META_PREFIX + 1] });
         keys.iter().for_each(|(key, value)| overlay.apply(DEFAULT, &Operation::Put { key, value }));
     }
-    for commit in commits.into_values().filter(|commit| (first..=last).contains(&commit.numbers.commit)) {
+    let mut continued = BTreeSet::new();
+    for (number, (_, commit)) in generation.commits.into_iter().filter(|it| (run.first..=run.last).contains(&it.0)) {
         for (family, operation) in changes::operations(&commit.changes).ok_or_else(|| damaged("a commit"))? {
-            let family = survey.families.get(&family.number()).ok_or_else(|| damaged("a commit's column family"))?;
+            let family = *survey.families.get(&family.number()).ok_or_else(|| damaged("a commit's column family"))?;
             overlay.apply(family, &operation);
+            let (Operation::Put { key, .. } | Operation::Delete { key } | Operation::DeleteRange { from: key, .. }) =
+                operation;
+            if family != DEFAULT && first_lost.is_some_and(|lost| lost < number) {
+                continued.extend(key.first_chunk().map(|id| LocalPartitionId(u32::from_be_bytes(*id))));
+            }
         }
     }
-    if first <= last {
-        forget_replaced_doubts(survey, first)?;
+    if run.first <= run.last && first_lost.is_none() {
+        forget_replaced_doubts(survey, run.first)?;
     }
     survey.sources.extend(overlay.into_sources(database));
-    Ok(Recent { commit, synced, outdated_catalog: catalog.filter(|_| !has_exact_catalog), has_exact_catalog })
+    Ok(Recent {
+        commit: run.last.max(run.synced),
+        lacks_commits: run.lacks_commits || first_lost.is_some(),
+        continued,
+        outdated_catalog: catalog.filter(|_| !has_exact_catalog),
+        has_exact_catalog,
+    })
+}
+
+fn find_run(
+    survey: &Survey,
+    database: &Path,
+    of_catalog: Option<Checkpoint>,
+    replay: Replay,
+) -> Result<(Generation, Run), StorageError> {
+    let (numbers, end) = (survey.get(COMMIT)?, survey.get(JOURNAL_END)?);
+    let is_certain = [(&numbers, COMMIT), (&end, JOURNAL_END)].into_iter().all(|(entry, key)| match entry {
+        Some(entry) => !entry.is_suspect,
+        None => !survey.has_doubt(DEFAULT, key..&after(key)),
+    });
+    let in_tables = Checkpoint::decode(numbers.as_ref().map(|it| &it.value), end.as_ref().map(|it| &it.value));
+    let flushed = in_tables.numbers.commit;
+    // The catalog shows the generation. Its commit may be neither flushed nor synced.
+    let newer = of_catalog.filter(|it| !is_certain && it.is_newer_than(&in_tables));
+    let mut generation = Generation::read(database, newer.unwrap_or(in_tables), is_certain)?;
+    let named = generation.commits.values().map(|(_, commit)| commit.numbers).chain(newer.map(|it| it.numbers));
+    let synced = named.map(|numbers| numbers.synced).fold(replay.marked.max(flushed), u64::max);
+    // Damaged batches in a commit that is not known to be synced are a torn write.
+    generation.commits.retain(|number, (_, commit)| commit.has_intact_batches || *number <= synced);
+
+    let commits = &generation.commits;
+    let end_of_run = |from: u64| (from..).find(|number| !commits.contains_key(&(number + 1))).unwrap_or(from);
+    // An unknown checkpoint is near the last synced commit.
+    let anchor = if is_certain { flushed } else { synced };
+    let mut first = (1..=anchor).rev().find(|number| !commits.contains_key(number)).map_or(1, |missing| missing + 1);
+    let mut last = end_of_run(anchor);
+    if is_certain && replay.skips_lost_commits {
+        let is_usable = |number: &u64| (last..=synced + 1).contains(number);
+        last = commits.keys().copied().rfind(is_usable).map_or(last, end_of_run);
+    } else if !is_certain && first > last {
+        // Evidence that the tables have the catalog's commit: the store had just been opened, or
+        // has removed that commit's segment.
+        let is_flushed = |it: &Checkpoint| {
+            it.end.is_some_and(|end| {
+                !generation.sizes.contains_key(&end.segment) || (end.offset == 0 && commits.is_empty())
+            })
+        };
+        last = newer.filter(is_flushed).map_or(flushed, |it| it.numbers.commit);
+        first = last + 1;
+    }
+    // After a clean close, the tables have all commits.
+    let may_lack_earlier = !is_certain && first > flushed + 1 && generation.has_damage_before(first);
+    let may_lack_later = generation.may_continue(last, in_tables.end.filter(|_| is_certain));
+    let lacks_commits = synced > last || (replay.has_crashed && (may_lack_earlier || may_lack_later));
+    Ok((generation, Run { first, last, synced, lacks_commits }))
 }
 
 fn decode_catalog(keys: &[u8]) -> Option<BTreeMap<Key, Bytes>> {
@@ -111,46 +153,6 @@ fn decode_catalog(keys: &[u8]) -> Option<BTreeMap<Key, Bytes>> {
         _ => None,
     };
     changes::operations(keys)?.into_iter().map(entry).collect()
-}
-
-/// The usable commits in the newest segments of the last store generation.
-fn read_generation(
-    database: &Path,
-    checkpoint: Checkpoint,
-    is_certain: bool,
-) -> Result<BTreeMap<u64, journal::Commit>, StorageError> {
-    let mut ids = Vec::from_iter(Segments::list_in(database).map_err(io_error)?.into_iter().map(|it| it.id));
-    ids.retain(|id| id.is_journal());
-    let mut salt = checkpoint.end.map(|end| end.salt);
-    let mut from = checkpoint.end.map(|end| end.segment);
-    let mut may_be_newer = !is_certain;
-    let mut commits = BTreeMap::new();
-    let mut bytes = 0;
-    let mut older = 0;
-    for id in ids.into_iter().rev() {
-        let is_older = from.is_some_and(|from| id < from);
-        older += u32::from(is_older);
-        if is_older && (older > OLDER_SEGMENTS_MAX || (older > 1 && bytes > CHANGES_BYTES_MAX)) {
-            break;
-        }
-        let content = bad_sectors::read_file(&database.join(id.name())).map_err(io_error)?.bytes;
-        if let Some((own_salt, numbers)) = journal::first_record(&content) {
-            // A recycled segment may begin with an old commit.
-            if may_be_newer && !is_older && numbers.commit > checkpoint.commit {
-                salt = Some(own_salt);
-                // The real checkpoint is in one of the newest segments.
-                from = Some(id);
-                may_be_newer = false;
-            } else if is_older && salt != Some(own_salt) {
-                break;
-            }
-        }
-        for commit in salt.into_iter().flat_map(|salt| journal::commits_in(&content, salt, changes::is_well_formed)) {
-            bytes += commit.changes.len();
-            commits.insert(commit.numbers.commit, commit);
-        }
-    }
-    Ok(commits)
 }
 
 /// Drops the doubts about tables that hold only changes of the commits from `first` on.
@@ -162,7 +164,7 @@ fn forget_replaced_doubts(survey: &mut Survey, first: u64) -> Result<(), Storage
         // Evidence: this key is written after the changes of its commit. A compaction may have
         // replaced its sequence number by 0.
         for version in source.versions_of(COMMIT)?.into_iter().filter(|version| version.sequence > 0) {
-            if Checkpoint::decode(version.value.as_ref(), None).commit + 1 >= first {
+            if Checkpoint::decode(version.value.as_ref(), None).numbers.commit + 1 >= first {
                 survey.doubts.retain(|doubt| doubt.sequences.0 <= version.sequence);
             }
         }

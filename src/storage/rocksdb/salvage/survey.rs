@@ -67,7 +67,8 @@ impl Survey {
         let total = live.iter().map(|(path, _)| bytes_of(path)).sum();
         let mut done = 0;
         for (path, listed) in live {
-            let file = if_present(bad_sectors::read_file(&path)).map_err(io_error)?;
+            // Past the page cache, like the merge, which must find the same bytes.
+            let file = if_present(bad_sectors::read(&path, 0..u64::MAX)).map_err(io_error)?;
             let state = if file.is_some() { "damaged" } else { "missing" };
             let scan = table::scan(file.unwrap_or_default().bytes);
             done += bytes_of(&path);

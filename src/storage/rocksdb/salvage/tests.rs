@@ -34,8 +34,7 @@ fn a_damaged_manifest_costs_no_record_and_needs_no_operator() {
         for (id, written) in &written {
             let log = directory.get(id).unwrap();
             assert_eq!(&content(&log).unwrap(), written);
-            let is_doubted = ending == Ending::Killed && log.class() == LogClass::Compacted;
-            assert_eq!(log.unreadable().is_some(), is_doubted);
+            assert_eq!(log.unreadable().is_some(), ending == Ending::Killed, "obsolete tables may remain");
             append(&directory.get_or_create(new_partition(), log.class()).unwrap(), 1, 1000);
         }
         store.reclaim().unwrap();
@@ -90,7 +89,7 @@ fn a_flipped_bit_in_a_table_costs_no_record() {
     }
 }
 
-/// One log of small batches, whose table has lost its second block.
+/// One log of small batches, whose table has lost a block.
 fn with_lost_block() -> tempfile::TempDir {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
@@ -99,7 +98,8 @@ fn with_lost_block() -> tempfile::TempDir {
     log.checkpoint(400).unwrap();
     store.reopen().and_then(|_| store.close()).unwrap();
     let table = files_ending(temp.path(), "sst").into_iter().max_by_key(|path| path.metadata().unwrap().len());
-    zero_sector(&table.unwrap(), 6144);
+    // Within the last chunk of the time index, which a load reads.
+    zero_sector(&table.unwrap(), 141 << 10);
     image_of(temp.path())
 }
 
@@ -107,12 +107,13 @@ fn with_lost_block() -> tempfile::TempDir {
 fn lost_offsets_fail_reads_until_an_operator_accepts_the_loss() {
     let image = with_lost_block();
     let store = open_like_a_node(image.path()).unwrap();
-    store.request_salvage();
+    store.request_salvage().unwrap();
     store.reopen().unwrap();
     let log = logs(&store).logs().remove(0);
     let lost = store.salvage_loss(crate::LocalPartitionId(0)).unwrap().lost.remove(0);
     assert!(lost.start > 0 && lost.end - lost.start <= 12, "one block: {lost:?}");
-    assert!(log.unreadable().is_some() && log.failure().is_none());
+    assert!(log.unreadable().is_some());
+    assert_eq!(log.failure(), None);
     assert_eq!(log.read(0, 400, EVERYTHING).unwrap().next_offset, lost.start);
     assert!(log.read(lost.start, 400, EVERYTHING).is_err() && log.read(lost.end - 1, 400, EVERYTHING).is_err());
     assert_eq!(log.read(lost.end, 400, EVERYTHING).unwrap().next_offset, 400);
@@ -128,9 +129,14 @@ fn lost_offsets_fail_reads_until_an_operator_accepts_the_loss() {
     let log = logs(&store).logs().remove(0);
     assert_eq!(content(&log).unwrap().batches.len() as i64, 400 - (lost.end - lost.start));
     assert!(log.unreadable().is_some(), "another replica may still have them");
+    assert!(discard(&old_stores(image.path()).unwrap()[0]).is_err(), "the replica has not been in sync");
+    fs::remove_file(image.path().join(SALVAGED)).unwrap();
+    let families = || Database::list_cf(&Default::default(), image.path().join("log")).unwrap();
+    assert!(families().contains(&"salvaged".to_owned()), "older versions must refuse the store");
     discard(&old_stores(image.path()).unwrap()[0]).unwrap();
     store.reopen().unwrap();
     assert!(logs(&store).logs()[0].unreadable().is_none());
+    assert!(!families().contains(&"salvaged".to_owned()));
 }
 
 #[test]
@@ -193,4 +199,51 @@ fn logs_whose_metadata_is_lost_are_named_by_the_catalog_or_reported() {
     assert!(of_older.logs.iter().take(written.len()).all(|log| log.loss.uncertain.contains(&Uncertainty::Metadata)));
     assert_eq!(assert_as_reported(older.path(), &written, &of_older, "outdated"), 0);
     assert!(of_none.may_lack_logs && none.path().join("log.lost").exists());
+}
+
+#[test]
+fn a_single_node_keeps_the_commits_after_a_lost_one() {
+    let (template, id) = crate::rocksdb::tests::killed(20);
+    let journal = crate::rocksdb::tests::newest_journal(template.path());
+    let content_of = fs::read(&journal).unwrap();
+    let mut headers = (0..content_of.len()).filter(|at| content_of[*at..].starts_with(&content_of[..8]));
+    zero_sector(&journal, headers.nth(10).unwrap() as u64);
+    for is_only_node in [false, true] {
+        let image = image_of(template.path());
+        let store = crate::rocksdb::tests::closed(image.path());
+        store.enable_salvage(is_only_node);
+        store.reopen().unwrap();
+        assert!(store.log_lost());
+        drop(store);
+        let report = run_command(image.path());
+        let found = content(&logs(&open(image.path())).get(&id).unwrap()).unwrap();
+        assert_eq!(found.batches.len() == 19, is_only_node, "{report:?}");
+        assert_eq!(report.logs[0].loss.lost.len(), usize::from(is_only_node));
+    }
+}
+
+#[test]
+fn a_catalog_of_a_commit_that_a_power_loss_has_undone_hides_no_synced_commit() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let log = logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap();
+    append(&log, 5, 1000);
+    let image = image_of(temp.path());
+    append(&log, 1, 1000);
+    store.reopen().unwrap();
+    let mut catalog = fs::read(temp.path().join("log/catalog")).unwrap();
+    // Makes it one of the image's generation, in which its commit was not synced.
+    let mut set = |key: u8, value: &[u8]| {
+        let at = catalog.windows(4).position(|it| it == [1, 1, key, value.len() as u8]).unwrap() + 4;
+        catalog[at..at + value.len()].copy_from_slice(value);
+    };
+    let db = crate::rocksdb::inspection::manifest(&image.path().join("log")).unwrap();
+    let end = writer::journal_end(&db, ReadTier::All).unwrap().unwrap();
+    set(b'c', &CommitNumbers { commit: 100, synced: 5 }.encode());
+    set(b'j', &crate::journal::Position { offset: 1 << 20, ..end }.encode());
+    let (keys, crc) = catalog.split_last_chunk_mut::<4>().unwrap();
+    *crc = crc32c::crc32c(keys).to_be_bytes();
+    fs::write(image.path().join("log/catalog"), catalog).unwrap();
+    files_ending(image.path(), "sst").iter().for_each(|table| fs::remove_file(table).unwrap());
+    assert_eq!(run_command(image.path()).logs[0].offsets, 0..5);
 }

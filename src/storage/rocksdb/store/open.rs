@@ -13,12 +13,12 @@ use crate::rocksdb::errors::{damaged, directory_error, store_error};
 use crate::rocksdb::ffi::flush_pace::FlushPace;
 use crate::rocksdb::ffi::tables::CompactionHook;
 use crate::rocksdb::index::Index;
-use crate::rocksdb::keys::{CONVERSION, NEXT_PARTITION};
+use crate::rocksdb::keys::{CONVERSION, NEXT_PARTITION, SALVAGED_FAMILY};
 use crate::rocksdb::reclaim::Reclaimer;
 use crate::rocksdb::sync_mark::SyncMarkWriter;
 use crate::rocksdb::witness::{Evidence, Witnessed};
 use crate::rocksdb::writer::{self, Engine, Writer};
-use crate::rocksdb::{options, properties};
+use crate::rocksdb::{options, properties, salvage};
 use ::rocksdb::ColumnFamilyDescriptor;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -52,6 +52,13 @@ impl RocksDbStore {
             Ok(db)
         })?;
         witnessed.hear(synced)?;
+        // A replay ends at a lost commit, and the next checkpoint would discard the later ones.
+        if synced > witnessed.recovered
+            && self.salvage_policy.get().is_some_and(|policy| policy.is_only_node)
+            && salvage::has_later_commits(&witnessed.db, witnessed.recovered)?
+        {
+            return Err(damaged("a synced commit in the journal"));
+        }
         if witnessed.lost {
             // Record the loss first, because the next steps destroy the evidence.
             self.flag_loss()?;
@@ -174,7 +181,9 @@ fn open_database(
 ) -> Result<Database, StorageError> {
     let database_options = options::index(path, pace);
     let cache = options::block_cache();
-    let families = family_names().map(|name| {
+    let names = Database::list_cf(&database_options, path).unwrap_or_default();
+    let marker = names.iter().any(|name| name == SALVAGED_FAMILY).then_some(SALVAGED_FAMILY);
+    let families = family_names().chain(marker).map(|name| {
         let mut options = options::index_family(&cache, compaction_hook.clone(), path);
         options.set_disable_auto_compactions(damaged_families.contains(name));
         ColumnFamilyDescriptor::new(name, options)

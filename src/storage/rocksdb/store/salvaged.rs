@@ -8,7 +8,7 @@ use crate::rocksdb::block_repair::BlockRepair;
 use crate::rocksdb::data_directory::DataDirectory;
 use crate::rocksdb::database::Database;
 use crate::rocksdb::errors::{damaged, store_error};
-use crate::rocksdb::keys::{self, LOSS_PREFIX};
+use crate::rocksdb::keys::{self, LOSS_PREFIX, SALVAGED_FAMILY};
 use crate::rocksdb::store::reads;
 use crate::rocksdb::{catalog, inspection, salvage, writer};
 use crate::salvage::LogLoss;
@@ -24,11 +24,17 @@ pub fn check_index(database: &Path) -> Result<(), StorageError> {
     catalog::read_keys(&tables).map(drop)
 }
 
+pub struct SalvagePolicy {
+    /// No replica can supply the commits after a lost one, so they are salvaged. Otherwise that
+    /// would only make the replicas copy whole logs instead of catching up.
+    pub is_only_node: bool,
+}
+
 impl RocksDbStore {
     /// Lets every open salvage an index that is provably corrupt, instead of failing.
     #[doc(hidden)]
-    pub fn enable_salvage(&self) {
-        self.may_salvage.store(true, Ordering::Release);
+    pub fn enable_salvage(&self, is_only_node: bool) {
+        self.salvage_policy.get_or_init(|| SalvagePolicy { is_only_node });
     }
 
     /// [`check_complete`](Self::check_complete), without the errors that a salvage ends. Blocks.
@@ -43,20 +49,20 @@ impl RocksDbStore {
     /// Opens the store, after a salvage if that is needed and enabled.
     pub(super) fn start_or_salvage(&self) -> Result<(), StorageError> {
         salvage::finish_swap(&self.path).map_err(io_error)?;
-        if !self.may_salvage.load(Ordering::Acquire) {
-            return self.start();
-        }
+        let Some(policy) = self.salvage_policy.get() else { return self.start() };
         let database = self.database();
         if self.is_salvage_requested.swap(false, Ordering::AcqRel)
-            && let Err(error) = self.salvage()
+            && let Err(error) = self.salvage(policy)
         {
             tracing::warn!(%error, "failed to rebuild the index");
+            // Without `log`, the open would create an empty store.
+            salvage::finish_swap(&self.path).map_err(io_error)?;
         }
         // The check comes first, because an open begins a new generation of the journal.
         match BlockRepair::new(&database).read(|| check_index(&database)).and_then(|()| self.start()) {
             Err(StorageError::Corrupt(what)) if inspection::is_damage(&database, &what) => {
                 tracing::error!(%what, "the index is damaged; rebuilding it from what is readable");
-                self.salvage().map_err(|error| match error {
+                self.salvage(policy).map_err(|error| match error {
                     StorageError::Corrupt(why) => StorageError::corrupt(format!("{what}, and {why}")),
                     other => other,
                 })?;
@@ -66,8 +72,8 @@ impl RocksDbStore {
         }
     }
 
-    fn salvage(&self) -> Result<(), StorageError> {
-        salvage::salvage_automatically(&self.path)?;
+    fn salvage(&self, policy: &SalvagePolicy) -> Result<(), StorageError> {
+        salvage::salvage_automatically(&self.path, policy.is_only_node)?;
         self.forget_damage()
     }
 
@@ -79,8 +85,11 @@ impl RocksDbStore {
         let mut at = db.raw_iterator_opt(options);
         at.seek([LOSS_PREFIX]);
         while let Some((key, value)) = at.item() {
-            let entry = keys::partition_of_loss(key).zip(serde_json::from_slice::<LogLoss>(value).ok());
-            let (id, mut loss) = entry.ok_or_else(|| damaged("the loss of a salvaged log"))?;
+            let id = keys::partition_of_loss(key).ok_or_else(|| damaged("a partition's key"))?;
+            let mut loss = LogLoss::decode(value)?;
+            if db.get_pinned(keys::meta_key(id)).map_err(store_error)?.is_none() {
+                loss = LogLoss::default();
+            }
             let local_start = reads::local_start(db, id);
             loss.lost.retain(|lost| lost.end > local_start);
             losses.insert(id, loss);
@@ -88,9 +97,12 @@ impl RocksDbStore {
         }
         at.status().map_err(store_error)?;
         if !losses.is_empty() && salvage::old_paths(&self.path).map_err(io_error)?.is_empty() {
-            losses.retain(|_, loss| loss.keeps_offline() || !(loss.is_accepted || loss.lost.is_empty()));
+            losses.retain(|_, loss| loss.needs_acceptance());
         }
         losses.retain(|_, loss| !loss.is_empty());
+        if losses.is_empty() && db.cf_handle(SALVAGED_FAMILY).is_some() {
+            db.drop_cf(SALVAGED_FAMILY).map_err(store_error)?;
+        }
         *self.losses.write() = losses;
         Ok(())
     }
