@@ -5,8 +5,10 @@
 //! part would look like a new one.
 
 mod others;
+mod second_copy;
 
 use crate::fs::{if_present, remove_durably, sync_parent, write_durably};
+use crate::journal::bad_sectors;
 use crate::privacy::{close_to_others, has_another_owner, is_open_to_others};
 use rookery_raft::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use serde::{Deserialize, Serialize};
@@ -176,7 +178,8 @@ impl DataDirectory {
             sync_parent(&path.canonicalize().map_err(io_error)?).map_err(io_error)?;
         }
         let file = path.join(PROPERTIES);
-        let text = if_present(fs::read(&file)).map_err(|source| DirectoryError::Io { path: file.clone(), source })?;
+        let text =
+            if_present(second_copy::read(path)).map_err(|source| DirectoryError::Io { path: file.clone(), source })?;
         if text.is_none() && holds_something(path).map_err(io_error)? {
             return Err(DirectoryError::Foreign(path.to_owned()));
         }
@@ -186,7 +189,7 @@ impl DataDirectory {
             Err(TryLockError::WouldBlock) => return Err(DirectoryError::InUse(path.to_owned())),
             Err(TryLockError::Error(source)) => return Err(io_error(source)),
         }
-        let Some(text) = text else {
+        let Some((text, is_from_copy)) = text else {
             let directory_id = DirectoryId::random();
             let (former_ids, cluster_id, parts) = (Vec::new(), None, BTreeSet::new());
             let properties = Properties {
@@ -199,7 +202,7 @@ impl DataDirectory {
                 other_directories: BTreeMap::new(),
                 is_secondary: false,
             };
-            write_durably(&file, &to_json(&properties)).map_err(io_error)?;
+            write_properties(path, &to_json(&properties)).map_err(io_error)?;
             tracing::info!(path = %path.display(), %directory_id, "created a new data directory");
             return Ok(Self { path: path.to_owned(), properties, _lock: lock });
         };
@@ -218,6 +221,11 @@ impl DataDirectory {
             let (found, expected) = (properties.node_id, node_id);
             return Err(DirectoryError::OtherNode { path: path.to_owned(), found, expected });
         }
+        if is_from_copy {
+            write_durably(&file, &text).map_err(io_error)?;
+            bad_sectors::forget(&file);
+            tracing::warn!(path = %file.display(), "restored a damaged file from its copy; check the disk");
+        }
         Ok(Self { path: path.to_owned(), properties, _lock: lock })
     }
 
@@ -228,7 +236,7 @@ impl DataDirectory {
             node_id: NodeId,
         }
         let file = path.join(PROPERTIES);
-        let text = fs::read(&file).map_err(|source| DirectoryError::Io { path: file.clone(), source })?;
+        let (text, _) = second_copy::read(path).map_err(|source| DirectoryError::Io { path: file.clone(), source })?;
         let owner = serde_json::from_slice::<Owner>(&text);
         let owner = owner.map_err(|error| DirectoryError::Damaged { path: file, reason: error.to_string() })?;
         Self::open_or_create(path, owner.node_id)
@@ -282,7 +290,9 @@ impl DataDirectory {
     /// The content of `addresses.json`, which says where the node last ran. Blocks.
     pub fn read_addresses(&self) -> Result<Option<Vec<u8>>, DirectoryError> {
         let path = self.path.join(ADDRESSES);
-        if_present(fs::read(&path)).map_err(|source| DirectoryError::Io { path, source })
+        let content =
+            if_present(bad_sectors::read_file(&path)).map_err(|source| DirectoryError::Io { path, source })?;
+        Ok(content.map(|content| content.bytes))
     }
 
     /// Replaces `addresses.json` in the directory at `path`, which this process has locked. Blocks.
@@ -298,7 +308,11 @@ impl DataDirectory {
     /// Binds it to a cluster, durably. Fails if it belongs to another one.
     pub fn bind_cluster(&mut self, cluster_id: ClusterId) -> Result<(), DirectoryError> {
         match self.properties.cluster_id {
-            Some(found) if found == cluster_id => Ok(()),
+            Some(found) if found == cluster_id => {
+                // An older version may have changed the first file. The next start tries again.
+                let _ = fs::read(self.path.join(PROPERTIES)).and_then(|json| second_copy::write(&self.path, &json));
+                Ok(())
+            }
             Some(found) => Err(DirectoryError::OtherCluster { path: self.path.clone(), found, expected: cluster_id }),
             None => self.change(|properties| properties.cluster_id = Some(cluster_id)),
         }
@@ -331,10 +345,16 @@ impl DataDirectory {
         let mut properties = self.properties.clone();
         edit(&mut properties);
         let path = self.path.join(PROPERTIES);
-        write_durably(&path, &to_json(&properties)).map_err(|source| DirectoryError::Io { path, source })?;
+        write_properties(&self.path, &to_json(&properties)).map_err(|source| DirectoryError::Io { path, source })?;
         self.properties = properties;
         Ok(())
     }
+}
+
+/// The copy comes first, so that it is never the older of the two.
+fn write_properties(directory: &Path, json: &[u8]) -> io::Result<()> {
+    second_copy::write(directory, json)?;
+    write_durably(&directory.join(PROPERTIES), json)
 }
 
 fn to_json(properties: &Properties) -> Vec<u8> {

@@ -48,8 +48,10 @@ fn store_of_kind(kind: usize) -> (TempDir, Contents) {
 fn damage(directory: &Path, disk: &Disk, random: &mut StdRng) -> String {
     let entries = [directory.to_owned(), directory.join("log")].into_iter().flat_map(|it| fs::read_dir(it).unwrap());
     let is_target = |path: &PathBuf| {
-        let is_other = path.extension().is_some_and(|extension| extension == "json" || extension == "trash");
-        path.is_file() && path.metadata().unwrap().len() > 0 && !is_other
+        let is_other = path.extension().is_some_and(|extension| extension == "trash");
+        // A release has written no copy of it.
+        let is_only_identity = path.ends_with("directory.json") && !directory.join(".directory.json").exists();
+        path.is_file() && path.metadata().unwrap().len() > 0 && !is_other && !is_only_identity
     };
     let files: BTreeSet<PathBuf> = entries.map(|entry| entry.unwrap().path()).filter(is_target).collect();
     let path = files.iter().nth(random.random_range(0..files.len())).unwrap();
@@ -116,7 +118,8 @@ fn damage_in_any_file_alters_and_hides_no_record() {
             // The sector belongs to a path, which names another file once the index is replaced.
             let follow_swap = || {
                 let is_segment = case.ends_with(".journal") || case.ends_with(".moved");
-                let is_replaced = !is_segment && image.path().join("log.old-1").exists();
+                let is_replaced =
+                    case.ends_with("/directory.json") || (!is_segment && image.path().join("log.old-1").exists());
                 if is_replaced {
                     disk.heal();
                     bad_sectors::forget(Path::new(case.rsplit(' ').next().unwrap()));
