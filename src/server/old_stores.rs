@@ -38,7 +38,7 @@ impl OldStores {
             stalls.guard(Work::new(Kind::Storage, format!("delete an old store in {}", self.path.display())));
         let mut intact_at = Instant::now();
         let mut rebuild_after = REBUILD_AFTER;
-        // The store generation in which the directory was found to have no old store.
+        // A store generation without an old store. Only an open creates one.
         let mut checked = None;
         loop {
             sleep(INTERVAL).await;

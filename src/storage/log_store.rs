@@ -422,8 +422,8 @@ pub trait LogStore: Send + Sync + 'static {
         None
     }
 
-    /// Takes the store offline, and makes the next [`reopen`](Self::reopen) rebuild its index. Fails
-    /// without effect if that would be refused. Blocks.
+    /// Takes the store offline, and makes the next [`reopen`](Self::reopen) rebuild its index.
+    /// Fails without effect if that would be refused. Blocks.
     #[doc(hidden)]
     fn request_salvage(&self) -> Result<(), StorageError> {
         Ok(())
