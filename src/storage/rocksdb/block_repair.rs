@@ -92,6 +92,8 @@ impl Retry<'_> {
             self.repair.corrections.fetch_add(1, Ordering::Release);
             if let Err(error) = written {
                 tracing::warn!(%what, %error, "failed to restore a damaged block of the index");
+                failed.truncate(FAILED_MAX - 1);
+                failed.push_front(what.clone());
                 return false;
             }
             tracing::warn!(%what, "restored a damaged block of the index; check the disk");

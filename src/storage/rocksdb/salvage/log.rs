@@ -2,7 +2,7 @@
 //!
 //! | a batch | is kept if |
 //! |---|---|
-//! | any | it matches its CRC, its key and the leader epoch cache |
+//! | any | it matches its CRC, its key, its class and the leader epoch cache |
 //! | with a suspect key | the metadata is exact, compaction has not reached the batch, and the high watermark or a batch that is not suspect lies above it |
 //!
 //! Evidence for the second row: a leader epoch and an offset identify one record, so a batch that a
@@ -37,6 +37,8 @@ pub struct OldLog<'a> {
     pub has_exact_meta: bool,
     /// Those that may cover its batches.
     pub doubts: Vec<&'a Doubt>,
+    /// Keys with a higher sequence number were written after a lost commit.
+    pub lost_commit_at: u64,
     pub loss: LogLoss,
 }
 
@@ -100,14 +102,21 @@ impl<'a, 'b> LogBuilder<'a, 'b> {
             return Ok(());
         }
         let is_first = self.is_empty && self.waiting.is_empty();
+        if let Some(header) =
+            batch.header.filter(|it| batch.sequence > self.log.lost_commit_at && it.base_offset >= end)
+        {
+            self.extend_meta(&header, batch.class);
+        }
         let epochs = &self.log.meta.epochs;
         let fits = |header: &RecordBatchHeader| {
             let epoch = LeaderEpoch(header.partition_leader_epoch);
-            let has_epoch = match self.log.has_exact_meta {
-                true => epochs.epoch_of(batch.last_offset) == Some(epoch),
+            let has_place = match self.log.has_exact_meta {
+                true => {
+                    epochs.epoch_of(batch.last_offset) == Some(epoch) && batch.class == self.class_at(batch.last_offset)
+                }
                 false => is_first || epochs.epoch_of(end - 1) <= Some(epoch),
             };
-            has_epoch && (is_first || header.base_offset >= end)
+            has_place && (is_first || header.base_offset >= end)
         };
         let Some(header) = batch.header.filter(fits) else {
             self.left_out = batch.last_offset;
@@ -136,6 +145,18 @@ impl<'a, 'b> LogBuilder<'a, 'b> {
         Ok(())
     }
 
+    /// Adds a leader epoch or a class that a lost commit had begun.
+    fn extend_meta(&mut self, header: &RecordBatchHeader, class: LogClass) {
+        let meta = &mut self.log.meta;
+        let (epoch, from_offset) = (LeaderEpoch(header.partition_leader_epoch), header.base_offset);
+        if meta.epochs.latest().is_none_or(|latest| latest.epoch < epoch && latest.start_offset < from_offset) {
+            meta.epochs.assign(epoch, from_offset);
+        }
+        if meta.class_ranges.last().is_some_and(|last| last.class != class && last.from_offset < from_offset) {
+            meta.class_ranges.push(ClassRange { from_offset, class });
+        }
+    }
+
     /// Whether a lost block that is newer than `sequence` may have had a key at these offsets.
     fn may_hide(&self, offsets: &Range<i64>, sequence: u64) -> bool {
         let [start, end] = [offsets.start, offsets.end].map(|offset| offset_key(self.log.id, offset));
@@ -145,7 +166,8 @@ impl<'a, 'b> LogBuilder<'a, 'b> {
 
     fn keep(&mut self, batch: Candidate, header: &RecordBatchHeader) -> Result<(), StorageError> {
         let mut gap = self.end..header.base_offset;
-        let has_lost_batch = self.left_out >= gap.start || self.may_hide(&gap, 0);
+        let has_lost_batch =
+            self.left_out >= gap.start || batch.sequence > self.log.lost_commit_at || self.may_hide(&gap, 0);
         if !self.log.has_exact_meta {
             gap = self.follow_batch(header, batch.class, gap, has_lost_batch);
         }

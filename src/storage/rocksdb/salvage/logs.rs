@@ -166,7 +166,7 @@ impl Logs<'_> {
             doubts.retain(|doubt| {
                 classes.iter().any(|class| doubt.overlaps(class.column_family(), &start[..]..&end[..]))
             });
-            logs.push(OldLog { id, meta, has_exact_meta, doubts, loss });
+            logs.push(OldLog { id, meta, has_exact_meta, doubts, lost_commit_at: self.recent.lost_at, loss });
         }
         logs.reverse();
         Ok(logs)

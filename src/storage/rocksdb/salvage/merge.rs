@@ -131,6 +131,16 @@ struct Cursor<'a> {
     versions: std::vec::IntoIter<Version>,
 }
 
+/// The next version of a cursor. One that has yet to load its piece sorts before all versions of
+/// that piece's first key.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Head {
+    key: Key,
+    family: Family,
+    sequence: Reverse<u64>,
+    cursor: usize,
+}
+
 /// The range tombstones of a column family, for ascending lookups.
 #[derive(Default)]
 struct Tombstones<'a> {
@@ -156,9 +166,7 @@ impl Tombstones<'_> {
 pub struct Merge<'a> {
     keys: Range<Key>,
     cursors: Vec<Cursor<'a>>,
-    /// The next key, column family and sequence number of each cursor, and its index. A cursor
-    /// that has yet to load its piece sorts before all versions of that piece's first key.
-    heads: BinaryHeap<Reverse<(Key, Family, Reverse<u64>, usize)>>,
+    heads: BinaryHeap<Reverse<Head>>,
     tombstones: BTreeMap<Family, Tombstones<'a>>,
     doubts: &'a [Doubt],
     previous: Option<(Key, Family)>,
@@ -188,13 +196,21 @@ impl<'a> Merge<'a> {
             (None, Some(piece)) if piece.first < self.keys.end => (&piece.first, u64::MAX),
             _ => return,
         };
-        self.heads.push(Reverse((key.clone(), source.family, Reverse(sequence), index)));
+        self.heads.push(Reverse(Head {
+            key: key.clone(),
+            family: source.family,
+            sequence: Reverse(sequence),
+            cursor: index,
+        }));
     }
 
     /// The next entry, if its key is below `end`. **Blocks.**
     pub fn next_below(&mut self, end: &[u8]) -> Result<Option<Entry>, StorageError> {
-        while self.heads.peek().is_some_and(|Reverse((key, ..))| **key < *end) {
-            let Some(Reverse((key, family, Reverse(sequence), index))) = self.heads.pop() else { break };
+        while self.heads.peek().is_some_and(|Reverse(head)| *head.key < *end) {
+            let Some(Reverse(Head { key, family, sequence: Reverse(sequence), cursor: index })) = self.heads.pop()
+            else {
+                break;
+            };
             let cursor = &mut self.cursors[index];
             let source = cursor.source;
             let version = cursor.versions.next();
@@ -202,6 +218,9 @@ impl<'a> Merge<'a> {
                 && let Some(piece) = cursor.pieces.split_off_first()
             {
                 cursor.versions = source.load(piece, &self.keys)?.into_iter();
+            } else if cursor.versions.len() == 0 {
+                // Frees the piece, which would stay until the end of the merge.
+                cursor.versions = Vec::new().into_iter();
             }
             self.push_head(index);
             let Some(version) = version else { continue };

@@ -97,7 +97,7 @@ pub fn check_automatic(data_dir: &Path) -> Result<(), StorageError> {
     if old_paths(data_dir).map_err(io_error)?.len() >= OLD_STORES_MAX {
         return Err(StorageError::corrupt(format!("it was salvaged {OLD_STORES_MAX} times already")));
     }
-    check_space(&data_dir.join("log"))
+    survey::tables(&data_dir.join("log")).and_then(|tables| check_space(data_dir, tables.values().sum()))
 }
 
 /// Whether the journal has intact commits after the lost one that follows `recovered`. **Blocks.**
@@ -147,7 +147,7 @@ fn prepare(data_dir: &Path, mode: Mode, progress: OnProgress<'_>) -> Result<Prep
     let database = data_dir.join("log");
     if mode != Mode::DryRun {
         finish_swap(data_dir).map_err(io_error)?;
-        check_space(&database)?;
+        check_space(data_dir, survey::tables(&database)?.values().sum())?;
     }
     let is_automatic = matches!(mode, Mode::Automatic { .. });
     let has_crashed = data_dir.join("log.open").try_exists().map_err(io_error)?;
@@ -189,16 +189,9 @@ fn prepare(data_dir: &Path, mode: Mode, progress: OnProgress<'_>) -> Result<Prep
     Ok(Prepared { data_dir: data_dir.to_owned(), report, store, has_changes })
 }
 
-/// The new index is at most as large as the old tables, apart from recent commits.
-fn check_space(database: &Path) -> Result<(), StorageError> {
-    let at_path = |error| StorageError::Offline(format!("{}: {error}", database.display()).into());
-    let mut needed = 0;
-    for entry in std::fs::read_dir(database).map_err(at_path)?.flatten() {
-        if entry.path().extension().is_some_and(|extension| extension == "sst") {
-            needed += entry.metadata().map_or(0, |table| table.len());
-        }
-    }
-    let available = FileSystemSpace::of(database).map_err(at_path)?.available;
+/// The new index needs at most the bytes of the old tables, apart from recent commits.
+fn check_space(data_dir: &Path, needed: u64) -> Result<(), StorageError> {
+    let available = FileSystemSpace::of(data_dir).map_err(io_error)?.available;
     if available >= needed {
         return Ok(());
     }

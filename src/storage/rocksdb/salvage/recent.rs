@@ -20,7 +20,7 @@ use crate::log_store::LocalPartitionId;
 use crate::rocksdb::catalog;
 use crate::rocksdb::changes::{self, Operation};
 use crate::rocksdb::errors::damaged;
-use crate::rocksdb::keys::{COMMIT, CONVERSION, DEFAULT, JOURNAL_END, META_PREFIX};
+use crate::rocksdb::keys::{ABORTED_PREFIX, COMMIT, CONVERSION, DEFAULT, JOURNAL_END, META_PREFIX, SNAPSHOT_PREFIX};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -42,7 +42,8 @@ pub struct Recent {
     /// At least the number of every commit that is applied or known to be synced.
     pub commit: u64,
     pub lacks_commits: bool,
-    /// The logs whose batches were changed after a lost commit.
+    /// Changes with a higher sequence number follow a lost commit, and `continued` has their logs.
+    pub lost_at: u64,
     pub continued: BTreeSet<LocalPartitionId>,
     /// The keys of a catalog that the run does not connect to.
     pub outdated_catalog: Option<BTreeMap<Key, Bytes>>,
@@ -75,14 +76,16 @@ pub fn add(survey: &mut Survey, database: &Path, replay: Replay) -> Result<Recen
         keys.iter().for_each(|(key, value)| overlay.apply(DEFAULT, &Operation::Put { key, value }));
     }
     let mut continued = BTreeSet::new();
+    let mut lost_at = u64::MAX;
     for (number, (_, commit)) in generation.commits.into_iter().filter(|it| (run.first..=run.last).contains(&it.0)) {
         for (family, operation) in changes::operations(&commit.changes).ok_or_else(|| damaged("a commit"))? {
             let family = *survey.families.get(&family.number()).ok_or_else(|| damaged("a commit's column family"))?;
             overlay.apply(family, &operation);
             let (Operation::Put { key, .. } | Operation::Delete { key } | Operation::DeleteRange { from: key, .. }) =
                 operation;
-            if family != DEFAULT && first_lost.is_some_and(|lost| lost < number) {
-                continued.extend(key.first_chunk().map(|id| LocalPartitionId(u32::from_be_bytes(*id))));
+            if first_lost.is_some_and(|lost| lost < number) {
+                lost_at = lost_at.min(JOURNAL_SEQUENCE + overlay.operations - 1);
+                continued.extend(log_of(family, key));
             }
         }
     }
@@ -93,6 +96,7 @@ pub fn add(survey: &mut Survey, database: &Path, replay: Replay) -> Result<Recen
     Ok(Recent {
         commit: run.last.max(run.synced),
         lacks_commits: run.lacks_commits || first_lost.is_some(),
+        lost_at,
         continued,
         outdated_catalog: catalog.filter(|_| !has_exact_catalog),
         has_exact_catalog,
@@ -145,6 +149,15 @@ fn find_run(
     let may_lack_later = generation.may_continue(last, in_tables.end.filter(|_| is_certain));
     let lacks_commits = synced > last || (replay.has_crashed && (may_lack_earlier || may_lack_later));
     Ok((generation, Run { first, last, synced, lacks_commits }))
+}
+
+fn log_of(family: Family, key: &[u8]) -> Option<LocalPartitionId> {
+    let id = match key {
+        _ if family != DEFAULT => key,
+        [ABORTED_PREFIX | META_PREFIX | SNAPSHOT_PREFIX, id @ ..] => id,
+        _ => return None,
+    };
+    Some(LocalPartitionId(u32::from_be_bytes(*id.first_chunk()?)))
 }
 
 fn decode_catalog(keys: &[u8]) -> Option<BTreeMap<Key, Bytes>> {

@@ -10,7 +10,7 @@ use crate::fs::{if_present, io_error};
 use crate::journal::bad_sectors;
 use crate::rocksdb::changes::FamilyId;
 use crate::rocksdb::database::family_names;
-use crate::rocksdb::errors::store_error;
+use crate::rocksdb::errors::{read_error, store_error};
 use crate::rocksdb::ffi::tables::sequence_numbers;
 use crate::rocksdb::inspection;
 use crate::rocksdb::keys::DEFAULT;
@@ -44,19 +44,7 @@ impl Survey {
     /// `has_crashed`: the store was not closed, so it may have tables that RocksDB never used.
     pub fn of(database: &Path, has_crashed: bool, progress: OnProgress<'_>) -> Result<Self, StorageError> {
         let mut survey = Self::default();
-        let mut tables = BTreeMap::new();
-        for entry in fs::read_dir(database).map_err(io_error)? {
-            let path = entry.map_err(io_error)?.path();
-            let bytes = if_present(path.metadata()).map_err(io_error)?.map_or(0, |file| file.len());
-            match path.extension().and_then(|extension| extension.to_str()) {
-                Some("sst") => _ = tables.insert(path, bytes),
-                Some("blob" | "log") if bytes > 0 => {
-                    let cause = format!("{} has data of format 1, which cannot be salvaged", path.display());
-                    return Err(StorageError::corrupt(cause));
-                }
-                _ => {}
-            }
-        }
+        let tables = tables(database)?;
         let listed = survey.read_manifest(database)?;
         survey.has_manifest = listed.is_some();
         let live: Vec<(PathBuf, Option<Listed>)> = match listed {
@@ -156,6 +144,24 @@ impl Survey {
     pub fn has_doubt(&self, family: Family, keys: Range<&[u8]>) -> bool {
         self.doubts.iter().any(|doubt| doubt.overlaps(family, keys.clone()))
     }
+}
+
+/// The size of each table file. Fails if the store has other data.
+pub fn tables(database: &Path) -> Result<BTreeMap<PathBuf, u64>, StorageError> {
+    let mut tables = BTreeMap::new();
+    for entry in fs::read_dir(database).map_err(|error| read_error(database, error))? {
+        let path = entry.map_err(io_error)?.path();
+        let bytes = if_present(path.metadata()).map_err(io_error)?.map_or(0, |file| file.len());
+        match path.extension().and_then(|extension| extension.to_str()) {
+            Some("sst") => _ = tables.insert(path, bytes),
+            Some("blob" | "log") if bytes > 0 => {
+                let cause = format!("{} has data of format 1, which cannot be salvaged", path.display());
+                return Err(StorageError::corrupt(cause));
+            }
+            _ => {}
+        }
+    }
+    Ok(tables)
 }
 
 /// The least key above `key`.

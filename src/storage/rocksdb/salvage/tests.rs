@@ -247,3 +247,29 @@ fn a_catalog_of_a_commit_that_a_power_loss_has_undone_hides_no_synced_commit() {
     files_ending(image.path(), "sst").iter().for_each(|table| fs::remove_file(table).unwrap());
     assert_eq!(run_command(image.path()).logs[0].offsets, 0..5);
 }
+
+#[test]
+fn a_lost_commit_costs_only_its_own_batches_and_each_log_reports_them() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let directory = logs(&store);
+    let [continued, ended] = [(); 2].map(|()| directory.get_or_create(new_partition(), LogClass::Hours1).unwrap());
+    let settle = || store.commit_queue(store.generation()).unwrap().settle().unwrap();
+    [&continued, &ended].into_iter().for_each(|log| append(log, 3, 1000));
+    let start = crate::rocksdb::journal_tests::end(&store);
+    continued.set_class(LogClass::Infinite).unwrap();
+    [&continued, &ended].into_iter().for_each(|log| append(log, 1, 1000));
+    let end = crate::rocksdb::journal_tests::end(&store);
+    ended.checkpoint(4).unwrap();
+    append(&continued, 3, 1000);
+    settle();
+    let image = image_of(temp.path());
+    overwrite(&crate::rocksdb::tests::newest_journal(image.path()), start, &vec![0; (end - start) as usize]);
+
+    let store = open_like_a_node(image.path()).unwrap();
+    for id in [0, 1] {
+        assert_eq!(store.salvage_loss(crate::LocalPartitionId(id)).unwrap().lost, std::slice::from_ref(&(3..4)));
+    }
+    let log = logs(&store).get(&continued.topic_id_partition()).unwrap();
+    assert_eq!(log.read(4, 7, EVERYTHING).unwrap().batches.len(), 3);
+}
