@@ -180,8 +180,7 @@ impl Disk {
         };
         let budget = self.budgets.lock().entry(space.device()).or_insert_with(IoBudget::for_disk).clone();
         let store = RocksDbStore::closed_on(directory, rocksdb, budget);
-        let is_only_node = node.config.is_controller && node.config.voters.len() == 1;
-        store.inspect(|store| store.enable_salvage(is_only_node)).map_err(|e| StartError::Directory(e.to_string()))
+        store.inspect(|store| store.enable_salvage()).map_err(|e| StartError::Directory(e.to_string()))
     }
 
     async fn open_other(

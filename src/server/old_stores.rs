@@ -40,6 +40,7 @@ impl OldStores {
         let mut rebuild_after = REBUILD_AFTER;
         // A store generation without an old store. Only an open creates one.
         let mut checked = None;
+        let mut noted = None;
         loop {
             sleep(INTERVAL).await;
             // Earlier metadata may show this broker in ISRs that it has left.
@@ -48,6 +49,9 @@ impl OldStores {
             }
             let logs = self.store.logs();
             let image = self.images.borrow().clone();
+            if noted != Some((image.offset, logs.log_count())) {
+                noted = self.note_replication(&logs, &image).await.then(|| (image.offset, logs.log_count()));
+            }
             if logs.store().damaged_tables() == 0 {
                 intact_at = Instant::now();
             } else if intact_at.elapsed() >= rebuild_after && self.can_spare(&logs, &image) {
@@ -70,6 +74,14 @@ impl OldStores {
                 Err(cause) => stall.failed(cause),
             }
         }
+    }
+
+    /// Records whether all logs have other replicas. Returns whether that was done.
+    async fn note_replication(&self, logs: &LogDirectory, image: &MetadataImage) -> bool {
+        let has_others = |id| image.partition(id).is_some_and(|state| state.replicas.len() > 1);
+        let is_replicated = logs.log_count() > 0 && logs.logs().iter().all(|log| has_others(log.topic_id_partition()));
+        let path = self.path.clone();
+        blocking(move || salvage::note_replicated(&path, is_replicated).is_ok()).await == Some(true)
     }
 
     /// Whether other brokers can lead all partitions of the directory.

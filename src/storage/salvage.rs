@@ -1,7 +1,7 @@
 //! Salvage of a store with a damaged index: its results. `rocksdb/salvage` does the work.
 
 #[cfg(feature = "rocksdb")]
-pub use super::rocksdb::salvage::{discard, old_stores, salvage};
+pub use super::rocksdb::salvage::{discard, note_replicated, old_stores, salvage};
 #[cfg(not(feature = "rocksdb"))]
 pub use super::without_rocksdb::no_salvage::*;
 use rookery_raft::ids::TopicIdPartition;

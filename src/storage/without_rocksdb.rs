@@ -108,7 +108,7 @@ impl RocksDbStore {
     }
 
     uncallable! {
-        pub fn enable_salvage(&Self, bool);
+        pub fn enable_salvage(&Self);
         pub fn broken(&Self) -> CancellationToken;
         pub fn set_space_pressure(&Self, SpacePressure);
         pub fn set_available_bytes(&Self, u64);
@@ -153,6 +153,7 @@ pub mod no_salvage {
     refused! {
         fn salvage(&Path, bool, OnProgress) -> PreparedSalvage;
         fn old_stores(&Path) -> Vec<OldStore>;
+        fn note_replicated(&Path, bool) -> ();
         fn discard(&OldStore) -> ();
     }
 }

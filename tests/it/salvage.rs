@@ -99,6 +99,7 @@ fn three_replicas_need_no_operator() {
         cluster.until("it leads again", || (0..PARTITIONS).any(leads).then_some(()));
         assert!(cluster.consume("t") == written, "seed {seed}");
         let log = fs::read_to_string(cluster.log(bad)).unwrap();
+        cluster.until("it is noted", || cluster.data_dir(bad).join("log.replicated").exists().then_some(()));
         assert!(seed >= 3 || log.contains("deleted an old store"), "{}", cluster.tail(bad));
     }
 }
@@ -119,6 +120,7 @@ fn a_single_node_serves_all_that_is_readable_after_one_command() {
     cluster.launch_all();
     assert_eq!(cluster.consume("t").len(), written);
     cluster.until("it names the command", || warnings(&cluster, 0).contains("rookery salvage").then_some(()));
+    assert!(!data_dir.join("log.replicated").exists());
     assert!(salvage(&["--discard"]).status.success() && !has_old_store(&cluster, 0));
     cluster.until("the warning ends", || (!warnings(&cluster, 0).contains("rookery salvage")).then_some(()));
 

@@ -55,8 +55,8 @@ use rookery_raft::history::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -111,8 +111,7 @@ pub struct RocksDbStore {
     damaged: Mutex<BTreeSet<String>>,
     /// What a salvage could not restore.
     losses: RwLock<BTreeMap<LocalPartitionId, LogLoss>>,
-    /// Unset if an open fails instead of salvaging.
-    salvage_policy: OnceLock<salvaged::SalvagePolicy>,
+    may_salvage: AtomicBool,
     is_salvage_requested: AtomicBool,
     space: Mutex<SpaceState>,
     /// The last commit that an earlier open in this process has synced.
@@ -159,7 +158,7 @@ impl RocksDbStore {
             loss: Mutex::new(Loss::Nothing),
             damaged: Mutex::default(),
             losses: RwLock::default(),
-            salvage_policy: OnceLock::new(),
+            may_salvage: false.into(),
             is_salvage_requested: false.into(),
             space: Mutex::default(),
             synced_here: AtomicU64::new(0),

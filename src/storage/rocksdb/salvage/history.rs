@@ -165,10 +165,10 @@ pub fn content(log: &PartitionLog) -> Result<Content, StorageError> {
     Ok(found)
 }
 
-/// Opens a store as a single node does.
+/// Opens a store as a node does.
 pub fn open_like_a_node(path: &Path) -> Result<Arc<RocksDbStore>, StorageError> {
     let store = closed(path);
-    store.enable_salvage(true);
+    store.enable_salvage();
     store.reopen()?;
     // RocksDB's exit handlers, which the open has registered, must not run first.
     #[cfg(target_env = "gnu")]

@@ -47,13 +47,14 @@ mod transactions;
 
 pub use output::{discard, finish_swap, is_unused_store, old_paths, old_stores};
 
+use super::data_directory::PROPERTIES;
 use super::database::Database;
 use super::sync_mark::{Mark, SyncMark};
 use super::{quorum_rebuild, writer};
 use crate::backup::OnProgress;
 use crate::disk_space::FileSystemSpace;
 use crate::error::StorageError;
-use crate::fs::{io_error, write_durably};
+use crate::fs::{io_error, remove_durably, write_durably};
 use crate::journal::CommitNumbers;
 use crate::restore_marker::SALVAGED;
 use crate::salvage::{PreparedSalvage, SalvageReport};
@@ -69,10 +70,13 @@ use survey::Survey;
 
 /// With this many old stores, the disk needs an operator.
 const OLD_STORES_MAX: usize = 3;
+/// Present while other replicas can supply the commits after a lost one. That is much faster than
+/// a salvage, after which the logs with a gap are copied whole.
+const REPLICATED: &str = "log.replicated";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    Automatic { skips_lost_commits: bool },
+    Automatic,
     Operator,
     DryRun,
 }
@@ -100,17 +104,34 @@ pub fn check_automatic(data_dir: &Path) -> Result<(), StorageError> {
     survey::tables(&data_dir.join("log")).and_then(|tables| check_space(data_dir, tables.values().sum()))
 }
 
-/// Whether the journal has intact commits after the lost one that follows `recovered`. **Blocks.**
-pub fn has_later_commits(db: &Database, recovered: u64) -> Result<bool, StorageError> {
+/// Records whether every log of a directory has other replicas. **Blocks.**
+pub fn note_replicated(data_dir: &Path, is_replicated: bool) -> io::Result<()> {
+    let marker = data_dir.join(REPLICATED);
+    match (marker.try_exists()?, is_replicated) {
+        // A file would make the mount point of an unmounted disk look like a foreign directory.
+        (false, true) if data_dir.join(PROPERTIES).exists() => {
+            write_durably(&marker, b"every log has other replicas\n")
+        }
+        (true, false) => remove_durably(&marker),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a salvage should keep the commits after the lost one that follows `recovered`.
+/// **Blocks.**
+pub fn can_save_later_commits(data_dir: &Path, db: &Database, recovered: u64) -> Result<bool, StorageError> {
+    if data_dir.join(REPLICATED).exists() || check_automatic(data_dir).is_err() {
+        return Ok(false);
+    }
     let numbers = CommitNumbers { commit: recovered, synced: recovered };
     let checkpoint = Checkpoint { numbers, end: writer::journal_end(db, ReadTier::All)? };
     Ok(Generation::read(db.path(), checkpoint, true)?.commits.range(recovered + 2..).next().is_some())
 }
 
 /// Salvages the closed store of a directory that this process has locked. **Blocks.**
-pub fn salvage_automatically(data_dir: &Path, skips_lost_commits: bool) -> Result<(), StorageError> {
+pub fn salvage_automatically(data_dir: &Path) -> Result<(), StorageError> {
     check_automatic(data_dir)?;
-    let prepared = prepare(data_dir, Mode::Automatic { skips_lost_commits }, &mut |_| {})?;
+    let prepared = prepare(data_dir, Mode::Automatic, &mut |_| {})?;
     let report = prepared.report.clone();
     let old = prepared.swap_in().map_err(io_error)?;
     for log in report.logs.iter().filter(|log| !log.loss.is_empty()) {
@@ -149,14 +170,14 @@ fn prepare(data_dir: &Path, mode: Mode, progress: OnProgress<'_>) -> Result<Prep
         finish_swap(data_dir).map_err(io_error)?;
         check_space(data_dir, survey::tables(&database)?.values().sum())?;
     }
-    let is_automatic = matches!(mode, Mode::Automatic { .. });
+    let is_automatic = mode == Mode::Automatic;
     let has_crashed = data_dir.join("log.open").try_exists().map_err(io_error)?;
     let mut survey = Survey::of(&database, has_crashed, progress)?;
     let marked = match SyncMark::read(&data_dir.join("sync.mark")).map_err(io_error)? {
         Mark::Commit(commit) => commit,
         Mark::Absent | Mark::Damaged => 0,
     };
-    let skips_lost_commits = mode != Mode::Automatic { skips_lost_commits: false };
+    let skips_lost_commits = !is_automatic || !data_dir.join(REPLICATED).exists();
     let recent = recent::add(&mut survey, &database, Replay { marked, has_crashed, skips_lost_commits })?;
     let mut report = SalvageReport {
         is_automatic,

@@ -202,23 +202,22 @@ fn logs_whose_metadata_is_lost_are_named_by_the_catalog_or_reported() {
 }
 
 #[test]
-fn a_single_node_keeps_the_commits_after_a_lost_one() {
+fn a_sole_replica_keeps_the_commits_after_a_lost_one() {
     let (template, id) = crate::rocksdb::tests::killed(20);
     let journal = crate::rocksdb::tests::newest_journal(template.path());
     let content_of = fs::read(&journal).unwrap();
     let mut headers = (0..content_of.len()).filter(|at| content_of[*at..].starts_with(&content_of[..8]));
     zero_sector(&journal, headers.nth(10).unwrap() as u64);
-    for is_only_node in [false, true] {
+    for is_sole in [false, true] {
         let image = image_of(template.path());
-        let store = crate::rocksdb::tests::closed(image.path());
-        store.enable_salvage(is_only_node);
-        store.reopen().unwrap();
+        note_replicated(image.path(), !is_sole).unwrap();
+        let store = open_like_a_node(image.path()).unwrap();
         assert!(store.log_lost());
         drop(store);
         let report = run_command(image.path());
         let found = content(&logs(&open(image.path())).get(&id).unwrap()).unwrap();
-        assert_eq!(found.batches.len() == 19, is_only_node, "{report:?}");
-        assert_eq!(report.logs[0].loss.lost.len(), usize::from(is_only_node));
+        assert_eq!(found.batches.len() == 19, is_sole, "{report:?}");
+        assert_eq!(report.logs[0].loss.lost.len(), usize::from(is_sole));
     }
 }
 

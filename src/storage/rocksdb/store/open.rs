@@ -54,9 +54,8 @@ impl RocksDbStore {
         witnessed.hear(synced)?;
         // A replay ends at a lost commit, and the next checkpoint would discard the later ones.
         if synced > witnessed.recovered
-            && self.salvage_policy.get().is_some_and(|policy| policy.is_only_node)
-            && salvage::check_automatic(&self.path).is_ok()
-            && salvage::has_later_commits(&witnessed.db, witnessed.recovered)?
+            && self.may_salvage.load(Ordering::Acquire)
+            && salvage::can_save_later_commits(&self.path, &witnessed.db, witnessed.recovered)?
         {
             return Err(damaged("a synced commit in the journal"));
         }

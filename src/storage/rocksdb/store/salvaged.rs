@@ -24,17 +24,11 @@ pub fn check_index(database: &Path) -> Result<(), StorageError> {
     catalog::read_keys(&tables).map(drop)
 }
 
-pub struct SalvagePolicy {
-    /// No replica can supply the commits after a lost one, so they are salvaged. Otherwise that
-    /// would only make the replicas copy whole logs instead of catching up.
-    pub is_only_node: bool,
-}
-
 impl RocksDbStore {
     /// Lets every open salvage an index that is provably corrupt, instead of failing.
     #[doc(hidden)]
-    pub fn enable_salvage(&self, is_only_node: bool) {
-        self.salvage_policy.get_or_init(|| SalvagePolicy { is_only_node });
+    pub fn enable_salvage(&self) {
+        self.may_salvage.store(true, Ordering::Release);
     }
 
     /// [`check_complete`](Self::check_complete), without the errors that a salvage ends. Blocks.
@@ -49,10 +43,12 @@ impl RocksDbStore {
     /// Opens the store, after a salvage if that is needed and enabled.
     pub(super) fn start_or_salvage(&self) -> Result<(), StorageError> {
         salvage::finish_swap(&self.path).map_err(io_error)?;
-        let Some(policy) = self.salvage_policy.get() else { return self.start() };
+        if !self.may_salvage.load(Ordering::Acquire) {
+            return self.start();
+        }
         let database = self.database();
         if self.is_salvage_requested.swap(false, Ordering::AcqRel)
-            && let Err(error) = self.salvage(policy)
+            && let Err(error) = self.salvage()
         {
             tracing::warn!(%error, "failed to rebuild the index");
             // Without `log`, the open would create an empty store.
@@ -62,7 +58,7 @@ impl RocksDbStore {
         match BlockRepair::new(&database).read(|| check_index(&database)).and_then(|()| self.start()) {
             Err(StorageError::Corrupt(what)) if inspection::is_damage(&database, &what) => {
                 tracing::error!(%what, "the index is damaged; rebuilding it from what is readable");
-                self.salvage(policy).map_err(|error| match error {
+                self.salvage().map_err(|error| match error {
                     StorageError::Corrupt(why) => StorageError::corrupt(format!("{what}, and {why}")),
                     other => other,
                 })?;
@@ -72,8 +68,8 @@ impl RocksDbStore {
         }
     }
 
-    fn salvage(&self, policy: &SalvagePolicy) -> Result<(), StorageError> {
-        salvage::salvage_automatically(&self.path, policy.is_only_node)?;
+    fn salvage(&self) -> Result<(), StorageError> {
+        salvage::salvage_automatically(&self.path)?;
         self.forget_damage()
     }
 
