@@ -76,10 +76,9 @@ impl OldStores {
         }
     }
 
-    /// Records whether all logs have other replicas. Returns whether that was done.
+    /// Records whether all logs have another replica in sync. Returns whether that was done.
     async fn note_replication(&self, logs: &LogDirectory, image: &MetadataImage) -> bool {
-        let has_others = |id| image.partition(id).is_some_and(|state| state.replicas.len() > 1);
-        let is_replicated = logs.log_count() > 0 && logs.logs().iter().all(|log| has_others(log.topic_id_partition()));
+        let is_replicated = logs.log_count() > 0 && self.can_spare(logs, image);
         let path = self.path.clone();
         blocking(move || salvage::note_replicated(&path, is_replicated).is_ok()).await == Some(true)
     }

@@ -105,6 +105,17 @@ fn three_replicas_need_no_operator() {
 }
 
 #[test]
+fn a_replica_outside_the_isr_does_not_count_as_another_copy() {
+    let mut cluster = Cluster::start(3);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "2"], "");
+    let marked =
+        |cluster: &Cluster| Vec::from_iter((0..3).filter(|i| cluster.data_dir(*i).join("log.replicated").exists()));
+    let replicas = cluster.until("both replicas note the other", || Some(marked(&cluster)).filter(|it| it.len() == 2));
+    cluster.kill(replicas[0]);
+    cluster.until("the last copy notes that", || (!marked(&cluster).contains(&replicas[1])).then_some(()));
+}
+
+#[test]
 fn a_single_node_serves_all_that_is_readable_after_one_command() {
     let mut cluster = Cluster::start(1);
     cluster.rookery(&["topic", "create", "t", "--partitions", "3"], "");

@@ -104,13 +104,13 @@ pub fn check_automatic(data_dir: &Path) -> Result<(), StorageError> {
     survey::tables(&data_dir.join("log")).and_then(|tables| check_space(data_dir, tables.values().sum()))
 }
 
-/// Records whether every log of a directory has other replicas. **Blocks.**
+/// Records whether every log of a directory has another replica in sync. **Blocks.**
 pub fn note_replicated(data_dir: &Path, is_replicated: bool) -> io::Result<()> {
     let marker = data_dir.join(REPLICATED);
     match (marker.try_exists()?, is_replicated) {
         // A file would make the mount point of an unmounted disk look like a foreign directory.
         (false, true) if data_dir.join(PROPERTIES).exists() => {
-            write_durably(&marker, b"every log has other replicas\n")
+            write_durably(&marker, b"every log has another replica in sync\n")
         }
         (true, false) => remove_durably(&marker),
         _ => Ok(()),
