@@ -120,7 +120,9 @@ pub fn note_replicated(data_dir: &Path, is_replicated: bool) -> io::Result<()> {
 /// Whether a salvage should keep the commits after the lost one that follows `recovered`.
 /// **Blocks.**
 pub fn can_save_later_commits(data_dir: &Path, db: &Database, recovered: u64) -> Result<bool, StorageError> {
-    if data_dir.join(REPLICATED).exists() || check_automatic(data_dir).is_err() {
+    // No salvage can read format 1. Any other obstacle keeps the store closed until it is removed.
+    let is_unsupported = matches!(survey::tables(db.path()), Err(StorageError::Corrupt(_)));
+    if data_dir.join(REPLICATED).exists() || is_unsupported {
         return Ok(false);
     }
     let numbers = CommitNumbers { commit: recovered, synced: recovered };

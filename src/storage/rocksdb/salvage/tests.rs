@@ -201,13 +201,19 @@ fn logs_whose_metadata_is_lost_are_named_by_the_catalog_or_reported() {
     assert!(of_none.may_lack_logs && none.path().join("log.lost").exists());
 }
 
-#[test]
-fn a_sole_replica_keeps_the_commits_after_a_lost_one() {
+/// A killed store with 20 commits of one batch each, of which one in the middle is zeroed.
+fn with_lost_commit() -> (tempfile::TempDir, rookery_raft::ids::TopicIdPartition) {
     let (template, id) = crate::rocksdb::tests::killed(20);
     let journal = crate::rocksdb::tests::newest_journal(template.path());
     let content_of = fs::read(&journal).unwrap();
     let mut headers = (0..content_of.len()).filter(|at| content_of[*at..].starts_with(&content_of[..8]));
     zero_sector(&journal, headers.nth(10).unwrap() as u64);
+    (template, id)
+}
+
+#[test]
+fn a_sole_replica_keeps_the_commits_after_a_lost_one() {
+    let (template, id) = with_lost_commit();
     for is_sole in [false, true] {
         let image = image_of(template.path());
         note_replicated(image.path(), !is_sole).unwrap();
@@ -271,4 +277,13 @@ fn a_lost_commit_costs_only_its_own_batches_and_each_log_reports_them() {
     }
     let log = logs(&store).get(&continued.topic_id_partition()).unwrap();
     assert_eq!(log.read(4, 7, EVERYTHING).unwrap().batches.len(), 3);
+}
+
+#[test]
+fn a_last_copy_that_cannot_be_salvaged_yet_stays_closed_and_keeps_its_later_commits() {
+    let (image, _) = with_lost_commit();
+    (1..=OLD_STORES_MAX).for_each(|number| fs::create_dir(image.path().join(format!("log.old-{number}"))).unwrap());
+    let refused = open_like_a_node(image.path()).map(drop).unwrap_err();
+    assert!(refused.to_string().contains("times already"), "{refused}");
+    assert_eq!(run_command(image.path()).logs[0].offsets, 0..20);
 }
