@@ -255,7 +255,7 @@ impl Controller {
             ControllerRequest::UpdateDirectories(request) => self.cluster.update_directories(batch, request),
             ControllerRequest::UnregisterBroker { id } => self.cluster.unregister(batch, *id),
             ControllerRequest::FenceBroker { id, epoch, why } => {
-                self.cluster.fence_on_evidence(batch, *id, *epoch, *why)
+                self.cluster.fence_on_evidence(batch, *id, *epoch, *why, now)
             }
             ControllerRequest::ExpireSessions => self.cluster.expire_sessions(batch, now),
             ControllerRequest::CreateTopics(request) => Ok(self.topics().create_topics(batch, request)),

@@ -5,11 +5,14 @@
 //! cannot fill the metadata log. A deposed controller drops its queue, which then appears only in
 //! its process log. No decision depends on observations.
 //!
+//! Invariant: **a suspicion precedes each fencing for silence or a closed connection**, unless its
+//! batch is full.
+//!
 //! Voter changes are Raft membership entries, which have neither a time nor an author. So the
 //! active controller also writes an observation for each of them, without delay.
 
 use crate::ids::{BrokerEpoch, NodeId, QuorumNodeId};
-use crate::record::{Finding, Observation, Voter};
+use crate::record::{Conviction, Finding, Observation, Voter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -79,6 +82,20 @@ impl Observations {
         seen.last = self.noted;
         seen.untold.epoch = observation.epoch;
         seen.untold.count = seen.untold.count.saturating_add(observation.count);
+    }
+
+    /// Queues the suspicion behind a fencing, unless the broker has a recent one. The failure
+    /// detector reports it only once, and may have done so before the queue was last dropped.
+    pub(super) fn note_evidence(&mut self, broker: NodeId, epoch: BrokerEpoch, why: Conviction, now: Duration) {
+        let finding = match why {
+            Conviction::ConnectionClosedAndRefused => Finding::ConnectionClosed,
+            Conviction::SilentAndRefused | Conviction::SilentAndPingsUnanswered => Finding::Silent,
+            Conviction::OtherIncarnationAnswered => return,
+        };
+        let suspicions = [Finding::ConnectionClosed, Finding::Silent, Finding::SuspectedByGossip];
+        if !suspicions.iter().any(|suspicion| self.seen.contains_key(&(broker, *suspicion))) {
+            self.note(Observation { broker, epoch, finding, count: 1 }, now);
+        }
     }
 
     /// Takes the due observations, ordered by their latest occurrence. `company` means that an

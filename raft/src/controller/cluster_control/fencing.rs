@@ -117,7 +117,14 @@ impl ClusterControl {
     }
 
     /// Applies the failure watcher's decision, unless the broker has a new epoch or is fenced.
-    pub fn fence_on_evidence(&mut self, batch: &mut Batch, id: NodeId, epoch: BrokerEpoch, why: Conviction) -> Answer {
+    pub fn fence_on_evidence(
+        &mut self,
+        batch: &mut Batch,
+        id: NodeId,
+        epoch: BrokerEpoch,
+        why: Conviction,
+        now: Duration,
+    ) -> Answer {
         // Evidence: only silence. That suffices, because a fenced broker keeps its logs, and stays
         // in the ELR while it is needed.
         let target = batch.image().cluster.broker(id).filter(|b| b.epoch() == epoch && !b.fenced);
@@ -125,6 +132,7 @@ impl ClusterControl {
             return Ok(ControllerResponse::Fenced(vec![]));
         }
         self.fence(batch, &[(id, epoch)], Cause::Convicted(why))?;
+        self.observations.note_evidence(id, epoch, why, now);
         Ok(ControllerResponse::Fenced(vec![id]))
     }
 

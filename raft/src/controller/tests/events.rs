@@ -286,6 +286,28 @@ fn what_was_seen_goes_along_before_the_decision_and_decides_nothing() {
     assert!(batch.records().is_empty());
 }
 
+/// The failure detector reports a suspicion once, but repeats its proposal.
+#[test]
+fn a_fencing_shows_its_evidence_after_the_controller_has_dropped_its_observations() {
+    for (why, finding) in [
+        (Conviction::ConnectionClosedAndRefused, Finding::ConnectionClosed),
+        (Conviction::SilentAndRefused, Finding::Silent),
+        (Conviction::SilentAndPingsUnanswered, Finding::Silent),
+    ] {
+        let mut cluster = Cluster::with_brokers(2);
+        let (id, epoch) = (NodeId(1), cluster.epochs[&NodeId(1)]);
+        cluster.controller.observed(&[Observation { broker: id, epoch, finding, count: 1 }], cluster.now);
+        cluster.controller.resign();
+        cluster.controller.activate(1, &cluster.image, cluster.now);
+        let mut batch = Batch::new(Author { controller: NodeId(2), term: 1, unix_ms: 0 }, cluster.image.clone());
+        let fence = ControllerRequest::FenceBroker { id, epoch, why };
+        cluster.controller.handle(&mut batch, &fence, cluster.now).expect("fenced");
+        cluster.controller.tell_observations(&mut batch, cluster.now);
+        cluster.commit(batch.into_records());
+        assert_eq!(kinds(&cluster), [(Cause::Observed, finding.name()), (Cause::Convicted(why), "broker_fenced")]);
+    }
+}
+
 #[test]
 fn a_disk_that_fills_up_is_told_though_nothing_had_to_move() {
     let mut cluster = Cluster::with_brokers(2);
