@@ -2,13 +2,15 @@
 //! unreadable one. The store must open, and never serve an altered record or skip one in silence.
 //! After one `rookery salvage`, all that it lacks is in the report.
 
-use super::history::{Content, Contents, Ending, assert_as_reported, content, open_like_a_node, run_command, template};
+use super::history::{
+    Content, Contents, Ending, RELEASES, assert_as_reported, assert_has_all_logs, open_like_a_node, released,
+    run_command, template,
+};
 use crate::batch_header::header_of;
 use crate::journal::bad_sectors;
 use crate::rocksdb::RocksDbStore;
 use crate::rocksdb::journal_tests::{image_of, overwrite};
 use crate::rocksdb::sector_tests::{Disk, with_disk};
-use crate::rocksdb::tests::{logs, open};
 use crate::tail_cache::TailCache;
 use crate::{LogConfig, LogDirectory, LogStore, PartitionLog, ReadLimit, StoreHealth};
 use rand::rngs::StdRng;
@@ -18,28 +20,14 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use tempfile::TempDir;
 
 const KINDS: usize = 8;
 
-/// A store that a release has written and the current version has never opened.
-fn released(name: &str) -> (TempDir, Contents) {
-    let temp = tempfile::tempdir().unwrap();
-    let archive = format!("{}/../../tests/fixtures/data/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-    let mut tar = Command::new("tar");
-    assert!(tar.args(["--no-same-owner", "-xzf", &archive, "-C"]).arg(temp.path()).status().unwrap().success());
-    let image = image_of(temp.path());
-    let logs = logs(&open(image.path())).logs();
-    (temp, logs.iter().map(|log| (log.topic_id_partition(), content(log).unwrap())).collect())
-}
-
 fn store_of_kind(kind: usize) -> (TempDir, Contents) {
     match kind {
-        // 0.3.0 has the format of 0.2.0 until it is finalized.
-        6 => released("2dd6ccb2-directory-3-metadata-5"),
-        7 => released("717520e3-directory-4-metadata-7"),
+        6.. => released(RELEASES[kind - 6]),
         _ => template(kind % 2 == 1, [Ending::Killed, Ending::Closed, Ending::Restarted][kind / 2]),
     }
 }
@@ -134,8 +122,6 @@ fn damage_in_any_file_alters_and_hides_no_record() {
             store.reopen().expect(&case);
             let after = readable(&store, written, &case);
             assert!(after.is_superset(&before), "{case}: {} of {} remain", after.len(), before.len());
-            let lacks_logs =
-                super::old_stores(image.path()).unwrap().iter().any(|old| old.report.as_ref().unwrap().may_lack_logs);
             store.close().ok();
             drop(store);
 
@@ -144,10 +130,10 @@ fn damage_in_any_file_alters_and_hides_no_record() {
             follow_swap();
             let lacking = assert_as_reported(image.path(), written, &report, &case);
             assert!(all - lacking >= after.len(), "{case}: the salvage has lost readable batches");
+            assert_has_all_logs(written, &report, &case);
             let outcome = match lacking {
                 0 if after.len() == all => "complete",
                 0 => "complete after the command",
-                _ if lacks_logs => "lost logs with their metadata",
                 _ => "lost what the report names",
             };
             if lacking > 0 {

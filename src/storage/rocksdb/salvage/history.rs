@@ -18,6 +18,7 @@ use rookery_protocol::batch::{RecordBatchBuilder, TransactionMarker};
 use rookery_raft::ids::TopicIdPartition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use tempfile::TempDir;
 
@@ -137,6 +138,28 @@ pub fn template(has_extents: bool, ending: Ending) -> (TempDir, Contents) {
     (image_of(temp.path()), contents)
 }
 
+/// 0.3.0 has the format of 0.2.0 until it is finalized.
+pub const RELEASES: [&str; 2] = ["data/2dd6ccb2-directory-3-metadata-5", "data/717520e3-directory-4-metadata-7"];
+
+pub fn fixture(name: &str) -> String {
+    format!("{}/../../tests/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"))
+}
+
+pub fn extracted(name: &str) -> TempDir {
+    let temp = tempfile::tempdir().unwrap();
+    let mut tar = Command::new("tar");
+    assert!(tar.args(["--no-same-owner", "-xzf", &fixture(name), "-C"]).arg(temp.path()).status().unwrap().success());
+    temp
+}
+
+/// A store that a release has written and the current version has never opened.
+pub fn released(name: &str) -> (TempDir, Contents) {
+    let temp = extracted(name);
+    let image = image_of(temp.path());
+    let logs = logs(&open(image.path())).logs();
+    (temp, logs.iter().map(|log| (log.topic_id_partition(), content(log).unwrap())).collect())
+}
+
 /// Reads a whole log as a consumer does.
 pub fn content(log: &PartitionLog) -> Result<Content, StorageError> {
     let mut found = Content { start: log.local_start(), end: log.offsets().log_end, ..Content::default() };
@@ -181,6 +204,13 @@ pub fn run_command(path: &Path) -> SalvageReport {
     let prepared = salvage::salvage(path, false, &mut |_| {}).unwrap();
     prepared.replace.map(|replace| replace().unwrap());
     prepared.report
+}
+
+pub fn assert_has_all_logs(written: &Contents, report: &SalvageReport, case: &str) {
+    for (id, written) in written.iter().filter(|(_, written)| !written.batches.is_empty()) {
+        let count = written.batches.len();
+        assert!(report.logs.iter().any(|log| log.partition == *id), "{case}: {id} is lost with {count} batches");
+    }
 }
 
 /// Asserts that a salvaged store has every record that the report does not name, and no other.

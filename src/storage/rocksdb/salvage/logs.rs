@@ -62,10 +62,8 @@ impl Logs<'_> {
             aborted: survey.with_prefix(keys::ABORTED_PREFIX),
             snapshots: survey.with_prefix(keys::SNAPSHOT_PREFIX),
         };
-        let is_meta_in_doubt = self.has_doubt(&[META_PREFIX][..]..&[META_PREFIX + 1][..]);
-        report.may_lack_logs = is_meta_in_doubt && self.recent.outdated_catalog.is_none();
         // A lost commit may have created a log.
-        let is_meta_in_doubt = is_meta_in_doubt || self.recent.lacks_commits;
+        let is_meta_in_doubt = self.has_doubt(&[META_PREFIX][..]..&[META_PREFIX + 1][..]) || self.recent.lacks_commits;
         let mut has_changed = false;
         let logs = self.old_logs()?;
         self.write_store_keys(logs.last().map_or(0, |last| last.id.0 + 1), output)?;
@@ -209,7 +207,7 @@ impl Logs<'_> {
     }
 }
 
-fn is_class(family: Family) -> bool {
+pub fn is_class(family: Family) -> bool {
     family != DEFAULT && family != TIME
 }
 

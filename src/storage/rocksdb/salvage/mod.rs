@@ -7,7 +7,7 @@
 //! | module | job |
 //! |---|---|
 //! | `survey`, `table` | the live tables, their intact blocks, and the doubts that damage leaves |
-//! | `generation`, `recent` | the journal's commits and the catalog |
+//! | `generation`, `recent`, `old_metadata` | the journal's commits and the catalog |
 //! | `merge` | the live keys, and which of them are suspect |
 //! | `logs`, `candidates`, `log`, `transactions` | each log's batches, derived data and loss |
 //! | `output` | the new store, the swap, and the old stores |
@@ -37,6 +37,7 @@ mod history;
 mod log;
 mod logs;
 mod merge;
+mod old_metadata;
 mod output;
 mod recent;
 mod survey;
@@ -49,6 +50,7 @@ pub use output::{discard, finish_swap, is_unused_store, old_paths, old_stores};
 
 use super::data_directory::PROPERTIES;
 use super::database::Database;
+use super::keys::{DEFAULT, META_PREFIX};
 use super::sync_mark::{Mark, SyncMark};
 use super::{quorum_rebuild, writer};
 use crate::backup::OnProgress;
@@ -180,13 +182,19 @@ fn prepare(data_dir: &Path, mode: Mode, progress: OnProgress<'_>) -> Result<Prep
         Mark::Absent | Mark::Damaged => 0,
     };
     let skips_lost_commits = !is_automatic || !data_dir.join(REPLICATED).exists();
-    let recent = recent::add(&mut survey, &database, Replay { marked, has_crashed, skips_lost_commits })?;
+    let mut recent = recent::add(&mut survey, &database, Replay { marked, has_crashed, skips_lost_commits })?;
     let mut report = SalvageReport {
         is_automatic,
         damage: survey.damage.clone(),
         lacks_commits: recent.lacks_commits,
         ..SalvageReport::default()
     };
+    let has_catalog = recent.has_exact_catalog || recent.outdated_catalog.is_some();
+    if !has_catalog && survey.has_doubt(DEFAULT, &[META_PREFIX][..]..&[META_PREFIX + 1][..]) {
+        // The journal need not name every log.
+        report.may_lack_logs = true;
+        recent.outdated_catalog = Some(old_metadata::find(&survey, &database, progress)?);
+    }
     // Damage that only RocksDB's own reads meet, such as in a footer.
     if report.damage.is_empty()
         && let Err(StorageError::Corrupt(what)) = super::store::check_index(&database)

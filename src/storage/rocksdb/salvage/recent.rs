@@ -45,7 +45,7 @@ pub struct Recent {
     /// Changes with a higher sequence number follow a lost commit, and `continued` has their logs.
     pub lost_at: u64,
     pub continued: BTreeSet<LocalPartitionId>,
-    /// The keys of a catalog that the run does not connect to.
+    /// The keys of a catalog that the run does not connect to, or those of `old_metadata`.
     pub outdated_catalog: Option<BTreeMap<Key, Bytes>>,
     /// The catalog has replaced whatever the tables had lost of its keys.
     pub has_exact_catalog: bool,
@@ -151,7 +151,7 @@ fn find_run(
     Ok((generation, Run { first, last, synced, lacks_commits }))
 }
 
-fn log_of(family: Family, key: &[u8]) -> Option<LocalPartitionId> {
+pub fn log_of(family: Family, key: &[u8]) -> Option<LocalPartitionId> {
     let id = match key {
         _ if family != DEFAULT => key,
         [ABORTED_PREFIX | META_PREFIX | SNAPSHOT_PREFIX, id @ ..] => id,

@@ -1,6 +1,9 @@
 //! Salvage of chosen damage. `campaign` tries random damage.
 
-use super::history::{Ending, assert_as_reported, content, open_like_a_node, run_command, template};
+use super::history::{
+    Ending, RELEASES, assert_as_reported, assert_has_all_logs, content, extracted, fixture, open_like_a_node, released,
+    run_command, template,
+};
 use super::*;
 use crate::rocksdb::journal_tests::{image_of, overwrite};
 use crate::rocksdb::tests::{EVERYTHING, append, files_ending, logs, new_partition, open};
@@ -103,12 +106,50 @@ fn with_lost_block() -> tempfile::TempDir {
     image_of(temp.path())
 }
 
-#[test]
-fn lost_offsets_fail_reads_until_an_operator_accepts_the_loss() {
+fn with_unaccepted_loss() -> tempfile::TempDir {
     let image = with_lost_block();
     let store = open_like_a_node(image.path()).unwrap();
     store.request_salvage().unwrap();
-    store.reopen().unwrap();
+    store.reopen().and_then(|_| store.close()).unwrap();
+    image
+}
+
+#[test]
+fn lost_offsets_fail_reads_until_an_operator_accepts_the_loss() {
+    check_unaccepted_loss(&with_unaccepted_loss());
+}
+
+#[test]
+fn the_fixture_of_a_salvaged_store_keeps_its_loss_and_its_report() {
+    let image = extracted("salvaged-1");
+    let report = old_stores(image.path()).unwrap().remove(0).report.unwrap();
+    assert!(report.is_automatic && report.has_loss(), "{report:?}");
+    assert!(crate::rocksdb::catalog::read_file(&image.path().join("log")).is_some());
+    check_unaccepted_loss(&image);
+}
+
+#[test]
+#[ignore = "writes a fixture"]
+fn write_fixture() {
+    let image = with_unaccepted_loss();
+    let status = std::process::Command::new("tar")
+        .args([
+            "-cz",
+            "--sort=name",
+            "--mtime=2020-01-01",
+            "--numeric-owner",
+            "--exclude=LOG*",
+            "--exclude=OPTIONS-*",
+            ".",
+        ])
+        .current_dir(image.path())
+        .stdout(fs::File::create_new(fixture("salvaged-1")).expect("a fixture is never replaced"))
+        .status();
+    assert!(status.unwrap().success());
+}
+
+fn check_unaccepted_loss(image: &tempfile::TempDir) {
+    let store = open_like_a_node(image.path()).unwrap();
     let log = logs(&store).logs().remove(0);
     let lost = store.salvage_loss(crate::LocalPartitionId(0)).unwrap().lost.remove(0);
     assert!(lost.start > 0 && lost.end - lost.start <= 12, "one block: {lost:?}");
@@ -178,6 +219,49 @@ fn a_crash_during_the_swap_leaves_one_whole_store() {
     }
 }
 
+/// The tables of the default column family, relative to `path`.
+fn metadata_tables(path: &Path) -> Vec<String> {
+    let db = crate::rocksdb::inspection::manifest(&path.join("log")).unwrap();
+    let tables = db.live_files().unwrap().into_iter().filter(|table| table.column_family_name == "default");
+    tables.map(|table| format!("log{}", table.name)).collect()
+}
+
+#[test]
+fn a_released_store_loses_no_record_with_a_block_of_metadata() {
+    for release in RELEASES {
+        let (template, written) = released(release);
+        for table in metadata_tables(template.path()) {
+            let image = image_of(template.path());
+            zero_sector(&image.path().join(&table), 0);
+            let case = format!("{release}, {table}");
+            let report = run_command(image.path());
+            assert_has_all_logs(&written, &report, &case);
+            assert_eq!(assert_as_reported(image.path(), &written, &report, &case), 0, "{case}: {report:?}");
+        }
+    }
+}
+
+/// The open that discards a commit also frees the log id that the commit had assigned.
+#[test]
+fn metadata_in_a_discarded_commit_does_not_name_the_batches_of_a_later_log() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let image = image_of(temp.path());
+    append(&logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap(), 3, 10);
+    let discarded = crate::rocksdb::tests::newest_journal(temp.path());
+
+    let later = open(image.path());
+    append(&logs(&later).get_or_create(new_partition(), LogClass::Hours1).unwrap(), 3, 20);
+    later.reopen().and_then(|_| later.close()).unwrap();
+    drop(later);
+    metadata_tables(image.path()).iter().for_each(|table| fs::remove_file(image.path().join(table)).unwrap());
+    fs::remove_file(image.path().join("log/catalog")).unwrap();
+    files_ending(image.path(), "journal").iter().for_each(|segment| fs::write(segment, "").unwrap());
+    fs::copy(&discarded, image.path().join("log").join(discarded.file_name().unwrap())).unwrap();
+    let survey = Survey::of(&image.path().join("log"), false, &mut |_| {}).unwrap();
+    assert!(old_metadata::find(&survey, &image.path().join("log"), &mut |_| {}).unwrap().is_empty());
+}
+
 #[test]
 fn logs_whose_metadata_is_lost_are_named_by_the_catalog_or_reported() {
     let (template, written) = template(true, Ending::Closed);
@@ -186,9 +270,7 @@ fn logs_whose_metadata_is_lost_are_named_by_the_catalog_or_reported() {
     append(&logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap(), 1, 10);
     store.close().unwrap();
     drop(store);
-    let db = crate::rocksdb::inspection::manifest(&template.path().join("log")).unwrap();
-    let tables = db.live_files().unwrap().into_iter().filter(|table| table.column_family_name == "default");
-    tables.for_each(|table| fs::remove_file(template.path().join(format!("log{}", table.name))).unwrap());
+    metadata_tables(template.path()).iter().for_each(|table| fs::remove_file(template.path().join(table)).unwrap());
 
     let [exact, older, none] = [(); 3].map(|()| image_of(template.path()));
     fs::write(older.path().join("log/catalog"), outdated).unwrap();
@@ -199,6 +281,8 @@ fn logs_whose_metadata_is_lost_are_named_by_the_catalog_or_reported() {
     assert!(of_older.logs.iter().take(written.len()).all(|log| log.loss.uncertain.contains(&Uncertainty::Metadata)));
     assert_eq!(assert_as_reported(older.path(), &written, &of_older, "outdated"), 0);
     assert!(of_none.may_lack_logs && none.path().join("log.lost").exists());
+    assert_has_all_logs(&written, &of_none, "none");
+    assert_eq!(assert_as_reported(none.path(), &written, &of_none, "none"), 0);
 }
 
 /// A killed store with 20 commits of one batch each, of which one in the middle is zeroed.
