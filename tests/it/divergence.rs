@@ -1,6 +1,7 @@
 //! A rolled-back replica leads, and the complete one returns too late (docs/operate/divergence.md).
 
 use crate::harness::{Cluster, Role, expected, rookery};
+use crate::salvage::{damage_manifest, has_old_store, warnings};
 use serde_json::Value;
 use std::fs;
 use std::process::Command;
@@ -112,4 +113,33 @@ fn a_complete_replica_holds_until_a_side_is_chosen_and_the_other_side_can_be_pro
         assert_eq!(all, expected(60));
     }
     assert_eq!(divergence(&cluster).unwrap()["status"], "healthy");
+}
+
+fn check_old_store_stays_until_a_side_is_chosen(mut cluster: Cluster) {
+    damage_manifest(&cluster, COMPLETE);
+    start(&mut cluster, COMPLETE);
+    let choose = |topic| {
+        cluster.rookery(&["topic", "elect", topic, "0", "--unclean", "--broker", "2", "--accept-data-loss"], "");
+    };
+    cluster.until("both hold", || divergence(&cluster).filter(|check| check["topics"] == serde_json::json!(TOPICS)));
+    choose("leader");
+    let is_named = || warnings(&cluster, COMPLETE).contains("held-0 is not complete here").then_some(());
+    cluster.until("the held log keeps the old store", is_named);
+    assert!(has_old_store(&cluster, COMPLETE));
+    choose("held");
+    cluster.until("the old store is deleted", || (!has_old_store(&cluster, COMPLETE)).then_some(()));
+    let listed = saved_tails(&["list", "--data-dir", cluster.data_dir(COMPLETE).to_str().unwrap()]);
+    assert!(TOPICS.iter().all(|topic| listed.contains(topic)), "{listed}");
+}
+
+#[test]
+fn a_salvage_keeps_the_old_store_of_a_held_log() {
+    check_old_store_stays_until_a_side_is_chosen(with_rolled_back_leader());
+}
+
+#[test]
+fn a_salvage_keeps_the_old_store_of_an_unassigned_log() {
+    let cluster = with_rolled_back_leader();
+    cluster.admin_well(&["reassign", "replication-factor", "1", "--topic", "held"]);
+    check_old_store_stays_until_a_side_is_chosen(cluster);
 }

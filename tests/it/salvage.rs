@@ -1,6 +1,7 @@
 //! A damaged index: a node with replicas heals by itself, and a single node with one command.
 
-use crate::harness::{Cluster, rookery};
+use crate::harness::{Cluster, Role, expected, rookery};
+use crate::small_disk::SmallDisk;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
@@ -38,11 +39,15 @@ fn zero_sector(path: &PathBuf, at: usize) {
     fs::write(path, bytes).unwrap();
 }
 
-fn has_old_store(cluster: &Cluster, i: usize) -> bool {
+pub fn damage_manifest(cluster: &Cluster, i: usize) {
+    zero_sector(&files(cluster, i, "MANIFEST")[0], 0);
+}
+
+pub fn has_old_store(cluster: &Cluster, i: usize) -> bool {
     cluster.data_dir(i).join("log.old-1").exists()
 }
 
-fn warnings(cluster: &Cluster, i: usize) -> String {
+pub fn warnings(cluster: &Cluster, i: usize) -> String {
     cluster.get(i, "/health/ready").map_or_else(String::new, |health| health["warnings"].to_string())
 }
 
@@ -127,7 +132,7 @@ fn a_single_node_serves_all_that_is_readable_after_one_command() {
     assert!(!refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("running"), "{refused:?}");
 
     assert!(cluster.terminate(0).success());
-    zero_sector(&files(&cluster, 0, "MANIFEST")[0], 0);
+    damage_manifest(&cluster, 0);
     cluster.launch_all();
     assert_eq!(cluster.consume("t").len(), written);
     cluster.until("it names the command", || warnings(&cluster, 0).contains("rookery salvage").then_some(()));
@@ -149,4 +154,25 @@ fn a_single_node_serves_all_that_is_readable_after_one_command() {
     assert_eq!(cluster.consume("t").len(), written - lost as usize);
     write(&cluster, "t", 1);
     assert_eq!(cluster.consume("t").len(), written - lost as usize + 1003);
+}
+
+#[test]
+fn a_disk_without_space_for_a_second_index_keeps_its_store_until_there_is_space() {
+    let Some(disk) = SmallDisk::growable(192) else { return };
+    let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);
+    disk.place(&cluster.data_dir(1));
+    cluster.launch_all();
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
+    cluster.produce("t", 0..100);
+    assert!(cluster.terminate(1).success());
+    damage_manifest(&cluster, 1);
+    // The node would release it, and that is enough for so small an index.
+    fs::remove_file(cluster.data_dir(1).join("reserve")).unwrap();
+    disk.fill();
+    cluster.launch(1);
+    cluster.wait_for_reason(1, "rookery salvage");
+    assert!(!has_old_store(&cluster, 1));
+    disk.drop_filling();
+    cluster.wait_ready(1);
+    assert_eq!(cluster.consume("t"), expected(100));
 }

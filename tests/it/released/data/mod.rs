@@ -71,7 +71,7 @@ macro_rules! test_archives {
         mod opens_with_all_its_contents_and_accepts_writes {
             $(#[test]
             fn $name() {
-                super::check_archive($file);
+                super::check_archive($file, |_| {});
             })*
         }
 
@@ -97,9 +97,15 @@ test_archives! {
     release_717520e3: "717520e3-directory-4-metadata-7.tar.gz",
 }
 
-fn check_archive(file: &str) {
+#[test]
+fn a_released_directory_keeps_all_its_contents_through_a_salvage() {
+    check_archive("717520e3-directory-4-metadata-7.tar.gz", |cluster| crate::salvage::damage_manifest(cluster, 0));
+}
+
+fn check_archive(file: &str, prepare: fn(&Cluster)) {
     let archive = fixtures().join("data").join(file);
     let mut cluster = extract(&archive);
+    prepare(&cluster);
 
     let stored = RUNS * BATCHES_PER_RUN;
     let batches = start_and_check(&mut cluster, stored);
