@@ -68,16 +68,18 @@ pub async fn differences(run: &MirrorRun, topics: &[String]) -> Result<(usize, V
 }
 
 async fn compare(run: &MirrorRun, topics: &BTreeSet<&str>) -> Result<(usize, BTreeSet<MirrorFinding>), MirrorError> {
-    let source = read_all(run, &run.source, topics).await?;
-    let local = read_all(run, &run.local, topics).await?;
+    let source = read_all(run, &run.source, ReadMode::Committed, topics).await?;
+    let local = read_all(run, &run.local, ReadMode::WithMembers, topics).await?;
     let partitions: BTreeSet<_> = source.groups.values().flat_map(|group| group.offsets.keys().cloned()).collect();
     let ends = run.source.offsets(&Vec::from_iter(partitions), OffsetKind::HighWatermark).await;
     let mut found = BTreeSet::new();
     for (id, group) in &source.groups {
         let copy = local.groups.get(id).filter(|copy| copy.is_share == group.is_share);
         for (partition, offset) in &group.offsets {
+            let here = copy.and_then(|copy| copy.offsets.get(partition));
+            let has_moved = group.is_empty && here.is_some() && copy.is_some_and(|copy| copy.uses(&partition.topic));
             let end = ends.get(partition).and_then(|end| end.as_ref().ok()).copied();
-            let message = difference(partition, offset, end, copy.and_then(|copy| copy.offsets.get(partition)));
+            let message = difference(partition, offset, end, here).filter(|_| !has_moved);
             found.extend(message.map(|message| problem("group", id, message)));
         }
     }
@@ -93,16 +95,14 @@ async fn compare(run: &MirrorRun, topics: &BTreeSet<&str>) -> Result<(usize, BTr
 }
 
 /// The offsets for `topics`. Fails if any may be missing.
-async fn read_all(run: &MirrorRun, remote: &Remote, topics: &BTreeSet<&str>) -> Result<Groups, MirrorError> {
-    let mut groups = read_groups(
-        &run.ctx.group_memory,
-        remote,
-        &run.selection,
-        ReadMode::Committed,
-        &BTreeMap::new(),
-        &BTreeMap::new(),
-    )
-    .await?;
+async fn read_all(
+    run: &MirrorRun,
+    remote: &Remote,
+    mode: ReadMode,
+    topics: &BTreeSet<&str>,
+) -> Result<Groups, MirrorError> {
+    let mut groups =
+        read_groups(&run.ctx.group_memory, remote, &run.selection, mode, &BTreeMap::new(), &BTreeMap::new()).await?;
     for group in groups.groups.values_mut() {
         group.offsets.retain(|key, _| topics.contains(&*key.topic));
         if let Some((_, error)) = group.topic_errors.iter().find(|(topic, _)| topics.contains(&topic[..])) {

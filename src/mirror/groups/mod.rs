@@ -19,6 +19,8 @@
 //!    listing proves nothing, because it omits groups that move or that the mirror may not see.
 //! 4. A snapshot that began before a topic's final offsets were stored never replaces them.
 //! 5. A promotion needs a complete listing, stable offsets of every group, and no conflict.
+//! 6. A group has *moved* if it is empty on the source, and has members and offsets here. It keeps
+//!    those offsets, and is no conflict. Local offsets alone may be left from a trial.
 
 mod compare;
 mod configs;

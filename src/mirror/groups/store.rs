@@ -17,7 +17,7 @@ use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::{NodeId, TopicId};
 use rookery_raft::image::TopicImage;
 use rookery_raft::shell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +36,8 @@ pub struct Outcome {
     /// What some groups still wait for.
     pub failure: Option<String>,
     pub conflicts: Vec<(GroupId, TopicId, Conflict)>,
+    /// The groups that read a topic here instead of on the source.
+    pub moved: BTreeSet<GroupId>,
     /// The selected groups that have copies but were not sent, and whether each is a share group.
     pub omitted: BTreeMap<String, bool>,
 }
@@ -82,6 +84,9 @@ impl OffsetWriter {
             outcome.fail("it has changed");
         }
         outcome.omitted.retain(|id, _| run.selection.group(id));
+        let has_left = |id: &str| snapshot.groups.groups.get(id).is_some_and(|group| group.is_empty);
+        let moved = outcome.conflicts.extract_if(.., |(id, _, why)| *why == Conflict::Members && has_left(id));
+        outcome.moved = moved.map(|(id, ..)| id).collect();
         outcome
     }
 
@@ -144,8 +149,11 @@ impl Outcome {
 /// The cause and its remedies.
 pub fn explain(conflict: &Conflict, mirror: &str, topic: &str) -> String {
     let cause = match conflict {
-        Conflict::Members => "it has members on this cluster. Stop them and delete the local offsets",
-        Conflict::LocalOffset => "it has committed on this cluster. Delete the local offsets",
+        Conflict::Members => "it has members on both clusters. Stop those on the source",
+        Conflict::LocalOffset => {
+            "it has committed on this cluster, but has no members here. If it has moved, start it or delete its \
+             offsets on the source. Otherwise delete the local offsets"
+        }
         Conflict::GroupType => "it has another type on this cluster. Delete the local group",
         Conflict::Refused(cause) => &format!("{}. Fix that", cause.trim_end_matches('.')),
     };

@@ -7,7 +7,7 @@ use super::configs;
 use super::reading::{Group, Groups, ReadMode};
 use super::snapshot::Snapshot;
 use super::store::{OffsetWriter, Outcome, explain};
-use crate::coordinator::{MirrorRun, problem};
+use crate::coordinator::{MirrorRun, notice, problem};
 use crate::error::{MirrorError, printable};
 use parking_lot::Mutex;
 use rookery_api::{MirrorFinding, MirrorGroupsStatus};
@@ -48,6 +48,7 @@ struct SyncState {
     status: MirrorGroupsStatus,
     read_findings: Vec<MirrorFinding>,
     config_findings: Vec<MirrorFinding>,
+    moved: Vec<MirrorFinding>,
     conflicts: BTreeMap<TopicId, Vec<MirrorFinding>>,
 }
 
@@ -67,7 +68,7 @@ impl GroupSync {
         let mut state = self.state.lock();
         state.conflicts.retain(|id, _| image.mirrors().topic(*id).is_some_and(|topic| topic.state.is_mirrored()));
         let all = state.conflicts.values().flatten().chain(&state.read_findings).chain(&state.config_findings);
-        let mut all: Vec<_> = all.collect();
+        let mut all: Vec<_> = all.chain(&state.moved).collect();
         all.sort_by_key(|finding| !finding.is_error);
         all.into_iter().take(FINDINGS_MAX).cloned().collect()
     }
@@ -94,6 +95,7 @@ impl GroupSync {
             state.status.waiting_for = None;
             state.read_findings.clear();
             state.config_findings.clear();
+            state.moved.clear();
             return;
         }
         if self.state.lock().next_read.is_some_and(|at| Instant::now() < at) {
@@ -203,6 +205,8 @@ impl GroupSync {
         }
         let mut state = self.state.lock();
         if outcome.failure.is_none() {
+            let moved = outcome.moved.iter().take(FINDINGS_MAX);
+            state.moved = moved.map(|id| notice("group", id, "it has moved here, and keeps its own offsets")).collect();
             state.conflicts.retain(|id, _| !names.contains_key(id));
             state.expected.retain(|id, _| !snapshot.groups.groups.contains_key(id));
         }

@@ -1,6 +1,7 @@
 //! Mirrors between two clusters of real nodes. Each node may contact only the other cluster.
 
 mod bad_sources;
+mod consumers_first;
 mod copying;
 mod cutover;
 mod migration_page;

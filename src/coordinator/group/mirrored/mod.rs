@@ -15,6 +15,8 @@
 //! 3. A copied offset has no leader epoch, because the source's epochs mean nothing here.
 //! 4. An offset that is not local does not expire. The first retention pass after the switch makes
 //!    it local, with a new commit timestamp.
+//! 5. A group with a local offset keeps its copied ones. It may have moved here, so that the source
+//!    expires its offsets, and some clients never commit an idle partition.
 
 mod history;
 mod store;

@@ -57,7 +57,7 @@ impl GroupShard {
 
         let mut conflicts = Vec::new();
         for group in &offsets.groups {
-            if group.is_complete {
+            if group.is_complete && !self.has_local_offsets(&group.id) {
                 self.delete_other_copies(now, scope, group, out);
             }
             let refused = self.copy_group(now, scope, group, out);
@@ -77,12 +77,17 @@ impl GroupShard {
     }
 
     /// The partitions in scope for which a group of any type has a copied offset.
-    fn copies(&self, scope: &MirrorScope, id: &GroupId) -> impl Iterator<Item = TopicIdPartition> {
+    pub(super) fn copies(&self, scope: &MirrorScope, id: &GroupId) -> impl Iterator<Item = TopicIdPartition> {
         let copied = self.offsets.of_group(id, true).filter(|(.., value)| Origin::of(value) == Origin::Copied);
         copied
             .map(|(_, partition, value)| TopicIdPartition { topic_id: value.topic_id, partition })
-            .chain(self.copied_share_partitions(id))
+            .chain(self.share_partitions_from(id, Origin::Copied))
             .filter(move |partition| scope.topics.contains_key(&partition.topic_id))
+    }
+
+    fn has_local_offsets(&self, id: &GroupId) -> bool {
+        self.offsets.of_group(id, true).any(|(.., value)| Origin::of(value) == Origin::Local)
+            || self.share_partitions_from(id, Origin::Local).next().is_some()
     }
 
     fn omitted_groups(&self, scope: &MirrorScope, offsets: &ShardOffsets) -> Vec<(GroupId, bool)> {
@@ -136,7 +141,9 @@ impl GroupShard {
             } else {
                 self.copy_offset(now, &id, &topic.name, key, offset, out)
             };
-            conflicts.extend(copied.err().map(|conflict| (key.topic_id, conflict)));
+            if conflicts.get(&key.topic_id).is_none_or(|known| *known == Conflict::Members) {
+                conflicts.extend(copied.err().map(|conflict| (key.topic_id, conflict)));
+            }
             out.allow_split();
         }
         conflicts
@@ -152,7 +159,8 @@ impl GroupShard {
         out: &mut Out,
     ) -> Result<(), Conflict> {
         let TopicIdPartition { topic_id, partition } = key;
-        if self.offsets.is_pending(id, topic, partition) {
+        // With subscribers, `needs_copy` permits no write either.
+        if self.offsets.is_pending(id, topic, partition) && !self.has_subscribers(id, topic) {
             return Err(Conflict::LocalOffset);
         }
         let stored = self.offsets.get(id, topic, partition, true);
@@ -189,6 +197,9 @@ impl GroupShard {
         match stored {
             // From now on, a deletion on the source applies to an adopted offset too.
             Some((origin, true)) => Ok(origin == Origin::Adopted && !self.has_subscribers(id, topic)),
+            None if self.has_subscribers(id, topic) => Err(Conflict::Refused(
+                "it must stop on this cluster, where it has started without an offset and may skip records".to_owned(),
+            )),
             _ if self.has_subscribers(id, topic) => Err(Conflict::Members),
             Some((Origin::Local, false)) => Err(Conflict::LocalOffset),
             _ => Ok(true),

@@ -102,11 +102,16 @@ impl Mirrored {
 
     /// Moves the group as a local consumer does.
     fn consume(&mut self, id: &str, offset: i64) {
+        self.consume_from(id, TOPIC, offset);
+    }
+
+    fn consume_from(&mut self, id: &str, topic: &str, offset: i64) {
         if id != QUEUE {
-            self.fixture.bench.ask(GroupRequest::CommitOffsets(bench::commit(id, -1, "", TOPIC, offset))).unwrap();
+            self.fixture.bench.ask(GroupRequest::CommitOffsets(bench::commit(id, -1, "", topic, offset))).unwrap();
             return;
         }
-        let key = SharePartitionKey { group_id: id.into(), partition: self.partition };
+        let topic_id = self.fixture.cluster.image.topics.id_of(topic).unwrap();
+        let key = SharePartitionKey { group_id: id.into(), partition: TopicIdPartition { topic_id, partition: 0 } };
         let end = StateEnd { offset, epoch: None };
         let load =
             LoadState { key: key.clone(), leader_epoch: LeaderEpoch(99), initial: Some(end), create_group: true };
@@ -231,6 +236,28 @@ fn a_copied_group_accepts_members_and_only_subscribers_conflict() {
         };
         mirrored.fixture.send(&join).unwrap();
         assert_eq!(mirrored.copy("modern", Some(20)), conflict);
+    }
+}
+
+#[test]
+fn members_without_an_offset_do_not_count_as_a_group_that_has_moved() {
+    let mut mirrored = Mirrored::new();
+    mirrored.fixture.bench.stable(CLASSIC, 1);
+    assert!(matches!(mirrored.copy(CLASSIC, Some(20)), Some(Conflict::Refused(_))));
+}
+
+#[test]
+fn a_group_that_has_moved_keeps_the_copied_offset_of_an_idle_partition_when_the_source_expires_it() {
+    for id in [CLASSIC, QUEUE] {
+        let mut mirrored = Mirrored::new();
+        mirrored.copy(id, Some(10));
+        mirrored.fixture.grow("busy", 1);
+        mirrored.consume_from(id, "busy", 20);
+        mirrored.copy(id, None);
+        let idle = mirrored.partition;
+        let scope = mirrored.scope();
+        let copies = mirrored.fixture.bench.call(move |shard, _, _| Vec::from_iter(shard.copies(&scope, &id.into())));
+        assert_eq!(copies, [idle], "{id}");
     }
 }
 

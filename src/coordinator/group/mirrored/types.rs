@@ -71,7 +71,8 @@ pub enum ShardResult {
 /// Why some of a group's offsets for a topic were not stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Conflict {
-    /// Local members subscribe to the topic.
+    /// Local members subscribe to the topic, and have an offset wherever the source has one. It is
+    /// reported only if no other conflict applies, because the group may simply have moved.
     Members,
     LocalOffset,
     /// Only one of the two groups is a share group.

@@ -12,9 +12,13 @@ use std::collections::BTreeMap;
 type Out = ShardOutput<GroupShard>;
 
 impl GroupShard {
-    pub(in crate::group) fn copied_share_partitions(&self, id: &str) -> impl Iterator<Item = TopicIdPartition> {
+    pub(in crate::group) fn share_partitions_from(
+        &self,
+        id: &str,
+        origin: Origin,
+    ) -> impl Iterator<Item = TopicIdPartition> {
         let group = self.groups.modern(id).and_then(|group| group.downcast_ref::<ShareGroup>());
-        group.into_iter().flat_map(|group| group.state.copied())
+        group.into_iter().flat_map(move |group| group.state.with_origin(origin))
     }
 
     pub(in crate::group) fn copy_start_offset(

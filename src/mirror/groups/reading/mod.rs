@@ -50,7 +50,7 @@ pub struct Group {
     /// Whether it was listed with another type than classic.
     pub is_modern: bool,
     /// Whether it was listed in the state `Empty`.
-    is_empty: bool,
+    pub is_empty: bool,
     /// The topics that members are known to read.
     subscriptions: BTreeSet<String>,
     /// Members may read other topics too, as during a rebalance.
@@ -124,6 +124,8 @@ pub enum ReadMode {
     /// offset's transaction may still lack markers, but its records are below the high watermarks,
     /// which the local last stable offsets reach only with those markers.
     Committed,
+    /// The members, and then the last committed offsets.
+    WithMembers,
     /// The members, and then stable offsets (KIP-447).
     Final,
 }
@@ -202,7 +204,7 @@ struct BrokerRead<'a> {
 
 impl BrokerRead<'_> {
     async fn run(mut self, mode: ReadMode, promoted: &BTreeMap<TopicName, usize>) -> GroupMap {
-        if mode == ReadMode::Final
+        if mode != ReadMode::Committed
             && let Err(error) = self.read_members().await
         {
             self.fail(&self.ids(|_| true), &error);

@@ -236,8 +236,8 @@ impl DeliveryState {
         self.partitions.get(&partition).map(|stored| stored.head.origin)
     }
 
-    pub fn copied(&self) -> impl Iterator<Item = TopicIdPartition> {
-        self.partitions.iter().filter(|(_, stored)| stored.head.origin == Origin::Copied).map(|(key, _)| *key)
+    pub fn with_origin(&self, origin: Origin) -> impl Iterator<Item = TopicIdPartition> {
+        self.partitions.iter().filter(move |(_, stored)| stored.head.origin == origin).map(|(key, _)| *key)
     }
 
     /// Deletes the state of a partition, and with the last one its topic.

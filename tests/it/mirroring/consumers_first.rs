@@ -1,0 +1,88 @@
+//! Consumers move to the copy before their topics are promoted.
+
+use super::*;
+use crate::raw_clients::share::{ACCEPT, ShareConsumer, configure_group};
+use rookery_protocol::ErrorCode;
+use rookery_protocol::messages::ConsumerGroupHeartbeatRequest;
+
+/// Joins `billing` with epoch 0, and leaves with -1.
+fn heartbeat(cluster: &Cluster, member_epoch: i32) {
+    let request = ConsumerGroupHeartbeatRequest {
+        group_id: "billing".into(),
+        member_id: "member".into(),
+        member_epoch,
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["orders".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    send(cluster, 1, &request, |response| response.error_code);
+}
+
+/// The members send no further heartbeats.
+fn pair_with_long_sessions() -> [Cluster; 2] {
+    let settings = [
+        "--set=group.consumer.session.timeout.ms=600000",
+        "--set=group.consumer.max.session.timeout.ms=600000",
+        "--set=group.share.session.timeout.ms=600000",
+        "--set=group.share.max.session.timeout.ms=600000",
+    ];
+    let [mut source, mut target] = planned_pair();
+    launch(&mut source, 0, &target.bootstrap(), &settings);
+    launch(&mut target, 0, &source.bootstrap(), &settings);
+    source.wait_ready(0);
+    target.wait_ready(0);
+    create_topic(&source, "orders");
+    [source, target]
+}
+
+#[test]
+fn a_group_that_has_moved_keeps_its_offsets_and_takes_them_back() {
+    let [source, target] = pair_with_long_sessions();
+    run(&source, "group reset billing orders --to 1");
+    heartbeat(&source, 0);
+    mirror(&source, &target);
+    run(&target, "group reset billing orders --to 2");
+    heartbeat(&target, 0);
+    await_text(&target, "mirror status old", "members on both clusters");
+
+    heartbeat(&source, -1);
+    await_text(&target, "mirror status old", "it has moved here");
+    run(&target, "mirror verify old");
+    run(&target, "mirror promote old");
+    assert_eq!(committed(&target, "billing"), Some(2));
+    heartbeat(&target, -1);
+    run(&target, "mirror reverse old --finish");
+    assert_eq!(committed(&source, "billing"), Some(2));
+}
+
+#[test]
+fn a_queue_that_has_moved_continues_through_the_promotion() {
+    let [source, target] = pair_with_long_sessions();
+    configure_group(&source, "workers", &["share.auto.offset.reset=earliest"]);
+    let mut worker = ShareConsumer::join(&source, "workers", "member", "orders");
+    worker.take(1);
+    worker.close(&[(0, ACCEPT)]);
+    assert_eq!(worker.heartbeat(&source, -1), ErrorCode::None);
+    mirror(&source, &target);
+    let mut worker = ShareConsumer::join(&target, "workers", "member", "orders");
+    assert_eq!(worker.take(1), [(1, 1)]);
+    worker.acknowledge(&[(1, ACCEPT)]);
+    run(&target, "mirror promote old");
+    assert_eq!(ShareConsumer::join(&target, "workers", "other", "orders").take(1), [(2, 1)]);
+}
+
+#[test]
+fn a_group_without_members_has_moved_once_the_source_has_deleted_it() {
+    let [source, target] = pair(&["orders"]);
+    run(&source, "group reset billing orders --to 1");
+    mirror(&source, &target);
+    run(&target, "group reset billing orders --to 2");
+    await_text(&target, "mirror status old", "delete its offsets on the source");
+    run(&source, "group delete billing --yes");
+    let is_resolved = |status: &Value| !status.to_string().contains("not copied");
+    target.until("the conflict ends", || target.get(0, "/admin/v1/mirrors/old").filter(is_resolved));
+    run(&target, "mirror promote old");
+    run(&target, "mirror reverse old --finish");
+    assert_eq!(committed(&source, "billing"), Some(2));
+}
