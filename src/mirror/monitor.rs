@@ -34,7 +34,8 @@ impl Monitor {
             for name in coordinated(&context.image(), context.node) {
                 if let Ok(view) = status::gather(context, &name).await {
                     let written = view.report.written_after_promotion.values().map(|count| *count as f64);
-                    all.extend(measure(&view.status(false), written.fold(0.0, |sum, count| sum + count)));
+                    let written = written.fold(0.0, |sum, count| sum + count);
+                    all.extend(measure(&view.status(false), written, context.clock.wall_ms()));
                 }
             }
             *self.0.lock() = all;
@@ -56,16 +57,19 @@ fn coordinated(image: &MetadataImage, node: NodeId) -> Vec<String> {
 }
 
 /// An unknown value has no series. Paused and stopped topics must not hide the lag of the others.
-fn measure(status: &MirrorStatus, written_after_promotion: f64) -> Vec<MirrorSample> {
+fn measure(status: &MirrorStatus, written_after_promotion: f64, now_ms: i64) -> Vec<MirrorSample> {
     let is_copied = |state: &str| matches!(state, "mirroring" | "promoting" | "returning" | "finishing_return");
     let lags: Vec<MirrorLag> = status.topics.iter().filter(|it| is_copied(&it.state)).map(|it| it.lag).collect();
     let records = lags.iter().map(|lag| lag.records.map(|records| records as f64)).reduce(|a, b| Some(a? + b?));
     let seconds = lags.iter().map(|lag| lag.seconds).reduce(|a, b| Some(f64::max(a?, b?)));
     let errors = status.findings.iter().filter(|finding| finding.is_error).count()
         + status.topics.iter().filter(|topic| topic.error.is_some()).count();
+    let copies_offsets = status.topics.iter().any(|topic| matches!(topic.state.as_str(), "mirroring" | "promoting"));
+    let offsets_age_ms = status.groups.read_ms.filter(|_| copies_offsets).map(|at| now_ms.saturating_sub(at).max(0));
     let gauges = [
         ("rookery_mirror_bytes_per_second", Some(status.lag.bytes_per_second as f64)),
         ("rookery_mirror_errors", Some(errors as f64)),
+        ("rookery_mirror_group_offsets_age_seconds", offsets_age_ms.map(|age| age as f64 / 1000.0)),
         ("rookery_mirror_lag_records", records.flatten()),
         ("rookery_mirror_lag_seconds", seconds.flatten()),
         ("rookery_mirror_remaining_seconds", status.lag.remaining_seconds),
@@ -92,7 +96,7 @@ mod tests {
             let lag = MirrorLag { records: Some(7), ..Default::default() };
             let known = MirrorTopicStatus { state: "mirroring".into(), lag, ..Default::default() };
             let topics = vec![known, MirrorTopicStatus { state: state.into(), ..Default::default() }];
-            let samples = measure(&MirrorStatus { topics, ..Default::default() }, 0.0);
+            let samples = measure(&MirrorStatus { topics, ..Default::default() }, 0.0, 0);
             samples.iter().find(|sample| sample.metric == "rookery_mirror_lag_records").map(|sample| sample.value)
         };
         assert_eq!(["mirroring", "paused"].map(lag_beside), [None, Some(7.0)]);

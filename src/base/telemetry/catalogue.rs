@@ -137,6 +137,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_memory_state_refused_total", Counter, "kind", "new groups, members, offsets, producer ids and transactional ids rejected at their memory limit"),
     metric("rookery_mirror_bytes_per_second", Gauge, "mirror", "recent copy rate on all brokers; like the other mirror metrics, reported by the mirror's coordinator"),
     metric("rookery_mirror_errors", Gauge, "mirror", "topics and findings with an error in `rookery mirror status`, including an unreachable source"),
+    metric("rookery_mirror_group_offsets_age_seconds", Gauge, "mirror", "time since the copied group offsets were read from the source; absent before their first copy, and while no topic is mirroring"),
     metric("rookery_mirror_lag_records", Gauge, "mirror", "offsets that are not copied yet, without paused and stopped topics; absent while unknown"),
     metric("rookery_mirror_lag_seconds", Gauge, "mirror", "age of the copy of the partition that is furthest behind, without paused and stopped topics; absent while unknown"),
     metric("rookery_mirror_remaining_seconds", Gauge, "mirror", "time until the mirror catches up at its recent speed; absent while the lag is unknown or not shrinking"),

@@ -58,7 +58,9 @@ fn risks(scope: &MirrorScope, mirror: &MirrorStatus) -> Vec<String> {
     let errors = mirror.findings.iter().filter(|finding| finding.is_error);
     let errors = errors.filter(|finding| finding.kind != "topic" || scope.includes(&finding.subject));
     risks.extend(errors.map(ToString::to_string));
-    risks.push(format!("{}; consumers repeat what they have read since", status::offsets_age(mirror)));
+    let repeats = mirror.groups.read_ms.map_or("", |_| "; consumers repeat what they have read since");
+    risks.push(format!("{}{repeats}", status::offsets_age(mirror)));
+    risks.push("a group without copied offsets follows its auto.offset.reset, and may skip records".to_owned());
     risks.push("records and topics that the source received after the last contact are missing".to_owned());
     risks.push("open transactions are aborted in each partition, even if they have committed in another".to_owned());
     risks

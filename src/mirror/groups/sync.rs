@@ -23,6 +23,8 @@ const PAUSE_PER_ENTRY: Duration = Duration::from_micros(20);
 const CONFIG_INTERVAL: Duration = Duration::from_secs(5);
 const CONFLICT_AGE_MAX: Duration = Duration::from_secs(10);
 const RECORD_INTERVAL_MS: u64 = 60_000;
+/// A copy that waits for longer is an error in the status.
+const WAIT_MAX: Duration = Duration::from_secs(60);
 const FINDINGS_MAX: usize = 100;
 
 pub struct GroupSync {
@@ -40,6 +42,8 @@ struct SyncState {
     pending: Option<Snapshot>,
     next_read: Option<Instant>,
     next_configs: Option<Instant>,
+    /// Since when the periodic copy has waited, except for the first copy of the records.
+    waiting_since: Option<Instant>,
     /// When each topic's final offsets were last sent.
     finished: BTreeMap<TopicId, Instant>,
     /// Groups with copies that the last snapshots lacked; see [`Outcome::omitted`].
@@ -68,7 +72,8 @@ impl GroupSync {
         let mut state = self.state.lock();
         state.conflicts.retain(|id, _| image.mirrors().topic(*id).is_some_and(|topic| topic.state.is_mirrored()));
         let all = state.conflicts.values().flatten().chain(&state.read_findings).chain(&state.config_findings);
-        let mut all: Vec<_> = all.chain(&state.moved).collect();
+        let stall = state.stall();
+        let mut all: Vec<_> = stall.iter().chain(all).chain(&state.moved).collect();
         all.sort_by_key(|finding| !finding.is_error);
         all.into_iter().take(FINDINGS_MAX).cloned().collect()
     }
@@ -93,6 +98,7 @@ impl GroupSync {
             let mut state = self.state.lock();
             state.pending = None;
             state.status.waiting_for = None;
+            state.waiting_since = None;
             state.read_findings.clear();
             state.config_findings.clear();
             state.moved.clear();
@@ -102,7 +108,12 @@ impl GroupSync {
             return;
         }
         let waiting_for = self.advance().await.err();
-        self.state.lock().status.waiting_for = waiting_for;
+        let is_first_copy = self.status().read_ms.is_none()
+            && self.run.topics(|state| state.is_fetching()).iter().any(|topic| topic.mirrored.caught_up_ms.is_none());
+        let mut state = self.state.lock();
+        let since = state.waiting_since.unwrap_or_else(Instant::now);
+        state.waiting_since = (waiting_for.is_some() && !is_first_copy).then_some(since);
+        state.status.waiting_for = waiting_for;
     }
 
     async fn advance(&self) -> Result<(), String> {
@@ -242,6 +253,12 @@ impl GroupSync {
 }
 
 impl SyncState {
+    fn stall(&self) -> Option<MirrorFinding> {
+        let cause = self.status.waiting_for.as_ref()?;
+        let message = format!("the copy of offsets has waited for over a minute, now for {cause}");
+        (self.waiting_since?.elapsed() > WAIT_MAX).then(|| problem("group", "*", message))
+    }
+
     /// Removes the topics from a periodic snapshot whose final offsets may be newer.
     fn order(&mut self, snapshot: &mut Snapshot, mode: ReadMode) {
         if mode == ReadMode::Final {

@@ -25,6 +25,10 @@ pub(super) async fn compare(verification: &Verification) -> Result<(), Unverifie
     let topics = verification.selected_topics();
     check_states(verification, &topics)?;
     let partitions = mirrored_partitions(run, &topics).await?;
+    if partitions.is_empty() {
+        let cause = "nothing was compared, because the mirror has no topics; check its patterns and permissions";
+        return Err(cause.to_owned().into());
+    }
     verification.status.lock().partitions = partitions.len();
     let mut ranges = ranges(verification, partitions).await?.into_iter();
     let readers = Readers::new(run.clone(), RETRY_TIMEOUT);

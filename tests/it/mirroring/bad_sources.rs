@@ -40,6 +40,29 @@ fn a_source_that_the_settings_do_not_allow_is_never_contacted() {
 }
 
 #[test]
+fn group_offsets_that_an_open_transaction_holds_back_show_in_metrics_and_health() {
+    let [source, target] = pair(&["orders", "other"]);
+    run(&source, "group reset billing orders --to 1");
+    mirror(&source, &target);
+    let mut producer = crate::raw_clients::Producer::init(&source, "slow");
+    producer.produce("other", "open");
+    await_metric(&target, "rookery_mirror_group_offsets_age_seconds", |seconds| seconds > 30.0);
+    await_health(&target, "at_risk");
+    await_text(&target, "why mirror old", "over a minute, now for the last stable offset of other-0");
+    await_metric(&target, "rookery_mirror_errors", |errors| errors == 1.0);
+    producer.commit();
+    await_health(&target, "healthy");
+    await_metric(&target, "rookery_mirror_group_offsets_age_seconds", |seconds| seconds < 30.0);
+}
+
+#[test]
+fn a_verification_without_topics_fails() {
+    let [source, target] = pair(&["orders"]);
+    run(&target, &format!("mirror create old --source {} --topics mistyped", source.bootstrap()));
+    assert_contains(&exits(1, &target, "mirror verify old"), &["nothing was compared"]);
+}
+
+#[test]
 fn an_unreachable_source_shows_in_metrics_health_and_why_until_it_returns() {
     let [mut source, target] = pair(&["orders"]);
     mirror(&source, &target);
