@@ -534,6 +534,13 @@ export interface paths {
       responses: { 200: { content: { "application/json": Schemas["ImportedSchemas"] } } };
     };
   };
+  "/admin/v1/schemas/import/preview": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["PreviewImport"] } };
+      responses: { 200: { content: { "application/json": Schemas["ImportPreview"] } } };
+    };
+  };
   "/admin/v1/schemas/release": {
     post: {
       parameters: { path?: never; query?: never };
@@ -578,6 +585,13 @@ export interface paths {
       parameters: { path: { subject: string }; query?: { from?: number; to?: number } };
       requestBody?: never;
       responses: { 200: { content: { "application/json": Schemas["SchemaDiff"] } } };
+    };
+  };
+  "/admin/v1/schemas/unusable": {
+    get: {
+      parameters: { path?: never; query?: { after_subject?: string; after_version?: number } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["UnusableVersions"] } } };
     };
   };
   "/admin/v1/scrub": {
@@ -2182,6 +2196,11 @@ interface Schemas {
   };
   HostedReplicaPage: { replicas: Array<Schemas["HostedReplica"]>; total: number };
   HostedReplicaRole: "offline" | "out_of_sync" | "copying" | "leader" | "follower";
+  ImportPreview: {
+    bytes: number;
+    counts: Schemas["ImportedSchemas"];
+    unusable: Array<Schemas["UnusableVersion"]>;
+  };
   ImportSchemas: { schemas: Array<Schemas["SchemaBody"]>; settings?: Array<Schemas["ScopeSettings"]> };
   ImportedSchemas: { imported: number; unchanged: number };
   JsonOperator: "EQUALS" | "NOT_EQUALS" | "CONTAINS" | "GREATER" | "GREATER_OR_EQUAL" | "LESS" | "LESS_OR_EQUAL";
@@ -2719,6 +2738,12 @@ interface Schemas {
     to: Array<number>;
     topic: string;
     topic_id: string;
+  };
+  PreviewImport: {
+    assumed?: Array<Schemas["SchemaBody"]>;
+    assumed_bytes?: number;
+    schemas: Array<Schemas["SchemaBody"]>;
+    settings?: Array<Schemas["ScopeSettings"]>;
   };
   Problem: {
     detail: string;
@@ -3291,6 +3316,15 @@ interface Schemas {
     topic?: string | null;
     topic_id: string;
   };
+  UnusableVersion: {
+    consequence: string;
+    deleted: boolean;
+    id: number;
+    reason: string;
+    subject: string;
+    version: number;
+  };
+  UnusableVersions: { next?: Schemas["SubjectVersion"] | null; versions: Array<Schemas["UnusableVersion"]> };
   UpdateConfigRequestData: { value?: string | null };
   UpdatePartitionCountRequestData: { partitions_count: number };
   UpgradeState: "blocked" | "ready" | "finalized";

@@ -19,6 +19,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use flate2::bufread::MultiGzDecoder;
 use futures_util::StreamExt;
+use rookery_api::IMPORT_BODY_BYTES_MAX;
 use rookery_base::encoding::bom_length;
 use rookery_base::untrusted_json::tree_bytes;
 use std::io::Read;
@@ -28,8 +29,6 @@ use tokio::time::timeout;
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// A schema of 1 MiB grows when it is quoted in JSON.
 const SCHEMA_BODY_BYTES_MAX: usize = 2 << 20;
-/// Above the registry's limit for a stored version, which can be larger than its registration.
-const IMPORT_BODY_BYTES_MAX: usize = 3 << 20;
 /// About 6,000 objects, or 65,000 other values.
 const TREE_BYTES_MAX: usize = 4 << 20;
 /// Clients that have not logged in must not use up the memory for requests.
@@ -95,7 +94,7 @@ impl WholeBody {
         let bytes_max = match caller.identity().is_admitted {
             false => PUBLIC_BODY_BYTES_MAX,
             true if is_produce(caller) => api.memory.produce_bytes_max(),
-            true if caller.route() == "POST /admin/v1/schemas/import" => IMPORT_BODY_BYTES_MAX,
+            true if caller.route().starts_with("POST /admin/v1/schemas/import") => IMPORT_BODY_BYTES_MAX,
             true if has_schema(caller) => SCHEMA_BODY_BYTES_MAX,
             true => BODY_BYTES_MAX,
         };

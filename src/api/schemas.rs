@@ -9,6 +9,9 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
+/// Above the registry's limit for a stored version, which can be larger than its registration.
+pub const IMPORT_BODY_BYTES_MAX: usize = 3 << 20;
+
 fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
     Option::<T>::deserialize(deserializer).map(Option::unwrap_or_default)
 }
@@ -150,6 +153,50 @@ pub struct ScopeSettings {
 pub struct ImportedSchemas {
     pub imported: usize,
     pub unchanged: usize,
+}
+
+/// An import to check without storing it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct PreviewImport {
+    pub schemas: Vec<SchemaBody>,
+    #[serde(default)]
+    pub settings: Vec<ScopeSettings>,
+    /// Versions from earlier previews that count as stored, such as those that `schemas` reference.
+    #[serde(default)]
+    pub assumed: Vec<SchemaBody>,
+    /// The sum of `bytes` of the earlier previews.
+    #[serde(default)]
+    pub assumed_bytes: usize,
+}
+
+/// What an import would do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ImportPreview {
+    pub counts: ImportedSchemas,
+    /// What it would add to the registry's size.
+    pub bytes: usize,
+    pub unusable: Vec<UnusableVersion>,
+}
+
+/// A version that is served as text, but does not work in full.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct UnusableVersion {
+    pub subject: String,
+    pub version: i32,
+    pub id: i32,
+    /// The version is soft-deleted.
+    pub deleted: bool,
+    pub reason: String,
+    /// What fails for applications.
+    pub consequence: String,
+}
+
+/// A page of unusable versions. It can be empty although more follow.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UnusableVersions {
+    pub versions: Vec<UnusableVersion>,
+    /// The `after_subject` and `after_version` of the next page; null on the last one.
+    pub next: Option<SubjectVersion>,
 }
 
 /// A subject and its latest version.

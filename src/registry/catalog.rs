@@ -69,7 +69,7 @@ impl Catalog {
         self.cache.lock().bytes
     }
 
-    fn generation(&self, schema: &StoredSchema) -> u64 {
+    pub(crate) fn generation(&self, schema: &StoredSchema) -> u64 {
         if schema.references.is_empty() { 0 } else { self.read().generation }
     }
 

@@ -14,7 +14,9 @@ use crate::error::{Code, RegistryError, Result};
 use crate::rpc::Call;
 use crate::service::{Registry, Workload};
 use crate::writer::{WriteChange, Written};
+use rookery_api::{ImportPreview, PreviewImport};
 use rookery_base::fairness::Tenant;
+use rookery_raft::record::FeatureLevel;
 use rookery_raft::schemas::SchemasCommand;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,6 +67,30 @@ impl Registry {
         self.forward(tenant, change, if_gone).await
     }
 
+    /// Decides an import on this node. It writes nothing, and does not create the topic.
+    pub async fn preview_import(&self, tenant: Tenant, request: PreviewImport) -> Result<ImportPreview> {
+        let (route, catalog) = Box::pin(self.barrier.pass(self)).await?;
+        if !self.parts.image().features.is_finalized(FeatureLevel::METADATA_7) {
+            return Err(Code::NotPermitted.error("The schema registry needs metadata.version 7: finalize the upgrade"));
+        }
+        if route.is_some_and(|route| route.id_epoch.is_none()) {
+            return Err(unclaimed());
+        }
+        let conditions = self.dry_run_conditions(route);
+        self.compute(Workload::Schemas, tenant, move || catalog.preview_import(&request, &conditions)).await?
+    }
+
+    fn dry_run_conditions(&self, route: Option<Route>) -> Conditions {
+        Conditions {
+            metadata_offset: 0,
+            registered_at: 0,
+            has_topic: true,
+            id_epoch: route.and_then(|route| route.id_epoch).unwrap_or_default(),
+            now_ms: self.parts.clock.wall_ms(),
+            bytes_max: self.parts.bytes_max,
+        }
+    }
+
     async fn dry_run(
         &self,
         tenant: Tenant,
@@ -72,14 +98,7 @@ impl Registry {
         catalog: Arc<Catalog>,
         change: Arc<Change>,
     ) -> Result<DryRun> {
-        let conditions = Conditions {
-            metadata_offset: 0,
-            registered_at: 0,
-            has_topic: true,
-            id_epoch: route.and_then(|route| route.id_epoch).unwrap_or_default(),
-            now_ms: self.parts.clock.wall_ms(),
-            bytes_max: self.parts.bytes_max,
-        };
+        let conditions = self.dry_run_conditions(route);
         let (records, outcome) =
             self.compute(Workload::Schemas, tenant, move || catalog.decide(&change, &conditions)).await??;
         Ok(DryRun { outcome, writes: !records.is_empty() })

@@ -105,12 +105,11 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         ("POST", "tiering/points" | "tiering/take-over" | "tiering/release" | "tiering/topic-restores") => {
             AsNode(&[Cluster(Alter)])
         }
-        ("GET", "schemas") => DIAGNOSTIC,
+        ("GET", "schemas" | "schemas/unusable") => DIAGNOSTIC,
         ("GET", "schemas/subjects" | "schemas/settings") => FILTERED,
         ("GET", "schemas/subjects/{subject}/diff") => AsCaller(&[Subject(Describe)]),
-        ("POST", "schemas/adopt" | "schemas/release" | "schemas/skip-ids" | "schemas/import") => {
-            AsCaller(&[Cluster(Alter)])
-        }
+        ("POST", "schemas/adopt" | "schemas/release" | "schemas/skip-ids")
+        | ("POST", "schemas/import" | "schemas/import/preview") => AsCaller(&[Cluster(Alter)]),
         ("GET", "transactions") => FILTERED,
         ("GET", "groups") => FILTERED,
         ("GET", "groups/{group}") | ("POST", "groups/{group}/reset/preview") => AsCaller(&[Group(Describe)]),

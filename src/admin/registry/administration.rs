@@ -2,6 +2,7 @@
 
 use super::access::may_list;
 use super::call::{RegistryCall, respond};
+use super::disclosure::{visible_status, visible_unusable};
 use crate::extract::{JsonBody, NoQuery, Query};
 use crate::pages::{Listing, SortKey, SummaryQuery};
 use crate::routing::routes;
@@ -9,7 +10,10 @@ use crate::{Api, Caller, Problem};
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
-use rookery_api::{ImportSchemas, ImportedSchemas, RegistryStatus, ScopeSettings, SubjectList};
+use rookery_api::{
+    ImportPreview, ImportSchemas, ImportedSchemas, PreviewImport, RegistryStatus, ScopeSettings, SubjectList,
+    UnusableVersions,
+};
 use rookery_raft::record::AclOperation::Describe;
 use rookery_registry::{Change, Deleted, Outcome, Subject};
 use rookery_schema::Format;
@@ -31,6 +35,8 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(release_schemas))
         .routes(routes!(skip_schema_ids))
         .routes(routes!(import_schemas))
+        .routes(routes!(preview_schema_import))
+        .routes(routes!(list_unusable_versions))
         .routes(routes!(list_schema_settings))
         .routes(routes!(list_subject_summaries))
 }
@@ -40,7 +46,7 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
 async fn registry_status(caller: Caller) -> Result<Json<RegistryStatus>, Problem> {
     let registry = caller.schemas()?;
     let failure = registry.current().await.err().map(|error| error.message);
-    let mut status = super::disclosure::visible_status(&caller, registry);
+    let mut status = visible_status(&caller, registry);
     status.error = status.error.or(failure);
     Ok(Json(status))
 }
@@ -91,6 +97,47 @@ async fn import_schemas(
         )),
         outcome => Ok(respond(outcome)),
     }
+}
+
+/// Check an import without storing anything; it is refused as the import would be
+#[utoipa::path(
+    post,
+    path = "/admin/v1/schemas/import/preview",
+    request_body = PreviewImport,
+    responses((status = 200, body = ImportPreview))
+)]
+async fn preview_schema_import(
+    caller: Caller,
+    _: NoQuery,
+    JsonBody(request): JsonBody<PreviewImport>,
+) -> Result<Json<ImportPreview>, Problem> {
+    Ok(Json(caller.schemas()?.preview_import((&caller).into(), request).await?))
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default, deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct VersionsPage {
+    /// From `next` of the previous page.
+    after_subject: Option<String>,
+    /// From `next` of the previous page.
+    after_version: i32,
+}
+
+/// List the versions that do not parse on this node, or whose id has another schema
+#[utoipa::path(
+    get,
+    path = "/admin/v1/schemas/unusable",
+    params(VersionsPage),
+    responses((status = 200, body = UnusableVersions))
+)]
+async fn list_unusable_versions(
+    call: RegistryCall,
+    Query(page): Query<VersionsPage>,
+) -> Result<Json<UnusableVersions>, Problem> {
+    let after = page.after_subject.map(|subject| (Subject::parse(&subject), page.after_version));
+    let catalog = call.current().await?;
+    call.compute(&catalog, move |call, catalog| Ok(Json(visible_unusable(&call.caller, catalog, after)))).await
 }
 
 #[derive(Default, Deserialize, IntoParams)]

@@ -1,10 +1,11 @@
 //! The registry's status, as a caller with Describe on the cluster may see it.
 
+use super::access::may_list;
 use crate::Caller;
-use rookery_api::RegistryStatus;
+use rookery_api::{RegistryStatus, UnusableVersions};
 use rookery_raft::record::AclOperation::Read;
 use rookery_raft::schemas::SCHEMAS_TOPIC;
-use rookery_registry::Registry;
+use rookery_registry::{Catalog, Registry, Subject};
 use rookery_security::acl::Action;
 
 /// The cause of a skipped record quotes its key, and can quote its value.
@@ -14,4 +15,13 @@ pub fn visible_status(caller: &Caller, registry: &Registry) -> RegistryStatus {
         status.last_skipped = Some(format!("the details need Read on {SCHEMAS_TOPIC}"));
     }
     status
+}
+
+/// A reason can quote the schema and its references. Blocks while it parses.
+pub(super) fn visible_unusable(caller: &Caller, catalog: &Catalog, after: Option<(Subject, i32)>) -> UnusableVersions {
+    let mut page = catalog.unusable_versions(after);
+    for version in page.versions.iter_mut().filter(|version| !may_list(caller, &Subject::parse(&version.subject))) {
+        version.reason = "the details need Describe on the subject's topic".to_owned();
+    }
+    page
 }

@@ -20,11 +20,13 @@ pub(super) enum Origin {
     /// A copy of a registry, which may have Protobuf that does not compile: Karapace accepts
     /// undeclared options, for example. Its ids must still be served, as after an adoption.
     Registry,
+    /// An earlier preview has checked it, so it is not parsed again.
+    Assumed,
 }
 
 impl Decision<'_> {
-    /// Imports everything or nothing.
-    pub(super) fn import_all(&mut self, bodies: &[SchemaBody], settings: &[ScopeSettings]) -> Result<ImportedSchemas> {
+    /// Returns the number of versions that it has changed.
+    pub(super) fn import_versions(&mut self, bodies: &[SchemaBody], origin: Origin) -> Result<usize> {
         let mut imported = 0;
         let mut flags = BTreeMap::new();
         for (index, body) in bodies.iter().enumerate() {
@@ -38,13 +40,19 @@ impl Decision<'_> {
                 Some(deleted) if deleted != body.deleted => {
                     Err(Code::InvalidSchema.error("It is both live and deleted"))
                 }
-                _ => self.import(&subject, version, body.clone(), Origin::Registry),
+                _ => self.import(&subject, version, body.clone(), origin),
             };
             result.map_err(|error| {
                 error.code.error(format!("Cannot import version {version} of subject {}. {error}", subject.quoted()))
             })?;
             imported += usize::from(self.records.len() > before);
         }
+        Ok(imported)
+    }
+
+    /// Imports everything or nothing.
+    pub(super) fn import_all(&mut self, bodies: &[SchemaBody], settings: &[ScopeSettings]) -> Result<ImportedSchemas> {
+        let mut imported = self.import_versions(bodies, Origin::Registry)?;
         let mut scopes = BTreeSet::new();
         for ScopeSettings { scope, config, mode } in settings {
             let scope = Subject::parse(scope);
@@ -127,12 +135,19 @@ impl Decision<'_> {
         Ok(Arc::new(schema))
     }
 
+    pub(super) fn dependencies(&self, schema: &StoredSchema) -> Result<Dependencies> {
+        Dependencies::collect(self.catalog, schema, |target| {
+            self.find(|state| state.resolve(target).map(|found| found.schema.clone()))
+        })
+    }
+
     pub(super) fn check_importable(&self, version: &StoredVersion, origin: Origin) -> Result<()> {
         let schema = &version.schema;
         schema.contract().check()?;
-        let dependencies = Dependencies::collect(self.catalog, schema, |target| {
-            self.find(|state| state.resolve(target).map(|found| found.schema.clone()))
-        });
+        if origin == Origin::Assumed {
+            return Ok(());
+        }
+        let dependencies = self.dependencies(schema);
         // Other registries let a soft-deleted version outlive its references.
         if version.deleted && dependencies.is_err() {
             return Ok(());

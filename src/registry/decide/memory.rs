@@ -47,7 +47,7 @@ impl Decision<'_> {
     pub(super) fn check_limit(&self) -> Result<usize> {
         let state = self.catalog.read();
         let limit = self.conditions.bytes_max;
-        let used = state.bytes();
+        let used = state.bytes().saturating_add(self.assumed_bytes);
         let growth = state.growth(&self.added);
         limit.saturating_sub(used).checked_sub(growth).ok_or_else(|| {
             Code::NotPermitted.error(format!(

@@ -18,10 +18,12 @@ mod delete;
 mod import;
 mod lookup;
 mod memory;
+mod preview;
 mod register;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod unusable;
 
 use crate::catalog::Catalog;
 use crate::change::{Change, Conditions, Mode, Outcome, Record, Version};
@@ -49,14 +51,14 @@ struct Decision<'a> {
     added: State,
     /// An import checks the memory once, at its end.
     is_import: bool,
+    /// In a preview, the memory for earlier versions that are neither stored nor in `added`.
+    assumed_bytes: usize,
 }
 
 impl Catalog {
     /// Blocks while it parses. The state must be at the log's end, and not change meanwhile.
     pub fn decide(&self, change: &Change, conditions: &Conditions) -> Result<(Vec<Record>, Outcome)> {
-        let is_import = matches!(change, Change::Import { .. });
-        let mut decision =
-            Decision { catalog: self, conditions, records: Vec::new(), added: State::default(), is_import };
+        let mut decision = Decision::new(self, conditions, matches!(change, Change::Import { .. }));
         let outcome = match change {
             Change::Register { subject, schema, normalize } => {
                 Outcome::Registered(Box::new(decision.register(subject, schema, *normalize)?.body()))
@@ -97,7 +99,11 @@ impl Catalog {
     }
 }
 
-impl Decision<'_> {
+impl<'a> Decision<'a> {
+    fn new(catalog: &'a Catalog, conditions: &'a Conditions, is_import: bool) -> Self {
+        Self { catalog, conditions, records: Vec::new(), added: State::default(), is_import, assumed_bytes: 0 }
+    }
+
     fn check_writable(&self, scope: &Subject) -> Result<()> {
         let mode = self.catalog.read().mode(scope, true)?;
         if matches!(mode, Mode::ReadOnly | Mode::ReadOnlyOverride) {

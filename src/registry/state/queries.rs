@@ -10,6 +10,7 @@ use rookery_api::SubjectSummary;
 use rookery_schema::limits::REFERENCES;
 use rookery_schema::wire::SchemaId;
 use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -145,6 +146,12 @@ impl State {
         let Version::Number(number) = version else { return Ok(latest) };
         let found = self.versions.get(&(subject.clone(), number)).filter(|found| deleted.admits(found.deleted));
         found.ok_or_else(|| Code::VersionNotFound.error(format!("Version {number} not found.")))
+    }
+
+    /// In the order of all subjects, with the soft-deleted versions.
+    pub(crate) fn version_after(&self, previous: Option<&VersionKey>) -> Option<&StoredVersion> {
+        let rest = (previous.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        self.versions.range::<VersionKey, _>(rest).next().map(|(_, version)| version)
     }
 
     pub fn summary(&self, subject: &Subject) -> Option<SubjectSummary> {

@@ -7,6 +7,7 @@ use md5::{Digest as _, Md5};
 use rookery_api::{SchemaBody, SchemaReference};
 use rookery_schema::Format;
 use serde_json::Value;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use uuid::Uuid;
 
@@ -38,6 +39,8 @@ pub struct StoredSchema {
     pub(crate) digest: Digest,
     /// The digests of the canonical and the normalized text; `None` if the text does not parse.
     pub(crate) forms: [OnceLock<Option<Digest>>; 2],
+    /// The state's generation in which a check last parsed it, or `u64::MAX`.
+    pub(crate) parsed_in: AtomicU64,
 }
 
 impl StoredSchema {
@@ -85,6 +88,7 @@ impl StoredSchema {
             guid: body.guid.and_then(|text| Uuid::parse_str(&text).ok()).unwrap_or_else(|| finish(guid)),
             digest: finish(identity),
             forms: Default::default(),
+            parsed_in: AtomicU64::new(u64::MAX),
         })
     }
 

@@ -82,6 +82,7 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
         }
         ("POST", "schemas/adopt" | "schemas/release" | "schemas/skip-ids") => change(&[]),
         ("POST", "schemas/import") => InHandler,
+        ("POST", "schemas/import/preview") => NoChange,
         ("POST", "tiering/points" | "tiering/take-over" | "tiering/release") => change(&[]),
         ("POST", "tiering/topic-restores") => change(&["topic", "new_name", "at_ms", "dry_run"]),
         ("POST", "balancer/mode") => change(&["mode"]),
