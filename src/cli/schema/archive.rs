@@ -177,7 +177,7 @@ impl RegistryReader<'_> {
     }
 
     /// An alias hides a subject's own versions from all routes but `/schemas`.
-    fn read_hidden_versions(&self, subject: &str, archive: &Mutex<Archive>) -> Result<()> {
+    pub fn hidden_versions(&self, subject: &str) -> Result<Vec<SchemaBody>> {
         let list = |deleted: bool| -> Result<BTreeMap<Option<i32>, SchemaBody>> {
             // The subject sorts before the others with its prefix. A page must fit at any size.
             let path = format!("/schemas?subjectPrefix={}&deleted={deleted}&limit=1", segment(subject));
@@ -195,18 +195,20 @@ impl RegistryReader<'_> {
         };
         let all = list(true)?;
         let live = list(false)?;
-        if all.is_empty() {
-            say(format_args!("warning: the alias of subject {subject} hides its own versions; they are not copied"));
-        }
-        let bodies = all.into_values().map(|body| SchemaBody { deleted: !live.contains_key(&body.version), ..body });
-        archive.lock().schemas.extend(bodies);
-        Ok(())
+        Ok(all.into_values().map(|body| SchemaBody { deleted: !live.contains_key(&body.version), ..body }).collect())
     }
 
     fn read_versions(&self, subject: &str, archive: &Mutex<Archive>) -> Result<()> {
         let alias = archive.lock().configs.get(subject).and_then(|config| config.get("alias").cloned());
         if alias.is_some_and(|alias| alias != "") {
-            return self.read_hidden_versions(subject, archive);
+            let versions = self.hidden_versions(subject)?;
+            if versions.is_empty() {
+                say(format_args!(
+                    "warning: the alias of subject {subject} hides its own versions; they are not copied"
+                ));
+            }
+            archive.lock().schemas.extend(versions);
+            return Ok(());
         }
         let path = versions_path(subject);
         // In this order, a version that is registered meanwhile does not count as deleted.

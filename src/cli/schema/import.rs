@@ -4,20 +4,22 @@
 //! order and only where they differ, so it can be repeated.
 
 use super::archive::{Archive, RegistryReader, with_retries};
-use super::import_versions::{post_import, write_versions};
+use super::import_report::{ImportReport, RefusedSetting, scope_name};
+use super::import_target::{DryRun, ImportTarget, is_refusal};
+use super::import_versions::{key, write_versions};
 use super::source::{SourceFlags, SourceRegistry};
 use super::{
-    LATEST, if_present, parse_json, qualify, qualify_beside, read_text, setting_path, split_context, status_of,
+    LATEST, if_present, parse_json, qualify, qualify_beside, read_text, setting_path, split_context, unusable,
 };
 use crate::exit::WrongUsage;
 use crate::http::HttpAddress;
 use crate::output::{OutputArgument, Results, counted, say};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::Args;
 use rookery_api::{ImportedSchemas, SchemaBody};
 use rookery_base::text::escape;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
@@ -28,8 +30,10 @@ const STREAM_BYTES_MAX: u64 = 1 << 30;
 #[derive(Args)]
 #[command(after_help = "\
 Repeat the command to copy what was added since. A version whose number is taken here gets a new number, and is
-soft-deleted. An id that has another schema here is an error, and the other versions are still copied.
+soft-deleted. An id that has another schema here is an error, and the other versions are still copied. A version
+that is copied but will not work is a warning.
 
+  rookery schema import http://registry:8081 --dry-run
   rookery schema import http://registry:8081
   rookery schema import https://registry:8081 --source-user KEY --source-password-file secret.txt
   rookery schema import schemas.json")]
@@ -37,6 +41,9 @@ pub struct ImportArguments {
     /// A registry with Confluent's API, a file from `export`, or - for standard input
     #[arg(value_name = "URL|FILE")]
     source: String,
+    /// Report what the import would do, with its exit code, and change nothing
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     flags: SourceFlags,
 }
@@ -53,50 +60,67 @@ pub fn export(http: &HttpAddress) -> Result<()> {
 pub fn import(arguments: &ImportArguments, http: &HttpAddress, output: OutputArgument) -> Result<()> {
     http.discover()?;
     let archive = load(arguments)?;
-    let (ImportedSchemas { imported, unchanged }, refused) =
-        write_versions(http, &references_first(&archive.schemas)?)?;
-    for ((subject, version), reason) in &refused {
-        say(format_args!("version {version} of subject {subject} is refused: {reason}"));
+    let versions = references_first(&archive.schemas)?;
+    let mut target = ImportTarget { http, dry_run: arguments.dry_run.then(DryRun::default) };
+    let mut report = ImportReport { dry_run: arguments.dry_run, ..ImportReport::default() };
+    let mut written = write_versions(&mut target, &versions, &mut report);
+    // After a refusal this may be the wrong source, and a read-only mode would block a retry.
+    if written.is_ok() && report.refused.is_empty() {
+        written = write_settings(&mut target, &archive, &mut report);
     }
-    // This may be the wrong source, and a read-only mode would block the next attempt.
-    ensure!(
-        refused.is_empty(),
-        "{} imported, {} refused; configs and modes are not copied",
-        counted(imported, "version"),
-        counted(refused.len(), "version")
-    );
-    let mut settings = 0;
-    for (scope, config) in archive.configs {
-        let alias = config.get("alias").and_then(Value::as_str).filter(|alias| !alias.is_empty()).map(str::to_owned);
-        settings += usize::from(write_setting(http, "config", &scope, config)?);
-        if let Some(alias) = alias {
-            say(format_args!("subject {scope} is an alias of {alias}, as in the source"));
+    if let Some(dry_run) = target.dry_run {
+        report.unusable = Some(dry_run.unusable);
+        report.unchecked = dry_run.unchecked;
+    } else if written.is_ok() {
+        report.unusable = unusable::list(http);
+    }
+    if let Some(unusable) = &mut report.unusable {
+        let copied: BTreeSet<_> = versions.iter().map(|body| (key(body).0, body.id)).collect();
+        unusable.retain(|version| copied.contains(&(version.subject.clone(), Some(version.id))));
+        unusable.sort();
+        unusable.dedup();
+    }
+    report.finish(written, output)
+}
+
+fn write_settings(target: &mut ImportTarget<'_>, archive: &Archive, report: &mut ImportReport) -> Result<()> {
+    let verb = if report.dry_run { "would be" } else { "is" };
+    // Returns whether the node has accepted it.
+    let mut write = |setting: &'static str, scope: &str, fields: Map<String, Value>| -> Result<bool> {
+        let reply = write_setting(target, setting, scope, fields)
+            .with_context(|| format!("cannot copy the {setting} of {}", scope_name(scope)))?;
+        let is_accepted = reply.is_ok();
+        match reply {
+            Ok(differed) => report.settings += usize::from(differed),
+            Err(reason) => report.refused_settings.push(RefusedSetting { scope: scope.to_owned(), setting, reason }),
+        }
+        Ok(is_accepted)
+    };
+    let mut unconfigured = BTreeSet::new();
+    for (scope, config) in &archive.configs {
+        if !write("config", scope, config.clone())? {
+            unconfigured.insert(scope);
+        } else if let Some(alias) = config.get("alias").and_then(Value::as_str).filter(|alias| !alias.is_empty()) {
+            say(format_args!("subject {scope} {verb} an alias of {alias}, as in the source"));
         }
     }
-    for (scope, mode) in archive.modes {
+    for (scope, mode) in &archive.modes {
         let is_writable = mode == "READWRITE";
-        // These modes belong to the move, and would stop the producers here.
-        if mode == "IMPORT" || (!is_writable && split_context(&scope).1.is_empty()) {
-            say(format_args!("the mode {mode} of {} is not copied", scope_name(&scope)));
+        // These modes belong to the move, and would stop the producers here. A read-only subject
+        // would also refuse its corrected config.
+        if mode == "IMPORT" || (!is_writable && (split_context(scope).1.is_empty() || unconfigured.contains(scope))) {
+            say(format_args!("the mode {mode} of {} is not copied", scope_name(scope)));
         } else if !scope.is_empty() {
             let fields = Map::from_iter([("mode".to_owned(), json!(mode))]);
-            settings += usize::from(write_setting(http, "mode", &scope, fields)?);
-            if !is_writable {
-                say(format_args!("subject {scope} is {mode}, as in the source"));
+            if write("mode", scope, fields)? && !is_writable {
+                say(format_args!("subject {scope} {verb} {mode}, as in the source"));
             }
         }
     }
-    output.show(&json!({ "imported": imported, "unchanged": unchanged, "settings": settings }), || {
-        let written = format!("{} and {}", counted(imported, "version"), counted(settings, "setting"));
-        format!("imported {written}; {} unchanged", counted(unchanged, "version"))
-    })
+    Ok(())
 }
 
-fn scope_name(scope: &str) -> &str {
-    if scope.is_empty() { "the registry" } else { scope }
-}
-
-fn load(ImportArguments { source, flags }: &ImportArguments) -> Result<Archive> {
+fn load(ImportArguments { source, flags, .. }: &ImportArguments) -> Result<Archive> {
     let path = Path::new(source);
     // Also `user:password@host`, which must not be printed as the name of a missing file.
     if source.contains(':') && !path.exists() {
@@ -143,28 +167,38 @@ fn references_first(schemas: &[SchemaBody]) -> Result<Vec<&SchemaBody>> {
     Ok(ordered)
 }
 
-/// Returns whether it differed.
-fn write_setting(http: &HttpAddress, setting: &str, scope: &str, mut fields: Map<String, Value>) -> Result<bool> {
+/// Returns whether it differed, or the reason for its refusal.
+fn write_setting(
+    target: &mut ImportTarget<'_>,
+    setting: &str,
+    scope: &str,
+    mut fields: Map<String, Value>,
+) -> Result<Result<bool, String>> {
+    let http = target.http;
     let path = setting_path(setting, scope);
-    let failed = || format!("the versions are imported, but not the {setting} of {}", scope_name(scope));
-    let current = if_present(with_retries(&|| Ok(http.get::<Value>(&path)?.json))).with_context(failed)?;
-    let current = current.unwrap_or_default();
+    let current = match if_present(with_retries(&|| Ok(http.get::<Value>(&path)?.json))) {
+        Err(error) if is_refusal(&error) => return Ok(Err(format!("{error:#}"))),
+        current => current?.unwrap_or_default(),
+    };
     if fields.iter().all(|(name, value)| current.get(name) == Some(value)) {
-        return Ok(false);
+        return Ok(Ok(false));
     }
     if let Some(level) = fields.remove("compatibilityLevel") {
         fields.insert("compatibility".to_owned(), level);
     }
     let update = Value::Object(fields);
-    let Err(error) = with_retries(&|| http.put(&path, &update)) else { return Ok(true) };
-    // Only an import may use the reserved memory, or carry a config that took several requests to
-    // build. Version 0.3.0 ignores its settings, and counts none.
-    if matches!(status_of(&error), Some(413 | 422)) {
-        let value = if setting == "mode" { &update["mode"] } else { &update };
-        let request = json!({ "schemas": [], "settings": [{ "scope": scope, setting: value }] });
-        if post_import(http, &request).with_context(failed)? != ImportedSchemas::default() {
-            return Ok(true);
-        }
+    let value = if setting == "mode" { &update["mode"] } else { &update };
+    let settings = json!({ "scope": scope, setting: value });
+    if target.dry_run.is_some() {
+        return Ok(target.send_settings(&settings)?.map(|_| true));
     }
-    Err(error.context(failed()))
+    match with_retries(&|| http.put(&path, &update)) {
+        // Only an import may use the reserved memory, or carry a config that took several requests
+        // to build. Version 0.3.0 ignores its settings, and counts none.
+        Err(error) if is_refusal(&error) => Ok(match target.send_settings(&settings)? {
+            Ok(counts) if counts == ImportedSchemas::default() => Err(format!("{error:#}")),
+            reply => reply.map(|_| true),
+        }),
+        response => response.map(|_| Ok(true)),
+    }
 }

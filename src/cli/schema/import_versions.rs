@@ -5,15 +5,16 @@
 //! schema again, it gets a number that neither registry uses. It is then soft-deleted, so that its
 //! id is served and valid without becoming the subject's latest version. References follow it.
 
-use super::archive::with_retries;
-use super::{LATEST, if_present, qualify, qualify_beside, status_of, version_path, versions_path};
-use crate::http::{CHANGE_MAX, HttpAddress, Typed};
-use crate::output::{counted, progress, say};
-use anyhow::{Context, Result};
-use rookery_api::{ImportedSchemas, SchemaBody};
+use super::archive::{RegistryReader, with_retries};
+use super::import_report::{ImportReport, RefusedVersion, RenumberedVersion};
+use super::import_target::ImportTarget;
+use super::{LATEST, if_present, qualify, qualify_beside, setting_path, status_of, version_path, versions_path};
+use crate::output::progress;
+use anyhow::Result;
+use rookery_api::{SchemaBody, SchemaConfig};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Well below the node's limit for a request. A larger version is sent alone.
 const BATCH_BYTES: usize = 256 << 10;
@@ -21,30 +22,25 @@ const BATCH_BYTES: usize = 256 << 10;
 const REFERENCES_BYTES: usize = BATCH_BYTES / 16;
 
 /// A qualified subject, and a version number of the source.
-type VersionKey = (String, i32);
-/// The reason for each version that is not imported.
-type Refused = BTreeMap<VersionKey, String>;
+pub type VersionKey = (String, i32);
 
-fn key(body: &SchemaBody) -> VersionKey {
+pub fn key(body: &SchemaBody) -> VersionKey {
     (qualify("", body.subject.as_deref().unwrap_or_default()), body.version.unwrap_or_default())
 }
 
-pub fn post_import(http: &HttpAddress, request: &Value) -> Result<ImportedSchemas> {
-    // The HTTP client would indent it, which multiplies the size of nested metadata.
-    let compact = serde_json::value::to_raw_value(request)?;
-    Ok(Typed::<ImportedSchemas>::parse(with_retries(&|| http.post("/admin/v1/schemas/import", &compact, CHANGE_MAX))?)?
-        .body)
-}
-
 /// In `versions`, each follows those that it references.
-pub fn write_versions(http: &HttpAddress, mut versions: &[&SchemaBody]) -> Result<(ImportedSchemas, Refused)> {
-    let bar = progress(versions.len() as u64, "versions written".to_owned());
+pub fn write_versions(
+    target: &mut ImportTarget<'_>,
+    mut versions: &[&SchemaBody],
+    report: &mut ImportReport,
+) -> Result<()> {
+    let bar = progress(versions.len() as u64, "versions sent".to_owned());
     let mut writer = VersionWriter {
-        http,
+        target,
+        report,
         source: versions.iter().map(|body| (key(body), *body)).collect(),
-        total: ImportedSchemas::default(),
         renumbered: BTreeMap::new(),
-        refused: Refused::new(),
+        refused: BTreeSet::new(),
     };
     while !versions.is_empty() {
         let mut bytes = 0;
@@ -53,26 +49,24 @@ pub fn write_versions(http: &HttpAddress, mut versions: &[&SchemaBody]) -> Resul
             bytes <= BATCH_BYTES
         });
         let (batch, rest) = versions.split_at(fitting.count().max(1));
-        writer
-            .write(batch)
-            .with_context(|| format!("stopped with {} imported", counted(writer.total.imported, "version")))?;
+        writer.write(batch)?;
         bar.inc(batch.len() as u64);
         versions = rest;
     }
     bar.finish_and_clear();
-    Ok((writer.total, writer.refused))
+    Ok(())
 }
 
-struct VersionWriter<'a> {
-    http: &'a HttpAddress,
+struct VersionWriter<'a, 'http> {
+    target: &'a mut ImportTarget<'http>,
+    report: &'a mut ImportReport,
     source: BTreeMap<VersionKey, &'a SchemaBody>,
-    total: ImportedSchemas,
-    /// The number that a reference must have here.
+    /// For a version whose number is taken: the number that has its text here.
     renumbered: BTreeMap<VersionKey, i32>,
-    refused: Refused,
+    refused: BTreeSet<VersionKey>,
 }
 
-impl VersionWriter<'_> {
+impl VersionWriter<'_, '_> {
     fn write(&mut self, batch: &[&SchemaBody]) -> Result<()> {
         let bodies: Result<Vec<_>, String> = batch.iter().map(|body| self.with_local_references(body)).collect();
         let refusal = match bodies {
@@ -84,7 +78,9 @@ impl VersionWriter<'_> {
         };
         let Some(reason) = refusal else { return Ok(()) };
         if let [body] = batch {
-            self.refused.insert(key(body), reason);
+            let (subject, version) = key(body);
+            self.report.refused.push(RefusedVersion { subject, version, id: body.id.unwrap_or_default(), reason });
+            self.refused.insert(key(body));
             return Ok(());
         }
         batch.chunks(batch.len().div_ceil(2)).try_for_each(|half| self.write(half))
@@ -92,12 +88,12 @@ impl VersionWriter<'_> {
 
     /// Returns the reason if the node refuses the versions.
     fn send(&mut self, bodies: &[SchemaBody]) -> Result<Option<String>> {
-        let done = match post_import(self.http, &json!({ "schemas": bodies })) {
-            Err(error) if matches!(status_of(&error), Some(409 | 413 | 422)) => return Ok(Some(format!("{error:#}"))),
-            response => response?,
+        let done = match self.target.send_versions(bodies)? {
+            Ok(done) => done,
+            Err(reason) => return Ok(Some(reason)),
         };
-        self.total.imported += done.imported;
-        self.total.unchanged += done.unchanged;
+        self.report.imported += done.imported;
+        self.report.unchanged += done.unchanged;
         Ok(None)
     }
 
@@ -105,34 +101,56 @@ impl VersionWriter<'_> {
     /// if it stays refused.
     fn renumber(&mut self, body: &SchemaBody, reason: String) -> Result<Option<String>> {
         let (subject, taken) = key(body);
-        let stored = |number: i32| self.get::<SchemaBody>(&version_path(&subject, &number.to_string()));
-        // With an alias here, the response is a version of another subject.
-        let holder = stored(taken)?.filter(|holder| holder.id != body.id && key(holder).0 == subject);
-        let Some(holder) = holder else { return Ok(Some(reason)) };
-        let numbers = self.get::<Vec<i32>>(&format!("{}?deleted=true", versions_path(&subject)))?.unwrap_or_default();
-        let mut earlier = None;
-        for number in numbers.iter().rev() {
-            if stored(*number)?.is_some_and(|other| other.id == body.id) {
-                earlier = Some(*number);
-                break;
-            }
+        let hidden = self.hidden_versions(&subject)?;
+        let holder = match &hidden {
+            Some(versions) => versions.iter().find(|it| it.version == Some(taken)).cloned(),
+            None => self.get::<SchemaBody>(&version_path(&subject, &taken.to_string()))?,
+        };
+        let Some(holder) = holder.filter(|holder| holder.id != body.id) else { return Ok(Some(reason)) };
+        let format = |body: &SchemaBody| body.schema_type.clone().filter(|name| name != "AVRO");
+        if format(&holder) == format(body) && holder.schema == body.schema && holder.references == body.references {
+            self.renumbered.insert(key(body), taken);
         }
-        let highest = numbers.into_iter().chain(self.source_versions(&subject).filter_map(|it| it.version)).max();
-        let number = earlier.unwrap_or(highest.unwrap_or(taken).saturating_add(1));
-        let deleted = !self.get::<Vec<i32>>(&versions_path(&subject))?.unwrap_or_default().contains(&number);
-        if let Some(reason) = self.send(&[SchemaBody { version: Some(number), deleted, ..body.clone() }])? {
+        let stored = hidden.map_or_else(|| self.versions_down_to(&subject, body.id), Ok)?;
+        let previewed = self.target.dry_run.iter().flat_map(|dry_run| dry_run.versions(&subject));
+        let local: Vec<_> = stored.iter().chain(previewed).collect();
+        let earlier = local.iter().filter(|it| it.id == body.id).max_by_key(|it| it.version);
+        let highest = local.iter().copied().chain(self.source_versions(&subject)).filter_map(|it| it.version).max();
+        let new_version = earlier.and_then(|it| it.version).unwrap_or(highest.unwrap_or(taken).saturating_add(1));
+        let deleted = earlier.is_none_or(|it| it.deleted);
+        if let Some(reason) = self.send(&[SchemaBody { version: Some(new_version), deleted, ..body.clone() }])? {
             return Ok(Some(reason));
         }
+        self.renumbered.entry(key(body)).or_insert(new_version);
         let id = body.id.unwrap_or_default();
-        let state = if deleted { "soft-deleted " } else { "" };
-        say(format_args!("version {taken} of subject {subject} is taken, so id {id} is its {state}version {number}"));
-        if holder.schema != body.schema || holder.references != body.references {
-            self.renumbered.insert((subject, taken), number);
-        }
+        self.report.renumbered.push(RenumberedVersion { subject, version: taken, id, new_version, deleted });
         Ok(None)
     }
 
-    /// Fails if a reference names a refused version, whose number may have another schema here.
+    /// The versions of a subject that has an alias here, or `None` if it has no alias.
+    fn hidden_versions(&self, subject: &str) -> Result<Option<Vec<SchemaBody>>> {
+        let alias = self.get::<SchemaConfig>(&setting_path("config", subject))?.and_then(|config| config.alias);
+        let http = self.target.http;
+        let read = |_| RegistryReader(&|path| Ok(http.get::<Value>(path)?.json)).hidden_versions(subject);
+        alias.filter(|alias| !alias.is_empty()).map(read).transpose()
+    }
+
+    /// The versions here, from the highest one down to the first that has `id`.
+    fn versions_down_to(&self, subject: &str, id: Option<i32>) -> Result<Vec<SchemaBody>> {
+        let all = self.get::<Vec<i32>>(&format!("{}?deleted=true", versions_path(subject)))?.unwrap_or_default();
+        let live = self.get::<BTreeSet<i32>>(&versions_path(subject))?.unwrap_or_default();
+        let mut versions = Vec::new();
+        for number in all.iter().rev() {
+            let found = self.get::<SchemaBody>(&version_path(subject, &number.to_string()))?;
+            versions.extend(found.map(|body| SchemaBody { deleted: !live.contains(number), ..body }));
+            if versions.last().is_some_and(|last| last.id == id) {
+                break;
+            }
+        }
+        Ok(versions)
+    }
+
+    /// Fails if a reference names a refused version, unless its number has the same text here.
     fn with_local_references(&self, body: &SchemaBody) -> Result<SchemaBody, String> {
         let mut body = body.clone();
         let (referrer, _) = key(&body);
@@ -140,10 +158,10 @@ impl VersionWriter<'_> {
             let subject = qualify_beside(&referrer, &reference.subject);
             let latest = self.source_versions(&subject).rfind(|it| !it.deleted).and_then(|it| it.version);
             let target = (subject, latest.filter(|_| reference.version == LATEST).unwrap_or(reference.version));
-            if self.refused.contains_key(&target) {
+            if self.refused.contains(&target) && !self.renumbered.contains_key(&target) {
                 return Err(format!("it references version {} of subject {}", target.1, target.0));
             }
-            reference.version = self.renumbered.get(&target).copied().unwrap_or(reference.version);
+            reference.version = self.renumbered.get(&target).copied().unwrap_or(target.1);
         }
         Ok(body)
     }
@@ -154,7 +172,7 @@ impl VersionWriter<'_> {
 
     /// `None` if it does not exist, or if its subject or number is invalid.
     fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>> {
-        match if_present(with_retries(&|| Ok(self.http.get::<Value>(path)?.json))) {
+        match if_present(with_retries(&|| Ok(self.target.http.get::<Value>(path)?.json))) {
             Err(error) if status_of(&error) == Some(422) => Ok(None),
             found => Ok(found?.map(serde_json::from_value).transpose()?),
         }

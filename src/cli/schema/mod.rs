@@ -5,6 +5,8 @@
 //! | `subjects`, `register` | read, delete, register and test versions |
 //! | `settings` | status, configs, modes and ownership |
 //! | `source`, `archive`, `import` | connect to a registry, read all of it, and write that here |
+//! | `import_versions`, `import_target` | resolve conflicts; send or preview the requests |
+//! | `import_report`, `unusable` | print the result, and the versions that do not work |
 //! | `fetch`, `encode`, `decode` | convert records between JSON and their schema's encoding |
 
 mod archive;
@@ -12,11 +14,14 @@ mod decode;
 mod encode;
 mod fetch;
 mod import;
+mod import_report;
+mod import_target;
 mod import_versions;
 mod register;
 mod settings;
 mod source;
 mod subjects;
+mod unusable;
 
 pub use decode::{Decoder, decoded_text};
 pub use encode::{Encoder, SchemaFlags};
@@ -99,7 +104,7 @@ pub fn run(SchemaArguments { command, output, address: http }: &SchemaArguments)
         SchemaCommand::Config(arguments) => settings::config(arguments, http, output),
         SchemaCommand::Import(arguments) => import::import(arguments, http, output),
         SchemaCommand::Export => import::export(http),
-        SchemaCommand::Adopt(confirm) => settings::ADOPT.run(*confirm, http, output),
+        SchemaCommand::Adopt(confirm) => settings::adopt(*confirm, http, output),
         SchemaCommand::Release(confirm) => settings::RELEASE.run(*confirm, http, output),
         SchemaCommand::SkipIds(confirm) => settings::SKIP_IDS.run(*confirm, http, output),
     }

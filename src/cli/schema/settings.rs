@@ -1,9 +1,9 @@
 //! `rookery schema status`, `config`, `adopt`, `release` and `skip-ids`.
 
-use super::{if_present, setting_path, subject};
+use super::{if_present, setting_path, subject, unusable};
 use crate::confirm::Confirm;
 use crate::http::{CHANGE_MAX, HttpAddress};
-use crate::output::{OutputArgument, joined, or_dash, row, table};
+use crate::output::{OutputArgument, counted, joined, or_dash, row, say, table};
 use anyhow::{Context, Result};
 use clap::Args;
 use indicatif::BinaryBytes;
@@ -69,7 +69,7 @@ pub fn config(arguments: &ConfigArguments, http: &HttpAddress, output: OutputArg
 }
 
 pub fn status(http: &HttpAddress, output: OutputArgument) -> Result<()> {
-    let status = http.get_within::<RegistryStatus>("/admin/v1/schemas", &[], CHANGE_MAX)?;
+    let mut status = http.get_within::<RegistryStatus>("/admin/v1/schemas", &[], CHANGE_MAX)?;
     let owner = match status.ownership {
         RegistryOwnership::Unused => "none; the first registration creates _schemas",
         RegistryOwnership::Owned => "this cluster",
@@ -86,6 +86,11 @@ pub fn status(http: &HttpAddress, output: OutputArgument) -> Result<()> {
         ("size", format!("{} of {}", BinaryBytes(status.bytes as u64), BinaryBytes(status.bytes_max as u64))),
         ("largest subject", or_dash(&status.largest_subject)),
     ];
+    let unusable = status.error.is_none().then(|| unusable::list(http)).flatten();
+    fields.push(("unusable", or_dash(&unusable.as_ref().map(|versions| counted(versions.len(), "version")))));
+    if let Some(json) = status.json.as_object_mut() {
+        json.insert("unusable".to_owned(), json!(unusable));
+    }
     for (name, count, last) in [
         ("skipped records", status.skipped_records, &status.last_skipped),
         ("id conflicts", status.id_conflicts, &status.last_id_conflict),
@@ -96,6 +101,19 @@ pub fn status(http: &HttpAddress, output: OutputArgument) -> Result<()> {
     output.show(&status, || joined(fields.iter().map(|(name, value)| format!("{name:<16} {value}")), "\n"))
 }
 
+/// Names what will not work before it prompts.
+pub fn adopt(confirm: Confirm, http: &HttpAddress, output: OutputArgument) -> Result<()> {
+    let status = http.get_within::<RegistryStatus>("/admin/v1/schemas", &[], CHANGE_MAX)?;
+    let unusable = status.error.is_none().then(|| unusable::list(http)).flatten();
+    unusable.iter().flatten().for_each(unusable::warn);
+    if let Some(last) = &status.last_skipped {
+        let records = counted(status.skipped_records, "skipped record");
+        say(format_args!("warning: _schemas has {records}, whose content is not served; the last: {last}"));
+    }
+    ADOPT.request(confirm, http)?;
+    output.show(&json!({ "action": ADOPT.name, "unusable": unusable }), || ADOPT.done.to_owned())
+}
+
 /// A confirmed request without a body.
 pub struct RegistryAction {
     name: &'static str,
@@ -104,7 +122,7 @@ pub struct RegistryAction {
     done: &'static str,
 }
 
-pub const ADOPT: RegistryAction = RegistryAction {
+const ADOPT: RegistryAction = RegistryAction {
     name: "adopt",
     effect: "no other registry will be able to write to _schemas: stop it first",
     question: "Adopt _schemas?",
@@ -127,8 +145,12 @@ pub const SKIP_IDS: RegistryAction = RegistryAction {
 
 impl RegistryAction {
     pub fn run(&self, confirm: Confirm, http: &HttpAddress, output: OutputArgument) -> Result<()> {
-        confirm.ask([self.effect], self.question)?;
-        http.post(&format!("/admin/v1/schemas/{}", self.name), &json!({}), CHANGE_MAX)?;
+        self.request(confirm, http)?;
         output.show(&json!({ "action": self.name }), || self.done.to_owned())
+    }
+
+    fn request(&self, confirm: Confirm, http: &HttpAddress) -> Result<()> {
+        confirm.ask([self.effect], self.question)?;
+        http.post(&format!("/admin/v1/schemas/{}", self.name), &json!({}), CHANGE_MAX).map(drop)
     }
 }

@@ -5,18 +5,18 @@ use crate::harness::Cluster;
 use serde_json::{Value, json};
 
 #[track_caller]
-fn run(cluster: &Cluster, command: &str, input: &str) -> String {
+pub(super) fn run(cluster: &Cluster, command: &str, input: &str) -> String {
     String::from_utf8(cluster.rookery(&command.split(' ').collect::<Vec<_>>(), input).stdout).unwrap()
 }
 
 #[track_caller]
-fn run_json(cluster: &Cluster, command: &str, input: &str) -> Value {
+pub(super) fn run_json(cluster: &Cluster, command: &str, input: &str) -> Value {
     serde_json::from_str(&run(cluster, &format!("{command} --output json"), input)).unwrap()
 }
 
 /// Asserts the exit code and a part of the output. Returns both streams.
 #[track_caller]
-fn exits(cluster: &Cluster, command: &str, input: &str, code: i32, part: &str) -> String {
+pub(super) fn exits(cluster: &Cluster, command: &str, input: &str, code: i32, part: &str) -> String {
     let output = cluster.rookery_fallible(&command.split(' ').collect::<Vec<_>>(), input);
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.code() == Some(code) && text.contains(part), "{command}: {}: {text}", output.status);
@@ -149,7 +149,10 @@ fn an_import_copies_everything_except_the_freeze_and_can_be_repeated() {
     exits(&target, &import, "\n", 2, "on one line");
     let password = source.admin_password() + "\r\n  \r\n";
     assert_eq!(run_json(&target, &import, &password)["imported"], 5);
-    let unchanged = json!({ "imported": 0, "unchanged": 5, "settings": 0 });
+    let unchanged = json!({
+        "dry_run": false, "imported": 0, "unchanged": 5, "settings": 0,
+        "renumbered": [], "unusable": [], "unchecked": [], "refused": [], "refused_settings": [],
+    });
     assert_eq!(run_json(&target, &import, &password), unchanged);
     assert_eq!(run_json(&target, "schema import -", &exported), unchanged);
     assert_eq!(run(&target, "schema export", ""), exported);

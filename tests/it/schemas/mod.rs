@@ -5,6 +5,7 @@ mod api;
 mod commands;
 mod durability;
 mod fairness;
+mod import;
 mod memory;
 mod records;
 mod round_trip;
