@@ -1,8 +1,8 @@
 //! Whether a reader can read what a writer may have written.
 //!
-//! The schema's own messages are paired by name, fields by number, and the types of those fields by
-//! structure, also in imports. Beyond Protobuf's wire rules, a changed package, a removed message
-//! and a removed oneof field are incompatible.
+//! The schema's own messages are paired by name and their fields by number, and so on through the
+//! types of those fields, also in imports. Beyond Protobuf's wire rules, a changed package, a
+//! changed message or enum type, a removed message and a removed oneof field are incompatible.
 
 use super::model::{Field, Message, Model};
 use crate::limits::{CHECK_STEPS, INCOMPATIBILITIES};
@@ -32,7 +32,7 @@ pub fn check(reader: &Model, writer: &Model) -> Vec<Incompatibility> {
         steps += 1 + read.fields.len() + written.fields.len();
         if steps > CHECK_STEPS || interrupt::is_due() {
             let problem = format!("the check needs more than {CHECK_STEPS} comparisons");
-            check.report("CHECK_TOO_COMPLEX", &read.name, &problem, "change the types of fewer fields");
+            check.report("CHECK_TOO_COMPLEX", &read.name, &problem, "use a smaller schema");
             break;
         }
         check.messages(read, written);
@@ -85,13 +85,7 @@ impl Check<'_> {
 
     fn fields(&mut self, path: &str, read: &Field, written: &Field) {
         let remedy = "keep the field as it was, and add a field with a new number";
-        let is_message = |field: &Field| matches!(field.kind, Type::Message | Type::Group);
-        if encoding(read.kind) != encoding(written.kind) && (read.kind, written.kind) != (Type::Bytes, Type::Message) {
-            let rule = if is_message(read) || is_message(written) {
-                "FIELD_KIND_CHANGED"
-            } else {
-                "FIELD_SCALAR_KIND_CHANGED"
-            };
+        if let Some(rule) = self.type_change(read, written) {
             let problem = format!(
                 "field {} is {} for the reader, and {} for the writer",
                 read.number,
@@ -107,6 +101,18 @@ impl Check<'_> {
         }
     }
 
+    /// The rule that the two fields' types break, if any.
+    fn type_change(&self, read: &Field, written: &Field) -> Option<&'static str> {
+        if encoding(read.kind) != encoding(written.kind) && (read.kind, written.kind) != (Type::Bytes, Type::Message) {
+            let has_message = is_message(read) || is_message(written);
+            return Some(if has_message { "FIELD_KIND_CHANGED" } else { "FIELD_SCALAR_KIND_CHANGED" });
+        }
+        // An entry is named after its map, which may be renamed like any field.
+        let are_maps = self.reader.map_entry(read).is_some() && self.writer.map_entry(written).is_some();
+        (read.kind == written.kind && !are_maps && self.reader.type_name(read) != self.writer.type_name(written))
+            .then_some("FIELD_NAMED_TYPE_CHANGED")
+    }
+
     fn report(&mut self, rule: &'static str, field: &str, problem: &str, remedy: &str) {
         if self.found.len() < INCOMPATIBILITIES {
             self.found.push(Incompatibility {
@@ -117,6 +123,10 @@ impl Check<'_> {
             });
         }
     }
+}
+
+fn is_message(field: &Field) -> bool {
+    matches!(field.kind, Type::Message | Type::Group)
 }
 
 /// One type for each set that Protobuf's language guide lists as interchangeable.

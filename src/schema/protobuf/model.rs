@@ -125,6 +125,7 @@ impl Model {
     pub fn type_name(&self, field: &Field) -> String {
         match field.kind {
             Type::Message => self.messages[field.target].name.clone(),
+            Type::Group => format!("group {}", self.messages[field.target].name),
             Type::Enum => self.enums[field.target].name.clone(),
             kind => keyword(kind),
         }
