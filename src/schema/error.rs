@@ -10,7 +10,7 @@ pub enum SchemaError {
     /// Also a schema beyond the limits.
     #[error("{0}")]
     Invalid(String),
-    /// Possibly valid, such as a Protobuf edition. It can be imported and served as text.
+    /// Possibly valid, such as a future Protobuf edition. It can be imported and served as text.
     #[error("{0}")]
     Unsupported(String),
 }

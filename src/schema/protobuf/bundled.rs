@@ -4,31 +4,62 @@
 
 use super::source::Source;
 use crate::SchemaError;
+use prost::Message;
 use prost_reflect::{DescriptorPool, FileDescriptor};
+
+pub const DESCRIPTOR: &str = "google/protobuf/descriptor.proto";
 
 /// Whether a schema can import the path `name` without a reference.
 pub fn is_bundled_import(name: &str) -> bool {
     well_known(name).is_some() || text(name).is_some()
 }
 
-/// A file under `google/protobuf/`.
+/// A file under `google/protobuf/` that the linker provides.
 pub fn well_known(name: &str) -> Option<FileDescriptor> {
     DescriptorPool::global().get_file_by_name(name)
 }
 
 pub fn source(name: &str) -> Option<Result<Source, SchemaError>> {
     match well_known(name) {
+        Some(_) if name == DESCRIPTOR => Some(descriptor()),
         Some(file) => Some(Source::descriptor(file.encode_to_vec())),
         None => text(name).map(|text| Source::read(&text)),
     }
 }
 
+/// The linker's `FeatureSet` predates edition 2023, and has another number for `NONE`.
+pub fn descriptor() -> Result<Source, SchemaError> {
+    let mut file = well_known(DESCRIPTOR).map(|file| file.file_descriptor_proto().clone()).unwrap_or_default();
+    file.message_type.retain(|message| message.name() != "FeatureSet");
+    file.message_type.extend(Source::read(FEATURE_SET)?.file.message_type);
+    Source::descriptor(file.encode_to_vec())
+}
+
 fn text(name: &str) -> Option<String> {
     let (_, body) = FILES.iter().find(|(path, _)| name.strip_suffix(".proto") == Some(path))?;
+    if name.ends_with("_features.proto") {
+        return Some(format!("package pb; import '{DESCRIPTOR}'; {body}"));
+    }
     Some(format!("syntax = 'proto3'; package {}; {body}", name.rsplit_once('/')?.0.replace('/', ".")))
 }
 
-/// The folder of each path is its package.
+const FEATURE_SET: &str = "message FeatureSet { extensions 1000 to 10000;
+    optional FieldPresence field_presence = 1; optional EnumType enum_type = 2;
+    optional RepeatedFieldEncoding repeated_field_encoding = 3; optional Utf8Validation utf8_validation = 4;
+    optional MessageEncoding message_encoding = 5; optional JsonFormat json_format = 6;
+    optional EnforceNamingStyle enforce_naming_style = 7;
+    optional VisibilityFeature.DefaultSymbolVisibility default_symbol_visibility = 8;
+    enum FieldPresence { FIELD_PRESENCE_UNKNOWN = 0; EXPLICIT = 1; IMPLICIT = 2; LEGACY_REQUIRED = 3; }
+    enum EnumType { ENUM_TYPE_UNKNOWN = 0; OPEN = 1; CLOSED = 2; }
+    enum RepeatedFieldEncoding { REPEATED_FIELD_ENCODING_UNKNOWN = 0; PACKED = 1; EXPANDED = 2; }
+    enum Utf8Validation { UTF8_VALIDATION_UNKNOWN = 0; VERIFY = 2; NONE = 3; }
+    enum MessageEncoding { MESSAGE_ENCODING_UNKNOWN = 0; LENGTH_PREFIXED = 1; DELIMITED = 2; }
+    enum JsonFormat { JSON_FORMAT_UNKNOWN = 0; ALLOW = 1; LEGACY_BEST_EFFORT = 2; }
+    enum EnforceNamingStyle { ENFORCE_NAMING_STYLE_UNKNOWN = 0; STYLE2024 = 1; STYLE_LEGACY = 2; STYLE2026 = 3; }
+    message VisibilityFeature { enum DefaultSymbolVisibility { DEFAULT_SYMBOL_VISIBILITY_UNKNOWN = 0;
+      EXPORT_ALL = 1; EXPORT_TOP_LEVEL = 2; LOCAL_ALL = 3; STRICT = 4; } } }";
+
+/// The folder of each path is its package, except for the features of a language.
 pub const FILES: &[(&str, &str)] = &[
     (
         "confluent/meta",
@@ -45,6 +76,35 @@ pub const FILES: &[(&str, &str)] = &[
     ("confluent/type/decimal", "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }"),
     ("confluent/type/variant", "message Variant { bytes metadata = 1; bytes value = 2; }"),
     ("confluent/types/decimal", "import public 'confluent/type/decimal.proto';"),
+    (
+        "google/protobuf/cpp_features",
+        "extend google.protobuf.FeatureSet { optional CppFeatures cpp = 1000; }
+        message CppFeatures { optional bool legacy_closed_enum = 1; optional StringType string_type = 2;
+          optional bool enum_name_uses_string_view = 3; optional RepeatedType repeated_type = 4;
+          enum StringType { STRING_TYPE_UNKNOWN = 0; VIEW = 1; CORD = 2; STRING = 3; }
+          enum RepeatedType { REPEATED_TYPE_UNKNOWN = 0; LEGACY = 1; PROXY = 2; } }",
+    ),
+    (
+        "google/protobuf/go_features",
+        "extend google.protobuf.FeatureSet { optional GoFeatures go = 1002; }
+        message GoFeatures { optional bool legacy_unmarshal_json_enum = 1; optional APILevel api_level = 2;
+          optional StripEnumPrefix strip_enum_prefix = 3; optional OptimizeModeFeature.OptimizeMode optimize_mode = 4;
+          enum APILevel { API_LEVEL_UNSPECIFIED = 0; API_OPEN = 1; API_HYBRID = 2; API_OPAQUE = 3; }
+          enum StripEnumPrefix { STRIP_ENUM_PREFIX_UNSPECIFIED = 0; STRIP_ENUM_PREFIX_KEEP = 1;
+            STRIP_ENUM_PREFIX_GENERATE_BOTH = 2; STRIP_ENUM_PREFIX_STRIP = 3; }
+          message OptimizeModeFeature {
+            enum OptimizeMode { OPTIMIZE_MODE_UNSPECIFIED = 0; SPEED = 1; CODE_SIZE = 2; } } }",
+    ),
+    (
+        "google/protobuf/java_features",
+        "extend google.protobuf.FeatureSet { optional JavaFeatures java = 1001; }
+        message JavaFeatures { optional bool legacy_closed_enum = 1; optional Utf8Validation utf8_validation = 2;
+          optional bool large_enum = 3; optional bool use_old_outer_classname_default = 4;
+          optional NestInFileClassFeature.NestInFileClass nest_in_file_class = 5;
+          enum Utf8Validation { UTF8_VALIDATION_UNKNOWN = 0; DEFAULT = 1; VERIFY = 2; }
+          message NestInFileClassFeature {
+            enum NestInFileClass { NEST_IN_FILE_CLASS_UNKNOWN = 0; NO = 1; YES = 2; LEGACY = 3; } } }",
+    ),
     (
         "google/type/calendar_period",
         "enum CalendarPeriod { CALENDAR_PERIOD_UNSPECIFIED = 0;

@@ -3,6 +3,7 @@
 //! The linker accepts any string as a name, copies each scope into the names within it, and
 //! searches some lists linearly. The counts here cover a schema together with its imports.
 
+use super::grammar::is_name;
 use super::source::Source;
 use super::{at_most, invalid};
 use crate::SchemaError;
@@ -72,8 +73,7 @@ impl Guard {
 
     /// Returns the full name.
     fn declare(&mut self, scope: &str, name: &str, options: &[UninterpretedOption]) -> Result<String, SchemaError> {
-        let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-        if !is_word || name.bytes().next().is_none_or(|byte| byte.is_ascii_digit()) {
+        if !is_name(name) {
             return Err(invalid(format!("'{}' is not a valid name", excerpt(name))));
         }
         let name = if scope.is_empty() { name.to_owned() } else { format!("{scope}.{name}") };

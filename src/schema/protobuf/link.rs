@@ -3,9 +3,11 @@
 //! A file can import only references that precede it, so there are no cycles. Public imports are
 //! expanded here: `prost-reflect` misses chains of them, and takes exponential time on diamonds.
 
+use super::dialect::{Dialect, Dialects, Syntax};
 use super::guard::{Guard, NAME_BYTES};
+use super::rules::Rules;
 use super::source::{Source, with_header};
-use super::{at_most, bundled, invalid};
+use super::{at_most, bundled, invalid, lower};
 use crate::error::excerpt;
 use crate::{Reference, SchemaError, interrupt};
 use prost_reflect::{DescriptorPool, FileDescriptor};
@@ -16,8 +18,27 @@ use std::collections::{BTreeMap, BTreeSet};
 const ROOT: &str = "default";
 const META: &str = "confluent/meta.proto";
 
-/// Returns the linked file, and a header with its name, its syntax and its imports as declared.
-pub fn link(text: &str, references: &[Reference<'_>]) -> Result<(FileDescriptor, FileDescriptorProto), SchemaError> {
+pub struct Linked {
+    /// If it is lowered, its own syntax, JSON names, presence and packing are wrong.
+    pub file: FileDescriptor,
+    /// The file's name, and its imports as declared.
+    pub header: FileDescriptorProto,
+    pub dialects: Dialects,
+}
+
+impl Linked {
+    pub fn dialect(&self) -> Dialect {
+        self.dialects[ROOT]
+    }
+
+    /// The encoded `FileDescriptorProto` that clients get.
+    pub fn descriptor(&self) -> Result<Vec<u8>, SchemaError> {
+        let encoded = with_header(&self.file.encode_to_vec(), &self.header, self.dialect().syntax)?;
+        if self.dialect().is_lowered { lower::unmask(&encoded) } else { Ok(encoded) }
+    }
+}
+
+pub fn link(text: &str, references: &[Reference<'_>]) -> Result<Linked, SchemaError> {
     let root = Source::read(text)?;
     let mut linker = Linker::default();
     for Reference { name, text } in references {
@@ -34,13 +55,15 @@ pub fn link(text: &str, references: &[Reference<'_>]) -> Result<(FileDescriptor,
     let is_free = !linker.exports.contains_key(ROOT);
     let header = linker.add(ROOT, root)?;
     let file = linker.pool.get_file_by_name(ROOT).filter(|_| is_free);
-    Ok((file.ok_or_else(|| invalid(format!("a reference cannot have the name '{ROOT}'")))?, header))
+    let file = file.ok_or_else(|| invalid(format!("a reference cannot have the name '{ROOT}'")))?;
+    Ok(Linked { file, header, dialects: linker.dialects })
 }
 
 #[derive(Default)]
 struct Linker {
     pool: DescriptorPool,
     guard: Guard,
+    dialects: Dialects,
     /// The files that an import makes visible, as indexes into `names`.
     exports: BTreeMap<String, Vec<usize>>,
     names: Vec<String>,
@@ -63,11 +86,12 @@ impl Linker {
         if self.needs_meta(&source) {
             source.file.dependency.push(META.to_owned());
         }
-        let mut header = FileDescriptorProto {
-            name: Some(name.to_owned()),
-            syntax: source.file.syntax.filter(|syntax| syntax == "proto3"),
-            ..Default::default()
-        };
+        // Otherwise the linker would interpret features by its own, outdated declarations.
+        if source.syntax.is_edition() && !self.exports.contains_key(bundled::DESCRIPTOR) {
+            self.add(bundled::DESCRIPTOR, bundled::descriptor()?)?;
+        }
+        let is_lowered = lower::is_needed(&source);
+        let mut header = FileDescriptorProto { name: Some(name.to_owned()), ..Default::default() };
         let mut expanded = header.clone();
         let public = BTreeSet::from_iter(source.file.public_dependency);
         let weak = BTreeSet::from_iter(source.file.weak_dependency);
@@ -90,13 +114,24 @@ impl Linker {
         }
         self.guard.imports(visible.len());
         expanded.dependency = visible.into_iter().map(|file| self.names[file].clone()).collect();
-        self.pool.decode_file_descriptor_proto(&*with_header(&source.encoded, &expanded)?).map_err(|error| {
+        let encoded = if is_lowered {
+            with_header(&lower::mask(&source.encoded)?, &expanded, Syntax::Proto2)?
+        } else {
+            with_header(&source.encoded, &expanded, source.syntax)?
+        };
+        self.pool.decode_file_descriptor_proto(&*encoded).map_err(|error| {
             let mut locations = source.positions.iter().flat_map(|positions| &positions.location);
             let line = locations.find(|location| error.path() == Some(&location.path)).and_then(|at| at.span.first());
             let line = line.map(|line| format!("line {}: ", line + 1)).unwrap_or_default();
             let help = miette::Diagnostic::help(&error).map(|help| format!("; {help}")).unwrap_or_default();
             invalid(line + &excerpt(&error.to_string()) + &excerpt(&help))
         })?;
+        if let Some(file) = self.pool.get_file_by_name(name) {
+            self.dialects.insert(name.to_owned(), Dialect::new(source.syntax, is_lowered).within(|| file.options()));
+            if is_lowered {
+                Rules::check(&file, &self.dialects)?;
+            }
+        }
         exported.insert(self.names.len());
         self.names.push(name.to_owned());
         self.exports.insert(name.to_owned(), exported.into_iter().collect());

@@ -1,6 +1,7 @@
-//! Protobuf schemas, in the syntaxes proto2 and proto3.
+//! Protobuf schemas, in the syntaxes proto2 and proto3 and the editions 2023 and 2024.
 //!
 //! [`source`] reads text or a descriptor, [`guard`] bounds it, and [`link`] resolves its names.
+//! [`grammar`], [`lower`] and [`rules`] cover what `protoc` accepts and the libraries do not.
 //! [`printer`] writes the canonical text. That has no comments, because descriptors have none.
 //! Payloads and compatibility checks use only the tables of [`model`].
 //!
@@ -10,13 +11,17 @@
 mod bundled;
 mod compatibility;
 mod decode;
+mod dialect;
 mod encode;
 mod footprint;
+mod grammar;
 mod guard;
 mod link;
+mod lower;
 mod model;
 mod options;
 mod printer;
+mod rules;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -58,13 +63,14 @@ impl ProtobufSchema {
     }
 
     fn build(text: &str, references: &[Reference<'_>]) -> Result<Self, SchemaError> {
-        let (file, header) = link::link(text, references)?;
+        let linked = link::link(text, references)?;
         interrupt::check().map_err(invalid)?;
+        let model = Model::new(&linked.file, &linked.dialects)?;
         Ok(Self {
-            model: Model::new(&file)?,
-            canonical: printer::print(&file, &header, Order::Declared)?,
-            normalized: printer::print(&file, &header, Order::Sorted)?,
-            descriptor: source::with_header(&file.encode_to_vec(), &header)?,
+            canonical: printer::print(&linked, &model, Order::Declared)?,
+            normalized: printer::print(&linked, &model, Order::Sorted)?,
+            descriptor: linked.descriptor()?,
+            model,
         })
     }
 

@@ -1,9 +1,10 @@
 //! The types of a schema and its imports, as tables that refer to each other by index.
 
-use super::{bundled, invalid};
+use super::dialect::{Dialect, Dialects};
+use super::{bundled, invalid, lower};
 use crate::SchemaError;
 use prost::encoding::WireType;
-use prost_reflect::{EnumDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax};
+use prost_reflect::{EnumDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use prost_types::FieldDescriptorProto;
 use prost_types::field_descriptor_proto::{Label, Type};
 use std::collections::BTreeMap;
@@ -69,7 +70,7 @@ pub struct Enum {
 type TypeIndexes<'a> = BTreeMap<&'a str, usize>;
 
 impl Model {
-    pub fn new(file: &FileDescriptor) -> Result<Self, SchemaError> {
+    pub fn new(file: &FileDescriptor, dialects: &Dialects) -> Result<Self, SchemaError> {
         let mut messages: Vec<_> = file.parent_pool().all_messages().collect();
         messages.sort_by(|left, right| left.full_name().cmp(right.full_name()));
         let enums: Vec<_> = file.parent_pool().all_enums().collect();
@@ -77,7 +78,10 @@ impl Model {
         types.extend(enums.iter().map(EnumDescriptor::full_name).zip(0..));
         Ok(Self {
             package: file.package_name().to_owned(),
-            messages: messages.iter().map(|message| Message::new(message, file, &types)).collect::<Result<_, _>>()?,
+            messages: messages
+                .iter()
+                .map(|message| Message::new(message, file, dialects, &types))
+                .collect::<Result<_, _>>()?,
             enums: enums.iter().map(Enum::new).collect(),
             top_level: file.messages().map(|message| types[message.full_name()]).collect(),
         })
@@ -143,33 +147,29 @@ impl Model {
 }
 
 impl Message {
-    fn new(message: &MessageDescriptor, root: &FileDescriptor, types: &TypeIndexes<'_>) -> Result<Self, SchemaError> {
+    fn new(
+        message: &MessageDescriptor,
+        root: &FileDescriptor,
+        dialects: &Dialects,
+        types: &TypeIndexes<'_>,
+    ) -> Result<Self, SchemaError> {
         let name = message.full_name();
         let mut fields = Vec::new();
+        let is_map_entry = message.is_map_entry();
+        let dialect = dialects[message.parent_file().name()];
         for field in message.fields() {
-            let base = Field::new(
-                field.name(),
-                field.field_descriptor_proto(),
-                &field.kind(),
-                field.parent_file().syntax(),
-                types,
-            )?;
-            fields.push(Field { has_presence: field.supports_presence(), ..base });
+            let mut dialect = dialect.within(|| field.options());
+            dialect.delimited &= !is_map_entry && !field.is_map();
+            fields.push(Field::new(field.name(), field.field_descriptor_proto(), &field.kind(), dialect, types)?);
         }
         for field in message.extensions() {
-            fields.push(Field::new(
-                field.json_name(),
-                field.field_descriptor_proto(),
-                &field.kind(),
-                field.parent_file().syntax(),
-                types,
-            )?);
+            let dialect = dialects[field.parent_file().name()].within(|| field.options());
+            fields.push(Field::new(field.json_name(), field.field_descriptor_proto(), &field.kind(), dialect, types)?);
         }
         fields.sort_by_key(|field| field.number);
         if let Some(pair) = fields.windows(2).find(|pair| pair[0].number == pair[1].number) {
             return Err(invalid(format!("{name} has two extensions with the number {}", pair[0].number)));
         }
-        let is_map_entry = message.is_map_entry();
         if is_map_entry && !is_key_and_value(&fields) {
             return Err(invalid(format!("{name} is not a valid map entry")));
         }
@@ -178,8 +178,9 @@ impl Message {
         for (index, field) in fields.iter_mut().enumerate() {
             field_names.insert(field.name.clone(), index);
             let Some(declared) = message.get_field(field.number) else { continue };
-            field_names.entry(declared.json_name().to_owned()).or_insert(index);
-            if declared.field_descriptor_proto().label() == Label::Required {
+            let proto = declared.field_descriptor_proto();
+            field_names.entry(lower::json_name(proto, dialect).to_owned()).or_insert(index);
+            if proto.label() == Label::Required || dialect.within(|| declared.options()).required {
                 field.required = Some(required.len());
                 required.push(index);
             }
@@ -242,15 +243,16 @@ impl Field {
         name: &str,
         proto: &FieldDescriptorProto,
         linked: &Kind,
-        syntax: Syntax,
+        dialect: Dialect,
         types: &TypeIndexes<'_>,
     ) -> Result<Self, SchemaError> {
+        let kind = if dialect.delimited && proto.r#type() == Type::Message { Type::Group } else { proto.r#type() };
         let field = Self {
             name: name.to_owned(),
             number: proto.number() as u32,
-            kind: proto.r#type(),
+            kind,
             target: types.get(proto.type_name().trim_start_matches('.')).copied().unwrap_or_default(),
-            wire: match proto.r#type() {
+            wire: match kind {
                 Type::Double | Type::Fixed64 | Type::Sfixed64 => WireType::SixtyFourBit,
                 Type::Float | Type::Fixed32 | Type::Sfixed32 => WireType::ThirtyTwoBit,
                 Type::String | Type::Bytes | Type::Message => WireType::LengthDelimited,
@@ -259,7 +261,7 @@ impl Field {
             },
             repeated: proto.label() == Label::Repeated,
             packed: false,
-            has_presence: true,
+            has_presence: dialect.has_presence(proto),
             required: None,
             oneof: proto.oneof_index.filter(|_| !proto.proto3_optional()),
         };
@@ -272,7 +274,7 @@ impl Field {
         if field.kind == Type::Group && linked.as_message().is_none() {
             return Err(invalid(format!("the type of the group {name} is not a message")));
         }
-        Ok(Self { packed: packable && packed.unwrap_or(syntax == Syntax::Proto3), ..field })
+        Ok(Self { packed: packable && packed.unwrap_or(dialect.packed), ..field })
     }
 
     /// Numbers, booleans and enums: the types that can be packed.

@@ -1,20 +1,23 @@
 //! Prints options and constants, in an order that does not depend on their spelling.
 
 use super::at_most;
+use super::model::{Field, Model};
 use crate::SchemaError;
 use crate::limits::SCHEMA_BYTES;
-use prost_reflect::{DescriptorPool, DynamicMessage, Kind, Value};
+use prost_reflect::{DescriptorPool, DynamicMessage, Kind, ReflectMessage, Value};
+use prost_types::field_descriptor_proto::Type;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub struct OptionPrinter {
+pub struct OptionPrinter<'a> {
+    model: &'a Model,
     /// Names within a scope, which can hide a top-level package of the same name.
     inner_names: BTreeSet<String>,
     /// A lower bound of the output, which can be far larger than the encoded options.
     bytes: usize,
 }
 
-impl OptionPrinter {
-    pub fn new(pool: &DescriptorPool) -> Self {
+impl<'a> OptionPrinter<'a> {
+    pub fn new(pool: &DescriptorPool, model: &'a Model) -> Self {
         let mut inner_names = BTreeSet::new();
         for file in pool.files() {
             inner_names.extend(file.package_name().split('.').skip(1).map(str::to_owned));
@@ -22,7 +25,7 @@ impl OptionPrinter {
         inner_names.extend(pool.all_messages().map(|message| message.name().to_owned()));
         inner_names.extend(pool.all_enums().map(|enumeration| enumeration.name().to_owned()));
         inner_names.extend(pool.services().map(|service| service.name().to_owned()));
-        Self { inner_names, bytes: 0 }
+        Self { model, inner_names, bytes: 0 }
     }
 
     /// Each option as `name = value`. Options that no file declares have no name, and are omitted.
@@ -30,6 +33,7 @@ impl OptionPrinter {
         let mut named: Vec<_> =
             options.fields().map(|(field, value)| (field.name().to_owned(), field.kind(), value)).collect();
         for (extension, value) in options.extensions() {
+            self.declaration(options, extension.number(), extension.is_group())?;
             let name = extension.full_name();
             let hidden = name.split_once('.').is_none_or(|(first, _)| self.inner_names.contains(first));
             named.push((format!("({}{name})", if hidden { "." } else { "" }), extension.kind(), value));
@@ -83,14 +87,35 @@ impl OptionPrinter {
         })
     }
 
+    /// A field's real presence and encoding, which the linker does not know in a lowered file.
+    fn declaration(
+        &self,
+        message: &DynamicMessage,
+        number: u32,
+        is_group: bool,
+    ) -> Result<Option<&Field>, SchemaError> {
+        match self.model.named(message.descriptor().full_name()).and_then(|message| message.field(number)) {
+            Some((_, field)) if field.kind == Type::Group && !is_group => Err(SchemaError::Unsupported(format!(
+                "the option {} has the encoding DELIMITED, which is not supported in options",
+                field.name
+            ))),
+            found => Ok(found.map(|(_, field)| field)),
+        }
+    }
+
     fn aggregate(&mut self, message: &DynamicMessage) -> Result<String, SchemaError> {
         let mut pairs = Vec::new();
         for (field, value) in message.fields() {
             let kind = field.kind();
+            let declaration = self.declaration(message, field.number(), field.is_group())?;
+            if declaration.is_some_and(|it| !it.has_presence) && field.supports_presence() && value.is_default(&kind) {
+                continue;
+            }
             let name = kind.as_message().filter(|_| field.is_group()).map_or(field.name(), |group| group.name());
             pairs.push(self.pair(name, ":", &kind, value)?);
         }
         for (extension, value) in message.extensions() {
+            self.declaration(message, extension.number(), extension.is_group())?;
             pairs.push(self.pair(extension.json_name(), ":", &extension.kind(), value)?);
         }
         Ok(format!("{{{}}}", pairs.join(", ")))

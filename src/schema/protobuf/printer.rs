@@ -3,14 +3,17 @@
 //! Invariant: every message keeps its index. A map or group field declares a nested type of its
 //! own, so such fields are printed at that type's position among the nested messages.
 
-use super::model::keyword;
+use super::dialect::{Dialect, Syntax};
+use super::grammar::is_name;
+use super::link::Linked;
+use super::model::{Model, keyword};
 use super::options::{OptionPrinter, quote};
-use super::{at_most, invalid};
+use super::{at_most, invalid, lower};
 use crate::SchemaError;
 use crate::limits::SCHEMA_BYTES;
 use prost_reflect::{
     DynamicMessage, EnumDescriptor, ExtensionDescriptor, FileDescriptor, Kind, MessageDescriptor, OneofDescriptor,
-    ServiceDescriptor, Syntax, Value,
+    ServiceDescriptor, Value,
 };
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{FieldDescriptorProto, FileDescriptorProto};
@@ -27,11 +30,10 @@ pub enum Order {
 
 type Printed = Result<(), SchemaError>;
 
-pub fn print(file: &FileDescriptor, header: &FileDescriptorProto, order: Order) -> Result<String, SchemaError> {
-    let options = OptionPrinter::new(file.parent_pool());
-    let proto3 = file.syntax() == Syntax::Proto3;
-    let mut printer = Printer { text: String::new(), depth: 0, order, proto3, options };
-    printer.file(file, header)?;
+pub fn print(linked: &Linked, model: &Model, order: Order) -> Result<String, SchemaError> {
+    let options = OptionPrinter::new(linked.file.parent_pool(), model);
+    let mut printer = Printer { text: String::new(), depth: 0, order, dialect: linked.dialect(), options };
+    printer.file(&linked.file, &linked.header)?;
     Ok([printer.text.trim_end(), "\n"].concat())
 }
 
@@ -72,17 +74,21 @@ fn declared_type(field: &FieldDescriptorProto, full_name: &str, kind: &Kind) -> 
     message.path().last().copied().filter(|_| is_sibling && matches)
 }
 
-struct Printer {
+struct Printer<'a> {
     text: String,
     depth: usize,
     order: Order,
-    proto3: bool,
-    options: OptionPrinter,
+    dialect: Dialect,
+    options: OptionPrinter<'a>,
 }
 
-impl Printer {
+impl Printer<'_> {
     fn file(&mut self, file: &FileDescriptor, header: &FileDescriptorProto) -> Printed {
-        self.line(if self.proto3 { "syntax = \"proto3\";" } else { "syntax = \"proto2\";" })?;
+        match self.dialect.syntax {
+            Syntax::Proto2 => self.line("syntax = \"proto2\";")?,
+            Syntax::Proto3 => self.line("syntax = \"proto3\";")?,
+            Syntax::Edition { year, .. } => self.line(&format!("edition = \"{year}\";"))?,
+        }
         if !file.package_name().is_empty() {
             self.line(&format!("package {};", file.package_name()))?;
         }
@@ -174,10 +180,11 @@ impl Printer {
     fn field(&mut self, member: &Member) -> Printed {
         let proto = &member.proto;
         let name = proto.name();
+        let has_label = self.dialect.syntax == Syntax::Proto2 || proto.proto3_optional();
         let label = match proto.label() {
             Label::Repeated => "repeated ",
             Label::Required => "required ",
-            Label::Optional if member.oneof.is_some() || (self.proto3 && !proto.proto3_optional()) => "",
+            Label::Optional if member.oneof.is_some() || !has_label => "",
             Label::Optional => "optional ",
         };
         let mut options = Vec::new();
@@ -186,8 +193,9 @@ impl Printer {
             (Some(_), kind) => options.push(self.options.pair("default", " =", kind, &member.default)?),
             (None, _) => {}
         }
-        if proto.extendee.is_none() && proto.json_name() != camel_case(name) {
-            options.push(format!("json_name = {}", quote(proto.json_name().as_bytes())));
+        let json_name = lower::json_name(proto, self.dialect);
+        if proto.extendee.is_none() && json_name != camel_case(name) {
+            options.push(format!("json_name = {}", quote(json_name.as_bytes())));
         }
         options.extend(self.options.assignments(&member.options)?);
         let tail = format!("= {}{}", proto.number(), bracketed(&options));
@@ -246,7 +254,10 @@ impl Printer {
 
     fn reserved_names(&mut self, names: &[String]) -> Printed {
         let names = self.ordered(names, |name| *name);
-        names.iter().try_for_each(|name| self.line(&format!("reserved {};", quote(name.as_bytes()))))
+        names.iter().try_for_each(|name| {
+            let is_bare = self.dialect.syntax.is_edition() && is_name(name);
+            self.line(&format!("reserved {};", if is_bare { name.to_string() } else { quote(name.as_bytes()) }))
+        })
     }
 
     fn option_lines(&mut self, options: &DynamicMessage) -> Printed {
@@ -304,7 +315,7 @@ fn bracketed(options: &[String]) -> String {
 }
 
 /// The default JSON name of a field.
-fn camel_case(name: &str) -> String {
+pub fn camel_case(name: &str) -> String {
     let pairs = std::iter::once(' ').chain(name.chars()).zip(name.chars()).filter(|(_, letter)| *letter != '_');
     pairs.map(|(previous, letter)| if previous == '_' { letter.to_ascii_uppercase() } else { letter }).collect()
 }

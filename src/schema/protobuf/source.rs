@@ -1,16 +1,25 @@
 //! Reads one file, from `.proto` text or from a `FileDescriptorProto` in base64.
 
+use super::dialect::{Syntax, unsupported_keywords};
 use super::guard::{DECLARATIONS, NAME_BYTES, NESTING};
 use super::validate::next_field;
-use super::{at_most, invalid};
+use super::{at_most, grammar, invalid, lower};
 use crate::SchemaError;
 use crate::error::excerpt;
 use crate::limits::SCHEMA_BYTES;
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use prost::Message;
+use prost::encoding::{decode_varint, uint64};
 use prost_types::{FileDescriptorProto, SourceCodeInfo};
 
+/// The numbers of fields that the libraries' descriptors lack.
+const EDITION: u32 = 14;
+const OPTION_IMPORTS: u32 = 15;
+const MESSAGE_VISIBILITY: u32 = 11;
+const ENUM_VISIBILITY: u32 = 6;
+
 pub struct Source {
+    pub syntax: Syntax,
     /// Lacks the custom options of a descriptor, which only `encoded` has.
     pub file: FileDescriptorProto,
     pub encoded: Vec<u8>,
@@ -32,31 +41,36 @@ impl Source {
 
     pub fn descriptor(encoded: Vec<u8>) -> Result<Self, SchemaError> {
         let file = FileDescriptorProto::decode(&*encoded).map_err(|_| malformed())?;
-        match file.syntax() {
-            "" | "proto2" | "proto3" => Ok(Self { file, encoded, positions: None }),
-            "editions" => Err(editions()),
-            other => Err(invalid(format!("unknown syntax '{}'", excerpt(other)))),
-        }
+        let syntax = if file.syntax() == "editions" { edition(&encoded)? } else { Syntax::named(file.syntax())? };
+        Ok(Self { syntax, file, encoded, positions: None })
     }
 
     fn text(text: &str) -> Result<Self, SchemaError> {
-        if text.trim_start().strip_prefix("edition").is_some_and(|rest| rest.trim_start().starts_with('=')) {
-            return Err(editions());
-        }
-        let mut file = protox_parse::parse("", text).map_err(|error| match error.span() {
-            // The library gives an invalid import path this message too.
-            Some(span)
-                if error.to_string() == "invalid group name"
-                    && matches!(text.as_bytes().get(span.start), Some(b'"' | b'\'')) =>
-            {
-                error_at(text, span.start, "an import path must be relative, without ./, ../, // or backslashes")
-            }
-            Some(span) => error_at(text, span.start, &error.to_string()),
-            None => invalid(excerpt(&error.to_string())),
-        })?;
+        let (mut file, syntax) = grammar::parse(text)?;
         let positions = file.source_code_info.take();
-        Ok(Self { encoded: file.encode_to_vec(), file, positions })
+        Ok(Self { syntax, encoded: file.encode_to_vec(), file, positions })
     }
+}
+
+fn edition(file: &[u8]) -> Result<Syntax, SchemaError> {
+    let number = values(file, EDITION).last().and_then(|mut bytes| decode_varint(&mut bytes).ok());
+    let syntax = Syntax::of_number(number.unwrap_or_default())?;
+    if values(file, OPTION_IMPORTS).next().is_some() || has_visibility(file, 4, 5) {
+        return Err(unsupported_keywords());
+    }
+    Ok(syntax)
+}
+
+/// `messages` and `enums` are the numbers of those lists in `scope`, a file or a message.
+fn has_visibility(scope: &[u8], messages: u32, enums: u32) -> bool {
+    let is_set = |declaration, number| values(declaration, number).any(|value| value != [0]);
+    values(scope, enums).any(|enumeration| is_set(enumeration, ENUM_VISIBILITY))
+        || values(scope, messages).any(|message| is_set(message, MESSAGE_VISIBILITY) || has_visibility(message, 3, 4))
+}
+
+fn values(mut encoded: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || next_field(&mut encoded).ok())
+        .filter_map(move |(number, content)| (number == wanted).then_some(content))
 }
 
 /// Without a byte order mark and carriage returns.
@@ -70,15 +84,18 @@ pub fn from_base64(text: &str) -> Option<Vec<u8>> {
 }
 
 /// Replaces the name, imports, positions and syntax of a descriptor, and keeps its custom options.
-pub fn with_header(mut descriptor: &[u8], header: &FileDescriptorProto) -> Result<Vec<u8>, SchemaError> {
-    let mut result = header.encode_to_vec();
-    while !descriptor.is_empty() {
-        let start = descriptor;
-        // The package, the four kinds of declaration and the options.
-        if let (2 | 4..=8, _) = next_field(&mut descriptor).map_err(|_| malformed())? {
-            result.extend_from_slice(&start[..start.len() - descriptor.len()]);
-        }
+pub fn with_header(descriptor: &[u8], header: &FileDescriptorProto, syntax: Syntax) -> Result<Vec<u8>, SchemaError> {
+    let name = match syntax {
+        Syntax::Proto2 => None,
+        Syntax::Proto3 => Some("proto3".to_owned()),
+        Syntax::Edition { .. } => Some("editions".to_owned()),
+    };
+    let mut result = FileDescriptorProto { syntax: name, ..header.clone() }.encode_to_vec();
+    if let Syntax::Edition { number, .. } = syntax {
+        uint64::encode(EDITION, &number, &mut result);
     }
+    // Keeps the package, the four kinds of declaration and the options.
+    result.extend(lower::edit(descriptor, |number, _, _| Ok(!matches!(number, 2 | 4..=8)))?);
     Ok(result)
 }
 
@@ -134,7 +151,7 @@ pub fn scan(text: &str) -> Result<String, SchemaError> {
 }
 
 /// The length of the comment, string or character that starts `text`, and whether it is a comment.
-fn token(text: &str, first: char) -> Option<(usize, bool)> {
+pub fn token(text: &str, first: char) -> Option<(usize, bool)> {
     match text.as_bytes() {
         [b'/', b'/', ..] | [b'#', ..] => Some((text.find('\n').unwrap_or(text.len()), true)),
         [b'/', b'*', ..] => Some((text[2..].find("*/")? + 4, true)),
@@ -151,15 +168,11 @@ fn token(text: &str, first: char) -> Option<(usize, bool)> {
     }
 }
 
-fn error_at(text: &str, offset: usize, problem: &str) -> SchemaError {
+pub fn error_at(text: &str, offset: usize, problem: &str) -> SchemaError {
     let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
     invalid(format!("line {line}: {}", excerpt(problem)))
 }
 
-fn malformed() -> SchemaError {
+pub fn malformed() -> SchemaError {
     invalid("the schema is neither .proto text nor a FileDescriptorProto in base64")
-}
-
-fn editions() -> SchemaError {
-    SchemaError::Unsupported("Protobuf editions are not supported; use the syntax proto2 or proto3".to_owned())
 }

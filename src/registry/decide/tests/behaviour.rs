@@ -136,7 +136,7 @@ fn modes_restrict_new_versions() {
 #[test]
 fn imported_text_stays_verbatim_and_clients_find_it() {
     let proto = |source: &str| SchemaBody { schema_type: Some("PROTOBUF".to_owned()), ..text(source) };
-    let edition = proto(r#"edition = "2023"; message M {}"#);
+    let edition = proto(r#"edition = "2099"; message M {}"#);
     let path = "google/protobuf/empty.proto";
     let unlisted = proto(&format!(r#"syntax = "proto3"; import "{path}"; message M {{}}"#));
     let references = vec![SchemaReference { name: path.to_owned(), subject: path.to_owned(), version: 1 }];

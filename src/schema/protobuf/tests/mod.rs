@@ -1,6 +1,7 @@
-//! Two schemas in canonical form, which cover the language, and the tests that use them.
+//! Three schemas in canonical form, which cover the language, and the tests that use them.
 
 mod compatibility;
+mod dialects;
 mod parsing;
 mod payloads;
 
@@ -9,9 +10,14 @@ use crate::testing::{mutate, seeds};
 
 const ORDER: &str = include_str!("order.proto");
 const LEGACY: &str = include_str!("legacy.proto");
+const EDITION: &str = include_str!("edition.proto");
 
 fn schema(text: &str) -> ProtobufSchema {
     ProtobufSchema::parse(text, &[]).unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+fn refusal(text: &str) -> String {
+    ProtobufSchema::parse(text, &[]).err().unwrap_or_else(|| panic!("accepted: {text}")).to_string()
 }
 
 fn numbered(count: usize, item: impl Fn(usize) -> String) -> String {

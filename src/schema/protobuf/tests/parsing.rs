@@ -2,13 +2,9 @@
 
 use super::*;
 
-fn refusal(text: &str) -> String {
-    ProtobufSchema::parse(text, &[]).err().expect("a refusal").to_string()
-}
-
 #[test]
 fn all_spellings_have_one_canonical_text() {
-    for text in [ORDER, LEGACY] {
+    for text in [ORDER, LEGACY, EDITION] {
         let relative = text.replace(".shop.", "").replace(" .google", " /* { */ google");
         let commented = text.replace('\n', " // it's é\r");
         for spelling in [text, &relative, &commented, &text.replace('\n', "\r\n"), &schema(text).serialized()] {
@@ -63,13 +59,6 @@ fn public_imports_resolve_through_chains_and_diamonds() {
 }
 
 #[test]
-fn editions_are_unsupported() {
-    for text in ["// new\nedition = \"2023\";", &BASE64_STANDARD.encode(wrap(12, b"editions"))] {
-        assert!(matches!(ProtobufSchema::parse(text, &[]), Err(SchemaError::Unsupported(_))));
-    }
-}
-
-#[test]
 fn invalid_and_expensive_schemas_are_refused() {
     let ranges = numbered(9000, |n| format!("{n},")) + "9999";
     let bytes_field = [wrap(1, b"a"), b"\x18\x01\x28\x0c".to_vec(), wrap(7, br"\777")].concat();
@@ -81,6 +70,7 @@ fn invalid_and_expensive_schemas_are_refused() {
         ("import '../money.proto';", "line 1: an import path"),
         ("message M { reserved 'a'; optional M a = 1; }", "reserved name"),
         ("message M { reserved 1 to 5, 3; }", "overlapping"),
+        (&format!("syntax = 'proto3'; message M {{ {} }}", "optional M a = 1;".repeat(2000)), "defined twice"),
         ("message M { option map_entry = true; }", "map entry"),
         (&"message M {".repeat(9000), "nested brackets"),
         (&format!("option (a) = {{ {} }};", "a <".repeat(9000)), "nested brackets"),
@@ -114,7 +104,7 @@ fn deep_schemas_fit_the_stack() {
 
 #[test]
 fn mutated_schemas_are_refused_or_reach_a_fixpoint() {
-    for original in [ORDER, LEGACY].map(schema) {
+    for original in [ORDER, LEGACY, EDITION].map(schema) {
         for (seed, mut rng) in seeds(60) {
             let text = String::from_utf8_lossy(&mutate(&mut rng, original.canonical.as_bytes())).into_owned();
             if let Ok(given) = ProtobufSchema::build(&text, &[]) {

@@ -85,7 +85,7 @@ fn mutated_payloads_agree_with_the_library() {
     // The library may print any alias of an enum value.
     for (text, json) in [(ORDER, ORDER_JSON), (&LEGACY.replace("TOP = 2", "TOP = 3"), LEGACY_JSON)] {
         let schema = schema(text);
-        let descriptor = link::link(text, &[]).unwrap().0.messages().next().unwrap();
+        let descriptor = link::link(text, &[]).unwrap().file.messages().next().unwrap();
         let original = schema.encode(&[0], json).unwrap();
         assert_eq!(schema.decode(&[0], &original).unwrap(), json);
         for (seed, mut rng) in seeds(5000) {
