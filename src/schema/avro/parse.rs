@@ -1,8 +1,9 @@
 //! From JSON to the arena.
 //!
 //! A name can be used before its definition in the same text, and can be defined again with the
-//! same structure. [`Strictness::Stored`], which also applies to references, accepts what older
-//! releases of Avro did: any characters in names, and `{"type":"SomeName"}`.
+//! same structure. `{"type":"SomeName"}` is that name, and loses its other attributes.
+//! [`Strictness::Stored`], which also applies to references, accepts any characters in names, as
+//! older releases of Avro did.
 //!
 //! As in Confluent's registry, a namespace can have any characters, and a field's default need not
 //! match its type. Connectors generate both. Encoding reports such a default if it needs it.
@@ -86,10 +87,6 @@ impl Parser {
             "map" => Kind::Map(self.schema(json.get("values").ok_or("a map needs \"values\"")?, space)?),
             _ => match PRIMITIVES.into_iter().find(|kind| kind.keyword() == keyword) {
                 Some(kind) => kind,
-                None if self.strict => {
-                    let keyword = excerpt(keyword);
-                    return Err(format!("{keyword} is not an Avro type; to use a named type, write only its name"));
-                }
                 None => return self.lookup(keyword, space),
             },
         };

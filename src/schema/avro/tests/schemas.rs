@@ -26,6 +26,19 @@ fn spellings_share_a_canonical_text() {
 }
 
 #[test]
+fn a_name_in_an_object_is_the_bare_name() {
+    let other = record("b.S", &[]);
+    for place in ["x=%", "x=['null',%]", "x={'type':'map','values':%}"] {
+        let with = |usage: &str| parse(&record("a.R", &[&place.replace('%', usage)]), &[&other], New);
+        for name in ["'R'", "'a.R'", "'b.S'"] {
+            let wrapped = with(&format!("{{'type':{name},'note':1}}")).unwrap();
+            assert_eq!(wrapped.canonical(), with(name).unwrap().canonical());
+        }
+        assert_fails(with("{'type':'integer'}"), "field x: the type a.integer is unknown");
+    }
+}
+
+#[test]
 fn invalid_schemas_are_refused_with_a_reason() {
     for (text, problem) in [
         ("['int',\n]", "line 2, column 1"),
@@ -45,11 +58,9 @@ fn invalid_schemas_are_refused_with_a_reason() {
 
 #[test]
 fn stored_schemas_may_break_newer_rules() {
-    for (text, problem) in [
-        (record("R", &["x='float','default':'a'"]), "field x: the default"),
-        (record("db.my-table", &[]), "my-table"),
-        (record("R", &["x=['null',{'type':'R'}]"]), "only its name"),
-    ] {
+    for (text, problem) in
+        [(record("R", &["x='float','default':'a'"]), "field x: the default"), (record("db.my-table", &[]), "my-table")]
+    {
         assert_fails(parse(&text, &[], New), problem);
         parse(&text, &[], Stored).unwrap();
         parse("'int'", &[&text], New).unwrap();
