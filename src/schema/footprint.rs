@@ -1,7 +1,8 @@
 //! Estimates the peak memory of a parse from the text alone, in linear time.
 //!
 //! The weights come from measurements of the heap, which the test lists. They leave out the
-//! automata of JSON Schema's patterns, which the parser reports as it compiles them.
+//! automata of JSON Schema's patterns, which the parser reports as it compiles them, and the
+//! few hundred subschemas of its built-in meta-schemas.
 
 use crate::limits::JSON_VALUES;
 use crate::{Format, json_text, protobuf};

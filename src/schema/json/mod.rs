@@ -9,6 +9,7 @@
 mod alphabet;
 mod compatibility;
 mod graph;
+mod meta;
 mod number;
 mod parse;
 mod pattern;

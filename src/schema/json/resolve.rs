@@ -1,10 +1,12 @@
-//! Finds the target of a `$ref` in the schema and its references. A URI is only a name.
+//! Finds the target of a `$ref` in the schema, its references, or else the drafts' meta-schemas.
+//! A URI is only a name.
 
 use std::collections::HashMap;
 
 use referencing::{Draft, Uri, uri};
 use serde_json::Value;
 
+use super::meta;
 use crate::error::excerpt;
 use crate::interrupt;
 
@@ -35,8 +37,10 @@ pub struct Resolver<'a> {
     by_name: HashMap<&'a str, usize>,
     by_uri: HashMap<String, usize>,
     anchors: HashMap<(usize, &'a str), Place<'a>>,
-    /// How often each is defined. `$recursiveAnchor` has the empty name.
+    /// How often the schema and its references define each. `$recursiveAnchor` has the empty name.
     dynamic_anchors: HashMap<&'a str, usize>,
+    /// The resources that are built-in meta-schemas. Each is added at its first use.
+    built_in: Vec<usize>,
 }
 
 impl<'a> Resolver<'a> {
@@ -79,7 +83,7 @@ impl<'a> Resolver<'a> {
         for anchor in [Some(id(value, draft).1), value["$anchor"].as_str(), dynamic].into_iter().flatten() {
             self.anchors.entry((resource, anchor)).or_insert(place);
         }
-        if let Some(anchor) = dynamic {
+        if let Some(anchor) = dynamic.filter(|_| !self.built_in.contains(&resource)) {
             *self.dynamic_anchors.entry(anchor).or_default() += 1;
         }
         for (keyword, content) in value.as_object().into_iter().flatten() {
@@ -106,7 +110,7 @@ impl<'a> Resolver<'a> {
     }
 
     pub fn root(&self) -> Place<'a> {
-        Place { value: self.resources[0].value, resource: 0 }
+        self.top(0)
     }
 
     pub fn draft(&self, place: Place<'a>) -> Draft {
@@ -114,14 +118,14 @@ impl<'a> Resolver<'a> {
     }
 
     pub fn child(&self, parent: Place<'a>, value: &'a Value) -> Place<'a> {
-        Place { value, resource: self.by_address.get(&std::ptr::from_ref(value)).copied().unwrap_or(parent.resource) }
+        Place { value, resource: self.resource_of(value).unwrap_or(parent.resource) }
     }
 
     /// `keyword` is `$ref`, `$recursiveRef` or `$dynamicRef`.
-    pub fn resolve(&self, from: Place<'a>, keyword: &str, reference: &'a str) -> Result<Place<'a>, String> {
+    pub fn resolve(&mut self, from: Place<'a>, keyword: &str, reference: &'a str) -> Result<Place<'a>, String> {
         let error = |problem| format!("{keyword} \"{}\" {problem}", excerpt(reference));
         let (name, fragment) = split(reference);
-        let target = self.find(from, name, fragment);
+        let target = self.resource(from, name)?.and_then(|resource| self.find(resource, fragment));
         let target =
             target.ok_or_else(|| error("is not in the schema or its references; files and URLs are not read"))?;
         if keyword == "$ref" || dynamic_anchor(target.value) != Some(fragment) {
@@ -129,25 +133,50 @@ impl<'a> Resolver<'a> {
         }
         // The outermost resource with the anchor has precedence, and the schema is outermost.
         let outermost = self.anchors.get(&(0, fragment)).filter(|place| dynamic_anchor(place.value) == Some(fragment));
-        match outermost {
-            Some(place) => Ok(*place),
-            None if self.dynamic_anchors.get(fragment).is_none_or(|count| *count == 1) => Ok(target),
-            None => Err(error("has several possible targets, which is not supported; use $ref")),
+        let is_built_in = self.built_in.contains(&target.resource);
+        match (outermost, self.dynamic_anchors.get(fragment)) {
+            (Some(place), _) => Ok(*place),
+            // A draft's meta-schema, if it is in use, is around its vocabularies.
+            (None, None) if is_built_in => {
+                let combined = meta::combined(self.draft(target)).and_then(|value| self.resource_of(value));
+                Ok(combined.map_or(target, |resource| self.top(resource)))
+            }
+            (None, None | Some(1)) if !is_built_in => Ok(target),
+            _ => Err(error("has several possible targets, which is not supported; use $ref")),
         }
     }
 
-    fn find(&self, from: Place<'a>, name: &str, fragment: &'a str) -> Option<Place<'a>> {
-        let by_uri = || self.by_uri.get(join(&self.resources[from.resource].base, name)?.as_str());
-        let resource = match name {
-            "" => from.resource,
-            _ => *self.by_name.get(name.trim_start_matches("./")).or_else(by_uri)?,
-        };
-        let top = Place { value: self.resources[resource].value, resource };
+    fn resource(&mut self, from: Place<'a>, name: &str) -> Result<Option<usize>, String> {
+        if name.is_empty() {
+            return Ok(Some(from.resource));
+        }
+        if let Some(resource) = self.by_name.get(name.trim_start_matches("./")) {
+            return Ok(Some(*resource));
+        }
+        let Some(uri) = join(&self.resources[from.resource].base, name) else { return Ok(None) };
+        let built_in = meta::find(uri.as_str());
+        let known = self.by_uri.get(uri.as_str()).copied().or_else(|| self.resource_of(built_in?));
+        let (None, Some(document)) = (known, built_in) else { return Ok(known) };
+        let place = self.add(document, uri, Draft::Draft7)?;
+        self.built_in.push(place.resource);
+        self.index(place)?;
+        Ok(Some(place.resource))
+    }
+
+    fn resource_of(&self, value: &Value) -> Option<usize> {
+        self.by_address.get(&std::ptr::from_ref(value)).copied()
+    }
+
+    fn top(&self, resource: usize) -> Place<'a> {
+        Place { value: self.resources[resource].value, resource }
+    }
+
+    fn find(&self, resource: usize, fragment: &'a str) -> Option<Place<'a>> {
         if !fragment.is_empty() && !fragment.starts_with('/') {
             return self.anchors.get(&(resource, fragment)).copied();
         }
         let descend = |place: Place<'a>, key| Some(self.child(place, place.value.pointer(&format!("/{key}"))?));
-        percent_decode(fragment).split('/').skip(1).try_fold(top, descend)
+        percent_decode(fragment).split('/').skip(1).try_fold(self.top(resource), descend)
     }
 }
 

@@ -93,6 +93,31 @@ fn references_resolve_by_name_and_id() {
 }
 
 #[test]
+fn the_meta_schemas_need_no_reference() {
+    for draft in ["draft-04", "draft-06", "draft-07", "draft/2019-09", "draft/2020-12"] {
+        let [plain, secure] =
+            ["http", "https"].map(|it| json!({"$ref": format!("{it}://json-schema.org/{draft}/schema#")}));
+        let schema = parse(&json!({"items": [plain, secure]}));
+        schema.validate(br#"[{"not":{"minLength":1}},{}]"#).expect(draft);
+        // In the later drafts, these two keywords are in different vocabularies.
+        assert_eq!(schema.validate(br#"[{},{"not":{"minLength":-1}}]"#).unwrap_err().field, "[1].not.minLength");
+        assert_eq!(schema.check_reads(&schema, Policy::Strict), []);
+    }
+    let titled = json!({"$schema": DRAFT_2020, "$dynamicAnchor": "meta", "$ref": DRAFT_2020, "required": ["title"]});
+    let vocabulary = json!({"$ref": "https://json-schema.org/draft/2020-12/meta/applicator"});
+    for (schema, valid, invalid) in [
+        (&json!({"$ref": format!("{DRAFT_4}/definitions/positiveInteger")}), "1", "-1"),
+        (&vocabulary, r#"{"not":{"minLength":-1}}"#, r#"{"not":{"not":1}}"#),
+        (&titled, r#"{"title":"a"}"#, r#"{"title":"a","not":{}}"#),
+    ] {
+        assert_eq!(refusal(schema, valid), "", "{schema}");
+        assert!(refusal(schema, invalid).contains("violates"), "{schema}");
+    }
+    parse_with(&json!({"$ref": DRAFT_4}), &[(DRAFT_4, "true")]).unwrap().validate(b"1").unwrap();
+    assert!(parse_with(&json!({"$ref": "titled"}), &[("titled", &titled.to_string())]).is_err());
+}
+
+#[test]
 fn no_file_or_url_is_read() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
